@@ -1,8 +1,9 @@
 // Durable actors and singletons: the kinds, the actors and dead letters of one kind, and one actor.
 
 import { change, enc, fitsPath, may, read, readText } from "./api.js";
-import { button, field, h, pages, remark, section, span, table } from "./dom.js";
+import { button, chip, field, h, pages, remark, section, table } from "./dom.js";
 import { SINCE, lacksShards } from "./shards.js";
+import { span } from "./words.js";
 
 /** @typedef {import("./app.js").Context} Context */
 
@@ -24,9 +25,7 @@ export async function actors(context) {
   return [
     h("p", {}, h("a", { href: link() }, "← All kinds")),
     h("h1", {}, kind),
-    h("div", { class: "row" },
-      h("a", { class: "chip", href: link(kind), "aria-current": !isDead && "true" }, "actors"),
-      h("a", { class: "chip", href: `${link(kind)}?dead`, "aria-current": isDead && "true" }, "dead letters")),
+    h("div", { class: "row" }, chip("actors", link(kind), !isDead), chip("dead letters", `${link(kind)}?dead`, isDead)),
     ...await (isDead ? deadLetters : list)(context, kind),
   ];
 }

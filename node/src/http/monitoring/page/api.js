@@ -11,6 +11,10 @@ const TOKEN = "tenure-token";
 const PATIENCE = 2000;
 /** Additional time for answers that need a search or another node, in milliseconds. */
 const SEARCH = 4000;
+/** Smallest difference between two clocks that the page corrects, in milliseconds. */
+const SKEW_MIN = 2000;
+/** The pause after a cached read, as a multiple of its duration. */
+const REST = 50;
 
 /** An answer that is an error. */
 export class Refused extends Error {
@@ -36,11 +40,19 @@ let cluster = null;
 let access = { token: null, role: "observer", prefix: "" };
 /** @type {Promise<void> | null} */
 let moving = null;
+/** The time by which the clock of the node is ahead of that of the browser, in milliseconds. */
+let skew = 0;
+/** A part of the key of each cached answer. */
+let generation = 0;
 
 export const where = () => new URL(node).host;
 export const hasMoved = () => node !== HOME;
 export const address = () => `${node}/ui${location.hash}`;
 export const own = () => access;
+/** Returns the date of the node in milliseconds, so that ages are right in a browser with a wrong clock. */
+export const clock = () => Date.now() + skew;
+/** Returns the text of an error. @param {unknown} error */
+export const reason = (error) => (error instanceof Error ? error.message : String(error));
 
 /**
  * Returns true if the client has this role or a higher one.
@@ -51,6 +63,7 @@ export const may = (role) => ROLES.indexOf(access.role) >= ROLES.indexOf(role);
 /** @param {string} token */
 export function setToken(token) {
   sessionStorage.setItem(TOKEN, token);
+  clearCaches();
 }
 
 /**
@@ -112,6 +125,7 @@ export async function ask(path, options = {}) {
     if (!isRead) throw new Refused(0, "the node did not answer, so the change may or may not have been made");
     response = await send(node, path, options);
   }
+  compareClocks(response);
   if (response.ok) return response;
   /** @type {Problem} */
   const problem = await response.json().catch(() => ({}));
@@ -121,10 +135,17 @@ export async function ask(path, options = {}) {
   throw new Refused(response.status, hint ? `${message} (${hint})` : message);
 }
 
+/** @param {Response} response */
+function compareClocks(response) {
+  // The header has whole seconds, and is hidden in an answer of another origin.
+  const ahead = Date.parse(response.headers.get("date") ?? "") + 500 - Date.now();
+  if (!Number.isNaN(ahead)) skew = Math.abs(ahead) > SKEW_MIN ? ahead : 0;
+}
+
 /**
  * Reads a document. The node answers from its own state, so this works without a master, too.
  * @param {string} path
- * @param {number} [wait] additional time for the answer, in milliseconds
+ * @param {number} [wait] the time limit for the node, in milliseconds; 0 if it must answer at once
  * @returns {Promise<any>}
  */
 export const read = async (path, wait) => JSON.parse(await readText(path, wait));
@@ -136,8 +157,57 @@ export const read = async (path, wait) => JSON.parse(await readText(path, wait))
  */
 export async function readText(path, wait) {
   const stale = `${path}${path.includes("?") ? "&" : "?"}stale`;
-  const response = await ask(stale, { headers: { accept: "application/json" }, wait });
+  /** @type {Fields} */
+  const headers = { accept: "application/json" };
+  if (wait) headers["x-timeout-ms"] = String(wait);
+  const response = await ask(stale, { headers, wait });
   return response.text();
+}
+
+/**
+ * Returns the answer of a read, or null if the node runs an older release that lacks the route.
+ * @template T
+ * @param {Promise<T>} answer
+ */
+export const optional = (answer) => answer.catch((error) => {
+  if (error instanceof Refused && error.status === 404) return null;
+  throw error;
+});
+
+/**
+ * The answer of a read that costs too much for every refresh.
+ * @template T
+ */
+export class Cached {
+  /** @type {{key: string, answer: Promise<T>, until: number} | null} */
+  #entry = null;
+
+  /**
+   * @param {number} least the time for which an answer is kept, in milliseconds
+   * @param {number} most the limit to which this time grows if the read is slow
+   */
+  constructor(least, most) {
+    this.lifetime = (/** @type {number} */ took) => Math.min(most, Math.max(least, took * REST));
+  }
+
+  /** Returns the kept answer for this key, or loads it. @param {string} key @param {() => Promise<T>} load */
+  read(key, load) {
+    const begin = performance.now();
+    const whole = `${generation} ${node} ${key}`;
+    if (this.#entry?.key !== whole || this.#entry.until < begin) {
+      const entry = { key: whole, answer: load(), until: Infinity };
+      entry.answer.then(
+        () => { entry.until = performance.now() + this.lifetime(performance.now() - begin); },
+        () => { entry.until = 0; });
+      this.#entry = entry;
+    }
+    return this.#entry.answer;
+  }
+}
+
+/** Makes every cache read again. */
+export function clearCaches() {
+  generation += 1;
 }
 
 /**

@@ -2,13 +2,14 @@
 
 import { actors } from "./actors.js";
 import * as api from "./api.js";
-import { badge, byId, h, show } from "./dom.js";
+import { byId, h, show } from "./dom.js";
 import { events } from "./events.js";
 import { keys } from "./keys.js";
 import { overview } from "./overview.js";
 import { kinds, schedules } from "./plans.js";
 import { rights } from "./rights.js";
 import { tasks } from "./tasks.js";
+import { badge } from "./words.js";
 import { workers } from "./workers.js";
 
 /**
@@ -19,8 +20,9 @@ import { workers } from "./workers.js";
  * @property {any} status the answer of `/v1/status`
  * @property {any[]} members the nodes
  * @property {number} now the time of the cluster in milliseconds
- * @property {(done: string, action: () => Promise<unknown>) => Promise<void>} act runs an action and tells its result
+ * @property {typeof act} act runs an action and tells its result
  * @property {(address: string) => void} go opens another view
+ * @property {() => Promise<void>} refresh shows the view again at once
  */
 /** @typedef {(context: Context) => Promise<import("./dom.js").Parts>} View */
 
@@ -39,6 +41,8 @@ let turn = 0;
 let timer;
 /** Time for which the result of an action is shown, in milliseconds. */
 const TOLD_FOR = 15_000;
+/** The same time for a failure. A long replay may fail while the user is away. */
+const FAILED_FOR = 120_000;
 
 /** The result of the last action. */
 let told = { text: "", isBad: false, at: 0 };
@@ -61,27 +65,26 @@ function place() {
   return { name: Object.hasOwn(VIEWS, name) ? name : "overview", path: rest, query: new URLSearchParams(query) };
 }
 
-/** @param {string} done @param {() => Promise<unknown>} action */
+/** @param {string | (() => string)} done @param {() => Promise<unknown>} action */
 async function act(done, action) {
   try {
     await action();
-    told = { text: done, isBad: false, at: Date.now() };
+    told = { text: typeof done === "string" ? done : done(), isBad: false, at: Date.now() };
   } catch (error) {
-    told = { text: reason(error), isBad: true, at: Date.now() };
+    told = { text: api.reason(error), isBad: true, at: Date.now() };
   }
+  api.clearCaches();
   notify();
   await refresh();
 }
-
-const reason = (/** @type {unknown} */ error) => (error instanceof Error ? error.message : String(error));
 
 /** Shows the messages above the view. @param {string} [problem] */
 function notify(problem) {
   const moved = api.hasMoved() &&
     h("p", { class: "odd" }, `⚠ ${location.host} did not answer. This page now reads from ${api.where()}. `,
       h("a", { href: api.address() }, "Open it there"));
-  const result = Date.now() - told.at < TOLD_FOR && h("p", { class: told.isBad ? "bad" : "good" },
-    `${told.isBad ? "✕" : "✓"} ${told.text}`);
+  const result = Date.now() - told.at < (told.isBad ? FAILED_FOR : TOLD_FOR) &&
+    h("p", { class: told.isBad ? "bad" : "good" }, `${told.isBad ? "✕" : "✓"} ${told.text}`);
   show(byId("notice"), [moved, problem && h("p", { class: "bad" }, `✕ ${problem}`), result]);
 }
 
@@ -128,13 +131,15 @@ async function refresh() {
     if (mine !== turn) return;
     head(status, members);
     notify();
-    const parts = await VIEWS[name][1]({ path, query, status, members, now, act, go });
+    const parts = await VIEWS[name][1]({ path, query, status, members, now, act, go, refresh });
     if (mine !== turn) return;
     show(byId("main"), parts);
+    byId("main").classList.remove("stale");
   } catch (error) {
     if (mine !== turn) return;
     if (error instanceof api.Refused && error.status === 401) return login(error.message);
-    notify(reason(error));
+    notify(`${api.reason(error)}. The view below is not up to date.`);
+    byId("main").classList.add("stale");
   }
   if (!document.hidden) timer = setTimeout(refresh, EVERY);
 }
@@ -158,11 +163,17 @@ byId("login-form").onsubmit = (event) => {
 // Without a token there is nothing to show.
 byId("login").oncancel = (event) => event.preventDefault();
 
+// The address names the view, so this link must not change it.
+byId("skip").onclick = (event) => {
+  event.preventDefault();
+  byId("main").focus();
+};
+
 addEventListener("hashchange", () => {
   // A filter changes only the parameters, and the focus stays where it is.
   if (navigate()) {
     show(byId("main"), h("p", { class: "dim" }, "Loading …"));
-    byId("main").focus();
+    byId("main").focus({ preventScroll: true });
   }
   void refresh();
 });

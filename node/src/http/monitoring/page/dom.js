@@ -1,4 +1,4 @@
-// Elements, made from data without any HTML text, and the words for times and states.
+// Elements, made from data without any HTML text, and the parts that several views share.
 
 /** @typedef {Node | string | number | null | undefined | false} Part */
 /** @typedef {Part | Part[]} Parts */
@@ -23,7 +23,7 @@ function fill(element, attributes, parts) {
     }
   }
   for (const part of parts.flat()) {
-    if (part !== false && part !== null && part !== undefined) {
+    if (part !== false && part !== "" && part !== null && part !== undefined) {
       element.append(part instanceof Node ? part : String(part));
     }
   }
@@ -83,6 +83,7 @@ function patch(old, wanted) {
     if (present instanceof Element && node instanceof Element && isSame(present, node)) {
       // A form that a user edits stays as it was opened.
       if (present.hasAttribute("data-own")) return;
+      patchField(present, node);
       for (const { name } of [...present.attributes]) {
         // A user opens and closes details.
         if (!node.hasAttribute(name) && name !== "open") present.removeAttribute(name);
@@ -99,6 +100,17 @@ function patch(old, wanted) {
     } else present.replaceWith(node);
   });
   while (old.childNodes.length > nodes.length) old.lastChild?.remove();
+}
+
+/**
+ * Updates a field of a form if the view gives it another value. Browsers ignore the attribute after a user's input.
+ * @param {Element} old
+ * @param {Element} wanted
+ */
+function patchField(old, wanted) {
+  const [value, isSelected] = [wanted.getAttribute("value") ?? "", wanted.hasAttribute("selected")];
+  if (old instanceof HTMLInputElement && old.defaultValue !== value) old.value = value;
+  if (old instanceof HTMLOptionElement && old.defaultSelected !== isSelected) old.selected = isSelected;
 }
 
 /**
@@ -143,7 +155,52 @@ export const section = (title, ...parts) => h("section", {}, h("h2", {}, title),
  * Returns a paragraph of minor importance.
  * @param {string} text
  */
-export const remark = (text) => h("p", { class: "dim" }, text);
+export const remark = (text) => h("p", { class: "dim" }, prose(text));
+
+/** Returns a text in which the parts between backticks are code. @param {string} text */
+export const prose = (text) => text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? h("code", {}, part) : part));
+
+/** Returns the sentence for a route that the node lacks. @param {string} job such as "list events" */
+export const tooOld = (job) => h("p", { class: "odd" }, `⚠ This node runs an older release, which cannot ${job}.`);
+
+/**
+ * Returns a text with its lines and spaces.
+ * @param {string} label the name for screen readers
+ * @param {string} text
+ * @param {"tail"} [look] shows the end of a long text first
+ */
+export const block = (label, text, look) => h("pre", { class: look, tabindex: 0, "aria-label": label }, text);
+
+/** Returns the values that are set, each with its name. @param {[string, Parts][]} all */
+export const facts = (all) => h("dl", { class: "facts" },
+  all.map(([name, value]) => Boolean(value) && h("div", {}, h("dt", {}, name), h("dd", {}, value))));
+
+/** Returns a progress bar with a text. @param {number | null} fraction from 0 to 1, if known @param {string} text */
+export const progress = (fraction, text) => h("div", { class: "progress" },
+  typeof fraction === "number" &&
+    [h("progress", { value: fraction, "aria-label": "Progress" }), h("span", {}, `${Math.floor(fraction * 100)} %`)],
+  h("span", { class: "dim" }, text));
+
+/**
+ * Returns a link that is one of several choices.
+ * @param {string} text
+ * @param {string} href
+ * @param {boolean} isChosen
+ */
+export const chip = (text, href, isChosen) => h("a", { class: "chip", href, "aria-current": isChosen && "true" }, text);
+
+/** @param {string} id */
+export const taskLink = (id) => h("a", { class: "whole", href: `#/tasks/${id}` }, id);
+
+/**
+ * Returns the address of a view, with the parameters that are set.
+ * @param {string} view
+ * @param {Record<string, string | null | undefined>} parameters
+ */
+export function address(view, parameters) {
+  const set = Object.entries(parameters).flatMap(([name, value]) => (value ? [[name, value]] : []));
+  return set.length ? `#/${view}?${new URLSearchParams(set)}` : `#/${view}`;
+}
 
 /**
  * Returns the links to the first and the next page of a list, if it has other pages.
@@ -157,42 +214,6 @@ export function pages(view, query, name, next) {
     h("a", { href: `${view}?${new URLSearchParams({ ...Object.fromEntries(query), [name]: position })}` }, text);
   const links = [query.get(name) && link("First page", ""), next && link("Next page", next)];
   return links.some(Boolean) && h("p", { class: "row" }, links);
-}
-
-/**
- * Returns a duration in words.
- * @param {number | null | undefined} ms
- */
-export function span(ms) {
-  if (ms === null || ms === undefined) return "–";
-  const seconds = Math.max(0, ms) / 1000;
-  if (seconds < 10) return `${seconds.toFixed(1)} s`;
-  if (seconds < 120) return `${Math.round(seconds)} s`;
-  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
-  if (seconds < 172800) return `${Math.round(seconds / 3600)} h`;
-  return `${Math.round(seconds / 86400)} days`;
-}
-
-/**
- * Returns a date in the form and the time zone of the user.
- * @param {string} text
- */
-export const date = (text) => new Date(text).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
-
-/** @type {Record<string, [string, string]>} */
-const STATES = {
-  pending: ["○", "dim"], assigned: ["▶", "odd"], done: ["✓", "good"], failed: ["✕", "bad"], lost: ["?", "bad"],
-  cancelled: ["⊘", "dim"], alive: ["●", "good"], suspect: ["◐", "odd"], unreachable: ["✕", "bad"], left: ["○", "dim"],
-  master: ["★", "good"], open: ["●", "good"], paused: ["❚❚", "odd"], draining: ["↓", "odd"], drained: ["↓", "odd"],
-};
-
-/**
- * Returns a state as a symbol and a word.
- * @param {string | undefined} state
- */
-export function badge(state = "unknown") {
-  const [symbol, colour] = STATES[state] ?? ["·", "dim"];
-  return h("span", { class: colour }, h("span", { "aria-hidden": "true" }, `${symbol} `), state);
 }
 
 /**

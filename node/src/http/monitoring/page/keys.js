@@ -1,68 +1,132 @@
 // The tree of keys, and one key to edit.
 
-import { ask, enc, may, own, read } from "./api.js";
-import { button, field, h, section, span, table } from "./dom.js";
+import { Cached, ask, clearCaches, enc, may, optional, own, read } from "./api.js";
+import { address, button, field, h, pages, remark, section, table, tooOld } from "./dom.js";
+import { counted, shortened, span } from "./words.js";
 
-/** Maximum number of keys that one view reads. */
+/**
+ * @typedef {{key: string, revision: number, session?: string, expires_ms?: number}} Key
+ * @typedef {{name: string, keys: number, is_lower_bound: boolean, key?: Key}} Entry a folder or a key
+ * @typedef {{entries: Entry[], next: string | null}} Page
+ * @typedef {{folders: Page, keys: Page, isOlder: boolean, at: number}} Level
+ */
+
+/** Number of entries that fill a page. */
 const PAGE = 500;
-
+/** Maximum number of requests for one page. */
+const REQUESTS_MAX = 20;
+/** Time limit for one request, in milliseconds. The node counts for half of it. */
+const COUNTING = 30_000;
 /** Maximum number of characters of a value in the history. */
 const SHOWN = 200;
 
+/** @type {Cached<Level>} The node visits every key that it counts. */
+const cached = new Cached(5000, 600_000);
+
 /** @type {import("./app.js").View} */
 export async function keys(context) {
-  const { query, now } = context;
+  const { query, now, go, refresh } = context;
   const prefix = query.get("prefix") ?? own().prefix;
-  const [chosen, after] = [query.get("key"), query.get("after") ?? ""];
-  const [page, { sessions }] = await Promise.all([
-    read(`/v1/kv?keys_only&limit=${PAGE}&prefix=${enc(prefix)}&after=${enc(after)}`), read("/v1/sessions?limit=1000"),
+  const [chosen, after, foldersAfter] = ["key", "after", "folders"].map((name) => query.get(name) ?? "");
+  const [level, { sessions }] = await Promise.all([
+    cached.read(JSON.stringify([prefix, after, foldersAfter]), () => readLevel(prefix, after, foldersAfter)),
+    read("/v1/sessions?limit=1000"),
   ]);
   /** @type {Map<string, string>} */
   const labels = new Map(sessions.map((/** @type {any} */ session) => [session.session, session.label]));
-  /** @type {Map<string, any[]>} The keys below each folder. A key that ends here is a folder of its own. */
-  const folders = new Map();
-  for (const key of page.keys) {
-    const slash = key.key.indexOf("/", prefix.length);
-    const name = slash < 0 ? key.key : key.key.slice(0, slash + 1);
-    folders.set(name, [...(folders.get(name) ?? []), key]);
-  }
-  const link = (/** @type {Record<string, string>} */ changes) =>
-    `#/keys?${new URLSearchParams({ prefix, ...changes })}`;
-  const rows = [...folders].map(([name, below]) => {
-    const [key] = below;
-    const shown = name.slice(prefix.length) || name;
-    if (name !== key.key || below.length > 1) {
-      const number = below.length === 1 ? "1 key" : `${below.length} keys`;
-      return [h("a", { href: link({ prefix: name }) }, `▸ ${shown}`), number, "–", "–"];
-    }
-    return [
-      h("a", { href: link({ key: name }), "aria-current": name === chosen && "true" }, shown),
-      `revision ${key.revision}`, owner(key, labels), left(key, now),
-    ];
-  });
-  const parts = prefix.split("/").filter(Boolean);
-  const trail = parts.map((part, place) => {
-    const path = `${parts.slice(0, place + 1).join("/")}/`;
-    return h("a", { href: link({ prefix: prefix.startsWith(path) ? path : prefix }) }, ` ${part} /`);
-  });
-  const last = page.keys.at(-1)?.key;
-  const open = (/** @type {Event} */ event) => context.go(link({ key: field(event, "key") }));
+  const link = (/** @type {string} */ key) => address("keys", { prefix, after, folders: foldersAfter, key });
+  const short = (/** @type {string} */ name) => name.slice(prefix.lastIndexOf("/") + 1) || name;
+  const folders = level.folders.entries.filter(({ key }) => !key).map((folder) => h("li", {},
+    h("a", { href: address("keys", { prefix: folder.name }) }, `▸ ${short(folder.name)}`), " ",
+    h("span", { class: "dim whole" }, folder.is_lower_bound && "at least ", counted(folder.keys, "key"))));
+  const rows = level.keys.entries.flatMap(({ key }) => key ?? []).map((key) => [
+    h("a", { href: link(key.key), "aria-current": key.key === chosen && "true" }, short(key.key)),
+    key.revision, owner(key, labels), left(key, now),
+  ]);
+  const folderPages = pages("#/keys", query, "folders", level.folders.next);
+  const keyPages = pages("#/keys", query, "after", level.keys.next);
   return [
     h("h1", {}, "Keys"),
-    h("nav", { "aria-label": "Folders" }, h("a", { href: link({ prefix: own().prefix }) }, "All keys /"), trail),
-    h("form", { class: "row", onsubmit: open },
-      h("label", {}, "Open or create a key", h("input", { name: "key", required: true, placeholder: `${prefix}name` })),
-      h("button", {}, "Open")),
+    h("div", { class: "row spread" }, trail(prefix),
+      h("form", { class: "row", onsubmit: (/** @type {Event} */ event) => go(link(field(event, "key"))) },
+        h("input", { name: "key", required: true, placeholder: `${prefix}name`, "aria-label": "Key" }),
+        h("button", {}, "Open or create"))),
     chosen && await editor(context, chosen, labels),
-    h("section", {}, table(["Key", "Content", "Owner", "Time left"], rows, "No keys here."),
-      page.more && h("a", { href: link({ after: last }) }, "More keys")),
+    level.isOlder && tooOld("count large folders"),
+    (folders.length > 0 || folderPages) && section("Folders", h("ul", { class: "folders" }, folders), folderPages),
+    (rows.length > 0 || !folders.length || keyPages) && h("section", {},
+      table(["Key", "Revision", "Owner", "Time left"], rows, `No keys ${keyPages ? "on this page" : "here"}.`),
+      keyPages),
+    h("div", { class: "row" }, button("Refresh", () => { clearCaches(); void refresh(); }),
+      remark(`Read ${Math.round((performance.now() - level.at) / 1000)} s ago.`)),
   ];
 }
 
-/** @param {any} key @param {Map<string, string>} labels */
+/** Returns the links to a folder and to those above it. @param {string} prefix */
+function trail(prefix) {
+  const top = own().prefix;
+  const parts = prefix.slice(top.length).match(/[^/]*\/|[^/]+/g) ?? [];
+  const links = parts.flatMap((part, place) =>
+    [" › ", h("a", { href: address("keys", { prefix: top + parts.slice(0, place + 1).join("") }) }, part)]);
+  return h("nav", { "aria-label": "Folders" }, h("a", { href: "#/keys" }, top || "All keys"), links);
+}
+
+/**
+ * Reads one level. If it has several pages, its folders are read separately, so that none is hidden behind many keys.
+ * @param {string} prefix
+ * @param {string} after the position among all entries
+ * @param {string} foldersAfter the position among the folders
+ * @returns {Promise<Level>}
+ */
+async function readLevel(prefix, after, foldersAfter) {
+  const list = (/** @type {string} */ only) => (/** @type {string} */ from) =>
+    read(`/v1/folders?limit=${PAGE}&prefix=${enc(prefix)}${from && `&after=${enc(from)}`}${only}`, COUNTING);
+  const all = await optional(filled(after, list("")));
+  if (!all) {
+    const page = await filled(after, (from) => groupKeys(prefix, from));
+    return { folders: { ...page, next: null }, keys: page, isOlder: true, at: performance.now() };
+  }
+  const folders = after || all.next ? await filled(foldersAfter, list("&folders_only")) : all;
+  return { folders, keys: all, isOlder: false, at: performance.now() };
+}
+
+/** Joins short pages to a full one. @param {string} after @param {(after: string) => Promise<Page>} readPage */
+async function filled(after, readPage) {
+  let page = await readPage(after);
+  for (let request = 1; page.next && page.entries.length < PAGE && request < REQUESTS_MAX; request += 1) {
+    const { entries, next } = await readPage(page.next);
+    page = { entries: [...page.entries, ...entries], next };
+  }
+  return page;
+}
+
+/**
+ * Makes a page of a level from a page of keys, for a node that cannot list folders.
+ * @param {string} prefix
+ * @param {string} after
+ * @returns {Promise<Page>}
+ */
+async function groupKeys(prefix, after) {
+  /** @type {{keys: Key[], more: boolean}} */
+  const page = await read(`/v1/kv?keys_only&limit=${PAGE}&prefix=${enc(prefix)}&after=${enc(after)}`);
+  /** @type {Entry[]} */
+  const entries = [];
+  for (const key of page.keys) {
+    const [folder, previous] = [key.key.slice(0, key.key.indexOf("/", prefix.length) + 1), entries.at(-1)];
+    if (previous?.name === folder) previous.keys += 1;
+    else entries.push({ name: folder || key.key, keys: 1, is_lower_bound: false, key: folder ? undefined : key });
+  }
+  const last = entries.at(-1);
+  if (!last || !page.more) return { entries, next: null };
+  last.is_lower_bound = !last.key;
+  // The highest character skips the rest of a folder.
+  return { entries, next: last.key ? last.name : `${last.name}\u{10ffff}` };
+}
+
+/** @param {Key} key @param {Map<string, string>} labels */
 const owner = (key, labels) => (key.session ? `${labels.get(key.session) ?? ""} ${key.session}` : "–");
 
-/** @param {any} key @param {number} now */
+/** @param {Key} key @param {number} now */
 const left = (key, now) => (key.expires_ms === undefined ? "–" : span(key.expires_ms - now));
 
 /**
@@ -120,7 +184,7 @@ async function history(path) {
   const rows = changes.map((/** @type {any} */ change) => [
     String(change.revision),
     change.deleted ?? (change.created === change.revision ? "created" : "written"),
-    change.value?.length > SHOWN ? `${change.value.slice(0, SHOWN)}…` : change.value ?? "–",
+    shortened(change.value ?? "–", SHOWN),
   ]);
   return [
     h("h3", {}, "History"), table(["Revision", "Change", "Value"], rows, ""),

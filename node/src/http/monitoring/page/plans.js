@@ -1,7 +1,8 @@
 // Schedules, kinds of task, and limits.
 
 import { change, enc, may, read } from "./api.js";
-import { badge, button, date, h, section, span, table } from "./dom.js";
+import { button, h, section, table, taskLink } from "./dom.js";
+import { badge, date, number, relative, span } from "./words.js";
 
 /** @type {import("./app.js").View} */
 export async function schedules({ act }) {
@@ -14,8 +15,8 @@ export async function schedules({ act }) {
     return [
       schedule.name, schedule.kind,
       schedule.cron ? `${schedule.cron} (${schedule.zone})` : `every ${span(schedule.every_ms)}`,
-      schedule.is_paused ? badge("paused") : schedule.next[0] ? date(schedule.next[0]) : "–",
-      schedule.last_task ? h("a", { href: `#/tasks/${schedule.last_task}` }, schedule.last_task) : "–",
+      schedule.is_paused ? badge("paused") : schedule.next[0] ? next(schedule.next[0]) : "–",
+      schedule.last_task ? taskLink(schedule.last_task) : "–", skipped(schedule),
       may("operator") ? [
         verb("run", "Run now", "was started"), " ",
         schedule.is_paused ? verb("resume", "Resume", "is resumed") : verb("pause", "Pause", "is paused"),
@@ -24,8 +25,23 @@ export async function schedules({ act }) {
   });
   return [
     h("h1", {}, "Schedules"),
-    h("section", {}, table(["Name", "Kind", "Dates", "Next", "Last task", "Action"], rows, "There is no schedule.")),
+    h("section", {},
+      table(["Name", "Kind", "Dates", "Next", "Last task", "Skipped", "Action"], rows, "There is no schedule.")),
   ];
+}
+
+/** @param {string} text */
+const next = (text) => [relative(text), h("small", {}, date(text))];
+
+/** @type {Record<string, string>} The reasons why a schedule skips a date. */
+const SKIPS = {
+  overlap: "the last task had not ended", missed: "the cluster was down or full", draining: "the kind was draining",
+};
+
+/** @param {{skipped: number, skipped_by?: Record<string, number>}} schedule */
+function skipped({ skipped: all, skipped_by: reasons = {} }) {
+  const why = Object.keys(reasons).filter((name) => reasons[name]).map((name) => SKIPS[name] ?? name);
+  return all ? [h("span", { class: "odd" }, number(all)), h("small", {}, why.join("; "))] : "–";
 }
 
 /** @type {import("./app.js").View} */
@@ -39,7 +55,8 @@ export async function kinds({ act }) {
       (kind.state === "open" ? verb("pause", "Pause", "is paused") : verb("resume", "Resume", "is resumed"));
     return [
       h("a", { href: `#/tasks?kind=${enc(kind.kind)}` }, kind.kind),
-      badge(kind.state), kind.pending, kind.assigned, kind.nodes, may("operator") ? action() : "–",
+      badge(kind.state), number(kind.pending), number(kind.assigned),
+      kind.nodes || h("span", { class: "bad" }, "✕ none"), may("operator") ? action() : "–",
     ];
   });
   return [

@@ -1,8 +1,9 @@
 // Locks, elections and the other rights: who holds them, with which fence, and who waits.
 
 import { enc, read } from "./api.js";
-import { h, section, span, table } from "./dom.js";
+import { chip, h, section, table } from "./dom.js";
 import { shards } from "./shards.js";
+import { span } from "./words.js";
 
 /** Maximum number of waiting claims that are shown. */
 const WAITERS = 100;
@@ -38,10 +39,10 @@ export async function rights(context) {
   return [
     h("h1", {}, "Locks and elections"),
     h("div", { class: "row" }, ["", ...Object.keys(PATHS), "shards"].map((word) =>
-      h("a", { class: "chip", href: link({ kind: word }), "aria-current": word === chosen && "true" }, word || "all"))),
+      chip(word || "all", link({ kind: word }), word === chosen))),
     name && only && await holders(only, name, who),
     chosen !== "shards" &&
-      h("section", {}, table(["Name", "Kind", "Holder", "Fence", "Waiting", "Items"], rows, "No right is in use.")),
+      h("section", {}, table(["Name", "Kind", "Holder", "Fence", "Waiting", "Items"], rows, "None is in use.")),
     ...(only ? [] : await shards(context, who)),
   ];
 }

@@ -1,7 +1,8 @@
 // Sets of shards, and the members that hold them. They are part of the view of the rights.
 
 import { Refused, enc, fitsPath, read } from "./api.js";
-import { badge, h, pages, remark, section, table } from "./dom.js";
+import { h, pages, remark, section, table } from "./dom.js";
+import { badge } from "./words.js";
 
 /** The first cluster version that has shards and actors. */
 export const SINCE = 6;

@@ -1,47 +1,49 @@
 // The workers: a lane for each slot of a node, with the attempts of the last minute, and the workers outside of nodes.
 
 import { change, enc, may, read } from "./api.js";
-import { badge, button, h, s, span, table } from "./dom.js";
+import { LOOKS, attemptsOf } from "./attempts.js";
+import { fitting, scale } from "./charts.js";
+import { button, h, remark, s, table, taskLink } from "./dom.js";
+import { badge, span } from "./words.js";
 
 /** Time that the lanes show, in milliseconds. */
 const SPAN = 60_000;
+/** Maximum number of tasks that are read for each group of states. */
+const TASKS_MAX = 200;
 const LANE = 22;
 /** Maximum number of shown lanes of one node. */
 const LANES_MAX = 32;
 /** Maximum number of shown kinds of one outside worker. */
 const KINDS_MAX = 5;
 
-/** @typedef {{task: string, kind: string, from: number, until: number | null, end: string}} Run */
-/** @type {Record<string, [string, string]>} The class and the symbol for the end of an attempt. */
-const ENDS = {
-  done: ["ok", "✓"], failed: ["fail", "✕"], released: ["again", "↻"], cancelled: ["again", "⊘"], running: ["run", "▶"],
-};
+/** @typedef {import("./attempts.js").Attempt & {task: string, kind: string}} Run */
 
 /** @type {import("./app.js").View} */
 export async function workers({ members, now, act }) {
   // Behind a backlog, the newest tasks are all still waiting. So each group of states has a list of its own.
   const states = ["pending", "assigned", "done,failed,cancelled,lost"];
-  const pages = await Promise.all(states.map((state) => read(`/v1/tasks?state=${state}&newest&limit=200`)));
+  const pages = await Promise.all(states.map((state) => read(`/v1/tasks?state=${state}&newest&limit=${TASKS_MAX}`)));
   const outside = await read("/v1/workers?limit=200");
   const tasks = new Map(pages.flatMap((page) => page.tasks).map((task) => [task.id, task]));
   /** @type {Map<string, Run[]>} */
   const runs = new Map();
   for (const task of tasks.values()) {
-    for (const [node, run] of attempts(task)) {
-      if (run.until === null || run.until > now - SPAN) runs.set(node, [...(runs.get(node) ?? []), run]);
+    for (const attempt of attemptsOf(task).filter(({ until }) => until === null || until > now - SPAN)) {
+      runs.set(attempt.node, [...(runs.get(attempt.node) ?? []), { ...attempt, task: task.id, kind: task.kind }]);
     }
   }
   const nodes = members.filter((member) => member.slots !== undefined);
   return [
     h("h1", {}, "Workers"),
-    h("p", { class: "dim" }, "The newest attempts of the last minute: ▶ runs, ✓ done, ✕ failed, ↻ taken back, ⊘ cancelled."),
+    remark(`The last minute, with at most ${TASKS_MAX} ended tasks: ` +
+      "▶ running, ✓ done, ✕ failed, ↻ taken back, ⊘ cancelled."),
     nodes.length === 0 && h("p", {}, "No node runs tasks at the moment."),
     nodes.map((member) => worker(member, runs.get(member.node) ?? [], now, act)),
     outside.workers.length > 0 && h("section", {},
       h("h2", {}, "Outside workers"),
-      table(["Name", "Node", "State", "Running", "Kinds", "Order"],
+      table(["Name", "Node", "State", "Running", "Kinds", "Action"],
         outside.workers.map((/** @type {any} */ one) => row(one, act))),
-      outside.next && h("p", { class: "dim" }, "There are more: `tenure worker ls` lists all.")),
+      outside.next && remark("There are more: `tenure worker ls` lists all.")),
   ].flat();
 }
 
@@ -67,28 +69,6 @@ function order(id, name, isDrained, act) {
 }
 
 /**
- * Returns the attempts in the history of a task, each with its node.
- * @param {any} task
- * @returns {[string, Run][]}
- */
-function attempts(task) {
-  const begins = task.history.filter((/** @type {any} */ event) => event.event === "assigned");
-  return begins.map((/** @type {any} */ begin) => {
-    const isEnd = (/** @type {any} */ event) =>
-      ["done", "failed", "released", "cancelled"].includes(event.event) && event.at_ms >= begin.at_ms &&
-      (event.attempt === begin.attempt || event.attempt === 0);
-    const end = task.history.find(isEnd);
-    const until = end?.at_ms ?? task.ended_ms ?? null;
-    /** @type {Run} */
-    const run = {
-      task: task.id, kind: task.kind, from: begin.at_ms, until,
-      end: end?.event ?? (until === null ? "running" : "done"),
-    };
-    return [begin.node, run];
-  });
-}
-
-/**
  * @param {any} member
  * @param {Run[]} runs
  * @param {number} now
@@ -104,8 +84,9 @@ function worker(member, runs, now, act) {
       order(member.node, member.label, member.is_drained, act)),
     member.failing && h("p", { class: "odd" }, `⚠ ${member.failing.kind} fails here: ${member.failing.last_failure}`),
     lanes(member, runs, now),
+    scale([0, 0.25, 0.5, 0.75, 1].map((at) => ({ at, text: at < 1 ? `−${span(SPAN * (1 - at))}` : "now" }))),
     h("p", {}, running.length ? "Runs " : "Idle.", running.flatMap((run, place) => [
-      place > 0 && " · ", h("a", { href: `#/tasks/${run.task}` }, run.task), ` ${run.kind} (${span(now - run.from)})`,
+      place > 0 && " · ", taskLink(run.task), ` ${run.kind} (${span(now - run.from)})`,
     ])));
 }
 
@@ -119,15 +100,13 @@ function lanes(member, runs, now) {
     const until = run.until ?? now;
     free[lane] = run.until ?? Infinity;
     const from = Math.max(run.from, now - SPAN);
-    const [look, symbol] = ENDS[run.end] ?? ENDS.running;
+    const [look, symbol] = LOOKS[run.state] ?? LOOKS.running;
     const text = `${symbol} ${run.task} ${run.kind}`;
-    // About the width of the bar in pixels.
-    const room = ((until - from) / SPAN) * innerWidth;
     return s("svg", {
       x: `${(1 - (now - from) / SPAN) * 100}%`, y: lane * LANE + 2, height: LANE - 4,
       width: `${Math.max(0.3, ((until - from) / SPAN) * 100)}%`,
     }, s("title", {}, `${text}, ${span(until - run.from)}`), s("rect", { class: look, width: "100%", height: "100%" }),
-    room > 16 && s("text", { x: 4, y: 13 }, room > 40 ? text : symbol));
+    s("text", { x: 4, y: 13 }, fitting((until - from) / SPAN, [text, `${symbol} ${run.task}`, symbol])));
   });
   return s("svg", {
     class: "chart", height: free.length * LANE, role: "img",

@@ -1,0 +1,171 @@
+// Dead tasks in groups with the same kind and error, and the replay of a group.
+//
+// The cluster replays each task once. So a replay that was interrupted can simply be started again.
+
+import { Cached, Refused, change, enc, may, optional, read, reason } from "./api.js";
+import { sum } from "./charts.js";
+import { address, button, h, pages, progress, remark, table, taskLink } from "./dom.js";
+import { inputOf } from "./payload.js";
+import { badge, counted, number, shortened, span } from "./words.js";
+
+/**
+ * @typedef {{kind: string, state: string, pattern: string, example: string, tasks: string[], ended_ms: number}} Group
+ * @typedef {{groups: Group[], next: string | null}} Groups
+ * @typedef {{total: number, replayed: number, expired: number, isStopped: boolean}} Replay
+ * @typedef {import("./app.js").Context} Context
+ */
+
+export const LOST_WARNING = "A lost task may have run already, and was submitted to run at most once.";
+const ORDER_WARNING = "Replay the tasks that they need first. Otherwise they run without those results.";
+
+/** Maximum number of shown groups. */
+const GROUPS_MAX = 50;
+/** Maximum number of shown tasks of a group. Each needs a request for its input. */
+const TASKS_MAX = 10;
+/** Maximum length of a shown input, in characters. */
+const INPUT_MAX = 200;
+/** Maximum number of requests for groups. Each covers up to 10,000 tasks. */
+const REQUESTS_MAX = 20;
+/** Number of tasks that one request replays. The node reads their inputs and writes them again. */
+const BATCH = 100;
+
+/** @type {Cached<Groups | null>} */
+const cached = new Cached(3000, 60_000);
+/** @type {Replay | null} The replay in progress. It continues while the user looks at other views. */
+let running = null;
+
+/**
+ * Returns the groups, or null if the node lacks the route.
+ * @param {Context} context
+ * @param {string} kind empty for all kinds
+ */
+export async function deadGroups(context, kind) {
+  const { query } = context;
+  const after = query.get("after");
+  const found = await cached.read(`${after} ${kind}`, () => optional(readGroups(kind, after)));
+  if (!found) return null;
+  const { groups, next } = found;
+  const total = counted(sum(groups.map(({ tasks }) => tasks.length)), "dead task");
+  const from = Number(query.get("from")) || 0;
+  const items = await Promise.all(groups.slice(from, from + GROUPS_MAX).map((group) => item(context, group)));
+  return [
+    running && status(running),
+    h("section", {},
+      h("h2", {}, groups.length || next ? `${total} in ${counted(groups.length, "group")}` : "No dead tasks"),
+      remark("A task is dead if it failed for good or was lost, until it is replayed or its record expires."),
+      h("ul", { class: "items" }, items),
+      pages("#/tasks", query, "from", from + GROUPS_MAX < groups.length ? String(from + GROUPS_MAX) : null),
+      next && h("p", { class: "odd" }, `⚠ These are the dead tasks up to ${next}. `,
+        h("a", { href: address("tasks", { state: "dead", kind, after: next }) }, "Show later ones"))),
+  ];
+}
+
+/**
+ * Reads pages of groups, and merges them.
+ * @param {string} kind
+ * @param {string | null} next
+ * @returns {Promise<Groups>}
+ */
+async function readGroups(kind, next) {
+  /** @type {Map<string, Group>} */
+  const merged = new Map();
+  for (let request = 0; request < REQUESTS_MAX; request += 1) {
+    /** @type {Groups} */
+    const page = await read(`/v1/tasks:dead?after=${enc(next || "t0")}${kind && `&kind=${enc(kind)}`}`);
+    for (const group of page.groups) {
+      const key = keyOf(group);
+      const { tasks = [], ended_ms: ended = 0 } = merged.get(key) ?? {};
+      merged.set(key, { ...group, tasks: tasks.concat(group.tasks), ended_ms: Math.max(ended, group.ended_ms) });
+    }
+    next = page.next;
+    if (!next) break;
+  }
+  return { groups: [...merged.values()].sort((one, other) => other.tasks.length - one.tasks.length), next };
+}
+
+/** @param {Group} group */
+const keyOf = ({ state, kind, pattern }) => JSON.stringify([state, kind, pattern]);
+
+/** @param {Context} context @param {Group} group */
+async function item(context, group) {
+  const { query, now } = context;
+  const { kind, state, tasks } = group;
+  const isOpen = query.get("group") === keyOf(group);
+  const toggle = address("tasks", { ...Object.fromEntries(query), before: "", group: isOpen ? "" : keyOf(group) });
+  const newest = tasks[tasks.length - 1];
+  const label = `Replay ${tasks.length > 1 ? `all ${number(tasks.length)}` : newest}`;
+  return h("li", { "data-key": keyOf(group) },
+    h("strong", {}, counted(tasks.length, "task")),
+    h("div", {},
+      h("p", { class: "error" }, (tasks.length > 1 && group.pattern) || group.example || "No error was reported."),
+      tasks.length > 1 && group.pattern.includes("…") && h("small", {}, `such as ${group.example}`),
+      h("small", {}, badge(state), ` · ${kind} · `, now > 0 && `last ${span(now - group.ended_ms)} ago · `,
+        "newest ", taskLink(newest), " · ",
+        h("a", { class: "whole", href: toggle }, `${isOpen ? "Hide" : "Show"} inputs`)),
+      isOpen && await inputs(group, query)),
+    may("submitter") && !running && button(label, () => start(context, group)));
+}
+
+/** Returns one page of the tasks of a group, newest first. @param {Group} group @param {URLSearchParams} query */
+async function inputs({ kind, tasks }, query) {
+  const before = tasks.indexOf(query.get("before") ?? "");
+  const rest = before > 0 ? tasks.slice(0, before) : tasks;
+  const shown = rest.slice(-TASKS_MAX).reverse();
+  const rows = await Promise.all(shown.map(async (id) => {
+    const { text, note } = await inputOf(id, kind);
+    return [taskLink(id), text ? h("code", {}, shortened(text, INPUT_MAX)) : note];
+  }));
+  const next = rest.length > TASKS_MAX ? shown[TASKS_MAX - 1] : null;
+  return [table(["Task", "Input"], rows), pages("#/tasks", query, "before", next)];
+}
+
+/** @param {Replay} replay */
+const status = (replay) => h("section", { class: "row spread" },
+  progress((replay.replayed + replay.expired) / replay.total, `${outcome(replay)}. Keep this tab open.`),
+  button("Stop", () => { replay.isStopped = true; }));
+
+/** @param {Replay} replay */
+const outcome = ({ total, replayed, expired }) => `${number(replayed)} of ${counted(total, "task")} replayed` +
+  (expired ? `; ${number(expired)} no longer on record` : "");
+
+/**
+ * Asks the user, and replays the tasks that the group had when it was shown.
+ * @param {Context} context
+ * @param {Group} group
+ */
+async function start({ act, refresh }, { kind, state, example, tasks }) {
+  const warning = state === "lost" ? LOST_WARNING : example.endsWith("this task needs it") ? ORDER_WARNING : "";
+  if (running || !confirm(`Replay ${counted(tasks.length, "task")} of the kind ${kind}? ${warning}`)) return;
+  const replay = { total: tasks.length, replayed: 0, expired: 0, isStopped: false };
+  running = replay;
+  void refresh();
+  await act(() => outcome(replay), async () => {
+    try {
+      // The oldest come first, because a task may wait for an older one.
+      for (let first = 0; first < tasks.length && !replay.isStopped; first += BATCH) {
+        await replayBatch(tasks.slice(first, first + BATCH), replay);
+      }
+    } catch (error) {
+      throw new Error(`${outcome(replay)}, then: ${reason(error)}. It is safe to replay the group again.`);
+    } finally {
+      running = null;
+    }
+  });
+}
+
+/** @param {string[]} tasks @param {Replay} replay */
+async function replayBatch(tasks, replay) {
+  try {
+    await change("POST", "/v1/tasks:replay", { tasks });
+    replay.replayed += tasks.length;
+  } catch (error) {
+    if (!(error instanceof Refused) || error.status < 400 || error.status >= 500) throw error;
+    // The node refuses the whole batch if the record of one task has expired or was dropped.
+    /** @type {{missing: string[]}} */
+    const { missing } = await read(`/v1/tasks?ended=${tasks.join()}`);
+    const rest = tasks.filter((id) => !missing.includes(id));
+    if (rest.length === tasks.length) throw error;
+    replay.expired += tasks.length - rest.length;
+    if (rest.length) await replayBatch(rest, replay);
+  }
+}

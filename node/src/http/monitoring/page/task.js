@@ -1,0 +1,169 @@
+// One task: its error or its progress, its input, its result, its attempts and its output.
+
+import { Refused, change, enc, may, read } from "./api.js";
+import { durationOf, timeline } from "./attempts.js";
+import { LOST_WARNING } from "./dead.js";
+import { block, button, chip, facts, h, progress, prose, remark, section, taskLink } from "./dom.js";
+import { outputOf } from "./output.js";
+import { TEXT_MAX, exitOf, indented, inputOf } from "./payload.js";
+import { badge, counted, date, relative, span } from "./words.js";
+
+/**
+ * A task as `/v1/tasks` describes it. Its field `output` has the result, or the details of a failure.
+ * @typedef {{
+ *   id: string, kind: string, state: string, is_final: boolean, attempts: number, history: TaskEvent[],
+ *   submitted_ms: number, submitted_at?: string, ended_ms?: number, ended_at?: string, not_before_at?: string,
+ *   deadline_at?: string, progress?: {fraction: number | null, text: string}, message?: string, output?: string,
+ *   output_encoding?: string, replay?: string, replay_of?: string, after?: string[], tenant?: string,
+ *   once_key: string | null, options?: TaskOptions,
+ * }} Task
+ * @typedef {{
+ *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,
+ * }} TaskEvent
+ * @typedef {{
+ *   delivery: string, retries: number, backoff_ms: number, timeout_ms: number, priority: number, keep_ms: number,
+ *   needs: Record<string, string>, limits: string[], one_per: string | null,
+ * }} TaskOptions
+ */
+/** @typedef {import("./app.js").Context} Context */
+
+/** Maximum number of attempts whose output is offered. */
+const ATTEMPTS_MAX = 20;
+
+/** @param {Context} context @param {string} id */
+export async function oneTask({ query, now, act }, id) {
+  const back = h("p", { class: "back" }, h("a", { href: "#/tasks" }, "← All tasks"));
+  /** @type {Task} */
+  let task;
+  try {
+    task = await read(`/v1/tasks/${enc(id)}`);
+  } catch (error) {
+    if (!(error instanceof Refused) || error.status !== 404) throw error;
+    return [back, h("h1", {}, id), h("section", {}, remark(error.message))];
+  }
+  const attempt = Math.min(Number(query.get("attempt")) || task.attempts, task.attempts);
+  const [why, given, printed] = await Promise.all([reasons(task), input(task), attempt > 0 && output(task, attempt)]);
+  return [
+    back,
+    h("div", { class: "row spread" },
+      h("div", {}, h("h1", {}, `${id} · ${task.kind} · `, badge(task.state)), summary(task, now)), action(task, act)),
+    task.state === "done" ? result(task) : task.is_final ? failure(task, why) : activity(task, why),
+    given,
+    task.attempts > 0 && section("Attempts", timeline(task, now)),
+    printed,
+    details(task),
+  ];
+}
+
+/** Returns the age of a task. @param {Task} task @param {number} now */
+export const submitted = (task, now) =>
+  (task.submitted_at ? relative(task.submitted_at) : `${span(now - task.submitted_ms)} ago`);
+
+/** @param {Task} task @param {number} now */
+const summary = (task, now) => h("p", { class: "dim summary" }, "Submitted ", submitted(task, now),
+  task.attempts > 0 && ` · ${task.attempts > 1 ? counted(task.attempts, "attempt") : `ran ${durationOf(task, now)}`}`,
+  task.replay_of && [" · replays ", taskLink(task.replay_of)],
+  task.replay && [" · replayed as ", taskLink(task.replay)]);
+
+/** @param {Task} task @param {Context["act"]} act */
+function action({ id, state, is_final: isFinal, replay }, act) {
+  if (!may("submitter")) return null;
+  const cancel = () => confirm(`Cancel ${id}?`) && act(`${id} is cancelled`, () =>
+    change("POST", `/v1/tasks/${enc(id)}/cancel`, { reason: "cancelled on the page" }));
+  const again = () => (state !== "lost" || confirm(`Replay ${id}? ${LOST_WARNING}`)) &&
+    act(`${id} is replayed`, () => change("POST", "/v1/tasks:replay", { tasks: [id] }));
+  if (!isFinal) return button("Cancel the task", cancel);
+  return ["failed", "lost"].includes(state) && !replay && button("Replay the task", again);
+}
+
+/** Returns the reasons for the state of a task, as sentences. @param {Task} task @returns {Promise<string[]>} */
+async function reasons(task) {
+  if (["done", "cancelled"].includes(task.state)) return [];
+  /** @type {{reasons: {text: string}[]}} */
+  const found = await read(`/v1/tasks/${enc(task.id)}/explain`)
+    .catch((error) => ({ reasons: [{ text: `the node gives no explanation: ${error.message}` }] }));
+  return found.reasons.map(({ text }) => (task.message ? text.replace(`: ${task.message}`, "") : text));
+}
+
+/** @param {Task} task @param {string[]} why */
+const activity = (task, why) => section(task.state === "pending" ? "Why it waits" : "Progress",
+  task.progress && progress(task.progress.fraction, task.progress.text), why.map((text) => h("p", {}, prose(text))));
+
+/** Returns the error of a task with its traceback. @param {Task} task @param {string[]} why */
+function failure(task, why) {
+  const message = task.message || "No reason was given.";
+  // The message repeats the end of the traceback. That of a command begins with the exit code.
+  const trace = withoutEnd(withoutEnd(traceOf(task), message), message.replace(/^.*?: /, ""));
+  const isError = task.state !== "cancelled";
+  return h("section", { class: isError && "alarm" }, h("h2", {}, isError ? "Error" : "Reason"),
+    h("p", { class: "error" }, message), trace && block("Traceback", trace, "tail"), why.map(remark));
+}
+
+/** Returns the traceback of a function, or what a command wrote to stderr. @param {Task} task */
+function traceOf({ state, output: text = "", output_encoding: encoding }) {
+  if (state === "done") return "";
+  // `tenure worker exec` runs commands for any kind.
+  const exit = exitOf(text);
+  const trace = exit ? decoded(exit.stderr || exit.stdout, exit[exit.stderr ? "stderr_encoding" : "stdout_encoding"])
+    : decoded(text, encoding);
+  return trace.slice(-TEXT_MAX).trimEnd();
+}
+
+/** Returns bytes as text, with a mark for each invalid character. @param {string} text @param {unknown} encoding */
+const decoded = (text, encoding) =>
+  (encoding === "base64" ? new TextDecoder().decode(Uint8Array.from(atob(text), (byte) => byte.charCodeAt(0))) : text);
+
+/** Returns a text without its last lines, if they are these. @param {string} text @param {string} end */
+const withoutEnd = (text, end) =>
+  (end && `\n${text}`.endsWith(`\n${end}`) ? text.slice(0, -end.length).trimEnd() : text);
+
+/** @param {Task} task */
+function result({ id, kind, output: whole = "", output_encoding: wholeEncoding }) {
+  const exit = kind === "exec" && exitOf(whole);
+  const [text, encoding] = exit ? [exit.stdout, exit.stdout_encoding] : [whole, wholeEncoding];
+  return section("Result",
+    text ? block("Result", indented(text.slice(0, TEXT_MAX))) : remark("The result is empty."),
+    encoding === "base64" && remark("The result is not text, so it is shown as base64."),
+    text.length > TEXT_MAX && remark(`This is the beginning. See all with \`tenure task get ${id} -o json\`.`),
+    exit && exit.stderr && h("details", {}, h("summary", {}, "stderr"),
+      block("stderr", decoded(exit.stderr, exit.stderr_encoding).slice(-TEXT_MAX))));
+}
+
+/** @param {Task} task */
+async function input(task) {
+  if (task.state === "done") return section("Input", remark("The input of a task is removed when the task is done."));
+  const { text, note, raw } = await inputOf(task.id, task.kind);
+  return section("Input", text && block("Input", text), note && remark(note),
+    raw && h("details", {}, h("summary", {}, "As it was submitted"), block("Submitted input", raw)));
+}
+
+/** @param {Task} task @param {number} attempt */
+async function output(task, attempt) {
+  const { text, note } = await outputOf(task.id, attempt);
+  const whole = text.trimEnd();
+  const rest = task.state === "failed" && attempt === task.attempts ? withoutEnd(whole, traceOf(task)) : whole;
+  const numbers = Array.from({ length: Math.min(task.attempts, ATTEMPTS_MAX) }, (_, place) => task.attempts - place);
+  const chips = numbers.reverse().map((one) => chip(`#${one}`, `#/tasks/${task.id}?attempt=${one}`, one === attempt));
+  const cut = rest ? "Then it printed the error above." : "The attempt printed only the error above.";
+  return h("section", {}, h("div", { class: "row" }, h("h2", {}, "Output"), chips.length > 1 && chips),
+    rest && block("Output", rest, "tail"), remark(rest === whole ? note : cut));
+}
+
+/** @param {Task} task */
+const details = ({ options, ...task }) => section("Details", facts([
+  ["Submitted", task.submitted_at && date(task.submitted_at)],
+  ["Ended", task.ended_at && date(task.ended_at)],
+  ["Deadline", task.deadline_at && date(task.deadline_at)],
+  ["After", task.after?.flatMap((id) => [taskLink(id), " "])],
+  ["Delivery", options?.delivery],
+  ["Retries", options && String(options.retries)],
+  ["Backoff", options?.retries && span(options.backoff_ms)],
+  ["Attempt timeout", options?.timeout_ms && span(options.timeout_ms)],
+  ["Priority", options?.priority],
+  ["Needs", Object.entries(options?.needs ?? {}).map((label) => label.join("=")).join(", ")],
+  ["Limits", options?.limits.join(", ")],
+  ["One per", options?.one_per],
+  ["Tenant", task.tenant],
+  ["Keep", options && span(options.keep_ms)],
+  ["Once key", task.once_key],
+]));

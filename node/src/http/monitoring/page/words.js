@@ -1,0 +1,70 @@
+// Numbers, times and states as people read them.
+
+import { clock } from "./api.js";
+import { h } from "./dom.js";
+
+/** Returns a whole number with separators. @param {number} value */
+export const number = (value) => value.toLocaleString("en");
+
+/** Returns a number with its noun, such as "1,200 keys". @param {number} value @param {string} noun */
+export const counted = (value, noun) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+/** Returns the beginning of a long text. @param {string} text @param {number} length */
+export const shortened = (text, length) => (text.length > length ? `${text.slice(0, length)}…` : text);
+
+/**
+ * Returns a duration in words.
+ * @param {number | null | undefined} ms
+ */
+export function span(ms) {
+  if (ms === null || ms === undefined) return "–";
+  if (ms < 1000) return `${Math.round(Math.max(0, ms))} ms`;
+  const seconds = ms / 1000;
+  if (seconds < 10) return `${seconds.toFixed(1)} s`;
+  if (seconds < 120) return `${Math.round(seconds)} s`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
+  if (seconds < 172800) return `${Math.round(seconds / 3600)} h`;
+  return `${Math.round(seconds / 86400)} days`;
+}
+
+const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+
+/** Returns a date in the form and the time zone of the user. @param {string} text */
+export const date = (text) => DATE.format(new Date(text));
+
+/**
+ * Returns the time since a date or until it, with the date as a tooltip.
+ * @param {string} text
+ */
+export function relative(text) {
+  const age = clock() - Date.parse(text);
+  const words = Math.abs(age) < 2000 ? "now" : age > 0 ? `${span(age)} ago` : `in ${span(-age)}`;
+  return h("time", { datetime: text, title: date(text) }, words);
+}
+
+/** The states of tasks that have another name for people than in JSON. */
+const WORDS = new Map([["pending", "waiting"], ["assigned", "running"]]);
+
+/** Returns the name of a state for people. @param {string} state */
+export const stateWord = (state) => WORDS.get(state) ?? state;
+
+/** Returns the name of a state in JSON. @param {string} word */
+export const stateValue = (word) => [...WORDS].find(([, known]) => known === word)?.[0] ?? word;
+
+/** @type {Record<string, [string, string]>} The symbol and the class of each state. */
+const STATES = {
+  waiting: ["○", "dim"], running: ["▶", "busy"], done: ["✓", "good"], failed: ["✕", "bad"], lost: ["?", "bad"],
+  cancelled: ["⊘", "dim"], alive: ["●", "good"], suspect: ["◐", "odd"], unreachable: ["✕", "bad"], left: ["○", "dim"],
+  master: ["★", "good"], open: ["●", "good"], paused: ["❚❚", "odd"], draining: ["↓", "odd"], drained: ["↓", "odd"],
+  "taken back": ["↻", "odd"],
+};
+
+/**
+ * Returns a state as a symbol and a word.
+ * @param {string | undefined} state
+ */
+export function badge(state = "unknown") {
+  const word = stateWord(state);
+  const [symbol, colour] = STATES[word] ?? ["·", "dim"];
+  return h("span", { class: `whole ${colour}` }, h("span", { "aria-hidden": "true" }, `${symbol} `), word);
+}

@@ -1,0 +1,61 @@
+"""Opens every view of the page at /ui in headless Chromium, takes its quorum away, kills its master, logs in
+over HTTPS, and uses it behind nginx.
+
+Usage: python3 tests/page TENURE FOLDER
+
+TENURE is the binary. Pictures of all views are written to FOLDER. Chromium is found on PATH, or named by CHROMIUM.
+nginx is found on PATH.
+"""
+
+import contextlib
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+# The module `nginx` is shared with the test of proxies.
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+import access
+import dead_tasks
+import keys
+import overview
+import tasks
+import views
+from browser import Browser
+from cluster import Cluster
+
+
+def main(binary: str, pictures: Path) -> None:
+    pictures.mkdir(parents=True, exist_ok=True)
+    with contextlib.ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        cluster = Cluster(stack, binary, folder)
+        secret = folder / "secret"
+        subprocess.check_output([binary, "secret", "new", secret], stderr=subprocess.DEVNULL)
+        authority = subprocess.check_output([binary, "secret", "authority", secret], text=True)
+        browser = Browser(stack, authority, pictures)
+
+        node = cluster.master()["http"]
+        views.check(browser, node)
+        tasks.check(browser, cluster, node)
+        dead_tasks.check(browser, node)
+        keys.check(browser, node)
+        overview.check(browser, node)
+
+        overview.lose_quorum(browser, cluster)
+        master = cluster.master()
+        took = overview.kill_master(browser, master)
+        hosts = {each["http"] for each in cluster.nodes} | {""}
+        assert browser.hosts <= hosts, f"requests to {browser.hosts - hosts}"
+
+        access.use_behind_nginx(browser, next(each["http"] for each in cluster.nodes if each is not master))
+        access.log_in(browser, binary, secret)
+        print(f"the page is fine, and continued {took:.1f} s after its node had died")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 3:
+        raise SystemExit(__doc__)
+    main(sys.argv[1], Path(sys.argv[2]))

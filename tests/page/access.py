@@ -1,0 +1,85 @@
+"""The page over HTTPS with tokens, and behind a proxy."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import socket
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from browser import Browser
+from nginx import nginx, running
+
+
+@contextlib.contextmanager
+def protected(binary: str, secret: Path, cluster: str) -> Iterator[tuple[str, list[str]]]:
+    """Run a node that speaks HTTPS and needs tokens. Yield its address, and the command of its administrator."""
+    with tempfile.TemporaryDirectory() as folder, socket.socket() as port:
+        # The port stays reserved, because the node may use it together with this socket.
+        port.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        port.bind(("127.0.0.1", 0))
+        node = f"127.0.0.1:{port.getsockname()[1]}"
+        flags = ["--ephemeral", "--listen=127.0.0.1:0", f"--http={node}", f"--http-socket={folder}/http"]
+        flags += ["--https", "--require-token", f"--secret={secret}", f"--cluster={cluster}"]
+        with running([binary, "node", *flags], stderr=subprocess.DEVNULL):
+            admin = [binary, f"--node=unix:{folder}/http"]
+            subprocess.check_output([*admin, "status", "--exit-when-ready", "--timeout=30s"])
+            yield node, admin
+
+
+def log_in(browser: Browser, binary: str, secret: Path) -> None:
+    """Use a node over HTTPS, with two roles and with a prefix. The browser checks its certificate."""
+    with protected(binary, secret, "another") as (node, _):
+        refusal = browser.call("Page.navigate", url=f"https://{node}/ui").get("errorText")
+        assert refusal == "net::ERR_CERT_AUTHORITY_INVALID", f"a node of another authority gives {refusal}"
+    with protected(binary, secret, "tenure") as (node, admin):
+        for key in ("ours/a/1", "theirs/b/1"):
+            subprocess.check_output([*admin, "kv", "put", key, "x"], stderr=subprocess.DEVNULL)
+        for role, buttons in (("observer", 0), ("operator", 1)):
+            enter(browser, node, [*admin, "token", "new", role, "--role", role])
+            browser.go("workers")
+            browser.expect("slots in use")
+            assert browser.count("main button") == buttons, role
+            for view, text in (
+                ("tasks?state=dead", "No dead tasks"),
+                ("keys", "theirs/ 1 key"),
+                ("rights", "No set of shards"),
+                ("actors", "No singletons"),
+                ("actors/a/b", "No state is stored"),
+                ("actors/a?dead", "role submitter" if role == "observer" else "No dead letters"),
+            ):
+                browser.go(view)
+                browser.expect(text)
+        enter(browser, node, [*admin, "token", "new", "team", "--role", "submitter", "--prefix", "ours/"])
+        for view, text in (("tasks?state=dead", "No dead tasks"), ("events", "elected"), ("keys", "a/ 1 key")):
+            browser.go(view)
+            browser.expect(text)
+        assert "theirs" not in browser.text()
+
+
+def enter(browser: Browser, node: str, command: list[str]) -> None:
+    """Log in with the token that a command prints, and wait for the overview."""
+    token = subprocess.check_output(command, text=True, stderr=subprocess.DEVNULL).strip()
+    browser.run("document.querySelector('#login') && sessionStorage.clear()")
+    browser.call("Page.navigate", url="about:blank")
+    refusal = browser.call("Page.navigate", url=f"https://{node}/ui").get("errorText")
+    assert refusal is None, f"the page does not open over HTTPS: {refusal}"
+    browser.wait("document.querySelector('#login')?.open")
+    browser.run(f"document.querySelector('#token').value = {json.dumps(token)}")
+    browser.run("document.querySelector('#login-form').requestSubmit()")
+    browser.expect("Writes per second")
+    assert "checked" not in browser.text("#problems"), browser.text("#problems")
+
+
+def use_behind_nginx(browser: Browser, node: str) -> None:
+    """Read and change under a host name and a path, with the defaults of nginx."""
+    with nginx(f"server {{ listen 80; location /ops/ {{ proxy_pass http://{node}/; }} }}") as proxy:
+        front = f"http://proxy.test:{proxy.rpartition(':')[2]}/ops"
+        browser.open(f"{front}/")
+        assert browser.run("location.pathname") == "/ops/ui", "a browser is sent to the page"
+        put = "api.ask('/v1/kv/behind', {method: 'PUT', text: 'nginx'})"
+        browser.run(f"void import('{front}/ui/api.js').then((api) => {put}).then(() => document.title = 'written')")
+        browser.wait("document.title === 'written'")

@@ -1,0 +1,27 @@
+"""All folders of a level are listed with their true numbers of keys."""
+
+from __future__ import annotations
+
+from browser import Browser
+from cluster import post
+
+
+def check(browser: Browser, node: str) -> None:
+    names = [*(f"cache/{number:03}" for number in range(520)), "cache/zone/a", "users/ann"]
+    for first in range(0, len(names), 100):
+        post(node, "/v1/txn", then=[{"put": name} for name in names[first : first + 100]])
+    browser.open(f"http://{node}/ui#/keys")
+    browser.expect("cache/ 521 keys", "users/ 1 key")
+    browser.look("folders")
+
+    # This folder comes after a whole page of keys.
+    browser.click("▸ cache/")
+    browser.expect("zone/ 1 key")
+    browser.click("Next page")
+    browser.click("519")
+    browser.expect("cache/519", "zone/ 1 key")
+
+    browser.intercept("/v1/folders", "Response.json({}, { status: 404 })")
+    browser.go("keys")
+    browser.expect("older release", "cache/ at least 500 keys", "users/ 1 key")
+    browser.check_console()

@@ -1,0 +1,91 @@
+"""The overview says what is wrong, also without a quorum and after the death of its node."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+from typing import Any
+
+from browser import Browser
+from cluster import Cluster, frozen, post
+
+# The page must continue within this time after the death of its node, in seconds.
+FAILOVER = 3.0
+
+
+def check(browser: Browser, node: str) -> None:
+    problem(browser, node)
+    charts(browser)
+    unchecked(browser)
+    browser.check_console()
+
+
+def problem(browser: Browser, node: str) -> None:
+    """A problem comes first, and leads to its tasks."""
+    task = post(node, "/v1/tasks", kind="transcode", queue=True)["id"]
+    browser.open(f"http://{node}/ui")
+    assert browser.count(".plot .good") > 0, "the charts have tasks that ended before the page was opened"
+    browser.expect("transcode", within="main section")
+    browser.look("problems")
+    browser.run("document.querySelector('#problems [href*=transcode]').click()")
+    browser.click(task)
+    browser.expect("Why it waits")
+
+
+def charts(browser: Browser) -> None:
+    """A node that has run for a day shows its last hour, with scales."""
+    sample = {"length_ms": 5000, "waiting": 1500, "running": 12, "done": 150, "failed_attempts": 10, "writes": 0}
+    samples = [{**sample, "ago_ms": ago} for ago in reversed(range(0, 3_600_000, 5000))]
+    browser.intercept("/v1/history", f"Response.json({json.dumps({'samples': samples})})")
+    browser.intercept("/v1/masters", "Response.json({ ...await (await real()).json(), watched_ms: 86_400_000 })")
+    browser.go("overview")
+    browser.expect("30.0/s")
+    levels = browser.run("[...document.querySelectorAll('.level')].map((level) => level.textContent).join(' ')")
+    assert levels == "0 10 20 30 40 0 500 1K 1.5K 2K 0 1", levels
+    assert browser.count(".plot .good") >= 120 and browser.count(".charts .scale text") >= 3 * 4
+    browser.look("hour")
+
+
+def unchecked(browser: Browser) -> None:
+    """The page says that all is well only if every check was completed."""
+    for answer, text in (
+        ("{ problems: [], omitted: 0, unchecked: [] }", "No problems"),
+        ("{ problems: [], omitted: 0, unchecked: ['disks: no answer'] }", "Not checked: disks"),
+        ("{ detail: 'too busy' }, { status: 503 }", "could not be checked: too busy"),
+        ("{}, { status: 404 }", "older release"),
+    ):
+        browser.intercept("/v1/problems", f"Response.json({answer})")
+        browser.go("overview")
+        browser.expect(text, within="#problems")
+        assert ("✓" in browser.text("#problems")) == (text == "No problems")
+    for path, view, text in (("/v1/history", "", "cannot show the tasks"), (":dead", "tasks?state=dead", "Duration")):
+        browser.intercept(path, "Response.json({}, { status: 404 })")
+        browser.go(view)
+        browser.expect(text, "older release")
+
+
+def lose_quorum(browser: Browser, cluster: Cluster) -> None:
+    master = cluster.master()
+    with frozen([node for node in cluster.nodes if node is not master]):
+        browser.open(f"http://{master['http']}/ui")
+        browser.expect("no master", within="#health")
+        browser.expect("no quorum", within="#problems.alarm")
+        browser.expect("Writes per second")
+        browser.look("without-a-quorum")
+    browser.expect("★", within="#health")
+    browser.wait("document.querySelector('.gap') !== null")
+    browser.check_console()
+
+
+def kill_master(browser: Browser, master: Any) -> float:
+    """Return the time after which the page of the master continues at another node, in seconds."""
+    browser.open(f"http://{master['http']}/ui")
+    browser.expect("★", within="#health")
+    os.kill(master["pid"], signal.SIGKILL)
+    took = browser.wait("document.querySelector('#notice').innerText.includes('now reads from')", FAILOVER)
+    browser.expect("★", within="#health")
+    browser.wait("document.querySelectorAll('.term').length > 1")
+    browser.expect(master["label"], within="#problems")
+    browser.look("after-the-master-died")
+    return took

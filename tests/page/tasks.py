@@ -1,0 +1,91 @@
+"""A task shows why it failed and for which input. Lists show ages, durations and progress."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from browser import Browser
+from cluster import LARGE, MARKUP, Cluster, ended, post
+from nginx import running
+
+HERE = Path(__file__).resolve().parent
+
+
+def check(browser: Browser, cluster: Cluster, node: str) -> None:
+    env = {**cluster.env, "PYTHONPATH": f"{HERE}:{HERE.parents[1] / 'clients/python/src'}"}
+    python = [sys.executable, "-B", "-m"]
+    with running([*python, "tenure", "worker", "jobs"], env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+        browser.open(f"http://{node}/ui#/kinds")
+        browser.expect("thumbnail")
+        plain, named, busy = subprocess.check_output([*python, "jobs"], env=env, text=True).split()
+        failed_line(browser, cluster)
+        progress(browser, busy)
+        post(node, f"/v1/tasks/{busy}/cancel")
+        failed_function(browser, ended(node, plain))
+        browser.go(f"tasks/{ended(node, named)}")
+        browser.expect('thumbnail("b.jpg", 64, crop=True)')
+    failed_script(browser, cluster, node)
+    other_inputs(browser, node)
+    browser.go("tasks/t999999")
+    browser.expect("no task t999999")
+    browser.check_console("/v1/tasks/t999999")
+
+
+def failed_function(browser: Browser, task: str) -> None:
+    browser.go(f"tasks/{task}")
+    browser.expect("Traceback (most recent call last)", "in thumbnail", within="main section")
+    browser.expect(f'thumbnail("ü.jpg", {LARGE})', "reading ü.jpg")
+    assert browser.text().count("ü.jpg is damaged") == 1, browser.text()
+    bars = browser.run("[...document.querySelectorAll('.attempts .fail')].map((bar) => bar.getBBox().x)")
+    assert len(bars) == 2 and bars[0] < bars[1], bars
+    browser.look("failed-function")
+
+
+def failed_line(browser: Browser, cluster: Cluster) -> None:
+    command = [cluster.binary, "map", "--retries=0", "--", "sh", "-c", 'echo "cannot read $0" >&2; exit 3']
+    run = subprocess.run(command, input="my file\n", env=cluster.env, text=True, capture_output=True, check=False)
+    browser.go("tasks")
+    browser.expect("Duration")
+    browser.submit(text=re.findall(r"\bt\d+\b", run.stderr)[0])
+    browser.expect("exit 3' 'my file'", "exit code 3", "printed only the error above")
+    assert browser.text().count("cannot read my file") == 1, browser.text()
+    browser.look("failed-line")
+
+
+def failed_script(browser: Browser, cluster: Cluster, node: str) -> None:
+    command = [cluster.binary, "worker", "exec", "parse", "--", sys.executable, "-c", "int(input())"]
+    with running(command, env=cluster.env, stderr=subprocess.DEVNULL):
+        task = post(node, "/v1/tasks", kind="parse", payload_text="seven", queue=True, retries=0)["id"]
+        browser.go(f"tasks/{ended(node, task)}")
+    assert browser.text("main pre").startswith("Traceback"), browser.text()
+    assert browser.text().count("invalid literal") == 1, browser.text()
+
+
+def progress(browser: Browser, task: str) -> None:
+    """The address has the name of the state in JSON, and the clock of the browser is a week ahead."""
+    browser.run("{ const real = Date.now; Date.now = () => real() + 7 * 86_400_000; }")
+    browser.go("tasks?state=assigned&kind=export")
+    browser.wait("document.querySelector('td progress')?.value === 0.5")
+    assert browser.text(".chip[aria-current]") == "running"
+    assert re.fullmatch(r"now|[\d.]+ s ago", browser.text("td time")), browser.text()
+    assert re.fullmatch(r"[\d.]+ m?s", browser.text("[data-name=Duration]")), browser.text()
+    browser.look("running-tasks")
+    browser.click(task)
+    browser.expect("export()", "photo 450 of 900")
+
+
+def other_inputs(browser: Browser, node: str) -> None:
+    for given, shown in (
+        ({"payload": {"id": LARGE, "tags": [], "text": MARKUP * 2}}, f'{{\n  "id": {LARGE},\n  "tags": [],\n'),
+        ({"payload_text": '{"cut'}, '{"cut'),
+        ({"payload_base64": "/w=="}, "shown as base64"),
+    ):
+        task = post(node, "/v1/tasks", kind="tenure.echo", start_in_ms=600_000, **given)["id"]
+        browser.go(f"tasks/{task}")
+        browser.expect(shown, "Why it waits")
+    post(node, "/v1/tasks", kind="exec", payload={"command": ["false"]}, backoff_ms=600_000)
+    browser.go("tasks?state=pending")
+    browser.expect("next attempt in 1", "exit code 1")
