@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
 use protocol::state::When;
 use protocol::{TaskId, UnixTime};
 
 use crate::cron::Cron;
 
-/// Parses a duration: `250ms`, `5m`, `1h 30m`, or a number of seconds. The maximum is a thousand years, so that the
-/// result can be added to any point in time.
+/// Parses a duration: `250ms`, `5m`, `1h 30m`, `7d`, `2w`, or a number of seconds. A day has 24 hours. The maximum is a
+/// thousand years, so that the result can be added to any point in time.
 ///
 /// # Errors
 ///
@@ -20,14 +20,28 @@ use crate::cron::Cron;
 pub fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let bounded = |span| if span <= MAX { Ok(span) } else { Err(format!("`{text}` is more than a thousand years")) };
-    if let Ok(seconds) = text.parse::<f64>() {
-        return Duration::try_from_secs_f64(seconds)
-            .map_err(|_| format!("`{text}` is not a duration"))
-            .and_then(bounded);
+    let invalid = || format!("`{text}` is not a duration; use for example 250ms, 5s, 1h30m or 7d");
+    // jiff reads no fractions of a day.
+    let (number, unit_s) = text.strip_suffix('d').map_or((text, 1), |days| (days, DAY_S));
+    if let Ok(number) = number.parse::<f64>() {
+        return Duration::try_from_secs_f64(number * unit_s as f64).map_err(|_| invalid()).and_then(bounded);
     }
-    let span: jiff::SignedDuration =
-        text.parse().map_err(|_| format!("`{text}` is not a duration; use for example 250ms, 5s or 1h30m"))?;
+    let with_days = |_| text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours());
+    let span = text.parse::<SignedDuration>().or_else(with_days).map_err(|_| invalid())?;
     Duration::try_from(span).map_err(|_| format!("`{text}` is negative")).and_then(bounded)
+}
+
+/// Returns a duration in whole milliseconds as one word that [`duration`] reads: `250ms`, `1.5s`, `1h30m`, `7d`.
+#[must_use]
+pub fn duration_text(duration: Duration) -> String {
+    let (seconds, ms) = (duration.as_secs(), duration.subsec_millis());
+    if seconds == 0 {
+        return if ms == 0 { "0s".to_owned() } else { format!("{ms}ms") };
+    }
+    let parts = [(seconds / DAY_S, 'd'), (seconds / 3600 % 24, 'h'), (seconds / 60 % 60, 'm')];
+    let parts = parts.into_iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}"));
+    let rest_ms = seconds % 60 * 1000 + u64::from(ms);
+    parts.chain((rest_ms > 0).then(|| format!("{}s", rest_ms as f64 / 1000.0))).collect()
 }
 
 /// Parses a date: `2026-12-24 02:00`, `2026-12-24T02:00+01:00`, or a time of day. `02:00` means the next time that a clock
@@ -104,7 +118,7 @@ pub fn size(text: &str) -> Result<u64, String> {
 ///
 /// The message for the user.
 pub fn name(text: &str) -> Result<String, String> {
-    if text.is_empty() { Err("a name has at least one character".into()) } else { Ok(text.into()) }
+    if text.is_empty() { Err("a name must not be empty".into()) } else { Ok(text.into()) }
 }
 
 /// Parses the name of a cluster.
@@ -189,7 +203,9 @@ pub fn addresses(texts: impl IntoIterator<Item = String>) -> Vec<String> {
 pub const NAME_MAX: usize = 64;
 
 /// The longest duration that is accepted.
-const MAX: Duration = Duration::from_secs(1_000 * 365 * 24 * 3600);
+const MAX: Duration = Duration::from_secs(1_000 * 365 * DAY_S);
+
+const DAY_S: u64 = 24 * 3600;
 
 #[cfg(test)]
 mod tests {
@@ -204,6 +220,30 @@ mod tests {
         assert_eq!(duration("31536000000"), Ok(MAX));
         for wrong in ["", "soon", "-5s", "-1", "NaN", "1e300", "1e19", "31536000001", "9000000h"] {
             assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_day_has_24_hours_and_a_month_has_no_fixed_length() {
+        for (text, hours) in [("7d", 168), ("1.5d", 36), ("1d12h", 36), ("2 days 1h", 49), ("2w", 336), ("P1D", 24)] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(hours * 3600)), "{text}");
+        }
+        for wrong in ["d", "-1d", "1d ago", "infd", "1h1d", "365001d", "365000d1s", "1mo", "1y"] {
+            assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn every_printed_duration_is_read_back() {
+        for text in ["0s", "250ms", "1.5s", "1m0.001s", "1h30m", "30d", "1d1s"] {
+            assert_eq!(duration(text).map(duration_text).as_deref(), Ok(text));
+        }
+        let all_sizes = std::iter::successors(Some(0), |ms| Some(ms + ms / 200 + 1));
+        for ms in all_sizes.take_while(|ms| Duration::from_millis(*ms) <= MAX) {
+            for unit_ms in [1, 1_000, 60_000, 3_600_000, DAY_S * 1_000] {
+                let time = Duration::from_millis(ms - ms % unit_ms);
+                assert_eq!(duration(&duration_text(time)), Ok(time));
+            }
         }
     }
 
