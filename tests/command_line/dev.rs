@@ -61,6 +61,25 @@ fn a_dev_cluster_of_one_node_works_too() {
 }
 
 #[test]
+fn a_dev_cluster_serves_http_at_the_given_port_unless_that_is_taken() {
+    let _turn = Turn::take();
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    // The port is bound but does not listen, so that only a process that asks for it gets it.
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).expect("it is a socket");
+    socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
+    let address = socket.local_addr().expect("it is bound").to_string();
+    let mut dev = Running::dev(&["-n", "1", "--http", &address], folder.path());
+    assert!(tenure(&["status", "--node", &address], folder.path()).status.success());
+    for (address, why) in [(address.as_str(), "port-in-use"), ("127.0.0.1:65535", "no 3 ports")] {
+        let error = err(&tenure(&["dev", "--http", address], folder.path()));
+        assert!(error.contains(why) && error.contains(address), "{error}");
+    }
+    dev.signal(Signal::SIGINT);
+    assert_eq!(dev.code(), Some(0));
+}
+
+#[test]
 fn a_dev_cluster_ends_when_its_command_is_killed() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");

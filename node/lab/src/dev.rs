@@ -8,7 +8,7 @@
 //! * A context file names this cluster as long as it runs, so that a second terminal needs no flags.
 //! * Nothing is left behind: no process, and no folder unless `--data` names one.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -49,6 +49,10 @@ pub struct Args {
     /// Host the durable actors `demo.counter` and `demo.account`, for trials and benchmarks
     #[arg(long)]
     demo_actors: bool,
+    /// Serve HTTP at fixed ports instead of free ones: the first node at this loopback address, the others at the next
+    /// ports [default: 127.0.0.1:7480]
+    #[arg(long, num_args = 0..=1, default_missing_value = "127.0.0.1:7480", value_name = "ADDR")]
+    http: Option<SocketAddr>,
     /// Answer the clients of ZooKeeper: the first node at this address, the others at the next ports [default: 127.0.0.1:2181]
     #[arg(long, num_args = 0..=1, default_missing_value = "127.0.0.1:2181", value_name = "ADDR")]
     zookeeper: Option<SocketAddr>,
@@ -68,6 +72,10 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     settings.allow_exec = true;
     settings.demo_actors = args.demo_actors;
     settings.zookeeper = args.zookeeper;
+    settings.http = args.http;
+    if let Some(first) = args.http {
+        check_http(first, args.n)?;
+    }
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(START_TIMEOUT + NODE_TIMEOUT * u32::from(args.n));
     let started = tokio::select! {
@@ -111,6 +119,29 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 fn nodes(text: &str) -> Result<u8, String> {
     let number = text.parse::<u8>().ok().filter(|number| (1..=NODES_MAX).contains(number));
     number.ok_or_else(|| format!("`tenure dev` starts 1 to {NODES_MAX} nodes"))
+}
+
+/// Checks that the nodes can serve HTTP at the ports from `first` on. If another cluster had these ports, its answers
+/// would be taken for those of the new nodes.
+fn check_http(first: SocketAddr, nodes: u8) -> Result<(), Diagnostic> {
+    if !first.ip().is_loopback() {
+        let why = format!("{first} is not a loopback address, and this cluster runs the commands of any client");
+        return Err(Diagnostic::new(Code::Usage, why).hint("use 127.0.0.1; `tenure node` serves other machines"));
+    }
+    let Some(last) = first.port().checked_add(u16::from(nodes) - 1) else {
+        let why = format!("there are no {nodes} ports from {first} on");
+        return Err(Diagnostic::new(Code::Usage, why).hint("choose a lower port"));
+    };
+    if first.port() == 0 {
+        return Ok(());
+    }
+    for address in (first.port()..=last).map(|port| SocketAddr::new(first.ip(), port)) {
+        TcpListener::bind(address).map_err(|error| {
+            Diagnostic::new(Code::PortInUse, format!("cannot serve HTTP at {address}: {error}"))
+                .hint("choose other ports with `tenure dev --http ADDR`; without that flag, the nodes take free ones")
+        })?;
+    }
+    Ok(())
 }
 
 async fn introduce(processes: &mut Processes, took: Duration, output: &Output) {

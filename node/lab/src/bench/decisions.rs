@@ -52,7 +52,7 @@ pub(super) async fn measure(waiting: u32, length: Duration, output: &Output) -> 
         }
     }
     if cluster.running.len() < SLOTS as usize * ZONES.len() {
-        return Err(Diagnostic::new(Code::Internal, "a free slot got no task, so these were no decisions"));
+        return Err(Diagnostic::new(Code::Internal, "the measurement is invalid: a free slot got no task"));
     }
     spans.sort_unstable();
     let us = |index: usize| spans.get(index).map_or(f64::NAN, |span| span.as_secs_f64() * 1e6);

@@ -98,7 +98,7 @@ pub async fn run(args: Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
         }
         () = expiry(frame.timeout) => {
             Context::remove_own();
-            Err(Diagnostic::new(Code::Timeout, "stopped by --timeout before the demo was over"))
+            Err(Diagnostic::new(Code::Timeout, "stopped by --timeout before the demo had finished"))
         }
     }
 }
@@ -155,7 +155,7 @@ async fn introduce(processes: &mut Processes, ready: Duration, output: &Output) 
     let (head, rows) = table(processes, output).await;
     output.table(&head, &rows);
     output.line(format!(
-        "ready in {:.1} s      (in another terminal: tenure status · tenure members · tenure task ls)",
+        "ready in {:.1} s      (in another terminal: tenure status · tenure node ls · tenure task ls)",
         ready.as_secs_f64()
     ));
 }

@@ -57,6 +57,8 @@ pub struct Settings {
     /// The address at which the first node answers the clients of ZooKeeper. The others take the next ports. With port 0,
     /// all take free ones.
     pub zookeeper: Option<SocketAddr>,
+    /// The address at which the first node serves HTTP, in the same way. By default, all take free ports.
+    pub http: Option<SocketAddr>,
 }
 
 /// The reason why a cluster did not start.
@@ -147,6 +149,7 @@ impl Settings {
             flags: Vec::new(),
             network: None,
             zookeeper: None,
+            http: None,
         })
     }
 }
@@ -175,11 +178,6 @@ impl Processes {
         let ports = reserve_ports(for_nodes + for_zookeeper).map_err(io("find free ports"))?;
         let mut free: Vec<SocketAddr> = ports.iter().map(|port| port.address).collect();
         let spare = free.split_off(for_nodes);
-        let zookeeper = |index: usize| {
-            let first = settings.zookeeper?;
-            let port = if first.port() == 0 { spare[index].port() } else { first.port().saturating_add(index as u16) };
-            Some(SocketAddr::new(first.ip(), port))
-        };
         let addresses = match &settings.network {
             None => free,
             Some(network) => {
@@ -193,8 +191,8 @@ impl Processes {
             .map(|(index, pair)| Node {
                 label: format!("n{}", index + 1),
                 link: pair[0],
-                http: pair[1],
-                zookeeper: zookeeper(index),
+                http: settings.http.map_or(pair[1], |first| nth_address(first, index, || pair[1].port())),
+                zookeeper: settings.zookeeper.map(|first| nth_address(first, index, || spare[index].port())),
                 child: None,
             })
             .collect();
@@ -517,6 +515,12 @@ impl Drop for Processes {
         // All at once. Otherwise the remaining nodes would elect a new master while the others are killed.
         self.kill_all();
     }
+}
+
+/// Returns the address that is `index` ports after `first`. If `first` has port 0, the address has a free port.
+fn nth_address(first: SocketAddr, index: usize, free: impl FnOnce() -> u16) -> SocketAddr {
+    let port = if first.port() == 0 { free() } else { first.port().saturating_add(index as u16) };
+    SocketAddr::new(first.ip(), port)
 }
 
 /// Returns the answer of exactly this address to `GET path`, if the status is 200 and the body is the JSON of a `T`.
