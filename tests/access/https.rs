@@ -117,7 +117,7 @@ fn a_command_without_flags_finds_the_node_of_its_machine_at_any_address() {
         trap 'kill $nodes; wait' EXIT
         "$0" status --quiet --exit-when-ready --timeout=60s && "$0" doctor --node=127.0.0.1:7480"#;
     let findings = out(&alone(script).expect("it has run before"));
-    assert!(findings.contains("cannot be asked from here") && !findings.contains("only HTTPS"), "{findings}");
+    assert!(findings.contains("unreachable from here") && !findings.contains("only HTTPS"), "{findings}");
 }
 
 #[test]

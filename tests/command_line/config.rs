@@ -115,7 +115,7 @@ fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
         ("join = '127.0.0.1:7,127.0.0.1:7'; listen = '127.0.0.1:7'", "one node twice"),
         (&format!("join = {join:?}"), "65 addresses"),
         ("secret = 'missing'", "missing"),
-        ("secret = 'secret'; join-token = 'text'", "or with a join token"),
+        ("secret = 'secret'; join-token = 'text'", "and a join token"),
         ("join-token = 'text'", "no join token in text"),
         ("tls-cert = 'text'", "needs --tls-key"),
         ("tls-cert = 'text'; tls-key = 'text'; tls-ca = 'text'", "certificates alone"),

@@ -83,7 +83,7 @@ fn a_task_is_shown_with_its_options_and_its_input() {
     let get = |format| out(&ask(&cluster, &["task", "get", &task, "-o", format]));
 
     let table = get("table");
-    for part in ["attempt timeout 1m 30s, priority 5, needs gpu=1, tenant acme", "\norder A-1234", "`-o wide`"] {
+    for part in ["attempt timeout 1m30s, priority 5, needs gpu=1, tenant acme", "\norder A-1234", "`-o wide`"] {
         assert!(table.contains(part), "`{part}` is not in {table}");
     }
     assert!(!table.contains(['\x1b', '\x07']), "{table:?}");

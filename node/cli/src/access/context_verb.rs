@@ -1,4 +1,4 @@
-//! `tenure context`: adds, chooses and lists [saved contexts](crate::shell::contexts).
+//! `tenure context`: adds, chooses, lists and removes [saved contexts](crate::shell::contexts).
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
@@ -28,8 +28,12 @@ pub enum Verb {
         name: Option<String>,
     },
     /// List the contexts
-    #[command(alias = "list")]
     Ls,
+    /// Remove a context from this machine; its token stays valid
+    Rm {
+        /// Name of the context
+        name: String,
+    },
 }
 
 pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
@@ -52,6 +56,15 @@ pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             all.write(&path)?;
         }
         Verb::Ls => show(&all, frame),
+        Verb::Rm { name } => {
+            all.get(&name)?;
+            all.contexts.remove(&name);
+            let was_chosen = all.current.take_if(|current| *current == name).is_some();
+            all.write(&path)?;
+            if was_chosen {
+                frame.output.note("no context is chosen; `tenure context use NAME` chooses one");
+            }
+        }
     }
     Ok(Exit::OK)
 }

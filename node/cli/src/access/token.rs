@@ -15,6 +15,7 @@ use crate::shell::credentials::SecretArgs;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
+use crate::shell::times;
 
 /// The verbs under `token`. They need the role `admin`, or the secret of the cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -40,13 +41,12 @@ pub enum Verb {
         secret: SecretArgs,
     },
     /// List the tokens, without the secret texts
-    #[command(alias = "list")]
     Ls {
         #[command(flatten)]
         secret: SecretArgs,
     },
     /// Revoke a token. Nodes that reach a majority refuse it at once, and other nodes within five minutes
-    #[command(aliases = ["rm", "delete"])]
+    #[command(alias = "rm")]
     Revoke {
         /// Name of the token
         name: String,
@@ -105,7 +105,7 @@ fn cells(token: &Token) -> Vec<String> {
     let expires = match token.left_ms {
         None => "never".to_owned(),
         Some(0) => "expired".to_owned(),
-        Some(left) => format!("in {:.0?}", Duration::from_secs(left.div_ceil(1000))),
+        Some(left) => format!("in {}", times::rounded(left)),
     };
     let prefix = if token.prefix.is_empty() { "-" } else { &token.prefix };
     vec![token.name.clone(), token.role.clone(), prefix.to_owned(), expires]

@@ -1,7 +1,6 @@
 //! `tenure actor show` and `tenure actor rm`: the stored data of one actor.
 
 use std::fmt;
-use std::time::Duration;
 
 use api::actors::actor;
 use api::diagnostic::{Code, Diagnostic};
@@ -10,6 +9,7 @@ use api::types::Actor;
 
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, json_in_a_line, or_dash};
+use crate::shell::times;
 
 /// The kind and the key of an actor.
 #[derive(Debug, clap::Args)]
@@ -57,7 +57,7 @@ fn describe(actor: &Actor, output: &Output) {
     line("host", format!("{}  shard {}  fence {}", or_dash(actor.node.as_ref()), actor.shard, or_dash(actor.fence)));
     line("waiting", actor.waiting.to_string());
     for timer in &actor.timers {
-        line("timer", format!("{}  in {:?}", timer.name, Duration::from_millis(timer.left_ms)));
+        line("timer", format!("{}  in {}", timer.name, times::rounded(timer.left_ms)));
     }
     if let Some(version) = actor.version {
         line("written", format!("at revision {}  by version {version}", actor.revision));

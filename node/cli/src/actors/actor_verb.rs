@@ -9,27 +9,21 @@ use crate::shell::frame::Frame;
 
 /// The verbs under `actor`.
 #[derive(Debug, clap::Subcommand)]
-#[command(after_help = EXAMPLES)]
 pub enum Verb {
     /// Send a message to an actor, and print its reply; exits with 1 if the actor fails
     ///
     /// The message takes effect once, even if a node fails meanwhile. If no reply comes within --timeout, the actor may
     /// still handle it. With --once, it is safe to repeat the command.
-    #[command(after_help = "Example:\n  tenure actor call demo.account alice '{\"deposit\": 5}' --once payment-17")]
     Call(messages::Args),
     /// Store a message in the mailbox of an actor, and print its id
     ///
     /// If the message fails again and again, it becomes a dead letter.
-    #[command(after_help = "Example:\n  echo '{\"deposit\": 5}' | tenure actor send demo.account alice -")]
     Send(messages::Args),
     /// List the kinds of actor and the singletons, or the actors of one kind
-    #[command(alias = "list")]
     Ls(lists::Args),
     /// Show one actor with its state, host and timers
-    #[command(alias = "get")]
     Show(Address),
     /// Remove the state, the timers and the waiting messages of an actor
-    #[command(alias = "remove", alias = "del")]
     Rm(Address),
     /// List, replay and drop dead letters: messages that failed for good and had no caller to tell
     #[command(subcommand)]
@@ -47,10 +41,3 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     Ok(Exit::OK)
 }
-
-const EXAMPLES: &str = "\
-Examples, with the actors of `tenure dev --demo-actors`:
-  tenure actor call demo.counter visits 1
-  tenure actor ls demo.counter
-  tenure actor show demo.counter visits
-  tenure actor dead replay demo.account --all";

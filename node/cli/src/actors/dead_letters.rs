@@ -19,10 +19,8 @@ use crate::shell::output::{Format, Output, json_in_a_line};
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List the dead letters of a kind, oldest first; `-o wide` shows long messages in full
-    #[command(alias = "list")]
     Ls(Listed),
     /// Append dead letters to their mailboxes again, oldest first and with new ids
-    #[command(alias = "retry")]
     Replay(Chosen),
     /// Remove dead letters
     #[command(alias = "rm")]
@@ -62,7 +60,9 @@ type Change = Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters>;
 pub(super) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
     match verb {
         Verb::Ls(listed) => list(listed, frame).await,
-        Verb::Replay(chosen) => change(RETRY, &chosen, ("replayed", "not found, or the mailbox is full"), frame).await,
+        Verb::Replay(chosen) => {
+            change(RETRY, &chosen, ("replayed", "no such dead letter, or its actor's mailbox is full"), frame).await
+        }
         Verb::Drop(chosen) => change(REMOVE, &chosen, ("removed", "not found"), frame).await,
     }
 }

@@ -28,7 +28,7 @@ pub struct Args {
     /// Once key: a second message to this actor with the same key is not handled, and gets the first answer
     #[arg(long, value_parser = parse::name, value_name = "ONCE_KEY")]
     once: Option<String>,
-    /// Keep the once key at least this long, up to 720h [default: 1h]
+    /// Keep the once key at least this long, up to 30d [default: 1h]
     #[arg(long, value_parser = parse::duration, value_name = "TIME", requires = "once")]
     keep: Option<Duration>,
 }

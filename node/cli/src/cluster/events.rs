@@ -11,6 +11,7 @@ use api::client::Cluster;
 use api::cluster::events;
 use api::diagnostic::Diagnostic;
 use api::types::{ClusterEvent, ClusterEvents, Document, EventsQuery};
+use jiff::Timestamp;
 use serde_json::json;
 
 use crate::shell::exit::Exit;
@@ -99,7 +100,9 @@ impl Reader<'_> {
 }
 
 fn cells(event: &ClusterEvent) -> Vec<String> {
-    vec![event.id.clone(), event.date.clone(), event.name.clone(), event.text.clone()]
+    // All dates have the same width.
+    let date = event.date.parse().map_or_else(|_| event.date.clone(), |date: Timestamp| format!("{date:.3}"));
+    vec![event.id.clone(), date, event.name.clone(), event.text.clone()]
 }
 
 /// Time of one wait for the next event.

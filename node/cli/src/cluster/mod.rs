@@ -3,6 +3,7 @@
 pub mod events;
 pub mod members;
 pub mod node_facts;
+mod problems;
 pub mod quota;
 pub mod roster;
 pub mod status;

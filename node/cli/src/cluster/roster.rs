@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 use api::cluster::{roster, status};
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Endpoint, Name};
+use api::parse::duration_text;
 use api::types::{RosterStatus, Seat, TransferTarget, WaitsFor, Without};
 use serde::Serialize;
 
+use crate::cluster::members;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, or_dash};
@@ -28,14 +30,16 @@ pub enum MasterVerb {
     },
 }
 
-/// The verbs under `node` that change the cluster.
+/// The verbs under `node` that talk to the cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum NodeVerb {
-    /// Make a member a voter, in addition to the present voters
+    /// List the nodes, as the node that answers sees them
+    Ls(members::Args),
+    /// Make a node a voter, in addition to the present voters
     Promote(Whom),
-    /// Make a node a member without a vote; no other node takes its place
+    /// Take the vote from a node; it stays in the cluster, and no other node takes its place
     Demote(Whom),
-    /// Remove a node from the cluster; it stops, and another member gets its vote if there is one
+    /// Remove a node from the cluster; it stops, and another node gets its vote if there is one
     Remove(Whom),
     /// Create the cluster although some addresses of the join list will not answer
     Found {
@@ -59,7 +63,8 @@ pub async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diagnostic>
         MasterVerb::Show => {
             let status = frame.cluster()?.fetch(status::STATUS.document().at(())).await?;
             let Some(master) = &status.master else {
-                return Err(Diagnostic::new(Code::NoQuorum, "no master is known"));
+                return Err(Diagnostic::new(Code::NoQuorum, "no master is known")
+                    .hint("an election takes a moment; `tenure status` shows what the cluster waits for"));
             };
             print_master(&status, master, &or_dash(status.master_label.as_ref()), status.epoch, frame);
         }
@@ -84,6 +89,7 @@ fn print_master(answer: impl Serialize, master: &str, label: &str, epoch: u64, f
 
 pub async fn node(verb: NodeVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
+        NodeVerb::Ls(args) => members::run(args, frame).await,
         NodeVerb::Promote(Whom { node }) => change(roster::PROMOTE, &node, frame).await,
         NodeVerb::Demote(Whom { node }) => change(roster::DEMOTE, &node, frame).await,
         NodeVerb::Remove(Whom { node }) => change(roster::REMOVE, &node, frame).await,
@@ -113,7 +119,7 @@ async fn change(endpoint: Endpoint<Name, (), RosterStatus>, node: &str, frame: &
         if begin.elapsed() >= timeout {
             return Err(Diagnostic::new(
                 Code::Timeout,
-                format!("not done within {timeout:?}: the cluster waits for {waits}"),
+                format!("not done within {}: the cluster waits for {waits}", duration_text(timeout)),
             )
             .hint("the cluster continues with the change; `tenure node promote` or `demote` reverses it"));
         }
@@ -164,7 +170,8 @@ async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> 
             told.clone_from(why);
         }
         if begin.elapsed() >= timeout {
-            let late = Diagnostic::new(Code::Timeout, format!("no cluster was created within {timeout:?}"));
+            let late =
+                Diagnostic::new(Code::Timeout, format!("no cluster was created within {}", duration_text(timeout)));
             return Err(match status.waits_for {
                 Some(WaitsFor { why, hint: Some(hint), .. }) => late.cause(why).hint(hint),
                 _ => late.hint("run this command at the first node left in the join list, and read its log"),

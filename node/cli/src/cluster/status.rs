@@ -7,12 +7,15 @@ use std::time::{Duration, Instant};
 
 use api::cluster::{monitoring, roster, status};
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Document, Part, Secret, Status};
+use api::parse::duration_text;
+use api::types::{ClusterProblems, Document, Part, Role, Secret, Status};
 use protocol::version::Version;
 
+use crate::cluster::problems;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
+use crate::shell::times;
 
 /// Flags of `status`.
 #[derive(Debug, clap::Args)]
@@ -30,7 +33,9 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return watch::run(frame).await;
     }
     let status = if args.exit_when_ready { ready(frame).await? } else { status(frame).await? };
-    show(&status, &frame.output);
+    let is_name = frame.output.format() == Format::Name;
+    let found = if is_name { None } else { problems::read(&frame.cluster()?).await };
+    show(&status, found.as_ref(), &frame.output);
     if let Some(why) = unled(&status) {
         return Err(why);
     }
@@ -70,7 +75,7 @@ async fn hint_at_growth(cluster: &str, voter: &str, frame: &Frame) {
             "  tenure node --cluster {cluster} --data FOLDER --listen HOST:PORT --join {link}     twice"
         ));
     }
-    frame.output.note("  tenure node promote NAME     for each of two members; `tenure members` lists them");
+    frame.output.note("  tenure node promote NAME     for each of two nodes; `tenure node ls` lists them");
 }
 
 /// Returns the number of voters that the cluster wants in addition to the only one, if it wants any.
@@ -118,7 +123,7 @@ async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &Frame) -> R
             // A node that is not ready answers with one reason per line. If no node was reached, there is one cause
             // per address.
             let lines = error.message.lines().map(|line| line.trim_start_matches("the node answered 503: "));
-            let late = Diagnostic::new(Code::Timeout, format!("not ready within {timeout:?}"));
+            let late = Diagnostic::new(Code::Timeout, format!("not ready within {}", duration_text(timeout)));
             let late = lines.fold(late, Diagnostic::cause);
             return Err(error.causes.iter().fold(late, |late, cause| late.cause(cause)));
         }
@@ -131,16 +136,22 @@ async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &Frame) -> R
     }
 }
 
-fn show(status: &Document<Status>, output: &Output) {
+fn show(status: &Document<Status>, found: Option<&Document<ClusterProblems>>, output: &Output) {
     match output.format() {
-        Format::Json | Format::Jsonl => output.json(status),
+        Format::Json | Format::Jsonl => {
+            let mut document = status.json.clone();
+            if let (Some(fields), Some(found)) = (document.as_object_mut(), found) {
+                fields.insert("problems".into(), found.json["problems"].clone());
+            }
+            output.json(document);
+        }
         Format::Name => output.line(or_dash(status.master.as_ref())),
-        Format::Table | Format::Wide => lines(status, output).iter().for_each(|line| output.line(line)),
+        Format::Table | Format::Wide => lines(status, found, output).iter().for_each(|line| output.line(line)),
     }
 }
 
 /// Returns the status as people read it.
-fn lines(status: &Status, output: &Output) -> Vec<String> {
+fn lines(status: &Status, found: Option<&Document<ClusterProblems>>, output: &Output) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = |name: &str, value: String| {
         lines.push(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
@@ -155,12 +166,16 @@ fn lines(status: &Status, output: &Output) -> Vec<String> {
     let version = status.version.map(|version| format!("  version {version}")).unwrap_or_default();
     let id = output.paint(Paint::Dim, &status.cluster_id);
     line("cluster", format!("{}  {id}{version}", status.cluster));
-    // A node without the log has no role in consensus.
-    let role = if status.part == Part::Member { status.part.as_str() } else { status.role.as_str() };
+    // The role in consensus is worth showing only during an election, or after a fatal error.
+    let role = match (&status.part, &status.role) {
+        (Part::Member, _) | (_, Role::Follower) => status.part.as_str(),
+        (_, Role::Leader) => "master",
+        (_, role) => role.as_str(),
+    };
     line("node", format!("{}  {role}  {}", status.label, output.paint(Paint::Dim, &status.node)));
     line("master", format!("{master}  epoch {}", status.epoch));
     if heard > 0 {
-        line("quorum", format!("{heard} of {voters} voters answer  lease {} ms", status.lease_ms));
+        line("quorum", format!("{heard} of {voters} voters answer  lease {}", times::rounded(status.lease_ms)));
     } else {
         line("voters", voters.to_string());
     }
@@ -191,11 +206,12 @@ fn lines(status: &Status, output: &Output) -> Vec<String> {
         line(
             "tasks",
             format!(
-                "{} pending  {} assigned  {} done  {} failed  {cancelled} cancelled  ({} late results refused)",
+                "{} waiting  {} running  {} done  {} failed  {cancelled} cancelled  ({} late results refused)",
                 tasks.pending, tasks.assigned, tasks.done, tasks.failed, tasks.results_refused
             ),
         );
     }
+    lines.extend(found.into_iter().flat_map(|found| problems::lines(found, output)));
     lines
 }
 

@@ -136,13 +136,14 @@ impl Guarded {
             };
         }
         let mut guardian = starts.process_group(0).spawn().map_err(failed)?;
-        let id = guardian.id().ok_or_else(|| wrong("the guardian process ended before it was ready"))?;
+        let id =
+            guardian.id().ok_or_else(|| wrong("the process that supervises the command ended before it was ready"))?;
         let meeting = tokio::time::timeout(DEADLINE, meet(listener, id));
         let link = tokio::select! {
-            link = meeting => link.map_err(|_| wrong("the guardian process was not ready in time"))?.map_err(failed)?,
+            link = meeting => link.map_err(|_| wrong("the process that supervises the command was not ready in time"))?.map_err(failed)?,
             status = guardian.wait() => {
                 let status = status.map_err(failed)?;
-                return Err(wrong(&format!("the guardian process ended before it was ready: {status}")));
+                return Err(wrong(&format!("the process that supervises the command ended before it was ready: {status}")));
             }
         };
         if let Watch::Direct(Some(watched)) = watch {

@@ -29,6 +29,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::coordination::guardian::{Ended, Guarded, Variable, Watch};
+use crate::coordination::rights::naming::named;
 use crate::coordination::terminal::Terminal;
 use crate::shell::exit::Exit;
 use crate::shell::signals::is_ignored;
@@ -190,12 +191,15 @@ pub(crate) async fn supervise(
     environment: &[Variable],
     grace: Duration,
 ) -> Result<Exit, Diagnostic> {
-    let lost = |why| lost(if claim.is_some() { "right" } else { "session" }, why);
+    let what = claim.map_or_else(|| format!("the session {}", session.id()), |(right, _)| named(right));
+    let lost = |why| lost(&what, why);
     let mut signals = signals()?;
     let mut watched = session.watched.take();
     let right = (*session.until.borrow_and_update(), grace);
     let mut guarded = tokio::select! {
-        started = Guarded::start(command, environment, right, Watch::Direct(watched.as_mut())) => started?,
+        started = Guarded::start(command, environment, right, Watch::Direct(watched.as_mut())) => {
+            started.map_err(|error| if error.code == Code::Lost { lost(session.why()) } else { error })?
+        }
         () = session.over(GuardPolicy::COMMAND) => return Err(lost(session.why())),
     };
     session.watched = watched;
@@ -216,7 +220,7 @@ pub(crate) async fn supervise(
                     Err(lost(session.why()))
                 }
                 Ended::Guarded(code) => Ok(Exit(code)),
-                Ended::Unguarded => Err(lost("its guardian process was killed")),
+                Ended::Unguarded => Err(lost("the process that supervises the command was killed")),
             },
             Ok(()) = until.changed() => guarded.lasts(*until.borrow_and_update()),
             // The guardian does the same. This is for a guardian that is frozen.
@@ -252,7 +256,7 @@ pub(super) fn signals() -> Result<mpsc::Receiver<Signal>, Diagnostic> {
 
 /// Returns the error for a lost right or session. The command was stopped, or has not started.
 fn lost(what: &str, why: &str) -> Diagnostic {
-    Diagnostic::new(Code::Lost, format!("the {what} was lost, and the command was stopped: {why}")).hint(LOST_HINT)
+    Diagnostic::new(Code::Lost, format!("{what} was lost, and the command was stopped: {why}")).hint(LOST_HINT)
 }
 
 /// The advice after a command was stopped because its right was lost.

@@ -10,13 +10,13 @@ use crate::coordination::rights::under::Under;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, or_dash};
+use crate::shell::times;
 
 /// The verbs under `session`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List client sessions, oldest first. Kind `owner` owns keys and rights; kind `requests` numbers the requests of
     /// a node or a program, so that each is executed once
-    #[command(alias = "list")]
     Ls {
         /// Only sessions after this one
         #[arg(long, value_name = "SESSION")]
@@ -79,13 +79,12 @@ async fn list(after: Option<String>, limit: u32, frame: &Frame) -> Result<Exit, 
 }
 
 fn row(session: &Session) -> Vec<String> {
-    let seconds = |ms: u64| format!("{:.1} s", ms as f64 / 1000.0);
     vec![
         session.session.clone(),
         session.kind.to_string(),
         session.label.clone(),
-        seconds(session.ttl_ms),
-        seconds(session.left_ms),
+        times::exact(session.ttl_ms),
+        times::rounded(session.left_ms),
         session.keys.to_string(),
         session.claims.to_string(),
         or_dash(session.host_label.as_ref()),

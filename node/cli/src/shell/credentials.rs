@@ -113,7 +113,7 @@ fn read(file: &Path) -> Result<String, Diagnostic> {
         }
         unusable(error.to_string())
     })?;
-    String::from_utf8(parse::text_of_file(&bytes).into_owned()).map_err(|_| unusable("it is not a text".into()))
+    String::from_utf8(parse::text_of_file(&bytes).into_owned()).map_err(|_| unusable("it is not UTF-8 text".into()))
 }
 
 #[cfg(test)]

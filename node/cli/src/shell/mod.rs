@@ -11,5 +11,6 @@ pub mod parent;
 pub mod printable;
 pub mod retry;
 pub mod signals;
+pub(crate) mod times;
 pub mod value;
 pub mod words;

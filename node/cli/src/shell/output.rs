@@ -79,9 +79,9 @@ impl Output {
         };
         Self {
             format,
-            color_out: decide(std::io::stdout().is_terminal()),
+            color_out: decide(has_terminal()),
             color_err: decide(std::io::stderr().is_terminal()),
-            has_terminal: std::io::stdout().is_terminal(),
+            has_terminal: has_terminal(),
             ascii,
             quiet,
             is_stale: false,
@@ -376,6 +376,12 @@ fn json_end(field: &str, has_rows: bool, fields: &Value) -> String {
 pub(crate) fn json_in_a_line(text: &str) -> String {
     // JSON allows these characters only between its tokens.
     escaping::json(text).replace(['\n', '\r', '\t'], "")
+}
+
+/// Returns true if stdout is a terminal.
+#[must_use]
+pub fn has_terminal() -> bool {
+    std::io::stdout().is_terminal()
 }
 
 /// Returns the text of a value in a table: a dash if there is none.

@@ -5,23 +5,23 @@ use std::time::Duration;
 use api::diagnostic::Diagnostic;
 use api::parse;
 use api::tasks::dead_tasks;
-use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, WantedDeadTasks, millis};
+use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, TaskState, WantedDeadTasks, millis};
 use protocol::TaskId;
 use serde_json::json;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
-use crate::tasks::task::{Conditions, Filter, get, list};
+use crate::tasks::task::{Conditions, get};
+use crate::tasks::task_list::{Filter, list};
+use crate::tasks::{dead_groups, states};
 
 /// The verbs under `task dead`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List tasks that failed for good or were lost, newest first; without those that were replayed
-    #[command(alias = "list")]
     Ls(Listed),
     /// Show one task with every attempt
-    #[command(alias = "get")]
     Show {
         /// The task
         #[arg(value_parser = parse::task)]
@@ -36,6 +36,7 @@ pub enum Verb {
     /// Remove the records of dead tasks at once
     ///
     /// If a task is a replay, the dead task that it replays is removed, too.
+    #[command(alias = "rm")]
     Drop(Chosen),
 }
 
@@ -43,8 +44,8 @@ pub enum Verb {
 #[derive(Debug, clap::Args)]
 pub struct Listed {
     /// Only tasks in this state: failed, lost
-    #[arg(long, value_delimiter = ',', value_name = "STATE[,STATE]")]
-    state: Vec<String>,
+    #[arg(long, value_delimiter = ',', value_parser = states::parse, value_name = "STATE[,STATE]")]
+    state: Vec<TaskState>,
     /// Only tasks of this kind
     #[arg(long)]
     kind: Option<String>,
@@ -57,9 +58,12 @@ pub struct Listed {
     /// Only tasks submitted after this one, oldest first; t0 lists all
     #[arg(long, value_parser = parse::task, value_name = "TASK", conflicts_with = "before")]
     after: Option<TaskId>,
-    /// Maximum number of tasks to list
+    /// Maximum number of tasks or groups to list
     #[arg(long, default_value_t = 100)]
     limit: u32,
+    /// Print one line for all tasks of a kind whose errors differ only in numbers, paths and quoted texts
+    #[arg(long, conflicts_with = "before")]
+    by_error: bool,
 }
 
 /// The dead tasks to replay or to drop.
@@ -84,8 +88,9 @@ pub struct Chosen {
 
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
-        Verb::Ls(Listed { state, kind, since, before, after, limit }) => {
-            list(Filter { state, kind, since, before, after, limit, is_dead: true }, frame).await?;
+        Verb::Ls(Listed { state, kind, since, before, after, limit, by_error }) => {
+            let filter = Filter { state, kind, since, before, after, limit, is_dead: true };
+            if by_error { dead_groups::list(filter, frame).await? } else { list(filter, frame).await? }
         }
         Verb::Show { task } => get(task, frame).await?,
         Verb::Replay(chosen) => replay(chosen, frame).await?,
@@ -94,7 +99,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-async fn replay(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn replay(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
     for mut request in chosen.requests() {

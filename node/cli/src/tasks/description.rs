@@ -1,14 +1,15 @@
-//! The input and the options of a task, as `tenure task get` shows them.
-
-use std::time::Duration;
+//! The input and the options of a task, as `tenure task get` and `ls` show them.
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::description;
 use api::types::{Document, Encoding, Task, TaskInput, TaskOptions, TaskState};
-use jiff::SignedDuration;
+use protocol::state::encodings::attached_to;
+use sdk::handler::exec;
 
 use crate::shell::output::{Format, Output, Paint};
+use crate::shell::times;
+use crate::shell::value::{cell, quoted};
 
 /// Reads the input of a task. Returns `None` if it is no longer stored, or if the client may not read it.
 pub(super) async fn read_input(
@@ -30,6 +31,25 @@ pub(super) async fn read_input(
         }
         Err(error) => Err(error),
     }
+}
+
+/// Reads the beginning of an input for a table. That of an `exec` task is shown as its command.
+pub(super) async fn input_cell(cluster: &Cluster, task: &Task) -> Result<String, Diagnostic> {
+    let input = match cluster.fetch(description::INPUT.at(&task.id)).await {
+        Err(error) if matches!(error.code, Code::Ended | Code::NotFound | Code::Forbidden) => TaskInput::default(),
+        input => input?,
+    };
+    let command = input.input.as_deref().filter(|_| task.kind == exec::KIND).and_then(command);
+    let text = cell(command.or(input.input).as_deref(), input.input_encoding.as_ref());
+    Ok(if text.len() > CELL_MAX { format!("{}...", &text[..text.floor_char_boundary(CELL_MAX)]) } else { text })
+}
+
+/// Returns the command in the input of an `exec` task, if all its words are text.
+fn command(input: &str) -> Option<String> {
+    let order: serde_json::Value = serde_json::from_str(input).ok()?;
+    let words: Option<Vec<String>> =
+        order["command"].as_array()?.iter().map(|word| word.as_str().map(quoted)).collect();
+    Some(words?.join(" "))
 }
 
 /// Returns the document of a task with the fields of its input.
@@ -67,22 +87,24 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
         options;
     let mut words = vec![delivery.to_string()];
     if *retries > 0 {
-        words.extend([format!("retries {retries}"), format!("backoff {}", duration(*backoff_ms))]);
+        words.extend([format!("retries {retries}"), format!("backoff {}", times::exact(*backoff_ms))]);
     }
-    words.extend((*timeout_ms > 0).then(|| format!("attempt timeout {}", duration(*timeout_ms))));
+    words.extend((*timeout_ms > 0).then(|| format!("attempt timeout {}", times::exact(*timeout_ms))));
     words.extend((*priority != 0).then(|| format!("priority {priority}")));
     words.extend(needs.iter().map(|(label, value)| format!("needs {label}={value}")));
     words.extend(limits.iter().map(|name| format!("limit {name}")));
     words.extend(one_per.iter().map(|key| format!("one per {key}")));
     words.extend(task.tenant.iter().map(|tenant| format!("tenant {tenant}")));
-    words.extend(task.once_key.iter().map(|key| format!("once key {key}")));
-    words.push(format!("keep {}", duration(*keep_ms)));
+    words.extend(task.once_key.iter().map(|key| match attached_to(key) {
+        Some(session) => format!("ends with session {session}"),
+        None => format!("once key {key}"),
+    }));
+    words.push(format!("keep {}", times::exact(*keep_ms)));
     words.join(", ")
 }
 
-fn duration(ms: u64) -> String {
-    format!("{:#}", SignedDuration::try_from(Duration::from_millis(ms)).unwrap_or(SignedDuration::MAX))
-}
+/// Maximum length of an input in a list, in bytes.
+const CELL_MAX: usize = 300;
 
 /// Maximum number of lines of an input in the format `table`.
 const LINES_MAX: usize = 20;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
+use api::parse::duration_text;
 use api::tasks::kinds;
 use api::types::{Document, DrainQuery, DrainedNode};
 
@@ -38,7 +39,12 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
         if let (Some(timeout), Some(drained)) = (frame.timeout, &known)
             && begin.elapsed() >= timeout
         {
-            let why = format!("not done within {timeout:?}: {} still runs {}", drained.label, tasks(drained.running));
+            let why = format!(
+                "not done within {}: {} still runs {}",
+                duration_text(timeout),
+                drained.label,
+                tasks(drained.running)
+            );
             return Err(Diagnostic::new(Code::Timeout, why).hint(
                 "it gets no new tasks; repeat the command to wait, or take it back with `tenure worker undrain`",
             ));

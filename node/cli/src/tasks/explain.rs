@@ -8,6 +8,7 @@ use protocol::TaskId;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint};
+use crate::tasks::states;
 use crate::tasks::task::budget_in_words;
 
 pub async fn run(task: TaskId, frame: &Frame) -> Result<Exit, Diagnostic> {
@@ -25,7 +26,7 @@ pub async fn run(task: TaskId, frame: &Frame) -> Result<Exit, Diagnostic> {
 pub(crate) fn lines(explanation: &Explanation, output: &Output) -> Vec<String> {
     let Explanation { id, kind, tenant, state, reasons, repeats, budget, .. } = explanation;
     let tenant = tenant.as_ref().map(|tenant| format!("  tenant {tenant}")).unwrap_or_default();
-    let mut lines = vec![format!("{id}  {kind}  {state}{tenant}")];
+    let mut lines = vec![format!("{id}  {kind}  {}{tenant}", states::word(state))];
     lines.extend(reasons.iter().map(|reason| format!("  {}", reason.text)));
     if !repeats.is_empty() {
         lines.push(output.paint(Paint::Dim, "attempts without a result"));

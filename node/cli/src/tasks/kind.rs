@@ -14,7 +14,6 @@ use crate::shell::output::Format;
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List the kinds with their state, their unfinished tasks, and the number of nodes that run them
-    #[command(alias = "list")]
     Ls,
     /// Start no task of a kind until it is resumed; those that run go on, and new ones wait
     Pause {
@@ -52,7 +51,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 async fn list(cluster: &Cluster, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let mut list = frame.output.list("kinds", &["KIND", "STATE", "PENDING", "RUNNING", "NODES"]);
+    let mut list = frame.output.list("kinds", &["KIND", "STATE", "WAITING", "RUNNING", "NODES"]);
     let mut pages = cluster.pages(kinds::LIST.rows(), PageQuery::default(), u32::MAX);
     while let Some(page) = pages.next().await? {
         list.page(&page.kinds, |kind| &kind.kind, |kind| cells(kind));

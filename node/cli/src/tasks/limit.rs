@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::or_dash;
+use crate::shell::times::{self, HOUR_MS, MINUTE_MS, SECOND_MS};
 
 /// The verbs under `limit`.
 #[derive(Debug, clap::Subcommand)]
@@ -18,10 +19,8 @@ pub enum Verb {
     /// It holds for all tasks that name it with `--limit`. Tasks that run already continue.
     Set(Set),
     /// List the limits, also the names that tasks use and that are not set
-    #[command(alias = "list")]
     Ls,
     /// Remove a limit; tasks that wait for it may start
-    #[command(aliases = ["remove", "delete"])]
     Rm {
         /// Name of the limit
         name: String,
@@ -115,10 +114,6 @@ fn rate(limit: &Limit) -> Option<String> {
         SECOND_MS => format!("{starts} per second"),
         MINUTE_MS => format!("{starts} per minute"),
         HOUR_MS => format!("{starts} per hour"),
-        _ => format!("{starts} per {per_ms} ms"),
+        _ => format!("{starts} per {}", times::exact(per_ms)),
     })
 }
-
-const SECOND_MS: u64 = 1_000;
-const MINUTE_MS: u64 = 60 * SECOND_MS;
-const HOUR_MS: u64 = 60 * MINUTE_MS;

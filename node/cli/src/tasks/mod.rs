@@ -1,17 +1,22 @@
 //! Tasks: their submission, their rules and their workers.
 
+mod ages;
 pub mod attached;
+mod dead_groups;
 pub mod dead_tasks;
 mod description;
 pub mod drain;
 pub mod explain;
+mod history;
 pub mod kind;
 pub mod limit;
 pub mod map;
 mod options;
 pub mod schedule;
+mod states;
 pub mod submit;
 pub mod task;
+pub mod task_list;
 pub mod task_logs;
 pub mod task_verb;
 pub mod worker;

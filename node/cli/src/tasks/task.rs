@@ -1,24 +1,20 @@
-//! Tasks at the command line: showing, listing and removing them, and waiting for them.
+//! Tasks at the command line: showing and removing them, and waiting for them.
 
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task;
-use api::types::{
-    Budget, Document, PurgeTasks, PurgedTasks, Task, TaskEvent, TaskInput, TaskQuery, TaskState, TasksQuery, millis,
-};
-use jiff::SignedDuration;
+use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Task, TaskInput, TaskQuery, TaskState, millis};
 use protocol::TaskId;
 use sdk::handler::exec;
 use sdk::handler::exec::Waiting;
-use serde_json::json;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
-use crate::shell::value::quoted;
-use crate::tasks::description;
+use crate::shell::times;
+use crate::tasks::{description, history, states};
 
 /// Conditions by which operators choose tasks that they change together.
 #[derive(Debug, clap::Args)]
@@ -55,32 +51,6 @@ pub struct Purge {
     /// Reason, which is shown with the tasks
     #[arg(long, default_value = "removed by an operator")]
     reason: String,
-}
-
-/// Conditions for the tasks to list.
-#[derive(Debug, clap::Args)]
-pub struct Filter {
-    /// Only tasks in one of these states: pending, assigned, done, failed, cancelled, lost
-    #[arg(long, value_delimiter = ',', value_name = "STATE[,STATE]")]
-    pub(crate) state: Vec<String>,
-    /// Only tasks of this kind
-    #[arg(long)]
-    pub(crate) kind: Option<String>,
-    /// Only tasks submitted within this time, such as 1h; the time without a master does not count
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    pub(crate) since: Option<Duration>,
-    /// Only tasks submitted before this one
-    #[arg(long, value_parser = parse::task, value_name = "TASK")]
-    pub(crate) before: Option<TaskId>,
-    /// Only tasks submitted after this one, oldest first; t0 lists all
-    #[arg(long, value_parser = parse::task, value_name = "TASK", conflicts_with = "before")]
-    pub(crate) after: Option<TaskId>,
-    /// Maximum number of tasks to list
-    #[arg(long, default_value_t = LIMIT)]
-    pub(crate) limit: u32,
-    /// True for `tenure task dead ls`, which lists only dead tasks
-    #[arg(skip)]
-    pub(crate) is_dead: bool,
 }
 
 /// Waits for the tasks in their order. Prints each output as soon as that task and all before it have ended. An
@@ -128,7 +98,7 @@ pub(crate) async fn end_of(
             return Ok(task);
         }
         if frame.timeout.is_some_and(|timeout| wait_state.begin.elapsed() >= timeout) {
-            return Err(Diagnostic::new(Code::Timeout, format!("{id} is still {}", task.state))
+            return Err(Diagnostic::new(Code::Timeout, format!("{id} is still {}", states::word(&task.state)))
                 .hint(format!("the task continues; check it with `tenure task get {id}`")));
         }
     }
@@ -153,23 +123,6 @@ pub(crate) fn print_end(task: &Document<Task>, is_followed: bool, output: &Outpu
     is_done
 }
 
-pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
-    let (cluster, output) = (frame.cluster()?, &frame.output);
-    let mut list = output.list("tasks", &["TASK", "KIND", "STATE", "ATTEMPTS", "DETAIL"]);
-    let (mut pages, mut next) = (cluster.pages(task::LIST.rows(), filter.query(), filter.limit), None);
-    while let Some(page) = pages.next().await? {
-        list.page(&page.tasks, |task| &task.id, |task| row(task, output));
-        next = page.next;
-    }
-    list.end(json!({ "next": next }));
-    if let (Some(next), Format::Table | Format::Wide) = (next, output.format()) {
-        let cursor = if filter.after.is_some() { "after" } else { "before" };
-        let verb = if filter.is_dead { "dead ls" } else { "ls" };
-        output.note(format!("more: tenure task {verb} --{cursor} {next}{}", filter.words()));
-    }
-    Ok(())
-}
-
 pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let Purge { conditions: Conditions { kind, since, before, after }, ended, all, reason } = wanted;
@@ -189,7 +142,9 @@ pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic
         let part = match cluster.call(task::PURGE, (), &request).await {
             Ok(part) => part,
             Err(error) if removed.purged == 0 => return Err(error),
-            Err(error) => return Err(error.cause(format!("{} {which} tasks were removed before", removed.purged))),
+            Err(error) => {
+                return Err(error.cause(format!("{} {which} tasks were removed before this error", removed.purged)));
+            }
         };
         removed.purged += part.purged;
         let Some(next) = part.next else { break };
@@ -202,45 +157,6 @@ pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic
         Format::Table | Format::Wide => output.line(format!("removed {which} tasks: {}", removed.purged)),
     }
     Ok(())
-}
-
-fn row(task: &Task, output: &Output) -> Vec<String> {
-    let progress = task.progress.as_ref().map(|progress| match &task.label {
-        Some(node) => format!("{node}: {progress}"),
-        None => progress.to_string(),
-    });
-    let detail = or_dash(task.message.as_ref().or(progress.as_ref()).or(task.label.as_ref()));
-    vec![
-        task.id.clone(),
-        task.kind.clone(),
-        painted(&task.state, output),
-        task.attempts.to_string(),
-        detail.lines().next().unwrap_or_default().chars().take(60).collect(),
-    ]
-}
-
-impl Filter {
-    fn query(&self) -> TasksQuery {
-        let Self { since, before, after, is_dead: dead, .. } = *self;
-        let (state, kind, newest) = (self.states(), self.kind.clone(), before.or(after).is_none());
-        TasksQuery { after, before, newest, state, kind, since, dead, ..TasksQuery::default() }
-    }
-
-    /// Returns the flags that the user has set, for the command that shows the next page.
-    fn words(&self) -> String {
-        let since = self.since.map(|since| format!("{}ms", since.as_millis()));
-        let conditions = [("state", self.states()), ("kind", self.kind.clone()), ("since", since)];
-        let flags = conditions.into_iter().filter_map(|(name, value)| Some(format!(" --{name} {}", quoted(&value?))));
-        let mut words: String = flags.collect();
-        if self.limit != LIMIT {
-            words.push_str(&format!(" --limit {}", self.limit));
-        }
-        words
-    }
-
-    fn states(&self) -> Option<String> {
-        (!self.state.is_empty()).then(|| self.state.join(","))
-    }
 }
 
 /// Shows a task with its input.
@@ -257,20 +173,18 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
         Format::Json | Format::Jsonl => output.json(description::with_input(task, input)),
         Format::Name => output.line(&task.id),
         Format::Table | Format::Wide => {
-            output.line(format!("{}  {}  {}", task.id, task.kind, painted(&task.state, output)));
+            output.line(format!("{}  {}  {}", task.id, task.kind, states::painted(&task.state, output)));
             if let Some(date) = &task.submitted_at {
                 output.line(format!("  {date}  submitted"));
             }
-            for event in &task.history {
-                output.line(format!("  {}", event_in_words(event)));
-            }
+            history::lines(task).iter().for_each(|line| output.line(format!("  {line}")));
             if let Some(date) = &task.deadline_at {
                 output.line(format!("  its deadline is {date}"));
             }
             if !task.after.is_empty() {
                 output.line(format!("  waits for the end of {}", task.after.join(", ")));
             }
-            if let Some(message) = &task.message {
+            if let Some(message) = task.message.as_ref().filter(|_| task.state != TaskState::Failed) {
                 output.line(format!("  {message}"));
             }
             if let Some(progress) = &task.progress {
@@ -291,20 +205,17 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
             if let Some(input) = input {
                 description::print_input(input, output);
             }
+            if let Some(error) = history::error(task) {
+                output.line(output.paint(Paint::Dim, "error"));
+                error.lines().for_each(|line| output.line(line.replace('\t', "    ")));
+            }
             if task.output.as_ref().is_some_and(|text| !text.is_empty()) {
-                output.line(output.paint(Paint::Dim, "output"));
+                let is_result = task.state == TaskState::Done && task.kind != exec::KIND;
+                output.line(output.paint(Paint::Dim, if is_result { "result" } else { "output" }));
                 if output.has_terminal() { quote_output(task, output) } else { print_output(task, true, output) }
             }
         }
     }
-}
-
-/// Returns a line of the history. A cluster with a node of release 0.3.0 has only the times of its own clock.
-fn event_in_words(event: &TaskEvent) -> String {
-    let when = event.date.clone().unwrap_or_else(|| format!("{:>8} ms", event.at_ms));
-    let duration = event.duration_ms.map(|ms| SignedDuration::from_millis(i64::try_from(ms).unwrap_or(i64::MAX)));
-    let after = duration.map(|duration| format!(" (after {duration:#})")).unwrap_or_default();
-    format!("{when}  {}{after}", event.text)
 }
 
 /// Says how many retries are used, how long they wait, and how many workers have died.
@@ -312,11 +223,8 @@ pub(crate) fn budget_in_words(budget: &Budget) -> String {
     let Budget { retries, failures, backoff_ms, worker_deaths, worker_deaths_max } = *budget;
     let pause = match retries {
         0 => String::new(),
-        1 => format!(", after {:.1?}", Duration::from_millis(backoff_ms)),
-        _ => format!(
-            ", the first after {:.1?} and each later one after twice the time",
-            Duration::from_millis(backoff_ms)
-        ),
+        1 => format!(", after {}", times::exact(backoff_ms)),
+        _ => format!(", the first after {} and each later one after twice the time", times::exact(backoff_ms)),
     };
     let used = failures.min(retries);
     format!("retries: {used} of {retries} used{pause}; dead workers: {worker_deaths} of {worker_deaths_max}")
@@ -343,25 +251,14 @@ fn quote_output(task: &Task, output: &Output) {
 /// Returns the output of a task, and its stderr if it is a command.
 fn streams(task: &Task) -> Option<(Vec<u8>, Vec<u8>)> {
     let bytes = task.output()?;
-    let report = (task.kind == exec::KIND).then(|| exec::Report::parse(&bytes)).flatten();
+    // `tenure worker exec` reports a failure in the same form, for any kind.
+    let report =
+        (task.kind == exec::KIND || task.state == TaskState::Failed).then(|| exec::Report::parse(&bytes)).flatten();
     Some(report.map_or((bytes, Vec::new()), |report| (report.stdout, report.stderr)))
-}
-
-fn painted(state: &TaskState, output: &Output) -> String {
-    let paint = match state {
-        TaskState::Done => Paint::Good,
-        TaskState::Failed | TaskState::Lost => Paint::Bad,
-        TaskState::Cancelled => Paint::Odd,
-        _ => Paint::Head,
-    };
-    output.paint(paint, state.as_str())
 }
 
 /// Time that one request for the end of a task waits at the node.
 const SLICE: Duration = Duration::from_secs(20);
-
-/// Default number of tasks in a list.
-const LIMIT: u32 = 100;
 
 #[cfg(test)]
 mod tests {
@@ -370,25 +267,9 @@ mod tests {
     #[test]
     fn the_budget_shows_failures_apart_from_dead_workers() {
         let budget = Budget { retries: 3, failures: 4, backoff_ms: 1_000, worker_deaths: 1, worker_deaths_max: 3 };
-        let pause = "the first after 1.0s and each later one after twice the time";
+        let pause = "the first after 1s and each later one after twice the time";
         assert_eq!(budget_in_words(&budget), format!("retries: 3 of 3 used, {pause}; dead workers: 1 of 3"));
         let once = Budget { retries: 0, failures: 1, worker_deaths: 0, ..budget };
         assert_eq!(budget_in_words(&once), "retries: 0 of 0 used; dead workers: 0 of 3");
-    }
-
-    #[test]
-    fn the_command_for_the_next_page_has_all_conditions() {
-        let filter = Filter {
-            state: vec!["failed".into(), "lost".into()],
-            kind: Some("it's".into()),
-            since: Some(Duration::from_secs(60)),
-            before: None,
-            after: None,
-            limit: 7,
-            is_dead: false,
-        };
-        assert_eq!(filter.words(), r" --state failed,lost --kind 'it'\''s' --since 60000ms --limit 7");
-        let request = task::LIST.request((), &filter.query());
-        assert_eq!(request.target(), "/v1/tasks?newest&state=failed,lost&kind=it%27s&since=60000ms");
     }
 }

@@ -9,23 +9,23 @@ use protocol::TaskId;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::unread;
-use crate::tasks::task::{Filter, Purge, get, list, purge, show, wait};
+use crate::tasks::task::{Purge, get, purge, show, wait};
+use crate::tasks::task_list::{Filter, list};
 use crate::tasks::{dead_tasks, task_logs};
 
 /// The verbs under `task`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Show one task with its history, options and input
-    ///
-    /// The times are cluster time: milliseconds since the cluster was created, without those in which it had no leader.
-    #[command(alias = "show")]
+    /// Show one task with its history, options, input, and result or error
     Get {
         /// The task
         #[arg(value_parser = parse::task)]
         task: TaskId,
     },
     /// List tasks, newest first
-    #[command(alias = "list")]
+    ///
+    /// AGE is the time since the task was submitted. DURATION is the time of its last attempt. `-o wide` adds the
+    /// input of tasks that are not done.
     Ls(Filter),
     /// Print the output of a task, also while it runs
     ///
@@ -33,7 +33,7 @@ pub enum Verb {
     /// task keeps it for some time. `tenure task get` shows the result.
     #[command(alias = "log")]
     Logs(task_logs::Args),
-    /// Wait until tasks have ended, and print their outputs; with several tasks, each output ends with a newline
+    /// Wait until tasks have ended, and print their results; with several tasks, each result ends with a newline
     Wait {
         /// The tasks
         #[arg(value_parser = parse::task, required = true)]
@@ -48,6 +48,9 @@ pub enum Verb {
         #[arg(long, default_value = "cancelled by an operator")]
         reason: String,
     },
+    /// Submit dead tasks again; short for `tenure task dead replay`
+    #[command(visible_alias = "retry")]
+    Replay(dead_tasks::Chosen),
     /// Remove tasks that wait for a worker, or the records of ended ones
     ///
     /// Without --ended, only waiting tasks are removed, so there is no --state. Tasks that run continue. A client that waits for a
@@ -78,6 +81,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Cancel { task, reason } => {
             show(&frame.cluster()?.call(task::CANCEL.document(), &task, &CancelTask { reason }).await?, None, output);
         }
+        Verb::Replay(chosen) => dead_tasks::replay(chosen, frame).await?,
         Verb::Purge(conditions) => purge(conditions, frame).await?,
         Verb::Dead(verb) => return dead_tasks::run(verb, frame).await,
     }

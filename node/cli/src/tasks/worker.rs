@@ -20,7 +20,6 @@ use crate::tasks::drain;
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List the workers outside of the nodes, with their kinds and their load
-    #[command(alias = "list")]
     Ls,
     /// Run a program for every task of a kind
     ///

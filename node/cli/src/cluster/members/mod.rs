@@ -1,4 +1,4 @@
-//! `tenure members`: the nodes, as the node that answers sees them.
+//! `tenure node ls` and `tenure members`: the nodes, as the node that answers sees them.
 
 mod watch;
 
@@ -9,6 +9,7 @@ use api::types::{Document, Failing, Member, Part, Presence};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
+use crate::shell::times;
 
 /// Flags of `members`.
 #[derive(Debug, clap::Args)]
@@ -93,11 +94,7 @@ fn show(members: &[Document<Member>], output: &Output) {
 
 /// Returns a text that says which kind of task fails on a node, since when, and why.
 fn failure(failing: &Failing) -> String {
-    let since = failing.for_ms.flatten().map_or(String::new(), |for_ms| match for_ms / 1000 {
-        seconds @ 0..120 => format!(" for {seconds} s"),
-        seconds @ 120..7200 => format!(" for {} min", seconds / 60),
-        seconds => format!(" for {} h", seconds / 3600),
-    });
+    let since = failing.for_ms.flatten().map_or(String::new(), |ms| format!(" for {}", times::rounded(ms)));
     format!(
         "gets few tasks of kind `{}`: they have failed there{since} and succeed on other nodes; last failure: {}",
         failing.kind, failing.last_failure

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::Status;
+use api::types::{ClusterProblems, Document, Status};
 
 use super::lines;
+use crate::cluster::problems;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::live_screen::{can_redraw, replace};
@@ -39,7 +40,8 @@ async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
         cluster = cluster.patient();
         let status: &Status = &document;
         if is_in_place {
-            shown = replace(shown, &all_lines(status, output))
+            let found = problems::read(&cluster).await;
+            shown = replace(shown, &all_lines(status, found.as_ref(), output))
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot write to the terminal: {error}")))?;
         } else {
             let is_name = output.format() == Format::Name;
@@ -58,8 +60,8 @@ async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
 }
 
 /// Returns the status with the reason why there is no master, which `tenure status` prints as an error.
-fn all_lines(status: &Status, output: &Output) -> Vec<String> {
-    let mut lines = lines(status, output);
+fn all_lines(status: &Status, found: Option<&Document<ClusterProblems>>, output: &Output) -> Vec<String> {
+    let mut lines = lines(status, found, output);
     if let Some(wait) = &status.waits_for {
         lines.push(String::new());
         lines.push(wait.why.clone());
@@ -77,7 +79,7 @@ fn in_a_line(status: &Status) -> String {
     };
     let mut line = format!("{}  {master}  epoch {}  {} voters", status.label, status.epoch, status.voters.len());
     if let Some(tasks) = &status.tasks {
-        line.push_str(&format!("  {} pending  {} assigned", tasks.pending, tasks.assigned));
+        line.push_str(&format!("  {} waiting  {} running", tasks.pending, tasks.assigned));
     }
     if let (Some(check), None) = (status.unready.first(), &status.waits_for) {
         line.push_str(&format!("  not ready: {}", check.why));
@@ -105,7 +107,7 @@ mod tests {
             ..Status::default()
         };
         let line = in_a_line(&status);
-        assert_eq!(line, "n1  master n2  epoch 3  3 voters  4 pending  1 assigned");
+        assert_eq!(line, "n1  master n2  epoch 3  3 voters  4 waiting  1 running");
         assert_eq!(in_a_line(&Status { commit: 7, applied: 7, lease_ms: 80, ..status.clone() }), line);
         let why = WaitsFor { why: "no quorum".into(), ..WaitsFor::default() };
         let unled = Status { waits_for: Some(why), tasks: None, ..status };

@@ -8,10 +8,12 @@
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
-use api::cluster::{monitoring, status};
+use api::cluster::{monitoring, problems, status};
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::{kinds, limits, task};
-use api::types::{Kind, Kinds, Limit, Limits, Member, Members, PageQuery, Presence, Status, Task, Tasks, TasksQuery};
+use api::types::{
+    ClusterProblems, Kind, Kinds, Limit, Limits, Member, Members, PageQuery, Presence, Status, Task, Tasks, TasksQuery,
+};
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -29,6 +31,7 @@ pub(super) struct Answers {
     kinds: Value,
     limits: Value,
     running: Value,
+    problems: Value,
 }
 
 /// The state of a cluster at one moment.
@@ -44,6 +47,7 @@ pub(super) struct Snapshot {
     pub(super) limits: Vec<Limit>,
     /// Tasks that run, at most [`RUNNING_MAX`].
     pub(super) running: Vec<Task>,
+    pub(super) problems: ClusterProblems,
 }
 
 impl Answers {
@@ -52,33 +56,35 @@ impl Answers {
         let reader = &cluster.clone().stale(true).timeout(PART_TIMEOUT);
         let page = PageQuery { after: None, limit: Some(1_000) };
         let running = TasksQuery { state: Some("assigned".into()), limit: Some(RUNNING_MAX), ..TasksQuery::default() };
-        let (status, members, kinds, limits, running) = tokio::join!(
+        let (status, members, kinds, limits, running, problems) = tokio::join!(
             cluster.send(status::STATUS.at(())),
             part(reader, status::MEMBERS.at(())),
             part(reader, kinds::LIST.request((), &page)),
             part(reader, limits::LIST.request((), &page)),
             part(reader, task::LIST.request((), &running)),
+            part(reader, problems::LIST.at(())),
         );
         let status = status?;
-        Ok(Self { status: status.json()?, node: status.node, members, kinds, limits, running })
+        Ok(Self { status: status.json()?, node: status.node, members, kinds, limits, running, problems })
     }
 
     /// Returns one document with all of them.
     pub(super) fn document(&self) -> Value {
-        let Self { status, members, kinds, limits, running, .. } = self;
+        let Self { status, members, kinds, limits, running, problems, .. } = self;
         json!({
             "status": status,
             "members": members["members"],
             "kinds": kinds["kinds"],
             "limits": limits["limits"],
             "running": running["tasks"],
+            "problems": problems["problems"],
         })
     }
 }
 
 impl Snapshot {
     pub(super) fn new(answers: Answers) -> Result<Self, Diagnostic> {
-        let Answers { node, status, members, kinds, limits, running } = answers;
+        let Answers { node, status, members, kinds, limits, running, problems } = answers;
         Ok(Self {
             at: Instant::now(),
             node,
@@ -87,6 +93,7 @@ impl Snapshot {
             kinds: read::<Kinds>(or_empty(kinds))?.kinds,
             limits: read::<Limits>(or_empty(limits))?.limits,
             running: read::<Tasks>(or_empty(running))?.tasks,
+            problems: read(or_empty(problems))?,
         })
     }
 

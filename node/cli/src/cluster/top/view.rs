@@ -7,8 +7,10 @@ use api::types::{Kind, KindState, Limit, Member, Part, Presence, Task};
 
 use super::News;
 use super::snapshot::{RUNNING_MAX, Snapshot};
+use crate::cluster::problems;
 use crate::shell::live_screen::Key;
 use crate::shell::output::{Output, Paint, or_dash};
+use crate::shell::times;
 
 /// The state of the view.
 #[derive(Debug)]
@@ -169,7 +171,7 @@ impl View {
         let room = rows.map_or(usize::MAX, |rows| rows.saturating_sub(lines.len() + 2).max(1));
         let place = self.place();
         let skipped = place.map_or(0, |place| (place + 1).saturating_sub(room));
-        let tasks = output.table_lines(&["  TASK", "KIND", "NODE", "TIME", "PROGRESS"], &self.tasks(place, output));
+        let tasks = output.table_lines(&["  TASK", "KIND", "NODE", "DURATION", "PROGRESS"], &self.tasks(place, output));
         lines.extend(tasks.iter().take(1).chain(tasks.iter().skip(1 + skipped).take(room)).cloned());
         if let Some(rows) = rows {
             lines.resize(rows.saturating_sub(1).max(lines.len()), String::new());
@@ -213,6 +215,8 @@ impl View {
         } else if let Some((_, text)) = self.moved.as_ref().filter(|(at, _)| at.elapsed() < MOVED_SHOWN && is_live) {
             lines.push(output.paint(Paint::Odd, text));
         }
+        let max = if is_live { PROBLEMS_SHOWN } else { usize::MAX };
+        lines.extend(problems::summary(&self.snapshot.problems, max, output));
         lines.push(String::new());
         lines
     }
@@ -321,14 +325,13 @@ fn short(name: &str) -> String {
     name.chars().take(NAME_MAX).collect()
 }
 
+/// Returns a time in whole seconds, because the view changes no faster.
 fn in_words(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..60 => format!("{seconds} s"),
-        seconds @ 60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
-        seconds @ 3600..86_400 => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
-        seconds => format!("{} d {} h", seconds / 86_400, seconds / 3600 % 24),
-    }
+    times::rounded(time.as_secs() * times::SECOND_MS)
 }
+
+/// Maximum number of problems on a terminal.
+const PROBLEMS_SHOWN: usize = 3;
 
 /// Length of a bar, in characters.
 const BAR: usize = 10;

@@ -38,7 +38,11 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     session.close().await;
     let passed = passed.map_err(|error| match (error.code, frame.timeout) {
         (Code::Held, Some(timeout)) => {
-            let why = format!("the barrier `{}` has not opened within {timeout:?}", args.name.escape_debug());
+            let why = format!(
+                "the barrier `{}` has not opened within {}",
+                args.name.escape_debug(),
+                parse::duration_text(timeout)
+            );
             Diagnostic::new(Code::Timeout, why)
                 .hint("this client no longer waits; run the command again, with a longer --timeout")
         }

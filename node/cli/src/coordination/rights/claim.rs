@@ -9,6 +9,7 @@ use api::types::{Claim, ClaimQuery, ClaimState, Document, NewClaim};
 use protocol::state::RightId;
 use tokio::time::Instant;
 
+use super::naming::named;
 use crate::coordination::held_session::HeldSession;
 
 /// Claims a right, and waits in line until `end`. If there is no time to wait, the claim does not join the line.
@@ -25,14 +26,15 @@ pub(super) async fn granted(
     while claim.state == ClaimState::Waiting {
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(unanswered.unwrap_or_else(|| Diagnostic::new(Code::Held, "another client holds the right")));
+            let why = format!("{} is held by another client", named(right));
+            return Err(unanswered.unwrap_or_else(|| Diagnostic::new(Code::Held, why)));
         }
         let turn = left.min(TURN);
         let query = ClaimQuery { wait: Some(turn), held_by: None };
         let request = rights::GET_CLAIM.document().request((right, &claim.claim), &query);
         let reply = tokio::select! {
             reply = cluster.poll(request, turn) => reply,
-            () = session.lost() => return Err(out_of_line(session, unanswered)),
+            () = session.lost() => return Err(out_of_line(session, right, unanswered)),
         };
         match reply {
             Ok(current) => (claim, unanswered) = (current, None),
@@ -45,19 +47,21 @@ pub(super) async fn granted(
         }
     }
     if claim.state == ClaimState::Gone {
-        return Err(Diagnostic::new(Code::Lost, "the claim ended before the right was granted"));
+        let why = format!("the claim of session {} ended while it waited for {}", session.id(), named(right));
+        return Err(Diagnostic::new(Code::Lost, why).hint(AGAIN));
     }
     Ok(claim)
 }
 
 /// Returns the error for a session that ended while its claim waited in line. The claim held nothing yet, so if the
 /// cluster did not answer, that is the error to report.
-fn out_of_line(session: &HeldSession, unanswered: Option<Diagnostic>) -> Diagnostic {
+fn out_of_line(session: &HeldSession, right: &RightId, unanswered: Option<Diagnostic>) -> Diagnostic {
     if session.is_ended() {
-        return Diagnostic::new(Code::Lost, "the session ended before the right was granted");
+        let why = format!("the session {} ended while it waited for {}", session.id(), named(right));
+        return Diagnostic::new(Code::Lost, why).hint(AGAIN);
     }
     unanswered.unwrap_or_else(|| {
-        let why = "no quorum: the session was not renewed in time, so its waiting claim is lost";
+        let why = format!("no quorum: the session was not renewed in time while it waited for {}", named(right));
         Diagnostic::new(Code::NoQuorum, why).hint("try again later; `tenure status` shows what the cluster waits for")
     })
 }
@@ -66,6 +70,8 @@ fn out_of_line(session: &HeldSession, unanswered: Option<Diagnostic>) -> Diagnos
 pub(crate) fn myself() -> String {
     format!("{}:{}", platform::host_name().unwrap_or_default(), std::process::id())
 }
+
+const AGAIN: &str = "nothing has run; try again";
 
 /// A wait without a practical limit.
 pub(super) const FOREVER: Duration = Duration::from_secs(1000 * 24 * 3600);

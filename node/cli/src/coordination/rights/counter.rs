@@ -1,9 +1,10 @@
-//! `tenure counter`: changes, prints and removes counters.
+//! `tenure counter`: changes, prints, lists and removes counters.
 
-use api::coordination::rights;
+use api::coordination::{counters, rights};
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::types::Addition;
+use api::types::{Addition, CountersQuery};
+use serde_json::json;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -30,8 +31,18 @@ pub enum Verb {
         #[arg(value_parser = parse::name)]
         name: String,
     },
+    /// List counters with their values
+    Ls {
+        /// Only counters whose names begin with this
+        prefix: Option<String>,
+        /// Only counters after this one
+        #[arg(long, value_name = "NAME")]
+        after: Option<String>,
+        /// Maximum number of counters to list [default: all]
+        #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
+        limit: u32,
+    },
     /// Remove a counter
-    #[command(aliases = ["del", "delete", "remove"])]
     Rm {
         /// The counter
         #[arg(value_parser = parse::name)]
@@ -47,6 +58,9 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             if addition.once.is_some() { request.repeatable() } else { request }
         }
         Verb::Get { name } => rights::GET_COUNTER.document().at(&name),
+        Verb::Ls { prefix, after, limit } => {
+            return list(CountersQuery { prefix, after, limit: None }, limit, frame).await;
+        }
         Verb::Rm { name } => {
             let removed = frame.cluster()?.fetch(rights::REMOVE_COUNTER.document().at(&name)).await?;
             if frame.output.is_json() {
@@ -60,5 +74,16 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Format::Json | Format::Jsonl => frame.output.json(counter),
         Format::Name | Format::Table | Format::Wide => frame.output.line(counter.value.to_string()),
     }
+    Ok(Exit::OK)
+}
+
+async fn list(query: CountersQuery, limit: u32, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?;
+    let mut list = frame.output.list("counters", &["COUNTER", "VALUE"]);
+    let mut pages = cluster.pages(counters::LIST.rows(), query, limit);
+    while let Some(page) = pages.next().await? {
+        list.page(&page.counters, |row| &row.counter, |row| vec![row.counter.clone(), row.value.to_string()]);
+    }
+    list.end(json!({}));
     Ok(Exit::OK)
 }

@@ -26,7 +26,6 @@ pub enum Verb {
         under: Under,
     },
     /// List the members of a group
-    #[command(alias = "list")]
     Ls {
         /// The group
         #[arg(value_parser = parse::name)]

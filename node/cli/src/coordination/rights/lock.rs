@@ -20,7 +20,7 @@ pub struct Args {
     name: String,
     /// Wait until the lock is free, or at most for the given time, as in --wait=5s. Without a quorum, --timeout is
     /// added to this time
-    #[arg(long, num_args = 0..=1, default_missing_value = "24000h", require_equals = true, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(long, num_args = 0..=1, default_missing_value = "1000d", require_equals = true, value_parser = parse::duration, value_name = "TIME")]
     wait: Option<Duration>,
     /// Share the lock with other readers
     #[arg(long)]
@@ -35,7 +35,10 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let result =
         run_under(frame, RightId::new(RightKind::Lock, args.name), claim, wait, args.under, &Ending::Release).await;
     result.map_err(|error| match error.code {
-        Code::Held => error.hint("`tenure right ls lock` shows the holder; --wait waits until the lock is free"),
+        Code::Held if wait.is_zero() => error.hint("--wait waits until the lock is free"),
+        Code::Held => error
+            .cause(format!("it was not released within {}", parse::duration_text(wait)))
+            .hint("--wait without a time waits until the lock is free"),
         _ => error,
     })
 }

@@ -1,4 +1,5 @@
-//! Locks and similar tools for scripts, with one module per command. `claim` and `under` are their common parts.
+//! Locks and similar tools for scripts, with one module per command. `claim`, `naming` and `under` are their common
+//! parts.
 
 pub mod barrier;
 pub(super) mod claim;
@@ -6,6 +7,7 @@ pub mod counter;
 pub mod elect;
 pub mod group;
 pub mod lock;
+pub(super) mod naming;
 pub mod once;
 pub mod queue;
 pub mod right;

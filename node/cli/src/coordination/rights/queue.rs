@@ -1,4 +1,4 @@
-//! `tenure queue`: adds items to a queue, and runs a command for the first one.
+//! `tenure queue`: adds items to a queue, runs a command for the first one, and lists queues.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use api::coordination::rights;
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::types::{Encoding, NewClaim, NewItem};
+use api::types::{Encoding, NewClaim, NewItem, RightRow, RightsQuery};
 use protocol::state::{RightId, RightKind};
+use serde_json::json;
 
 use super::claim::FOREVER;
 use super::under::{Ending, Under, run_under};
@@ -46,6 +47,11 @@ pub enum Verb {
         #[command(flatten)]
         under: Under,
     },
+    /// List the queues that have items or clients
+    ///
+    /// ITEMS counts the items that are free, TAKEN those that clients work on, and WAITING the clients that wait for one.
+    /// Tasks are in no such queue: `tenure kind ls` counts them.
+    Ls,
 }
 
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
@@ -61,6 +67,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             }
             Ok(Exit::OK)
         }
+        Verb::Ls => list(frame).await,
         Verb::Pop { name, under } => {
             run_under(
                 frame,
@@ -73,6 +80,22 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             .await
         }
     }
+}
+
+async fn list(frame: &Frame) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?;
+    let mut list = frame.output.list("queues", &["QUEUE", "ITEMS", "TAKEN", "WAITING"]);
+    let query = RightsQuery { kind: Some(RightKind::Queue.to_string()), ..RightsQuery::default() };
+    let mut pages = cluster.pages(rights::LIST.rows(), query, u32::MAX);
+    while let Some(page) = pages.next().await? {
+        list.page(&page.rights, |queue| &queue.name, |queue| row(queue));
+    }
+    list.end(json!({}));
+    Ok(Exit::OK)
+}
+
+fn row(queue: &RightRow) -> Vec<String> {
+    vec![queue.name.clone(), queue.items.to_string(), queue.holders.to_string(), queue.waiting.to_string()]
 }
 
 /// Returns the request for a new item. Text has no encoding there, because nodes of the first release refuse
@@ -90,7 +113,7 @@ mod tests {
     #[test]
     fn only_items_that_are_not_text_name_their_encoding() {
         let sent = |item: &[u8]| serde_json::to_value(new_item(item, 1)).unwrap();
-        assert_eq!(sent(b"a"), serde_json::json!({ "value": "a", "priority": 1 }));
-        assert_eq!(sent(b"\xff"), serde_json::json!({ "value": "/w==", "value_encoding": "base64", "priority": 1 }));
+        assert_eq!(sent(b"a"), json!({ "value": "a", "priority": 1 }));
+        assert_eq!(sent(b"\xff"), json!({ "value": "/w==", "value_encoding": "base64", "priority": 1 }));
     }
 }

@@ -16,7 +16,6 @@ use crate::shell::value::cell;
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List the rights that are in use: locks, elections, semaphores, groups, barriers, once, queues
-    #[command(alias = "list")]
     Ls {
         /// Only rights of this kind
         kind: Option<RightKind>,
@@ -28,7 +27,6 @@ pub enum Verb {
         limit: u32,
     },
     /// Show the holders of a right
-    #[command(alias = "get")]
     Show {
         /// The kind of the right
         kind: RightKind,

@@ -13,6 +13,7 @@ use protocol::state::RightId;
 use tokio::time::Instant;
 
 use super::claim::{self, FOREVER, PAUSE};
+use super::naming::{named, with_holders};
 use crate::coordination::guardian::Variable;
 use crate::coordination::held_session::{HeldSession, supervise};
 use crate::coordination::item::Item;
@@ -115,8 +116,12 @@ pub(super) async fn run_under(
         }
         Err(error) => Err(error),
     };
+    let own = session.id().to_owned();
     session.close().await;
-    result
+    match result {
+        Ok(exit) => Ok(exit),
+        Err(error) => Err(with_holders(error, &right, &own, &cluster).await),
+    }
 }
 
 async fn run_granted(
@@ -160,7 +165,7 @@ async fn settle(
     loop {
         let settled = tokio::select! {
             settled = cluster.send(request.clone()) => settled,
-            () = session.lost() => return Err(unrecorded()),
+            () = session.lost() => return Err(unrecorded(claim.0)),
         };
         match settled {
             Ok(_) => return Ok(()),
@@ -168,7 +173,7 @@ async fn settle(
             // unless another client released it in the session's name.
             Err(error) if error.code == Code::Fenced => match session.lives().await {
                 Ok(true) if is_open => return Ok(()),
-                Ok(_) => return Err(unrecorded()),
+                Ok(_) => return Err(unrecorded(claim.0)),
                 Err(_) => {}
             },
             Err(error) if error.code.is_retryable() => is_open |= error.maybe_applied,
@@ -178,8 +183,8 @@ async fn settle(
     }
 }
 
-fn unrecorded() -> Diagnostic {
-    let why = "the command succeeded, but its right ended before the cluster confirmed the result";
+fn unrecorded(right: &RightId) -> Diagnostic {
+    let why = format!("the command succeeded, but {} was lost before the cluster confirmed the result", named(right));
     Diagnostic::new(Code::Lost, why).hint("another client may do the same work again")
 }
 

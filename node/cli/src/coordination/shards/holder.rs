@@ -22,7 +22,7 @@ use protocol::client::GuardPolicy;
 use tokio::sync::watch;
 
 use super::member::{Member, Report};
-use super::runner::{Order, Runner, lost};
+use super::runner::{Order, Runner};
 use crate::coordination::held_session::signals;
 use crate::coordination::rights::under::Under;
 use crate::shell::exit::Exit;
@@ -34,7 +34,7 @@ pub(super) async fn run(set: &str, new: &NewShardMember, under: &Under, frame: &
     let label = shards::GET.path(set);
     let (mut session, grace) = under.open(&cluster, &label[..label.floor_char_boundary(LABEL_MAX)]).await?;
     let held = async {
-        let runner = Runner::new(&mut session, &under.command, new.count, grace, &frame.output)?;
+        let runner = Runner::new(set, &mut session, &under.command, new.count, grace, &frame.output)?;
         let member = Member { cluster: &cluster, set, session: runner.session.id() };
         let joined = member.join(new).await?;
         frame.output.note(format!("joined `{set}` as {}", member.session));
@@ -94,7 +94,7 @@ impl<'a> Holder<'a> {
                 Some(signal) = signals.recv() => self.on_signal(signal),
                 Err(error) = &mut reported => self.fail(error, Order::Stop),
                 // The guardians do the same. This is for one that is frozen, and for a member without commands.
-                () = &mut expired => self.fail(lost(session.why()), Order::Kill),
+                () = &mut expired => self.fail(self.runner.lost(session.why()), Order::Kill),
             }
         }
         self.result
@@ -103,7 +103,10 @@ impl<'a> Holder<'a> {
     fn on_membership(&mut self, membership: ShardMembership) {
         self.grants = membership.grants.into_iter().map(|grant| (grant.shard, grant)).collect();
         if !membership.is_member {
-            self.fail(lost("the session has ended, or another client has removed it from the set"), Order::Kill);
+            self.fail(
+                self.runner.lost("the session has ended, or another client has removed it from the set"),
+                Order::Kill,
+            );
         }
     }
 

@@ -61,9 +61,4 @@ Each command gets TENURE_SHARD (counted from 0), TENURE_SHARDS, TENURE_FENCE and
 A shard moves only after its command has ended. A command that ends by itself starts again after a pause.
 
 Ctrl-C or SIGTERM stops the commands, releases their shards and exits with 0. A second signal kills them.
-The exit code is 75 if the session is lost, and 2 if the command cannot start.
-
-Examples:
-  tenure shards orders --count 16 -- sh -c 'exec ./consume $TENURE_SHARD'
-  tenure shards orders --watch
-  tenure shards";
+The exit code is 75 if the session is lost, and 2 if the command cannot start.";

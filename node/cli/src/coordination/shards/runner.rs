@@ -21,6 +21,7 @@ use crate::shell::output::Output;
 
 /// The settings and resources that the commands of all shards share.
 pub(super) struct Runner<'a> {
+    set: &'a str,
     pub(super) session: &'a HeldSession,
     command: &'a [OsString],
     count: u32,
@@ -47,6 +48,7 @@ type Orders = watch::Receiver<Order>;
 impl<'a> Runner<'a> {
     /// Prepares to run a command for shards of a set that has `count` of them.
     pub(super) fn new(
+        set: &'a str,
         session: &'a mut HeldSession,
         command: &'a [OsString],
         count: u32,
@@ -56,7 +58,14 @@ impl<'a> Runner<'a> {
         let sentinel = Sentinel::start(session.watched())
             .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot start a process: {error}")))?;
         let (starts, signals) = (Semaphore::new(STARTS_AT_ONCE), broadcast::Sender::new(SIGNALS_MAX));
-        Ok(Self { session, command, count, grace, output, sentinel, starts, signals })
+        Ok(Self { set, session, command, count, grace, output, sentinel, starts, signals })
+    }
+
+    /// Returns the error for a member that has lost its shards.
+    pub(super) fn lost(&self, why: &str) -> Diagnostic {
+        let what =
+            format!("the shards of `{}` were lost, and their commands were stopped: {why}", self.set.escape_debug());
+        Diagnostic::new(Code::Lost, what).hint(LOST_HINT)
     }
 
     /// Sends a signal to all commands.
@@ -128,14 +137,14 @@ impl<'a> Runner<'a> {
         };
         match ended {
             Ended::Guarded(code) => Ok(code),
-            Ended::Unguarded => Err(lost("a guardian process was killed")),
+            Ended::Unguarded => Err(self.lost("a process that supervises a command was killed")),
         }
     }
 
     /// Returns an error if a command that has ended without an order must not start again.
     fn check_restart(&self, code: u8, lifetime: Duration) -> Result<(), Diagnostic> {
         if self.session.ends_within(self.grace) {
-            return Err(lost(self.session.why()));
+            return Err(self.lost(self.session.why()));
         }
         if CANNOT_START.contains(&code) && lifetime < STEADY {
             let why = format!("cannot start `{}`: exit code {code}", self.command[0].display());
@@ -153,11 +162,6 @@ async fn ordered(orders: &mut Orders, least: Order) {
 /// Returns the pause before a command starts again.
 fn next_pause(last: Duration, lifetime: Duration) -> Duration {
     if lifetime >= STEADY { PAUSE_MIN } else { (last * 2).clamp(PAUSE_MIN, PAUSE_MAX) }
-}
-
-/// Returns the error for a member that has lost its shards.
-pub(super) fn lost(why: &str) -> Diagnostic {
-    Diagnostic::new(Code::Lost, format!("the shards were lost, and their commands were stopped: {why}")).hint(LOST_HINT)
 }
 
 /// The exit codes with which the guardian and shells report a program that is not executable or does not exist.

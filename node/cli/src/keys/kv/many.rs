@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
-use api::keys::kv;
-use api::types::{Document, Key, KeyChange, KeysQuery, TransactionAnswer};
+use api::keys::{folders, kv};
+use api::types::{Document, FoldersQuery, Key, KeyChange, KeysQuery, LevelEntry, TransactionAnswer};
 use api::{escaping, parse};
 use serde_json::{Value, json};
 
@@ -28,6 +28,9 @@ pub struct Ls {
     /// Maximum number of keys to list [default: all]
     #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
     limit: u32,
+    /// List one level: its keys, and its folders with the number of keys in each. A folder ends with `/`
+    #[arg(long)]
+    folders: bool,
 }
 
 /// Flags of `kv watch`.
@@ -45,6 +48,9 @@ pub struct Watch {
 }
 
 pub(super) async fn list(args: Ls, frame: &Frame) -> Result<Exit, Diagnostic> {
+    if args.folders {
+        return list_level(args, frame).await;
+    }
     let output = &frame.output;
     let has_values = matches!(output.format(), Format::Wide | Format::Json | Format::Jsonl);
     // Without `-o wide`, a table has only the names.
@@ -54,6 +60,24 @@ pub(super) async fn list(args: Ls, frame: &Frame) -> Result<Exit, Diagnostic> {
     pages(args, has_values, &frame.cluster()?, show).await?;
     list.end(json!({}));
     Ok(Exit::OK)
+}
+
+async fn list_level(args: Ls, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?;
+    let mut list = frame.output.list("entries", &["NAME", "KEYS"]);
+    let after = Some(args.after).filter(|after| !after.is_empty());
+    let query = FoldersQuery { prefix: Some(args.prefix), after, ..FoldersQuery::default() };
+    let mut pages = cluster.pages(folders::LIST.rows(), query, args.limit);
+    while let Some(page) = pages.next().await? {
+        list.page(&page.entries, |entry| &entry.name, |entry| level_row(entry));
+    }
+    list.end(json!({}));
+    Ok(Exit::OK)
+}
+
+fn level_row(entry: &LevelEntry) -> Vec<String> {
+    let more = if entry.is_lower_bound { " or more" } else { "" };
+    vec![entry.name.clone(), or_dash(entry.key.is_none().then(|| format!("{}{more}", entry.keys)))]
 }
 
 /// Reads page after page, until the limit or the end, and calls `show` with the keys of each. Returns the revision of
@@ -106,7 +130,7 @@ async fn follow(args: Watch, frame: &Frame) -> Result<Exit, Diagnostic> {
             }
             Err(failure) if failure.code == Code::Compacted => {
                 output.note(format!("{}; the current keys follow instead", failure.message));
-                let all = Ls { prefix: args.prefix.clone(), after: String::new(), limit: u32::MAX };
+                let all = Ls { prefix: args.prefix.clone(), after: String::new(), limit: u32::MAX, folders: false };
                 let show_all = |keys: &[Document<Key>]| {
                     keys.iter().for_each(|key| show(&key.json, &KeyChange::from(Key::clone(key)), frame));
                 };

@@ -37,7 +37,7 @@ pub enum Verb {
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
         /// Only if the key is at this revision
-        #[arg(long, value_name = "REVISION", conflicts_with = "if_absent")]
+        #[arg(long, visible_alias = "if-revision", value_name = "REVISION", conflicts_with = "if_absent")]
         if_version: Option<u64>,
         /// Only if there is no such key
         #[arg(long)]
@@ -53,12 +53,12 @@ pub enum Verb {
         seq: bool,
     },
     /// Remove a key
-    #[command(visible_alias = "rm", aliases = ["delete", "remove"])]
+    #[command(visible_alias = "rm")]
     Del {
         /// The key
         key: String,
         /// Only if the key is at this revision
-        #[arg(long, value_name = "REVISION")]
+        #[arg(long, visible_alias = "if-revision", value_name = "REVISION")]
         if_version: Option<u64>,
     },
     /// Set a key if it is at the given revision (0: if it does not exist), and print the new revision
@@ -75,7 +75,6 @@ pub enum Verb {
         file: Option<PathBuf>,
     },
     /// List keys
-    #[command(alias = "list")]
     Ls(many::Ls),
     /// Print changes of keys as they happen
     Watch(many::Watch),
@@ -140,7 +139,7 @@ async fn get(key: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 async fn write(key: &str, expect: Expect, request: Request<WrittenKey>, frame: &Frame) -> Result<Exit, Diagnostic> {
     if key.is_empty() {
-        return Err(Diagnostic::new(Code::Usage, "a key has at least one character"));
+        return Err(Diagnostic::new(Code::Usage, "a key must not be empty"));
     }
     let request = match expect {
         Expect::Any => request,

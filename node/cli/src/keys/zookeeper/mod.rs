@@ -26,7 +26,6 @@ use crate::shell::frame::Frame;
 #[derive(Debug, clap::Subcommand)]
 pub enum Import {
     /// Copy the znodes of a running ZooKeeper, with their versions, dates, access lists and sequence numbers
-    #[command(after_help = "Example:\n  tenure import zookeeper zk1:2181 /app --data /var/lib/zookeeper")]
     Zookeeper {
         #[command(flatten)]
         place: Place,
@@ -43,7 +42,6 @@ pub enum Import {
 #[derive(Debug, clap::Subcommand)]
 pub enum Export {
     /// Copy keys into a running ZooKeeper, with their types, access lists and sequence numbers
-    #[command(after_help = "Example:\n  tenure export zookeeper zk1:2181 /app")]
     Zookeeper(Place),
 }
 
@@ -156,7 +154,7 @@ fn key(path: &str) -> Result<String, String> {
     let key = path.strip_prefix('/').map(|key| key.trim_end_matches('/'));
     let key = key.filter(|key| is_path(key)).ok_or("a path begins with a slash, like /app/config")?;
     if key.split('/').next() == Some(SYSTEM) {
-        Err("/zookeeper belongs to the servers".into())
+        Err("/zookeeper is reserved for ZooKeeper itself, and cannot be copied".into())
     } else {
         Ok(key.to_owned())
     }

@@ -100,9 +100,9 @@ fn job(line: usize, text: &[u8], form: Form, variables: &BTreeMap<String, OsStri
     }
     let count = if rest.starts_with(b"@") { 1 } else { 5 };
     let fields: Option<Vec<String>> = (0..count).map(|_| take_word(&mut rest)).collect();
-    let cron = fields.ok_or("there is no command behind the date")?.join(" ");
+    let cron = fields.ok_or("there is no command after the five time fields")?.join(" ");
     parse::cron(&cron)?;
-    let user = (form == Form::System).then(|| take_word(&mut rest).ok_or("there is no command behind the user"));
+    let user = (form == Form::System).then(|| take_word(&mut rest).ok_or("there is no command after the user name"));
     let (user, (command, input)) = (user.transpose()?, split(rest));
     let job = Job { line, cron, user, command, input, variables: variables.clone() };
     match job.zone() {
@@ -200,7 +200,7 @@ CRON_TZ=Europe/Berln
         let Crontab { jobs, problems } =
             read(b"17 *\t* * *\troot\tcd / && run-parts x\n@daily www-data \n", Form::System);
         assert_eq!((jobs[0].user.as_deref(), &jobs[0].command[..]), (Some("root"), &b"cd / && run-parts x"[..]));
-        assert_eq!(problems, [(2, "there is no command behind the user".to_owned())]);
+        assert_eq!(problems, [(2, "there is no command after the user name".to_owned())]);
     }
 
     #[test]

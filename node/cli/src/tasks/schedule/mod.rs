@@ -15,6 +15,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::schedules;
 use api::types::{Document, Missed, NewSchedule, NewTask, Overlap, PageQuery, Schedule, ScheduleQuery, millis};
+use jiff::Timestamp;
 use protocol::version::Version;
 use sdk::handler::exec::Order;
 use sdk::handler::word::Word;
@@ -23,6 +24,7 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::or_dash;
+use crate::shell::times;
 use crate::tasks::options::{TaskOptions, command_task, folder};
 
 /// The verbs under `schedule`.
@@ -33,7 +35,6 @@ pub enum Verb {
     /// Each date runs the command once, on one node, also if the master fails at that moment.
     Add(Box<Add>),
     /// List the schedules
-    #[command(alias = "list")]
     Ls,
     /// Show the next dates of a schedule
     Next {
@@ -59,7 +60,6 @@ pub enum Verb {
         name: String,
     },
     /// Remove a schedule; a command that runs goes on
-    #[command(aliases = ["remove", "delete"])]
     Rm {
         /// Name of the schedule
         name: String,
@@ -203,7 +203,7 @@ impl Choices {
 }
 
 async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
-    let mut list = frame.output.list("schedules", &["SCHEDULE", "DATES", "KIND", "NEXT", "LAST TASK", "SKIPPED"]);
+    let mut list = frame.output.list("schedules", &["SCHEDULE", "DATES", "KIND", "NEXT", "IN", "LAST TASK", "SKIPPED"]);
     let mut pages = cluster.pages(schedules::LIST.rows(), PageQuery::default(), u32::MAX);
     while let Some(page) = pages.next().await? {
         list.page(&page.schedules, |schedule| &schedule.name, |schedule| cells(schedule));
@@ -224,15 +224,17 @@ fn show(schedule: &Document<Schedule>, frame: &Frame) {
 }
 
 fn cells(schedule: &Schedule) -> Vec<String> {
-    let every = schedule.every_ms.map(|every| format!("every {:?}", Duration::from_millis(every)));
+    let every = schedule.every_ms.map(|every| format!("every {}", times::exact(every)));
     let zone = schedule.zone.as_deref().unwrap_or_default();
     let dates = schedule.cron.as_ref().map(|cron| format!("{cron} {zone}")).or(every);
     let next = if schedule.is_paused { Some("paused") } else { schedule.next.first().map(String::as_str) };
+    let date = schedule.next.first().and_then(|date| date.parse().ok());
     vec![
         schedule.name.clone(),
         or_dash(dates),
         schedule.kind.clone(),
         or_dash(next),
+        or_dash(date.map(|date| times::rounded(times::between(Timestamp::now(), date)))),
         or_dash(schedule.last_task.as_ref()),
         skipped(schedule),
     ]

@@ -1,5 +1,5 @@
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Counts, Status, TaskProgress};
+use api::types::{ClusterProblems, Counts, Status, TaskProgress};
 
 use super::*;
 use crate::shell::output::{Color, Format};
@@ -52,6 +52,7 @@ fn snapshot(node: &str, results_recorded: u64) -> Snapshot {
         ],
         kinds: vec![kind("idle", 0), kind("resize", 2), kind("render", 7)],
         limits: vec![limit("ceph", 2), limit("free", 1)],
+        problems: ClusterProblems::default(),
         running: vec![
             task("t7", "resize", "n1", 90_000),
             task("t3", "render", "n2", 30_000),
@@ -77,12 +78,12 @@ fn everything_is_on_one_page() {
     view.set_age(3, Some(Duration::from_secs(200)));
     let text = view.lines(None, &output()).join("\n");
     for part in [
-        "photos  master * n2  epoch 3 for 3 min 20 s  from n1 at a:1",
+        "photos  master * n2  epoch 3 for 3m20s  from n1 at a:1",
         "tasks  9 waiting  3 running  0 failed",
         "n2    master  o alive        2/4      #####----- 50%",
         "render  open   7        0        0",
         "ceph        2/2      0        7",
-        "  t3    render  n2    1 min 10 s  42% frame 42",
+        "  t3    render  n2    1m10s     42% frame 42",
     ] {
         assert!(text.contains(part), "{part} is not in\n{text}");
     }
@@ -124,8 +125,8 @@ fn the_view_says_that_another_node_answers_or_none() {
 #[test]
 fn an_explanation_is_shown_until_a_key_is_pressed() {
     let mut view = View::new(snapshot("a:1", 0));
-    view.take(News::Explained(vec!["t3  render  assigned".into()]));
-    assert!(view.lines(Some(24), &output()).iter().any(|line| line == "t3  render  assigned"));
+    view.take(News::Explained(vec!["t3  render  running".into()]));
+    assert!(view.lines(Some(24), &output()).iter().any(|line| line == "t3  render  running"));
     view.press(Key::Char('s'));
     assert_eq!(shown(&view, None), ["t3", "t5", "t7"], "the key did nothing else");
 }

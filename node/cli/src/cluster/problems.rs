@@ -1,0 +1,66 @@
+//! The problems of a cluster, as `status` and `top` show them.
+
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::cluster::problems;
+use api::types::{ClusterProblem, ClusterProblems, Document, ProblemCode, Severity};
+
+use crate::shell::output::{Output, Paint};
+
+/// Asks a node for the problems. Returns `None` if it does not tell them, like a node of an earlier release.
+pub(super) async fn read(cluster: &Cluster) -> Option<Document<ClusterProblems>> {
+    cluster.clone().timeout(TIMEOUT).fetch(problems::LIST.document().at(())).await.ok()
+}
+
+/// Returns each problem with its hint, and the checks that were not completed.
+pub(super) fn lines(found: &ClusterProblems, output: &Output) -> Vec<String> {
+    let dim = |name: &str, text: &str| format!("{} {text}", output.paint(Paint::Dim, &format!("{name:<10}")));
+    let mut lines: Vec<String> =
+        shown(found).flat_map(|problem| [headline(problem, output), dim("  hint", &problem.hint)]).collect();
+    lines.extend((found.omitted > 0).then(|| dim("", &format!("and {} more", found.omitted))));
+    lines.extend(found.unchecked.iter().map(|check| dim("unchecked", check)));
+    lines
+}
+
+/// Returns one line for each of the `max` most urgent problems, and one for the number of the others.
+pub(super) fn summary(found: &ClusterProblems, max: usize, output: &Output) -> Vec<String> {
+    let mut lines: Vec<String> = shown(found).take(max).map(|problem| headline(problem, output)).collect();
+    let more = found.omitted.saturating_add(shown(found).skip(max).count() as u64);
+    lines.extend((more > 0).then(|| output.paint(Paint::Dim, &format!("and {more} more: see `tenure status`"))));
+    lines
+}
+
+/// Leaves out a missing master, which both views report with its causes.
+fn shown(found: &ClusterProblems) -> impl Iterator<Item = &ClusterProblem> {
+    found.problems.iter().filter(|problem| problem.code != ProblemCode::NoMaster)
+}
+
+fn headline(problem: &ClusterProblem, output: &Output) -> String {
+    let paint = if problem.severity == Severity::Critical { Paint::Bad } else { Paint::Odd };
+    format!("{} {}", output.paint(paint, &format!("{:<10}", problem.severity)), problem.message)
+}
+
+/// Time limit for the answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shell::output::{Color, Format};
+
+    #[test]
+    fn a_summary_counts_the_problems_that_it_leaves_out() {
+        let problem = |code: ProblemCode| ClusterProblem {
+            message: code.to_string(),
+            code,
+            severity: Severity::Critical,
+            ..ClusterProblem::default()
+        };
+        let problems = [ProblemCode::NoMaster, ProblemCode::Disk, ProblemCode::Quota].map(problem).into();
+        let found = ClusterProblems { problems, omitted: 4, ..ClusterProblems::default() };
+        let output = Output::new(Format::Table, Color::Never, true, false);
+        assert_eq!(summary(&found, 1, &output), ["critical   disk", "and 5 more: see `tenure status`"]);
+        assert!(lines(&ClusterProblems::default(), &output).is_empty());
+    }
+}

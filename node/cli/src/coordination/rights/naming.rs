@@ -1,0 +1,64 @@
+//! The names of a right and of its holders, for error messages.
+
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::coordination::rights;
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Holder, Right};
+use protocol::state::{RightId, RightKind};
+
+use crate::shell::value::cell;
+
+/// Returns a right as a part of a sentence: the lock `backup`.
+pub(crate) fn named(right: &RightId) -> String {
+    let (kind, name) = (right.kind, right.name.escape_debug());
+    match kind {
+        RightKind::Election => format!("the leadership of the election `{name}`"),
+        RightKind::Semaphore => format!("a permit of the semaphore `{name}`"),
+        RightKind::Group => format!("the place in the group `{name}`"),
+        RightKind::Queue => format!("an item of the queue `{name}`"),
+        RightKind::Once => format!("the once key `{name}`"),
+        _ => format!("the {kind} `{name}`"),
+    }
+}
+
+/// Adds the present holders to the error for a right that was refused or lost. `own` is the session of this client.
+pub(super) async fn with_holders(mut error: Diagnostic, right: &RightId, own: &str, cluster: &Cluster) -> Diagnostic {
+    // The other holders of a group or queue have taken nothing from this client.
+    if !matches!(error.code, Code::Held | Code::Lost) || matches!(right.kind, RightKind::Group | RightKind::Queue) {
+        return error;
+    }
+    let found = cluster.clone().timeout(TIMEOUT).fetch(rights::GET.at(right)).await;
+    let held_by = |holders: &str| format!("{} is held by {holders}", named(right));
+    match (error.code, found.ok().and_then(|found| others(&found, own))) {
+        (Code::Held, holders) => error.message = held_by(holders.as_deref().unwrap_or("another client")),
+        (_, holders) => error.causes.extend(holders.as_deref().map(held_by)),
+    }
+    error
+}
+
+/// Returns the first holders other than the session `own`, if there are any.
+fn others(right: &Right, own: &str) -> Option<String> {
+    let mut others = right.holders.iter().filter(|holder| holder.session != own);
+    let shown: Vec<String> = others.by_ref().take(HOLDERS_SHOWN).map(in_words).collect();
+    let rest = if others.next().is_some() { " and others" } else { "" };
+    (!shown.is_empty()).then(|| shown.join(", ") + rest)
+}
+
+fn in_words(holder: &Holder) -> String {
+    let Holder { session, fence, value, value_encoding, .. } = holder;
+    match value.as_deref().filter(|value| (1..=VALUE_MAX).contains(&value.len())) {
+        Some(value) => format!("{} (session {session}, fence {fence})", cell(Some(value), value_encoding.as_ref())),
+        None => format!("session {session} (fence {fence})"),
+    }
+}
+
+/// Maximum number of holders in a message.
+const HOLDERS_SHOWN: usize = 3;
+
+/// Maximum length of a holder's value in a message, in bytes. A longer one is data rather than a name.
+const VALUE_MAX: usize = 100;
+
+/// Time limit for reading the holders. It is short, because a right is often lost when the cluster does not answer.
+const TIMEOUT: Duration = Duration::from_secs(1);

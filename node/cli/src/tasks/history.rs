@@ -1,0 +1,73 @@
+//! The history and the error of a task, as `tenure task get` shows them. An error that repeats is shown once.
+
+use api::types::{Task, TaskEvent, TaskEventKind, TaskState};
+
+use crate::shell::times;
+
+/// Returns the error with which a task has ended, or that of its last failed attempt if it may still succeed.
+pub(super) fn error(task: &Task) -> Option<&str> {
+    match task.state {
+        TaskState::Failed => task.message.as_deref(),
+        TaskState::Pending | TaskState::Assigned => task.history.iter().rev().find_map(failure).map(|(_, error)| error),
+        _ => None,
+    }
+}
+
+/// Returns one line for each event, without the text of [`error`].
+pub(super) fn lines(task: &Task) -> Vec<String> {
+    let (last, mut previous) = (error(task), None);
+    let mut lines = Vec::new();
+    for event in &task.history {
+        let text = match failure(event) {
+            Some((what, error)) if last.is_some_and(|last| is_same(error, last)) => what.to_owned(),
+            Some((what, error)) if previous == Some(error) => format!("{what} with the same error"),
+            _ => event.text.clone(),
+        };
+        previous = failure(event).map(|(_, error)| error).or(previous);
+        let after = event.duration_ms.map(|ms| format!(" (after {})", times::rounded(ms))).unwrap_or_default();
+        lines.push(format!("{}  {text}{after}", time(event, task)));
+    }
+    lines
+}
+
+/// Splits the sentence of a failure into `t42#1 failed` and the error.
+fn failure(event: &TaskEvent) -> Option<(&str, &str)> {
+    event.text.split_once(": ").filter(|_| event.event == TaskEventKind::Failed)
+}
+
+/// Returns true if an error of the history is `whole`. The history has only the beginning of a long error.
+fn is_same(error: &str, whole: &str) -> bool {
+    error == whole || (error.len() >= LONG && whole.starts_with(error))
+}
+
+/// Returns the date of an event. In a cluster with a node of release 0.3.0, it is the time since the submission.
+fn time(event: &TaskEvent, task: &Task) -> String {
+    let offset = format!("+{}", times::rounded(event.at_ms.saturating_sub(task.submitted_ms)));
+    event.date.clone().unwrap_or_else(|| format!("{offset:>7}"))
+}
+
+/// Length from which an error of the history may have been cut, in bytes. The cut is at 256, between characters.
+const LONG: usize = 253;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_that_repeats_is_shown_once() {
+        let event = |(number, error): (u64, &str)| TaskEvent {
+            event: TaskEventKind::Failed,
+            at_ms: number * 1_000,
+            text: format!("t1#{number} failed: {error}"),
+            ..TaskEvent::default()
+        };
+        let history = (1..).zip(["code 1", "code 1", "code 12"]).map(event).collect();
+        let task = Task { state: TaskState::Pending, history, ..Task::default() };
+        assert_eq!(error(&task), Some("code 12"));
+        let expected =
+            ["    +1s  t1#1 failed: code 1", "    +2s  t1#2 failed with the same error", "    +3s  t1#3 failed"];
+        assert_eq!(lines(&task), expected);
+        let done = Task { state: TaskState::Done, ..task };
+        assert!(error(&done).is_none() && lines(&done)[2].ends_with("failed: code 12"));
+    }
+}

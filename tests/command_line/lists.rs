@@ -1,0 +1,97 @@
+//! Tests of the words that people guess, and of the lists and errors that they get.
+
+use api::types::NewTask;
+
+use crate::command_line::{ask, err, out};
+use crate::support::{BINARY, TestCluster, shell, tenure};
+
+/// Runs a command that must succeed. Returns its lines, with one blank between their columns.
+#[track_caller]
+fn lines(cluster: &TestCluster, command: &str) -> Vec<String> {
+    let output = ask(cluster, &command.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success(), "{command}: {}", err(&output));
+    out(&output).lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+}
+
+#[test]
+fn tasks_are_waiting_or_running_and_have_an_age() {
+    let cluster = TestCluster::of_any_size();
+    let waiting = lines(&cluster, "submit resize --queue --keep 7d").concat();
+    let running = cluster.submit_script("sleep 600");
+    cluster.worker_of(&running);
+    for (task, word, in_json) in [(&waiting, "waiting", "pending"), (&running, "running", "assigned")] {
+        let table = lines(&cluster, &format!("task ls --state {word} --since 1d"));
+        let row: Vec<&str> = table[1].split(' ').collect();
+        assert_eq!((table.len(), row[0], row[2]), (2, task.as_str(), word));
+        assert_eq!([row[4], row[5]].map(|time| api::parse::duration(time).is_ok()), [true, word == "running"]);
+        assert!(lines(&cluster, &format!("task ls --state {in_json} -o jsonl"))[0].contains(in_json));
+        assert!(lines(&cluster, &format!("explain {task}"))[0].ends_with(word));
+    }
+    assert!(lines(&cluster, &format!("task get {waiting}")).concat().contains("keep 7d"));
+}
+
+#[test]
+fn dead_tasks_are_reported_grouped_shown_and_retried() {
+    let cluster = TestCluster::of_any_size();
+    let failing = |script| NewTask { retries: Some(1), backoff_ms: Some(1), ..shell(script) };
+    let dead = ["exit 7", "true; exit 7"].map(|script| cluster.submit(failing(script)));
+    dead.iter().for_each(|task| drop(cluster.ended(task)));
+    for view in ["status", "top"] {
+        cluster.until("the view names the problem", || {
+            lines(&cluster, view).iter().any(|line| line.starts_with("warning") && line.contains("2 tasks"))
+        });
+    }
+    assert_eq!(lines(&cluster, "task dead ls --by-error")[1..], [format!("2 exec failed {} exit code 7", dead[1])]);
+    assert_eq!(lines(&cluster, "task dead ls --by-error -o name"), dead);
+    assert!(lines(&cluster, "task dead ls -o wide")[1].ends_with("sh -c 'true; exit 7'"));
+    let shown = lines(&cluster, &format!("task show {}", dead[0])).join("\n");
+    assert_eq!(shown.matches("exit code 7").count(), 1, "{shown}");
+    let replay = lines(&cluster, &format!("task retry {} -o name", dead[0])).concat();
+    assert_eq!(cluster.task(&replay).replay_of.as_ref(), Some(&dead[0]));
+}
+
+#[test]
+fn nodes_queues_counters_and_folders_are_listed() {
+    let cluster = TestCluster::of_any_size();
+    for command in ["queue push jobs a", "counter add a 5", "counter add b", "kv put a/b/c 1", "kv put a/d 1"] {
+        lines(&cluster, command);
+    }
+    assert_eq!(lines(&cluster, "node ls -o name"), lines(&cluster, "members -o name"));
+    assert_eq!(lines(&cluster, "master"), lines(&cluster, "master show"));
+    let master = cluster.processes.http(cluster.master_after(0).0).to_string();
+    let status = out(&tenure(&["status", "--node", &master], cluster.processes.folder()));
+    assert!(status.lines().any(|line| line.starts_with("node ") && line.contains(" master ")), "{status}");
+    assert_eq!(lines(&cluster, "queue ls"), ["QUEUE ITEMS TAKEN WAITING", "jobs 1 0 0"]);
+    assert_eq!(lines(&cluster, "counter ls"), ["COUNTER VALUE", "a 5", "b 1"]);
+    assert_eq!(lines(&cluster, "counter list b -o name"), ["b"]);
+    assert_eq!(lines(&cluster, "kv ls --folders"), ["NAME KEYS", "a/ 2"]);
+    assert_eq!(lines(&cluster, "kv ls --folders a/"), ["NAME KEYS", "a/b/ 1", "a/d -"]);
+}
+
+#[test]
+fn errors_name_the_lock_and_its_holder() {
+    let cluster = TestCluster::of_any_size();
+    let inner = format!("'{BINARY}' --node {}", cluster.processes.http(0));
+    let holding = |script: String| ask(&cluster, &["lock", "ls", "--wait", "--", "sh", "-c", &script]);
+    for wait in ["", "--wait=50ms"] {
+        let refused =
+            holding(format!("echo session $TENURE_SESSION, fence $TENURE_FENCE; {inner} lock ls {wait} -- true"));
+        let (holder, error) = (out(&refused), err(&refused));
+        assert!(error.contains("the lock `ls` is held by ") && error.contains(&holder), "{error}");
+    }
+    let lost = err(&holding(format!("{inner} session kill $TENURE_SESSION; sleep 600")));
+    assert!(lost.contains("the lock `ls` was lost"), "{lost}");
+}
+
+#[test]
+fn removing_the_chosen_context_chooses_no_other() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let context = |args: &[&str]| tenure(&[&["context"], args].concat(), folder.path());
+    for name in ["staging", "production"] {
+        assert!(context(&["add", name, "--node", "127.0.0.1:1"]).status.success());
+    }
+    assert!(err(&context(&["rm", "staging"])).contains("no context is chosen"));
+    let left: serde_json::Value = serde_json::from_slice(&context(&["ls", "-o", "jsonl"]).stdout).expect("one is left");
+    assert!(left["name"] == "production" && left["is_current"] == false, "{left}");
+    assert_eq!(context(&["rm", "staging"]).status.code(), Some(2));
+}
