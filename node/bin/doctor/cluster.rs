@@ -6,6 +6,7 @@ use api::client::Cluster;
 use api::cluster::{roster, status};
 use api::diagnostic::Diagnostic;
 use api::types::{Member, Part, Presence, Quota, RosterStatus, Seat};
+use protocol::profile::Profile;
 use protocol::version::Version;
 
 use super::clock::{self, Ahead};
@@ -46,7 +47,7 @@ impl Seen {
     }
 
     /// Judges the answers. With `is_here`, the clock of this machine is compared with those of the nodes.
-    pub(super) fn judge(self, is_here: bool) -> Vec<Finding> {
+    pub(super) fn judge(self, is_here: bool, profile: &Profile) -> Vec<Finding> {
         let Self { members, roster, quota, nodes: Nodes { answers, missing } } = self;
         let mut findings = missing;
         findings.extend(judge_unready(&answers));
@@ -55,7 +56,7 @@ impl Seen {
         findings.push(judge_releases(&members, answers.iter().filter_map(|answer| answer.status.version).max()));
         findings.extend(quota.iter().flat_map(judge_quota));
         findings.extend(judge_election(&answers));
-        findings.extend(answers.iter().filter_map(Answer::judge_disk));
+        findings.extend(answers.iter().filter_map(|answer| answer.judge_disk(profile)));
         let clocks = answers.iter().filter_map(|answer| Some((answer.status.label.clone(), answer.clock?)));
         let own = is_here.then(|| ("this machine".to_owned(), Ahead::NONE));
         findings.extend(clock::judge(&clocks.chain(own).collect::<Vec<_>>()));
@@ -178,7 +179,7 @@ fn judge_releases(members: &[Member], version: Option<u16>) -> Finding {
         (Level::Ok, "")
     };
     Finding::new(level, "releases", "releases of the nodes", format!("{named}{version_text}"))
-        .should_be("one release, and its cluster version")
+        .should_be("the same release on all nodes, and a finished upgrade")
         .remedy(remedy)
 }
 

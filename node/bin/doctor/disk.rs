@@ -49,10 +49,10 @@ impl Disk {
     }
 
     /// Judges the values. `quota` is the quota of the cluster in bytes.
-    pub(super) fn judge(&self, quota: u64) -> Vec<Finding> {
+    pub(super) fn judge(&self, quota: u64, profile: &Profile) -> Vec<Finding> {
         let folder = self.folder.display().to_string();
         let mut findings = vec![match &self.writes {
-            Some(Ok(durations)) => judge_writes(&format!("small writes to {folder}"), durations),
+            Some(Ok(durations)) => judge_writes(&format!("small writes to {folder}"), durations, profile),
             Some(Err(error)) => refused(&folder, error),
             None => Finding::new(Level::Note, "writes", "small writes to the data folder", "not measured")
                 .should_be("known")
@@ -128,19 +128,25 @@ fn wide(number: impl Into<u64>) -> u64 {
 }
 
 /// Judges the durations of writes that were measured here. There is at least one.
-fn judge_writes(what: &str, durations: &[Duration]) -> Finding {
+fn judge_writes(what: &str, durations: &[Duration], profile: &Profile) -> Finding {
     let mut sorted = durations.to_vec();
     sorted.sort_unstable();
     let median = sorted.get(sorted.len() / 2).copied().unwrap_or_default();
     let slowest = sorted.last().copied().unwrap_or_default();
     let value = format!("median {:.1} ms, slowest {:.1} ms", ms(median), ms(slowest));
-    slow_writes(what, value, median, slowest)
+    slow_writes(what, value, median, slowest, profile)
 }
 
 /// Judges the duration of small writes. Every write to the cluster waits for the disks of most voters. A disk that
 /// finishes no write for an election timeout counts as stalled, and its node as unfit to lead.
-pub(super) fn slow_writes(what: &str, value: String, median: Duration, slowest: Duration) -> Finding {
-    let timeout = Profile::LAN.election_timeout;
+pub(super) fn slow_writes(
+    what: &str,
+    value: String,
+    median: Duration,
+    slowest: Duration,
+    profile: &Profile,
+) -> Finding {
+    let timeout = profile.election_timeout;
     let level = if slowest >= timeout {
         Level::Fault
     } else if median >= MEDIAN_MAX || slowest >= timeout / 2 {
@@ -223,10 +229,16 @@ mod tests {
     const QUOTA: u64 = 512 << 20;
 
     #[test]
+    fn the_profile_wan_allows_slower_writes() {
+        let level = |profile| judge_writes("writes", &[Profile::LAN.election_timeout], profile).level;
+        assert_eq!([&Profile::LAN, &Profile::WAN].map(level), [Level::Fault, Level::Warning]);
+    }
+
+    #[test]
     fn slow_writes_are_compared_with_the_election_timeout() {
         let level = |durations: &[u64]| {
             let durations: Vec<Duration> = durations.iter().map(|ms| Duration::from_millis(*ms)).collect();
-            judge_writes("writes", &durations).level
+            judge_writes("writes", &durations, &Profile::LAN).level
         };
         assert_eq!(level(&[1, 9, 1, 1, 200]), Level::Ok);
         assert_eq!(level(&[12, 12, 12]), Level::Warning, "the median counts");
@@ -268,7 +280,7 @@ mod tests {
         let disk = Disk::measure(&folder.path().join("not/there"));
         assert_eq!(disk.folder, folder.path());
         assert!(disk.writes.is_none() && disk.space.is_ok());
-        let findings = disk.judge(QUOTA);
+        let findings = disk.judge(QUOTA, &Profile::LAN);
         let writes = findings.iter().find(|finding| finding.check == "writes").unwrap();
         assert_eq!((writes.level, writes.value.as_str()), (Level::Note, "not measured"));
     }

@@ -110,12 +110,15 @@ impl Report {
             Format::Jsonl => self.findings.iter().for_each(|finding| output.json(finding)),
             Format::Name => self.findings.iter().for_each(|finding| output.line(finding.check)),
             Format::Table | Format::Wide => {
+                let mut previous = None;
                 for finding in &self.findings {
                     let level = output.paint(finding.level.paint(), &format!("{:<8}", finding.level.as_str()));
                     output.line(format!("{level} {}", finding.text()));
                     if let Some(remedy) = &finding.remedy {
+                        let remedy = if previous == Some(remedy) { "the same remedy" } else { remedy };
                         output.line(format!("{:<8} {remedy}", ""));
                     }
+                    previous = finding.remedy.as_ref();
                 }
                 output.line(self.summary());
             }

@@ -32,6 +32,7 @@ use disk::Disk;
 use finding::{Finding, Level, Report};
 use folder::Folder;
 use ports::Ports;
+use protocol::profile::Profile;
 use security::{Files, TlsFiles};
 use tokio::time::timeout;
 
@@ -49,17 +50,8 @@ pub(crate) struct Args {
     verbose: bool,
 }
 
-const NOTES: &str = "\
-Before a start, with all flags of the node:
-
-    tenure doctor --data /var/lib/tenure --listen 10.0.0.1:7400 --secret tenure.secret
-    tenure doctor --config /etc/tenure/tenure.toml
-
-A running cluster, from any machine that reaches a node:
-
-    tenure doctor --node 10.0.0.1:7480
-
-With --node and no other flag, this machine is not checked. The exit code is 1 if there is a fault.";
+const NOTES: &str =
+    "With --node and no other flag, this machine is not checked. The exit code is 1 if there is a fault.";
 
 impl Args {
     /// Returns true if a flag or the environment describes the node on this machine.
@@ -87,15 +79,16 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<
     let seen = seen.unwrap_or_else(|_| Err(Diagnostic::new(Code::Deadline, format!("no answer within {limit:?}"))));
     let mut findings = Vec::new();
     let mut checked = Vec::new();
+    let profile = args.node.profile.timers();
     if let Some(machine) = machine {
         let quota = seen.as_ref().ok().and_then(|seen| seen.quota.as_ref()).map(|quota| quota.quota_bytes);
-        findings.extend(machine.judge(quota.unwrap_or(tenure::Quota::default().0)));
+        findings.extend(machine.judge(quota.unwrap_or(tenure::Quota::default().0), &profile));
         checked.push("this machine".to_owned());
     }
     match seen {
         Ok(seen) => {
             checked.push(seen.name());
-            findings.extend(seen.judge(is_here));
+            findings.extend(seen.judge(is_here, &profile));
         }
         Err(error) => findings.push(unreached(&error, &client, is_expected(frame))),
     }
@@ -182,7 +175,7 @@ impl Machine {
     }
 
     /// Judges the values. `quota` is the quota of the cluster in bytes.
-    fn judge(self, quota: u64) -> Vec<Finding> {
+    fn judge(self, quota: u64, profile: &Profile) -> Vec<Finding> {
         let has_node = self.ports.as_ref().is_some_and(|ports| ports.has_node);
         let late = |check, what: &str, remedy: &str| {
             vec![Finding::new(Level::Fault, check, what, "no result in time").should_be("known").remedy(remedy)]
@@ -196,7 +189,7 @@ impl Machine {
         // The folder of a node that runs already may be anywhere.
         if !self.is_ephemeral && (self.has_folder || !has_node) {
             let folder = self.folder.map(|folder| folder.judge(has_node));
-            let disk = self.disk.map(|disk| disk.judge(quota));
+            let disk = self.disk.map(|disk| disk.judge(quota, profile));
             findings.extend(folder.unwrap_or_else(|| late("data", "data folder", hangs)));
             findings.extend(disk.unwrap_or_else(|| late("writes", "disk of the data folder", hangs)));
         }
@@ -242,7 +235,7 @@ mod tests {
             peers: Some(Vec::new()),
             certificates: None,
         };
-        let findings = machine.judge(0);
+        let findings = machine.judge(0, &Profile::LAN);
         assert_eq!(findings.iter().filter(|finding| finding.level == Level::Fault).count(), 4, "{findings:?}");
         assert!(findings.iter().any(|finding| finding.check == "open-files"));
     }

@@ -12,6 +12,7 @@ use api::types::{Member, Presence, Status};
 use cli::cluster::node_facts::{address, epoch_age_s};
 use cli::shell::output::ms;
 use futures_util::future::join_all;
+use protocol::profile::Profile;
 
 use super::clock::Ahead;
 use super::disk::slow_writes;
@@ -84,11 +85,11 @@ impl Answer {
     }
 
     /// Judges the disk of the node.
-    pub(super) fn judge_disk(&self) -> Option<Finding> {
+    pub(super) fn judge_disk(&self, profile: &Profile) -> Option<Finding> {
         let writes = self.writes.as_ref()?;
         let (median, slowest) = (writes.quantile(0.5), writes.quantile(0.999));
         let value = format!("half take {:.1} ms or more, one in 1000 {:.1} ms or more", ms(median), ms(slowest));
-        Some(slow_writes(&format!("writes of {} to its disk", self.status.label), value, median, slowest))
+        Some(slow_writes(&format!("writes of {} to its disk", self.status.label), value, median, slowest, profile))
     }
 }
 
@@ -117,12 +118,12 @@ fn judge_silent(label: &str, error: &Diagnostic) -> Finding {
     let why = error.causes.first().unwrap_or(&error.message);
     Finding::new(Level::Warning, "http", format!("HTTP of {label}"), why)
         .should_be("an answer")
-        .remedy("look at the log of that node, and at the firewalls between")
+        .remedy("look at the log of that node, and at the firewalls on the way to it")
 }
 
 /// Returns the finding about living nodes that serve no HTTP for this machine.
 fn judge_unasked(labels: &[&str]) -> Option<Finding> {
-    let finding = Finding::new(Level::Note, "http", "nodes that cannot be asked from here", list(labels));
+    let finding = Finding::new(Level::Note, "http", "nodes that are unreachable from here", list(labels));
     (!labels.is_empty())
         .then(|| finding.remedy("run `tenure doctor` on their machines, too, or with a context that reaches them"))
 }
@@ -193,7 +194,7 @@ mod tests {
         };
         let level = |metrics: &str| {
             let answer = Answer { writes: Histogram::read(metrics), ..Answer::new(Status::default(), None) };
-            answer.judge_disk().map(|finding| finding.level)
+            answer.judge_disk(&Profile::LAN).map(|finding| finding.level)
         };
         assert_eq!(level(&metrics(1990, 2000)), Some(Level::Ok));
         assert_eq!(level(&metrics(900, 2000)), Some(Level::Warning), "the median is above 10 ms");

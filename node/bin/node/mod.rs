@@ -94,7 +94,7 @@ pub(crate) struct StartArgs {
     slots: Option<u32>,
     /// Profile for all timers, the same on every node
     #[arg(long, env = "TENURE_PROFILE", value_enum, default_value = "lan")]
-    profile: ProfileName,
+    pub(crate) profile: ProfileName,
     /// Run commands as tasks of kind `exec`: any client that needs no token, or whose token has the role `operator`, can
     /// then run any command here
     #[arg(long, env = "TENURE_ALLOW_EXEC")]
@@ -119,7 +119,7 @@ pub(crate) struct StartArgs {
     /// Further host names for the certificate that this node issues itself, such as that of a service in front of it
     #[arg(long, env = "TENURE_TLS_NAME", value_delimiter = ',', value_name = "NAME,NAME,…")]
     tls_name: Vec<String>,
-    /// File with the line that `tenure join-token new` has printed on a member, or `-` for standard input; this node
+    /// File with the line that `tenure join-token new` has printed on another node, or `-` for standard input; this node
     /// joins as a worker without the secret, and needs the line only once
     #[arg(long, env = "TENURE_JOIN_TOKEN_FILE", value_name = "FILE")]
     join_token: Option<PathBuf>,
@@ -131,7 +131,7 @@ pub(crate) struct StartArgs {
     /// which then needs no token
     #[arg(long, env = "TENURE_INSECURE")]
     insecure: bool,
-    /// Time that a voter may be unreachable before another member takes its place
+    /// Time that a voter may be unreachable before another node takes its place
     #[arg(long, env = "TENURE_REPLACE_AFTER", value_parser = parse::duration, default_value = "5m", value_name = "TIME")]
     replace_after: Duration,
     /// Number of log entries after which the node writes a snapshot and deletes old entries
@@ -171,13 +171,23 @@ pub(crate) struct StartArgs {
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum ProfileName {
+pub(crate) enum ProfileName {
     /// For trials on one machine
     Dev,
     /// One data centre
     Lan,
     /// Several data centres
     Wan,
+}
+
+impl ProfileName {
+    pub(crate) fn timers(self) -> Profile {
+        match self {
+            Self::Dev => Profile::DEV,
+            Self::Lan => Profile::LAN,
+            Self::Wan => Profile::WAN,
+        }
+    }
 }
 
 impl StartArgs {
@@ -245,7 +255,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
         exit = signals.next() => Ok(exit),
         () = node.removed() => {
             tracing::warn!(
-                "an operator removed this node from the cluster, so it stops; `tenure node demote` admits a member \
+                "an operator removed this node from the cluster, so it stops; `tenure node demote` admits a node \
                  again, and another join token a worker"
             );
             Ok(Exit::OK)
@@ -350,11 +360,7 @@ fn builder(args: StartArgs) -> tenure::Builder {
         .replace_after(args.replace_after)
         .snapshot_every(args.snapshot_every)
         .task_logs(args.task_log, args.all_task_logs)
-        .profile(match args.profile {
-            ProfileName::Dev => Profile::DEV,
-            ProfileName::Lan => Profile::LAN,
-            ProfileName::Wan => Profile::WAN,
-        });
+        .profile(args.profile.timers());
     builder = if args.ephemeral { builder.ephemeral() } else { builder.data_dir(args.data) };
     for (key, value) in args.label {
         builder = builder.label(key, value);
