@@ -72,7 +72,7 @@ impl File {
         let reader = Reader { path, text, node };
         let table = DeTable::parse(text).map_err(|error| {
             let at = error.span().map_or(text.len(), |span| span.start);
-            reader.error(at, error.message()).hint("write `key = value` on each line, and texts in quotes")
+            reader.error(at, error.message()).hint("write `key = value` on each line, and strings in quotes")
         })?;
         let mut rows: Vec<_> = table.get_ref().iter().collect();
         rows.sort_by_key(|(key, _)| key.span().start);
@@ -141,7 +141,7 @@ impl Reader<'_> {
             DeValue::Boolean(is_on) => is_on.to_string(),
             DeValue::Datetime(time) => time.to_string(),
             DeValue::Array(_) | DeValue::Table(_) => {
-                return Err(self.mistyped(flag.get_long().unwrap_or_default(), "a text or a number", value));
+                return Err(self.mistyped(flag.get_long().unwrap_or_default(), "a string or a number", value));
             }
         };
         if let Some(delimiter) = flag.get_value_delimiter() {
@@ -267,9 +267,9 @@ mod tests {
             ("join = ['a:1',\n'b']", "2:1", "`b` is not a value for `join`: it has no port", ""),
             ("listen = '::1'", "1:10", "`::1` is not a value for `listen`: an IPv6 address needs brackets", ""),
             ("insecure = 'yes'", "1:12", "`insecure` takes true or false, but this is of type string", ""),
-            ("listen = ['a:1']", "1:10", "`listen` takes a text or a number, but this is of type array", ""),
-            ("[join]\na = 1", "1:1", "`join` takes a text or a number, but this is of type table", ""),
-            ("slots = 1\nlisten = 127.0.0.1:7400", "2:", "", "texts in quotes"),
+            ("listen = ['a:1']", "1:10", "`listen` takes a string or a number, but this is of type array", ""),
+            ("[join]\na = 1", "1:1", "`join` takes a string or a number, but this is of type table", ""),
+            ("slots = 1\nlisten = 127.0.0.1:7400", "2:", "", "strings in quotes"),
             ("slots = 1\nslots = 2", "2:", "duplicate", ""),
         ] {
             let error = parse(text).unwrap_err();

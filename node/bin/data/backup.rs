@@ -111,7 +111,7 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// Returns the error for a backup that arrived damaged or incomplete.
 fn broken(node: &str, error: &BackupError) -> Diagnostic {
-    Diagnostic::new(Code::Unreachable, format!("{node} sent no whole backup: {error}"))
+    Diagnostic::new(Code::Unreachable, format!("{node} sent an incomplete backup: {error}"))
         .hint("nothing was saved; try again")
 }
 

@@ -332,7 +332,7 @@ fn refusal(error: &RecoveryError, args: &Args) -> Diagnostic {
         RecoveryError::NoData(_) => diagnostic.hint("set the data folder of a node that is left with --data"),
         RecoveryError::Unrecoverable { why: Unrecoverable::Unreadable(_), .. } => diagnostic.hint(OTHER_FOLDER),
         RecoveryError::Unrecoverable { .. } => {
-            diagnostic.hint("recover the folder of a voter; `tenure members` shows the roles while a node runs")
+            diagnostic.hint("recover the folder of a voter; `tenure node ls` shows the roles while a node runs")
         }
         RecoveryError::Store(StoreError::InUse { .. }) => {
             diagnostic.hint(format!("stop that node first; its data stays in {folder}, even if it has no quorum"))

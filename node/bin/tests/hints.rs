@@ -18,7 +18,8 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/cli/src/tasks/options.rs", &["submit", "map", "schedule add", "schedule import"]),
     ("node/cli/src/tasks/map", &["map"]),
     ("node/cli/src/tasks/submit.rs", &["submit"]),
-    ("node/cli/src/tasks/task.rs", &["task ls"]),
+    ("node/cli/src/tasks/task_list.rs", &["task ls"]),
+    ("node/cli/src/tasks/dead_groups.rs", &["task dead ls"]),
     ("node/cli/src/coordination/rights/lock.rs", &["lock"]),
     ("node/cli/src/coordination/rights/under.rs", &["lock", "elect", "sem", "once", "shards"]),
     ("node/cli/src/actors/messages.rs", &["actor call", "actor send"]),
@@ -29,6 +30,7 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/bin/doctor", &["doctor"]),
     ("node/bin/data/recover.rs", &["node recover"]),
     ("node/bin/data/backup.rs", &["backup restore"]),
+    ("node/bin/help", &[""]),
     ("node/bin", &["node"]),
     ("node/src/http/access/protection.rs", &["node"]),
     ("node/src/http/server/socket.rs", &["node"]),
@@ -66,7 +68,7 @@ fn every_text_names_only_flags_that_its_command_has() {
 }
 
 /// Returns the files with code in a folder, without tests.
-fn sources(folder: &Path) -> Vec<PathBuf> {
+pub(super) fn sources(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).expect("it is there").map(|entry| entry.expect("it is readable").path());
     let is_test = |path: &PathBuf| path.file_stem().is_some_and(|name| name == "tests");
     let below = |path: PathBuf| if path.is_dir() { sources(&path) } else { vec![path] };

@@ -1,0 +1,120 @@
+//! Tests that the help is complete, and that its examples are valid.
+
+use clap::{Command, CommandFactory as _};
+use cli::shell::words::forgiving;
+
+use super::*;
+use crate::Cli;
+
+fn help(topic: &str, all: bool) -> String {
+    text(&Args { topic: topic.split_whitespace().map(str::to_owned).collect(), all }, Cli::command()).unwrap()
+}
+
+/// Returns the visible commands at any depth, with their full names.
+fn below(command: &Command) -> Vec<(String, &Command)> {
+    let mut found = Vec::new();
+    for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
+        let name = inner.get_name();
+        found.push((name.to_owned(), inner));
+        found.extend(below(inner).into_iter().map(|(path, command)| (format!("{name} {path}"), command)));
+    }
+    found
+}
+
+/// Returns the call of `tenure` in a line for a shell, word by word.
+fn words(line: &str) -> Vec<&str> {
+    let parts = line.split('\'').zip([false, true].into_iter().cycle());
+    let words =
+        parts.flat_map(|(part, is_quoted)| if is_quoted { vec![part] } else { part.split_whitespace().collect() });
+    words.skip_while(|word| *word != "tenure").take_while(|word| !["|", ">"].contains(word)).collect()
+}
+
+/// Returns the full name of the command that a line runs.
+fn parsed(tenure: &mut Command, line: &str) -> String {
+    let matches = tenure.try_get_matches_from_mut(words(line)).unwrap_or_else(|error| panic!("{line}\n{error}"));
+    let levels = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    levels.map(|(name, _)| name).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn the_overview_has_every_command_once_and_fits_a_screen() {
+    let groups = overview::EVERYDAY.iter().chain(&overview::OTHERS);
+    let mut listed: Vec<&str> = groups.flat_map(|(_, commands)| *commands).map(|(name, _)| *name).collect();
+    let tenure = Cli::command();
+    let mut all: Vec<&str> =
+        tenure.get_subcommands().filter(|verb| !verb.is_hide_set()).map(Command::get_name).collect();
+    listed.sort_unstable();
+    all.sort_unstable();
+    assert_eq!(listed, all);
+    let text = help("", false);
+    assert!(text.lines().count() <= 40 && text.lines().all(|line| line.len() <= 80), "{text}");
+    let full = help("", true);
+    assert!(all.iter().all(|name| text.contains(name) && full.contains(&format!("\n  {name} "))), "{full}");
+}
+
+#[test]
+fn only_the_long_flag_in_a_pipe_prints_the_full_form() {
+    for (line, has_terminal, is_full) in [
+        ("tenure", false, false),
+        ("tenure -h", false, false),
+        ("tenure --help", true, false),
+        ("tenure --help", false, true),
+    ] {
+        let form = Form::of(words(line).into_iter().map(Into::into), has_terminal);
+        let printed = form.apply(Cli::command()).try_get_matches_from(words(line)).unwrap_err();
+        assert_eq!(printed.to_string(), help("", is_full), "{line}");
+    }
+}
+
+#[test]
+fn every_command_has_examples_that_are_valid() {
+    let (tenure, mut parser) = (Cli::command(), forgiving(Cli::command()));
+    let commands = below(&tenure);
+    for (path, command) in &commands {
+        let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let (_, examples) = notes.split_once("Examples:\n").unwrap_or_else(|| panic!("examples.txt lacks [{path}]"));
+        assert!(examples.lines().all(|line| line.len() <= 80), "a terminal would wrap these:\n{examples}");
+        let lines = examples.lines().filter(|line| !line.starts_with("  #"));
+        let run: Vec<String> = lines.map(|line| parsed(&mut parser, line)).collect();
+        assert!(run[0].starts_with(path), "the first example of `{path}` runs `{}`", run[0]);
+    }
+    for entry in examples::ENTRIES.keys() {
+        assert!(commands.iter().any(|(path, _)| path == entry), "there is no command `{entry}`");
+    }
+}
+
+#[test]
+fn global_options_are_explained_on_request() {
+    for (topic, all, is_explained) in [("kv get", false, false), ("kv get", true, true), ("options", false, true)] {
+        assert_eq!(help(topic, all).contains("--token-file"), is_explained, "{}", help(topic, all));
+    }
+}
+
+#[test]
+fn guessed_words_work() {
+    let mut tenure = Cli::command();
+    for (guess, meant) in [
+        ("node list", "node ls"),
+        ("node rm n1", "node remove"),
+        ("context delete a", "context rm"),
+        ("task retry t1", "task replay"),
+        ("task dead del t1", "task dead drop"),
+        ("kv show a", "kv get"),
+        ("master get", "master show"),
+        ("token remove a", "token revoke"),
+        ("secret create", "secret new"),
+        ("lock ls -- true", "lock"),
+    ] {
+        assert_eq!(parsed(&mut tenure, &format!("tenure {guess}")), meant);
+    }
+}
+
+#[test]
+fn a_guess_that_could_be_a_name_gets_a_tip() {
+    for verb in ["lock", "elect", "sem", "once", "barrier"] {
+        let error = Cli::command().try_get_matches_from(["tenure", verb, "ls"]).unwrap_err();
+        let text = usage::with_tip(error, &Cli::command(), [verb.into(), "ls".into()].into_iter()).to_string();
+        let tip = text.split('\'').find(|part| part.starts_with("tenure ")).expect("there is a tip");
+        assert_eq!(parsed(&mut Cli::command(), tip), "right ls");
+    }
+}
