@@ -327,9 +327,14 @@ impl Judge<'_> {
     fn query(&mut self, query: &Query) -> Result<(), Forbidden> {
         use ClientRole::{Admin, Observer};
         match query {
-            Query::Task(task) | Query::Await(task) | Query::Plan(task) | Query::LimitWait(task) | Query::Unmet(task) | Query::Stopping(task) | Query::Runners(task) | Query::Checkpoint(task) => {
-                self.task(Observer, *task)
-            }
+            Query::Task(task)
+            | Query::Await(task)
+            | Query::Plan(task)
+            | Query::LimitWait(task)
+            | Query::Unmet(task)
+            | Query::Stopping(task)
+            | Query::Runners(task)
+            | Query::Checkpoint(task) => self.task(Observer, *task),
             Query::Tasks { .. } | Query::NewestTasks { .. } => self.need(Observer, Scope::Everything),
             Query::FindTasks { filter, .. } => {
                 self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
@@ -346,9 +351,9 @@ impl Judge<'_> {
             }
             Query::Schedule(name) | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
             Query::Skips(names) => {
- self.need(Observer, Scope::Common)?;
- names.iter().try_for_each(|name| self.need(Observer, Scope::Name(name)))
-}
+                self.need(Observer, Scope::Common)?;
+                names.iter().try_for_each(|name| self.need(Observer, Scope::Name(name)))
+            }
             Query::Schedules { .. } | Query::Agenda | Query::Limits { .. } | Query::Kinds { .. } => {
                 self.need(Observer, Scope::Everything)
             }
@@ -356,7 +361,7 @@ impl Judge<'_> {
             Query::Watch(watch) => self.need(Observer, Scope::Name(&watch.prefix)),
             Query::Events(events) => self.need(Observer, Scope::Name(&events.prefix)),
             Query::Right { right, .. }
-| Query::Waiters(right)
+            | Query::Waiters(right)
             | Query::AwaitRight { right, .. }
             | Query::Claim { right, .. }
             | Query::AwaitClaim { right, .. } => self.need(Observer, Scope::Name(&right.name)),
@@ -369,6 +374,7 @@ impl Judge<'_> {
             Query::Actors(query @ (ActorQuery::Actor(_) | ActorQuery::Actors { .. } | ActorQuery::Kinds(_))) => {
                 self.need(Observer, Scope::Name(query.name()))
             }
+            Query::Counters { prefix, .. } | Query::Survey { prefix } => self.need(Observer, Scope::Name(prefix)),
             Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
             Query::Nodes
             | Query::AwaitNodes { .. }

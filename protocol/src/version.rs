@@ -45,8 +45,11 @@ impl Version {
     /// The first version with shards, singletons and durable actors.
     pub const V6: Self = Self(6);
 
+    /// The first version in which schedules remember their last skip, and clients can list counters and read a survey.
+    pub const V7: Self = Self(7);
+
     /// The newest version that this build speaks.
-    pub const NEWEST: Self = Self::V6;
+    pub const NEWEST: Self = Self::V7;
 
     /// Returns the next version.
     #[must_use]

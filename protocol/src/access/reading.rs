@@ -2,7 +2,7 @@
 //!
 //! A replica knows no tokens, so the node that has the client's token asks for it, perhaps several times:
 //!
-//! * Keys, sets of shards and kinds of actor are asked for with the client's prefix.
+//! * Keys, counters, surveys, sets of shards and kinds of actor are asked for with the client's prefix.
 //! * Lists in the order of names begin at the prefix, and end behind it.
 //! * Tasks and sessions are in the order of their ids, so those of others are read and left out.
 //!
@@ -114,6 +114,9 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
             if prefix.starts_with(&range.prefix) =>
         {
             range.prefix = prefix.into();
+        }
+        Query::Counters { prefix: asked, .. } | Query::Survey { prefix: asked } if prefix.starts_with(&**asked) => {
+            prefix.clone_into(asked);
         }
         Query::FindTasks { filter, limit, .. } if filter.kind.is_none() => return page(limit),
         Query::Schedules { after, limit } | Query::Limits { after, limit } | Query::Kinds { after, limit } => {

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 95] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 97] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -75,6 +75,8 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 95] = [
     ("RequestBody::Read::Actors::Actor", Observer, Refused),
     ("RequestBody::Read::Actors::Actors", Observer, Refused),
     ("RequestBody::Read::Actors::Kinds", Observer, Refused),
+    ("RequestBody::Read::Counters", Observer, Refused),
+    ("RequestBody::Read::Survey", Observer, Refused),
     ("RequestBody::Read::Version", Observer, Allowed),
     ("RequestBody::Read::Task", Observer, LookedUp),
     ("RequestBody::Read::Await", Observer, LookedUp),

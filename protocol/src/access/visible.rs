@@ -56,6 +56,8 @@ impl Access {
             | Answer::Runners(_)
             | Answer::Shards(_)
             | Answer::Actors(_)
+            | Answer::Counters(_)
+            | Answer::Survey(_)
             | Answer::Refused(_)
             // These have only ids, numbers and nodes.
             | Answer::Ok

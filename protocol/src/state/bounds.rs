@@ -509,7 +509,9 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
             .and(check_size(read.caller.size(), MAX_ACCESS_BYTES)),
         Query::Watch(watch) => check_size(watch.prefix.len(), MAX_KEY),
         Query::Events(events) => check_size(events.prefix.len(), MAX_KEY),
+        Query::Counters { prefix, after, .. } => check_size(prefix.len().max(after.len()), MAX_KEY),
         Query::Counter(name) => check_size(name.len(), MAX_KEY),
+        Query::Survey { prefix } => check_size(prefix.len(), MAX_KEY),
         Query::Schedule(name) | Query::Limit(name) => check_size(name.len(), MAX_KIND),
         Query::Schedules { after, .. } | Query::Limits { after, .. } | Query::Kinds { after, .. } => {
             check_size(after.as_ref().map_or(0, String::len), MAX_KIND)

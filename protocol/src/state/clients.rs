@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use imbl::OrdSet;
 
-use super::bounds::{LINE_BYTES, MAX_HOSTED, MAX_PAGE, MAX_REPLY_BYTES, MAX_SESSIONS, REPLY_BYTES, TASK_BYTES, WINDOW};
+use super::bounds::{LINE_BYTES, MAX_HOSTED, MAX_REPLY_BYTES, MAX_SESSIONS, REPLY_BYTES, TASK_BYTES, WINDOW, page_len};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::sessions::{Session, Sessions};
@@ -179,7 +179,7 @@ impl Clients {
         now: ClusterTime,
         owned: impl Fn(SessionId) -> (u32, u32),
     ) -> Vec<SessionView> {
-        let limit = MAX_PAGE.min(limit as usize);
+        let limit = page_len(limit);
         self.sessions
             .after(after)
             .take(limit)

@@ -10,6 +10,7 @@
 //! * `deadlines` contains every mark once, under its own deadline.
 
 use std::cmp::Ordering;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::Step;
-use super::bounds::{COUNTER_BYTES, MARK_BYTES, Share, check_key, full};
+use super::bounds::{COUNTER_BYTES, MARK_BYTES, Share, check_key, full, page_len};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use crate::state::{Answer, Refused};
@@ -97,6 +98,13 @@ impl CounterOperation {
 }
 
 impl Counters {
+    /// Returns the first counters with this prefix and after this name.
+    pub(super) fn page(&self, prefix: &str, after: &str, limit: u32) -> Vec<(String, Counted)> {
+        let begin = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
+        let later = self.values.range::<_, str>((begin, Bound::Unbounded)).take(page_len(limit));
+        later.take_while(|(name, _)| name.starts_with(prefix)).map(|(name, value)| (name.to_string(), *value)).collect()
+    }
+
     /// Executes a client's operation. `room` is the number of bytes that may be added, and `share` is that of marks.
     pub(super) fn execute(
         &mut self,

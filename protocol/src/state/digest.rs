@@ -149,6 +149,8 @@ pub(super) enum Tag {
     Timer,
     /// A message that was set aside.
     DeadLetter,
+    /// The last skip of a schedule.
+    LastSkip,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -40,7 +40,7 @@ use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
 use super::nodes::Run;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
-use super::tasks::schedules::{ScheduleRecord, Tally};
+use super::tasks::schedules::{LastSkip, ScheduleRecord, Tally};
 use super::tasks::{Conditions, LimitedTask, PackedTask, Record, Seat, Totals, Undoing, Unmet, Window};
 use super::tokens::Token;
 use super::tree::Password;
@@ -246,6 +246,8 @@ pub(super) enum Item {
     Shards(SetId, Arc<ShardSet>),
     /// A record of an actor.
     Actor(ActorItem),
+    /// The last skip of the preceding schedule.
+    LastSkip(Arc<str>, LastSkip),
 }
 
 /// A record on its way into an image.
@@ -406,6 +408,7 @@ impl Restore {
             Item::Calendar(calendar) => state.calendar.restore(calendar),
             Item::TokenDate(hash, date) => state.tokens.restore_date(hash, date),
             Item::JoinTokenDate(hash, date) => state.joins.restore_date(hash, date),
+            Item::LastSkip(name, skip) => state.schedules.restore_last_skip(&name, skip),
             Item::Tally(name, tally) => state.schedules.restore_tally(&name, tally),
             Item::Stopping(stopping) => state.tasks.restore_stopping(stopping),
             Item::Unmet(task, unmet) => state.tasks.restore_unmet(task, unmet),

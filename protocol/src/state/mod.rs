@@ -80,9 +80,10 @@ pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
 pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use tasks::schedules::{
-    Agenda, DueDates, MAX_TICKS, Missed, NextDate, NextTick, Overlap, Schedule, ScheduleOperation, ScheduleView, Skips,
-    Timing,
+    Agenda, DueDates, MAX_TICKS, Missed, NextDate, NextTick, Overlap, Schedule, ScheduleOperation, ScheduleView,
+    SkipReason, SkippingSchedule, Skips, Timing,
 };
+pub use tasks::survey::{Demand, Survey};
 pub use tokens::{NewToken, TokenOperation, TokenView};
 pub use tree::{
     AccessList, AccessRule, CONTAINER_GRACE, Caller, Connect, Connection, ImportedKey, Life, Network, PathEvent,
@@ -251,6 +252,8 @@ impl State {
             Query::Stopping(task) => Answer::Stopping(self.tasks.stopping_of(*task)),
             Query::Shards(query) => Answer::Shards(self.rights.shards.query(query)),
             Query::Actors(query) => Answer::Actors(self.query_actors(query)),
+            Query::Counters { prefix, after, limit } => Answer::Counters(self.counters.page(prefix, after, *limit)),
+            Query::Survey { prefix } => Answer::Survey(self.survey(prefix)),
             Query::Version => Answer::Version(self.version),
         }
     }

@@ -227,6 +227,20 @@ pub enum Query {
     Actors(ActorQuery),
     /// The version of the cluster. Answered with [`Answer::Version`] by every build that speaks [`Version::V6`].
     Version,
+    /// Counters in the order of their names. Answered with [`Answer::Counters`]. Since [`Version::V7`].
+    Counters {
+        /// Only names that begin with this.
+        prefix: String,
+        /// Only names after this one.
+        after: String,
+        /// The greatest number of counters in the answer.
+        limit: u32,
+    },
+    /// The work that may be stuck. Answered with [`Answer::Survey`]. Since [`Version::V7`].
+    Survey {
+        /// Only kinds and schedules whose names begin with this.
+        prefix: String,
+    },
 }
 
 impl Query {

@@ -8,8 +8,8 @@ use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Changes, ClaimState, Claimed, Counted,
     DeadLetter, Description, FrozenState, Holding, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, Mail,
     OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress, ReplyState, RightLine, RightView, Runner,
-    ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, StoppingAttempt, Submitted, TaskView,
-    TokenView, Transacted, TreeResults, Value,
+    ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, StoppingAttempt, Submitted, Survey,
+    TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
 use crate::version::Version;
@@ -57,6 +57,7 @@ contents! {
     Option<LimitWait>: Answer::LimitWait(wait) => wait,
     Vec<KindView>: Answer::Kinds(kinds) => kinds,
     PauseView: Answer::Pauses(pauses) => pauses,
+    Survey: Answer::Survey(survey) => survey,
     Calendar: Answer::Calendar(calendar) => *calendar,
     Vec<Skips>: Answer::Skips(skips) => skips,
     Option<StoppingAttempt>: Answer::Stopping(stopping) => stopping,
@@ -84,6 +85,7 @@ contents! {
     RightView: Answer::Right(right) => *right,
     Vec<RightLine>: Answer::Rights(rights) => rights,
     Counted: Answer::Counted(counted) => counted,
+    Vec<(String, Counted)>: Answer::Counters(counters) => counters,
     ShardSet: Answer::Shards(ShardAnswer::Set(set)) => set,
     Option<Holding>: Answer::Shards(ShardAnswer::Holding(holding)) => holding,
     Vec<SetLine>: Answer::Shards(ShardAnswer::Sets(sets)) => sets,

@@ -16,7 +16,7 @@ use crate::state::{
     ActorAnswer, Agenda, Calendar, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState,
     JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView,
     Progress, RightLine, RightView, Roster, Runner, ScheduleView, SessionView, ShardAnswer, Skips, StoppingAttempt,
-    Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
+    Submitted, Survey, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
@@ -163,6 +163,10 @@ pub enum Answer {
     Actors(ActorAnswer),
     /// The version of the cluster.
     Version(Version),
+    /// Counters with their names.
+    Counters(Vec<(String, Counted)>),
+    /// The work that may be stuck.
+    Survey(Survey),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -32,7 +32,7 @@ use self::shards::Shards;
 use super::Step;
 use super::bounds::{
     MAX_CLAIM_VALUE, MAX_CLAIMS, MAX_FORGOTTEN, MAX_OUTCOME, MAX_OWNED, MAX_PAGE, MAX_PARTIES, check_key, check_size,
-    full,
+    full, page_len,
 };
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item as Part;
@@ -371,7 +371,7 @@ impl Rights {
     pub(super) fn page(&self, after: Option<&RightId>, limit: u32) -> Vec<RightLine> {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let rest = self.records.range::<(Bound<&RightId>, Bound<&RightId>), RightId>((begin, Bound::Unbounded));
-        rest.take(MAX_PAGE.min(limit as usize)).map(|(right, record)| record.line(right)).collect()
+        rest.take(page_len(limit)).map(|(right, record)| record.line(right)).collect()
     }
 
     /// Returns the state of a claim.

@@ -8,7 +8,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
-use crate::state::bounds::MAX_PAGE;
+use crate::state::bounds::page_len;
 use crate::state::{KindPause, Pauses, TaskStage};
 use crate::types::{ClusterTime, TaskId};
 
@@ -79,7 +79,7 @@ impl Tasks {
 
     /// Returns a page of the kinds that have tasks or an order of an operator, in the order of their names.
     pub(in crate::state) fn kinds(&self, pauses: &Pauses, after: Option<&str>, limit: u32) -> Vec<KindView> {
-        let limit = MAX_PAGE.min(limit as usize);
+        let limit = page_len(limit);
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let counted = self.kinds.0.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
         let paused = pauses.kinds().filter(|kind| after.is_none_or(|after| &***kind > after));

@@ -39,6 +39,7 @@ mod search;
 mod setbacks;
 mod stopping;
 mod stored_task;
+pub(super) mod survey;
 mod types;
 mod undo;
 mod unmet;
@@ -89,8 +90,8 @@ use self::unmet::UnmetNeeds;
 pub use self::waiting::{Need, Place, WaitingTasks};
 use super::Step;
 use super::bounds::{
-    MAX_BACKLOG, MAX_KEY, MAX_PAGE, MAX_PAGE_BYTES, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES,
-    Share, TASK_BYTES, check_batch, full,
+    MAX_BACKLOG, MAX_KEY, MAX_PAGE_BYTES, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, Share,
+    TASK_BYTES, check_batch, full, page_len,
 };
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::{Entry, Item};
@@ -657,7 +658,7 @@ impl Counts {
 /// Returns views of the first tasks, as many as fit into one answer.
 fn page<'a>(records: impl Iterator<Item = (&'a TaskId, &'a StoredTask)>, limit: u32) -> Vec<TaskView> {
     let mut bytes = 0;
-    let records = records.take(MAX_PAGE.min(limit as usize)).map(|(_, stored)| stored.record());
+    let records = records.take(page_len(limit)).map(|(_, stored)| stored.record());
     let fitting = records.take_while(|record| {
         let is_first = bytes == 0;
         bytes += record.shown_bytes();

@@ -11,6 +11,7 @@
 //! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`].
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
 
+mod last_skip;
 mod ticks;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,6 +22,8 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+pub(in crate::state) use self::last_skip::LastSkip;
+pub use self::last_skip::{SkipReason, SkippingSchedule};
 use self::ticks::Hold;
 pub(in crate::state) use self::ticks::Tally;
 pub use self::ticks::{DueDates, NextDate, Skips};
@@ -29,7 +32,7 @@ use super::Tasks;
 use super::encodings::schedule_key;
 use crate::mutants::{Bug, is_on};
 use crate::state::Step;
-use crate::state::bounds::{MAX_KIND, MAX_PAGE, MAX_PAGE_BYTES, SCHEDULE_BYTES, Share, check_size, check_spec, full};
+use crate::state::bounds::{MAX_KIND, MAX_PAGE_BYTES, SCHEDULE_BYTES, Share, check_size, check_spec, full, page_len};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::{Answer, Pauses, Refused, Submitted, TaskLimits, TaskPlan, TaskSpec};
@@ -194,6 +197,9 @@ pub(in crate::state) struct ScheduleRecord {
     /// A record of its own in a snapshot image.
     #[serde(skip)]
     tally: Tally,
+    /// A record of its own, too.
+    #[serde(skip)]
+    last_skip: Option<LastSkip>,
 }
 
 /// The tasks, and the room for more of them.
@@ -333,7 +339,8 @@ impl ScheduleRecord {
 
     fn digest(&self, name: &str) -> u64 {
         let tally = if self.tally == Tally::default() { 0 } else { fingerprint(Tag::Tally, &(name, self.tally)) };
-        fingerprint(Tag::Schedule, &(name, self)).wrapping_add(tally)
+        let last_skip = self.last_skip.map_or(0, |skip| fingerprint(Tag::LastSkip, &(name, skip)));
+        fingerprint(Tag::Schedule, &(name, self)).wrapping_add(tally).wrapping_add(last_skip)
     }
 
     fn view(&self, name: &str) -> ScheduleView {
@@ -450,6 +457,7 @@ impl Schedules {
                 last_task: None,
                 skipped: 0,
                 tally: Tally::default(),
+                last_skip: None,
             },
         };
         let before = self.records.get(name).map_or(0, |old| old.weight(name));
@@ -506,7 +514,7 @@ impl Schedules {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut bytes = 0;
         let records = self.records.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
-        let records = records.take(MAX_PAGE.min(limit as usize));
+        let records = records.take(page_len(limit));
         let fitting = records.take_while(|(name, record)| {
             let is_first = bytes == 0;
             bytes += record.weight(name) as usize;
@@ -543,7 +551,8 @@ impl Schedules {
     pub(in crate::state) fn into_items(self) -> impl Iterator<Item = Item> {
         self.records.into_iter().flat_map(|(name, record)| {
             let tally = (record.tally != Tally::default()).then(|| Item::Tally(name.clone(), record.tally));
-            [Item::Schedule(name, record)].into_iter().chain(tally)
+            let last_skip = record.last_skip.map(|skip| Item::LastSkip(name.clone(), skip));
+            [Item::Schedule(name, record)].into_iter().chain(tally).chain(last_skip)
         })
     }
 

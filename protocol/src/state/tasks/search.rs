@@ -17,7 +17,7 @@ use super::record::kept_text;
 use super::stopping::Process;
 use super::stored_task::StoredTask;
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_KIND, MAX_PAGE, MAX_PAGE_BYTES, check_size};
+use crate::state::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, page_len};
 use crate::state::{Answer, HistoryEvent, Refused, Step, TaskStage, TaskState, TaskView};
 use crate::types::{ClusterTime, TaskId};
 
@@ -93,7 +93,7 @@ impl Tasks {
             }
             if filter.accepts(record.submitted(), &record.spec().kind) {
                 bytes += record.shown_bytes();
-                if tasks.len() >= MAX_PAGE.min(limit as usize) || (!tasks.is_empty() && bytes > MAX_PAGE_BYTES) {
+                if tasks.len() >= page_len(limit) || (!tasks.is_empty() && bytes > MAX_PAGE_BYTES) {
                     break;
                 }
                 tasks.push(record.view());

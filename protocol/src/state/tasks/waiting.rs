@@ -250,6 +250,12 @@ impl WaitingTasks {
         self.queues.values().flatten().map(|(_, task)| *task)
     }
 
+    /// Returns the queues of the kinds that begin with the prefix.
+    pub(super) fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Need, &'a OrdSet<Place>)> {
+        let later = self.queues.range::<_, Need>(Need::first_with((prefix, None))..);
+        later.map(|(need, queue)| (&**need, queue)).take_while(move |(need, _)| need.kind.starts_with(prefix))
+    }
+
     /// Returns the queue of the tasks with this need.
     #[must_use]
     pub fn queue(&self, need: &Need) -> Option<&OrdSet<Place>> {

@@ -37,7 +37,7 @@ pub(in crate::state) use self::turns::Seat;
 use self::turns::{Position, Turns};
 use super::{Limit, LimitView, LimitWait, TaskLimits, weight};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{LIMIT_BYTES, MAX_PAGE};
+use crate::state::bounds::{LIMIT_BYTES, page_len};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::tasks::waiting::{Need, Place};
@@ -387,7 +387,7 @@ impl Permits {
     pub(in crate::state::tasks) fn page(&self, after: Option<&str>, limit: u32, now: ClusterTime) -> Vec<LimitView> {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let accounts = self.accounts.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
-        accounts.take(MAX_PAGE.min(limit as usize)).map(|(name, account)| account.view(name, now)).collect()
+        accounts.take(page_len(limit)).map(|(name, account)| account.view(name, now)).collect()
     }
 
     /// Returns the limits of a task that has ended or not.

@@ -19,7 +19,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AHEAD_MS, LATE_MS, MAX_TICKS, Missed, Overlap, ScheduleOperation, ScheduleRecord, Schedules, Submitter, Timing,
+    AHEAD_MS, LATE_MS, MAX_TICKS, Missed, Overlap, ScheduleOperation, ScheduleRecord, Schedules, SkipReason, Submitter,
+    Timing,
 };
 use crate::mutants::{Bug, is_on};
 use crate::state::calendar::TOLERANCE_MS;
@@ -276,26 +277,26 @@ impl ScheduleRecord {
             self.tally.returned_from = Some(due.expected);
         }
         self.tally.returned_from.take_if(|date| *date <= due.next);
-        self.skip(due.passed, |skips| &mut skips.missed);
+        self.skip(due.passed, SkipReason::Missed, to);
         for &date in &due.dates {
             let is_missed = calendar.is_missed(date);
             let is_late = now.0.saturating_sub(date.0) > LATE_MS;
             let is_last = due.dates.last() == Some(&date) && due.next > now;
             let earlier = self.running(to.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
             match self.schedule.missed {
-                Missed::Once if (is_missed || is_late) && !is_last => self.skip(1, |skips| &mut skips.missed),
-                Missed::Skip if (is_missed && !is_last) || is_late => self.skip(1, |skips| &mut skips.missed),
+                Missed::Once if (is_missed || is_late) && !is_last => self.skip(1, SkipReason::Missed, to),
+                Missed::Skip if (is_missed && !is_last) || is_late => self.skip(1, SkipReason::Missed, to),
                 Missed::All if is_missed && earlier.is_some() && !is_on(Bug::SkipsMissedDates) => {
                     (self.next, self.tally.hold) = (date, earlier.map(Hold::Behind));
                     return;
                 }
-                _ if to.pauses.is_draining(&self.schedule.task.kind) => self.skip(1, |skips| &mut skips.draining),
+                _ if to.pauses.is_draining(&self.schedule.task.kind) => self.skip(1, SkipReason::Draining, to),
                 _ => {
                     let once_key = Some(schedule_key(&due.name, date)).filter(|_| !is_on(Bug::TicksTwice));
                     let spec = TaskSpec { once_key, ..self.schedule.task.clone() };
                     match self.submit(&due.name, spec, self.schedule.overlap, to) {
                         Ok(Some(_)) => {}
-                        Ok(None) => self.skip(1, |skips| &mut skips.overlap),
+                        Ok(None) => self.skip(1, SkipReason::Overlap, to),
                         Err(_) => {
                             (self.next, self.tally.hold) = (date, retry);
                             return;
@@ -311,11 +312,16 @@ impl ScheduleRecord {
         }
     }
 
-    fn skip(&mut self, dates: u64, reason: fn(&mut Skips) -> &mut u64) {
-        if is_on(Bug::DropsDatesSilently) {
+    fn skip(&mut self, dates: u64, reason: SkipReason, to: &Submitter<'_, '_>) {
+        if dates == 0 || is_on(Bug::DropsDatesSilently) {
             return;
         }
-        let count = reason(&mut self.tally.skips);
+        self.note_skip(reason, to);
+        let count = match reason {
+            SkipReason::Overlap => &mut self.tally.skips.overlap,
+            SkipReason::Missed => &mut self.tally.skips.missed,
+            SkipReason::Draining => &mut self.tally.skips.draining,
+        };
         *count = count.saturating_add(dates);
         self.skipped = self.skipped.saturating_add(dates);
     }

@@ -213,3 +213,28 @@ fn tokens_expire_by_the_date_also_those_from_version_3() {
         assert_eq!(matches!(world.client(Operation::Join(join.clone())), Answer::Joined { .. }), are_valid);
     }
 }
+
+#[test]
+fn a_schedule_skips_until_it_has_run_again_and_an_hour_has_passed() {
+    let mut world = World::scheduled(every_minute(), Overlap::Skip, Missed::Once);
+    let skipping =
+        |world: &World| Vec::from_iter(world.survey("").skipping.iter().map(|skip| (skip.reason, skip.after)));
+    world.lead(DATE + MINUTE);
+    world.lead(DATE + 2 * MINUTE);
+    assert_eq!((world.skips().overlap, skipping(&world)), (1, vec![]), "an older build would not record it");
+
+    world.upgrade();
+    world.lead(DATE + 3 * MINUTE);
+    world.reload();
+    let overlap = [(SkipReason::Overlap, Some(TaskId(1)))];
+    assert_eq!(skipping(&world), overlap);
+    assert_eq!(world.survey("other").skipping, []);
+
+    let in_an_hour =
+        |world: &World| State { time: world.state.time + Duration::from_millis(HOUR), ..world.state.clone() };
+    assert_eq!(in_an_hour(&world).survey("").skipping.len(), 1, "it has not run since");
+    world.run(1);
+    world.lead(DATE + 4 * MINUTE);
+    assert_eq!(skipping(&world), overlap, "it may skip every other run");
+    assert_eq!(in_an_hour(&world).survey("").skipping, []);
+}

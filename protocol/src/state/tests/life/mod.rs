@@ -6,6 +6,7 @@ mod options;
 mod outside;
 mod reports;
 mod stops;
+mod survey;
 mod turns;
 
 use super::*;
@@ -27,11 +28,21 @@ impl World {
 
     /// Opens or changes the session of a node.
     fn offer(&mut self, node: u64, kinds: &[&str]) -> SessionId {
-        let labels = [(Build::LABEL.to_owned(), Build { speaks: Version::V4, release: "1".into() }.to_label())].into();
+        let labels =
+            [(Build::LABEL.to_owned(), Build { speaks: Version::NEWEST, release: "1".into() }.to_label())].into();
         let kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
         let offer = Offer { label: format!("n{node}"), slots: 4, kinds, labels };
         let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(600));
         self.master(MasterCommand::OpenNode { node: NodeId(node), incarnation, offer, ttl }).try_into().unwrap()
+    }
+
+    fn upgrade(&mut self) {
+        (Version::V5.0..=Version::NEWEST.0)
+            .for_each(|next| drop(self.apply(Command::Raise { version: Version(next) })));
+    }
+
+    fn survey(&self, prefix: &str) -> Survey {
+        self.state.query(&Query::Survey { prefix: prefix.into() }).try_into().unwrap()
     }
 
     fn tell(&mut self, date: u64) {

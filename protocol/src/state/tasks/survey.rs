@@ -1,0 +1,107 @@
+//! A survey of the work that may be stuck: the workers that waiting tasks need, and the schedules that skip runs.
+//!
+//! # Invariants
+//!
+//! * One survey visits a limited number of records, and its size is limited. It says if it has left something out.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::schedules::SkippingSchedule;
+use super::{Need, Tasks};
+use crate::state::State;
+use crate::state::bounds::{MAX_PAGE, MAX_PAGE_BYTES};
+use crate::types::TaskId;
+
+/// The answer to [`Query::Survey`](crate::state::Query::Survey).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The tasks that wait for a worker with labels, in the order of their kinds.
+    pub demands: Vec<Demand>,
+    /// The schedules that skip runs, in the order of their names.
+    pub skipping: Vec<SkippingSchedule>,
+    /// True if there were too many tasks or schedules to look at all.
+    pub is_cut: bool,
+}
+
+/// Waiting tasks of one kind that need the same labels.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Demand {
+    /// The kind.
+    pub kind: String,
+    /// The labels, at least one.
+    pub labels: BTreeMap<String, String>,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// One of the tasks.
+    pub example: TaskId,
+}
+
+impl State {
+    /// Returns a survey of the kinds and schedules whose names begin with the prefix.
+    pub(in crate::state) fn survey(&self, prefix: &str) -> Survey {
+        let Demands { by_need, is_cut, .. } = self.tasks.demands(prefix);
+        let mut schedules = self.schedules.with_prefix(prefix);
+        let visited = schedules.by_ref().take(VISITED_MAX);
+        let skipping = visited.filter_map(|(name, record)| record.skipping(name, self.time)).take(MAX_PAGE).collect();
+        let demand = |((kind, labels), (tasks, example))| Demand { kind, labels, tasks, example };
+        let demands = by_need.into_iter().map(demand).collect();
+        Survey { demands, skipping, is_cut: is_cut || schedules.next().is_some() }
+    }
+}
+
+impl Tasks {
+    fn demands(&self, prefix: &str) -> Demands {
+        let mut demands = Demands::default();
+        let mut queues = self.waiting.with_prefix(prefix);
+        for (need, queue) in queues.by_ref().take(VISITED_MAX) {
+            demands.add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
+        }
+        for task in self.returned.iter().take(RETURNED_MAX) {
+            let need = self.records[task].record().need();
+            if need.kind.starts_with(prefix) {
+                demands.add(&need, 1, *task);
+            }
+        }
+        demands.is_cut |= queues.next().is_some() || self.returned.len() > RETURNED_MAX;
+        demands
+    }
+}
+
+/// The demands that were found so far.
+#[derive(Default)]
+struct Demands {
+    /// The number of tasks and one of them, by their kind and labels.
+    by_need: BTreeMap<(String, Labels), (u64, TaskId)>,
+    /// The size of all needs that were added, in bytes.
+    bytes: u64,
+    is_cut: bool,
+}
+
+type Labels = BTreeMap<String, String>;
+
+impl Demands {
+    fn add(&mut self, need: &Need, tasks: usize, example: TaskId) {
+        if need.labels.is_empty() {
+            return;
+        }
+        if self.bytes > MAX_PAGE_BYTES as u64 {
+            self.is_cut = true;
+            return;
+        }
+        let (count, _) = self.by_need.entry((need.kind.clone(), need.labels.clone())).or_insert_with(|| {
+            self.bytes += need.bytes();
+            (0, example)
+        });
+        *count += tasks as u64;
+    }
+}
+
+/// The number of queues, and of schedules, that one survey visits.
+const VISITED_MAX: usize = 16_384;
+
+/// The number of tasks between two attempts that one survey visits. Each record has to be decoded.
+const RETURNED_MAX: usize = 4_096;

@@ -1,0 +1,34 @@
+//! The labels that waiting tasks need, as a survey reports them.
+
+use super::*;
+
+fn needing(kind: &str, zone: &str) -> TaskSpec {
+    TaskSpec { needs: [("zone".into(), zone.into())].into(), ..TaskSpec::new(kind, "") }
+}
+
+#[test]
+fn new_tasks_and_retries_with_the_same_labels_are_one_demand() {
+    let mut world = World::dated();
+    let [retried, waiting, running] = [(); 3].map(|()| world.submit(needing("a", "east")));
+    let other = world.submit(needing("b", "east"));
+    world.submit(task());
+    world.assign(running, 1);
+    let fence = world.assign(retried, 1);
+    world.finish(retried, fence, failed("no", true));
+
+    let demands =
+        |prefix| Vec::from_iter(world.survey(prefix).demands.iter().map(|found| (found.tasks, found.example)));
+    assert_eq!(demands(""), [(2, waiting), (1, other)]);
+    assert_eq!(demands("b"), [(1, other)]);
+    assert!(!world.survey("").is_cut);
+}
+
+#[test]
+fn a_survey_of_very_many_labels_says_that_it_is_cut() {
+    let mut world = World::dated();
+    for batch in 0..10 {
+        world.submit_all((0..1_000).map(|zone| needing("a", &format!("{batch}-{zone}"))).collect());
+    }
+    let survey = world.survey("");
+    assert!(survey.is_cut && (100..10_000).contains(&survey.demands.len()), "{}", survey.demands.len());
+}
