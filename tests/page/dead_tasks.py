@@ -53,6 +53,7 @@ def merge_lost_tasks(browser: Browser) -> None:
     browser.intercept(":dead", f"Response.json(url.includes('t10000') ? {json.dumps(second)} : {json.dumps(first)})")
     browser.intercept(":replay", "Response.json({ detail: 'no master' }, { status: 503 })")
     browser.go("tasks?state=dead")
+    browser.expect("The worker was lost")
     browser.click("Replay all 10,001")
     assert "may have run already" in browser.run("asked")
     browser.expect("✕ 0 of 10,001 tasks replayed, then: no master", within="#notice")

@@ -93,11 +93,12 @@ async function item(context, group) {
   const isOpen = query.get("group") === keyOf(group);
   const toggle = address("tasks", { ...Object.fromEntries(query), before: "", group: isOpen ? "" : keyOf(group) });
   const newest = tasks[tasks.length - 1];
+  const error = (tasks.length > 1 && group.pattern) || group.example;
   const label = `Replay ${tasks.length > 1 ? `all ${number(tasks.length)}` : newest}`;
   return h("li", { "data-key": keyOf(group) },
     h("strong", {}, counted(tasks.length, "task")),
     h("div", {},
-      h("p", { class: "error" }, (tasks.length > 1 && group.pattern) || group.example || "No error was reported."),
+      h("p", { class: "error" }, error || (state === "lost" ? "The worker was lost." : "No error was reported.")),
       tasks.length > 1 && group.pattern.includes("…") && h("small", {}, `such as ${group.example}`),
       h("small", {}, badge(state), ` · ${kind} · `, now > 0 && `last ${span(now - group.ended_ms)} ago · `,
         "newest ", taskLink(newest), " · ",

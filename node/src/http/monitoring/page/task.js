@@ -78,7 +78,8 @@ function action({ id, state, is_final: isFinal, replay }, act) {
 
 /** Returns the reasons for the state of a task, as sentences. @param {Task} task @returns {Promise<string[]>} */
 async function reasons(task) {
-  if (["done", "cancelled"].includes(task.state)) return [];
+  // For these states, the explanation only repeats the state or the message.
+  if (["done", "cancelled", "lost"].includes(task.state)) return [];
   /** @type {{reasons: {text: string}[]}} */
   const found = await read(`/v1/tasks/${enc(task.id)}/explain`)
     .catch((error) => ({ reasons: [{ text: `the node gives no explanation: ${error.message}` }] }));
