@@ -68,7 +68,7 @@ async fn a_schedule_is_added_shown_run_paused_and_removed() {
         (json!({ "every_ms": 10, "task": task }), "1 s"),
         (json!({ "task": task }), "`every_ms`"),
         (json!({ "every_ms": 60_000, "overlap": "both", "task": task }), "`both`"),
-        (json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo", "after": ["t1"] } }), "of its own"),
+        (json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo", "after": ["t1"] } }), "cannot have"),
     ] {
         let refused = put(wrong.clone()).await.unwrap_err();
         assert!(refused.code == Code::Invalid && refused.message.contains(part), "{wrong}: {}", refused.message);
