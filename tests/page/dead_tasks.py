@@ -18,7 +18,7 @@ def check(browser: Browser, node: str) -> None:
     browser.expect("350 tasks", "deadline")
     browser.click("Show inputs")
     browser.click("Next page")
-    browser.expect('{"order": 339}')
+    browser.expect('{"order": 339}', "deadline", within=".items table")
     browser.look("dead-groups")
     replay(browser, node, tasks)
     merge_lost_tasks(browser)

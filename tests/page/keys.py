@@ -8,6 +8,7 @@ from cluster import post
 
 def check(browser: Browser, node: str) -> None:
     names = [*(f"cache/{number:03}" for number in range(520)), "cache/zone/a", "users/ann"]
+    names += [f"wide/{number:03}/a" for number in range(510)]
     for first in range(0, len(names), 100):
         post(node, "/v1/txn", then=[{"put": name} for name in names[first : first + 100]])
     browser.open(f"http://{node}/ui#/keys")
@@ -20,6 +21,11 @@ def check(browser: Browser, node: str) -> None:
     browser.click("Next page")
     browser.click("519")
     browser.expect("cache/519", "zone/ 1 key")
+
+    browser.go("keys?prefix=wide/")
+    assert "No keys" not in browser.text()
+    browser.click("Next page")
+    browser.expect("509/ 1 key")
 
     browser.intercept("/v1/folders", "Response.json({}, { status: 404 })")
     browser.go("keys")

@@ -18,6 +18,10 @@ def check(browser: Browser, node: str) -> None:
     problem(browser, node)
     charts(browser)
     unchecked(browser)
+    # A node without the log may have no list of voters.
+    browser.intercept("/v1/status", "Response.json({ ...await (await real()).json(), voters: [] })")
+    browser.go("overview")
+    browser.expect("3 of 3 voters", within="#health")
     browser.check_console()
 
 

@@ -78,12 +78,15 @@ def progress(browser: Browser, task: str) -> None:
 
 
 def other_inputs(browser: Browser, node: str) -> None:
+    order = {"$tenure": "dataclass", "value": ["shop:Order", {"day": {"$tenure": "date", "value": "2026-12-01"}}]}
     for given, shown in (
+        ({"payload": order}, 'Order(day=date("2026-12-01"))'),
+        ({"kind": "exec", "payload": {"command": ["ls"], "home": "/srv"}}, "HOME=/srv ls"),
         ({"payload": {"id": LARGE, "tags": [], "text": MARKUP * 2}}, f'{{\n  "id": {LARGE},\n  "tags": [],\n'),
         ({"payload_text": '{"cut'}, '{"cut'),
         ({"payload_base64": "/w=="}, "shown as base64"),
     ):
-        task = post(node, "/v1/tasks", kind="tenure.echo", start_in_ms=600_000, **given)["id"]
+        task = post(node, "/v1/tasks", start_in_ms=600_000, **{"kind": "tenure.echo", **given})["id"]
         browser.go(f"tasks/{task}")
         browser.expect(shown, "Why it waits")
     post(node, "/v1/tasks", kind="exec", payload={"command": ["false"]}, backoff_ms=600_000)

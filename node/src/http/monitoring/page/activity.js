@@ -56,7 +56,7 @@ function charts(samples, width) {
   const columns = (/** @type {(group: Sample[]) => number[]} */ values) => groups.map((group) =>
     ({ from: group[0].ago_ms + group[0].length_ms, until: group[group.length - 1].ago_ms, values: values(group) }));
   return h("div", { class: "charts" },
-    chart("Ended per second", [{ name: "done", colour: "good" }, { name: "no result", colour: "bad" }],
+    chart("Attempts per second", [{ name: "done", colour: "good" }, { name: "no result", colour: "bad" }],
       columns((group) => [rate(group, "done"), rate(group, "failed_attempts")]), width),
     chart("Tasks", [{ name: "running", colour: "busy" }, { name: "waiting", colour: "odd" }], columns(peak), width),
     chart("Writes per second", [{ name: "writes", colour: "busy" }],

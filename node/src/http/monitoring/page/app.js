@@ -5,7 +5,7 @@ import * as api from "./api.js";
 import { byId, h, show } from "./dom.js";
 import { events } from "./events.js";
 import { keys } from "./keys.js";
-import { overview } from "./overview.js";
+import { countVoters, overview } from "./overview.js";
 import { kinds, schedules } from "./plans.js";
 import { rights } from "./rights.js";
 import { tasks } from "./tasks.js";
@@ -90,14 +90,12 @@ function notify(problem) {
 
 /** @param {any} status @param {any[]} members */
 function head(status, members) {
-  const voters = members.filter((member) => status.voters.includes(member.node));
-  const alive = voters.filter((member) => member.state === "alive").length;
   byId("cluster").textContent = status.cluster;
   const master = status.master_is_fresh
     ? [badge("master"), ` ${status.master_label}`]
     : [h("span", { class: "bad" }, "✕ no master")];
   const { token, role } = api.own();
-  show(byId("health"), [...master, ` · ${alive} of ${status.voters.length} voters · from ${status.label}`,
+  show(byId("health"), [...master, ` · ${countVoters(status, members).text} · from ${status.label}`,
     token && ` · ${token} (${role})`]);
 }
 

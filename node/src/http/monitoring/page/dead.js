@@ -18,12 +18,15 @@ import { badge, counted, number, shortened, span } from "./words.js";
 export const LOST_WARNING = "A lost task may have run already, and was submitted to run at most once.";
 const ORDER_WARNING = "Replay the tasks that they need first. Otherwise they run without those results.";
 
+/** Returns true if the client may replay tasks of this kind. @param {string} kind */
+export const mayReplay = (kind) => may(kind === "exec" ? "operator" : "submitter");
+
 /** Maximum number of shown groups. */
 const GROUPS_MAX = 50;
 /** Maximum number of shown tasks of a group. Each needs a request for its input. */
 const TASKS_MAX = 10;
-/** Maximum length of a shown input, in characters. */
-const INPUT_MAX = 200;
+/** Maximum length of a shown input or error, in characters. */
+const TEXT_MAX = 400;
 /** Maximum number of requests for groups. Each covers up to 10,000 tasks. */
 const REQUESTS_MAX = 20;
 /** Number of tasks that one request replays. The node reads their inputs and writes them again. */
@@ -31,6 +34,8 @@ const BATCH = 100;
 
 /** @type {Cached<Groups | null>} */
 const cached = new Cached(3000, 60_000);
+/** @type {Cached<{tasks: import("./task.js").Task[]}>} The shown tasks of the open group. They do not change. */
+const records = new Cached(60_000, 60_000);
 /** @type {Replay | null} The replay in progress. It continues while the user looks at other views. */
 let running = null;
 
@@ -104,7 +109,7 @@ async function item(context, group) {
         "newest ", taskLink(newest), " · ",
         h("a", { class: "whole", href: toggle }, `${isOpen ? "Hide" : "Show"} inputs`)),
       isOpen && await inputs(group, query)),
-    may("submitter") && !running && button(label, () => start(context, group)));
+    mayReplay(kind) && !running && button(label, () => start(context, group)));
 }
 
 /** Returns one page of the tasks of a group, newest first. @param {Group} group @param {URLSearchParams} query */
@@ -112,12 +117,14 @@ async function inputs({ kind, tasks }, query) {
   const before = tasks.indexOf(query.get("before") ?? "");
   const rest = before > 0 ? tasks.slice(0, before) : tasks;
   const shown = rest.slice(-TASKS_MAX).reverse();
+  const ended = await records.read(shown.join(), () => read(`/v1/tasks?ended=${shown.join()}`));
   const rows = await Promise.all(shown.map(async (id) => {
     const { text, note } = await inputOf(id, kind);
-    return [taskLink(id), text ? h("code", {}, shortened(text, INPUT_MAX)) : note];
+    const error = ended.tasks.find((task) => task.id === id)?.message ?? "–";
+    return [taskLink(id), text ? h("code", {}, shortened(text, TEXT_MAX)) : note, shortened(error, TEXT_MAX)];
   }));
   const next = rest.length > TASKS_MAX ? shown[TASKS_MAX - 1] : null;
-  return [table(["Task", "Input"], rows), pages("#/tasks", query, "before", next)];
+  return [table(["Task", "Input", "Error"], rows), pages("#/tasks", query, "before", next)];
 }
 
 /** @param {Replay} replay */

@@ -55,7 +55,8 @@ export async function keys(context) {
     level.isOlder && tooOld("count large folders"),
     (folders.length > 0 || folderPages) && section("Folders", h("ul", { class: "folders" }, folders), folderPages),
     (rows.length > 0 || !folders.length || keyPages) && h("section", {},
-      table(["Key", "Revision", "Owner", "Time left"], rows, `No keys ${keyPages ? "on this page" : "here"}.`),
+      table(["Key", "Revision", "Owner", "Time left"], rows,
+        `No keys ${keyPages ? "beside the folders so far" : "here"}.`),
       keyPages),
     h("div", { class: "row" }, button("Refresh", () => { clearCaches(); void refresh(); }),
       remark(`Read ${Math.round((performance.now() - level.at) / 1000)} s ago.`)),
@@ -81,19 +82,26 @@ function trail(prefix) {
 async function readLevel(prefix, after, foldersAfter) {
   const list = (/** @type {string} */ only) => (/** @type {string} */ from) =>
     read(`/v1/folders?limit=${PAGE}&prefix=${enc(prefix)}${from && `&after=${enc(from)}`}${only}`, COUNTING);
-  const all = await optional(filled(after, list("")));
+  const all = await optional(filled(after, list(""), ({ key }) => Boolean(key)));
   if (!all) {
     const page = await filled(after, (from) => groupKeys(prefix, from));
     return { folders: { ...page, next: null }, keys: page, isOlder: true, at: performance.now() };
   }
-  const folders = after || all.next ? await filled(foldersAfter, list("&folders_only")) : all;
+  const isWhole = !after && !all.next && all.entries.length <= PAGE;
+  const folders = isWhole ? all : await filled(foldersAfter, list("&folders_only"));
   return { folders, keys: all, isOlder: false, at: performance.now() };
 }
 
-/** Joins short pages to a full one. @param {string} after @param {(after: string) => Promise<Page>} readPage */
-async function filled(after, readPage) {
+/**
+ * Joins pages until they fill one, and have a wanted entry.
+ * @param {string} after
+ * @param {(after: string) => Promise<Page>} readPage
+ * @param {(entry: Entry) => boolean} isWanted
+ */
+async function filled(after, readPage, isWanted = () => true) {
   let page = await readPage(after);
-  for (let request = 1; page.next && page.entries.length < PAGE && request < REQUESTS_MAX; request += 1) {
+  for (let request = 1; page.next && request < REQUESTS_MAX; request += 1) {
+    if (page.entries.length >= PAGE && page.entries.some(isWanted)) break;
     const { entries, next } = await readPage(page.next);
     page = { entries: [...page.entries, ...entries], next };
   }

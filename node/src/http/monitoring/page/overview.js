@@ -73,7 +73,7 @@ function item(problem) {
 /** Returns the name and the address of the view that tells more. @param {Problem} problem */
 function target({ code, subject, task }) {
   switch (code) {
-    case "no-master": return ["Events", "#/events"];
+    case "no-master": case "master-changes": return ["Events", "#/events"];
     case "voter-down": case "disk": case "certificate": return ["Its events", address("events", { node: subject })];
     case "quota": return ["Keys", "#/keys"];
     case "backlog": case "paused": return ["Kinds", "#/kinds"];
@@ -87,13 +87,25 @@ function target({ code, subject, task }) {
 }
 
 /**
+ * Counts the voters. A node without the log may have no list of them, and knows only the roles of the nodes.
+ * @param {{voters: string[]}} status
+ * @param {{node: string, role: string, state: string}[]} members
+ */
+export function countVoters({ voters }, members) {
+  const byRole = members.filter(({ role, state }) => ["master", "voter"].includes(role) && state !== "left");
+  const ids = voters.length ? voters : byRole.map(({ node }) => node);
+  const alive = members.filter(({ node, state }) => ids.includes(node) && state === "alive").length;
+  return { alive, all: ids.length, text: ids.length ? `${alive} of ${ids.length} voters` : "voters unknown" };
+}
+
+/**
  * @param {import("./app.js").Context} context
  * @param {import("./activity.js").Terms} terms
  * @param {Sample[] | undefined} samples
  */
 function cards({ status, members }, { masters, watched_ms: watched }, samples) {
   const alive = members.filter((member) => member.state === "alive");
-  const voters = alive.filter((member) => status.voters.includes(member.node)).length;
+  const voters = countVoters(status, members);
   const last = masters.at(-1);
   const since = last?.ended_ago_ms === null &&
     `for ${watched - last.began_ago_ms < 1000 ? "at least " : ""}${span(last.began_ago_ms)}`;
@@ -105,8 +117,7 @@ function cards({ status, members }, { masters, watched_ms: watched }, samples) {
   const bad = (/** @type {string} */ text) => h("span", { class: "bad" }, `✕ ${text}`);
   return h("dl", { class: "cards" },
     card("Master", status.master_is_fresh ? `★ ${status.master_label}` : bad("none"), since || status.waits_for?.why),
-    card("Quorum", 2 * voters > status.voters.length ? "✓ yes" : bad("no"),
-      `${voters} of ${status.voters.length} voters`),
+    card("Quorum", !voters.all ? "unknown" : 2 * voters.alive > voters.all ? "✓ yes" : bad("no"), voters.text),
     card("Nodes", `${alive.length} of ${members.length}`, "alive"),
     card("Done", recent?.length ? `${rate(recent, "done").toFixed(1)}/s` : "–", "in the last minute"),
     card("Waiting", count("waiting", status.tasks?.pending), "tasks"),

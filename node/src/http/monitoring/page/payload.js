@@ -61,12 +61,15 @@ function readable(id, kind, { input, input_encoding: encoding }) {
 
 /** Returns the input of a command as a line for a shell. @param {string} raw @returns {Input | null} */
 function command(raw) {
-  const { command: words, folder, env, stdin, stdin_base64: bytes } = parsed(raw) ?? {};
+  const { command: words, folder, preferred_folder: preferred, home, env, stdin, stdin_base64: bytes } = parsed(raw) ?? {};
   if (!Array.isArray(words) || words.some((word) => typeof word !== "string")) return null;
-  const variables = Object.entries(env ?? {}).map(([name, value]) => `${quoted(name)}=${quoted(String(value))}`);
+  const variables = Object.entries({ ...typeof home === "string" && { HOME: home }, ...env })
+    .map(([name, value]) => `${quoted(name)}=${quoted(String(value))}`);
   const pipe = typeof stdin === "string" ? [`printf %s ${quoted(stdin)} |`]
     : typeof bytes === "string" ? [`echo ${quoted(bytes)} | base64 -d |`] : [];
-  const note = typeof folder === "string" ? `In the folder \`${folder}\`.` : undefined;
+  const note = typeof folder === "string" ? `In the folder \`${folder}\`.`
+    : typeof (preferred ?? home) === "string" ? `In the folder \`${preferred ?? home}\`, if the node has it.`
+    : undefined;
   return { text: [...pipe, ...variables, ...words.map(quoted)].join(" "), note, raw };
 }
 
@@ -88,14 +91,38 @@ function call(kind, raw) {
   const called = (/** @type {string[]} */ values) => ({ text: `${kind}(${values.join(", ")})`, raw });
   if (value?.$tenure === "call") {
     const part = (/** @type {string} */ name) => items(items(all).find(([key]) => key === `"${name}"`)?.slice(2) ?? []);
-    const named = part("kwargs").map(([name, , ...rest]) => `${name.slice(1, -1)}=${line(rest)}`);
-    return called([...part("args").map(line), ...named]);
+    const named = part("kwargs").map(([name, , ...rest]) => `${name.slice(1, -1)}=${python(rest)}`);
+    return called([...part("args").map((item) => python(item)), ...named]);
   }
-  if (count === 1) return called([line(all)]);
+  if (count === 1 || (count === undefined && all.includes(TAG))) return called([python(all)]);
   const values = value ?? [];
-  return Array.isArray(values) && values.length === count ? called(items(all).map(line)) : null;
+  return Array.isArray(values) && values.length === count ? called(items(all).map((item) => python(item))) : null;
 }
 
+/**
+ * Returns a value like Python. One without a JSON form of its own is `{"$tenure": TYPE, "value": …}`.
+ * @param {string[]} all the tokens of a value or a field
+ * @returns {string}
+ */
+function python(all, depth = 0) {
+  if (all.length <= 1 || depth > DEPTH_MAX) return line(all);
+  const inner = (/** @type {string[]} */ item) => python(item, depth + 1);
+  if (all[1] === ":") return `${all[0]}: ${inner(all.slice(2))}`;
+  const parts = items(all);
+  const isTagged = all[0] === "{" && parts.length === 2 && parts[0][0] === TAG && parts[1][0] === '"value"';
+  if (!isTagged) return `${all[0]}${parts.map(inner).join(", ")}${all.at(-1)}`;
+  const [type, value] = [className(parts[0][2]), parts[1].slice(2)];
+  const [name, content] = items(value);
+  if (!content || !["dataclass", "namedtuple", "enum"].includes(type)) return `${type}(${inner(value)})`;
+  const values = (type === "enum" ? [content] : items(content))
+    .map((item) => (item[1] === ":" ? `${item[0].slice(1, -1)}=${inner(item.slice(2))}` : inner(item)));
+  return `${className(name[0])}(${values.join(", ")})`;
+}
+
+/** Returns the name of a class without its module. @param {string} token */
+const className = (token) => token.slice(1, -1).replace(/^.*:/, "");
+
+const TAG = '"$tenure"';
 const PYTHON = new Map([["null", "None"], ["true", "True"], ["false", "False"]]);
 
 /** Returns the end of a command, if this is the result of one. @param {string} result @returns {Exit | null} */

@@ -2,21 +2,27 @@
 
 import { change, enc, may, read } from "./api.js";
 import { button, h, section, table, taskLink } from "./dom.js";
-import { badge, date, number, relative, span } from "./words.js";
+import { badge, date, number, relative, shortened, span } from "./words.js";
+
+/** Maximum length of a shown command, in characters. Its tooltip has more. */
+const COMMAND_MAX = 60;
 
 /** @type {import("./app.js").View} */
 export async function schedules({ act }) {
   const { schedules: all } = await read("/v1/schedules?limit=500");
   const rows = all.map((/** @type {any} */ schedule) => {
+    const state = schedule.last_task_state;
     const path = `/v1/schedules/${enc(schedule.name)}`;
     const verb = (/** @type {string} */ name, /** @type {string} */ text, /** @type {string} */ done) =>
       button(text, () => act(`${schedule.name} ${done}`, () => change("POST", `${path}/${name}`)),
         `${text} ${schedule.name}`);
     return [
-      schedule.name, schedule.kind,
+      schedule.name,
+      [schedule.kind, schedule.command &&
+        h("small", { title: schedule.command }, h("code", {}, shortened(schedule.command, COMMAND_MAX)))],
       schedule.cron ? `${schedule.cron} (${schedule.zone})` : `every ${span(schedule.every_ms)}`,
       schedule.is_paused ? badge("paused") : schedule.next[0] ? next(schedule.next[0]) : "–",
-      schedule.last_task ? taskLink(schedule.last_task) : "–", skipped(schedule),
+      schedule.last_task ? [taskLink(schedule.last_task), " ", state && badge(state)] : "–", skipped(schedule),
       may("operator") ? [
         verb("run", "Run now", "was started"), " ",
         schedule.is_paused ? verb("resume", "Resume", "is resumed") : verb("pause", "Pause", "is paused"),

@@ -2,7 +2,7 @@
 
 import { Refused, change, enc, may, read } from "./api.js";
 import { durationOf, timeline } from "./attempts.js";
-import { LOST_WARNING } from "./dead.js";
+import { LOST_WARNING, mayReplay } from "./dead.js";
 import { block, button, chip, facts, h, progress, prose, remark, section, taskLink } from "./dom.js";
 import { outputOf } from "./output.js";
 import { TEXT_MAX, exitOf, indented, inputOf } from "./payload.js";
@@ -66,14 +66,15 @@ const summary = (task, now) => h("p", { class: "dim summary" }, "Submitted ", su
   task.replay && [" · replayed as ", taskLink(task.replay)]);
 
 /** @param {Task} task @param {Context["act"]} act */
-function action({ id, state, is_final: isFinal, replay }, act) {
+function action({ id, kind, state, is_final: isFinal, replay, replay_of: original }, act) {
   if (!may("submitter")) return null;
   const cancel = () => confirm(`Cancel ${id}?`) && act(`${id} is cancelled`, () =>
     change("POST", `/v1/tasks/${enc(id)}/cancel`, { reason: "cancelled on the page" }));
   const again = () => (state !== "lost" || confirm(`Replay ${id}? ${LOST_WARNING}`)) &&
     act(`${id} is replayed`, () => change("POST", "/v1/tasks:replay", { tasks: [id] }));
   if (!isFinal) return button("Cancel the task", cancel);
-  return ["failed", "lost"].includes(state) && !replay && button("Replay the task", again);
+  const isReplayable = ["failed", "lost"].includes(state) || (state === "cancelled" && original);
+  return isReplayable && !replay && mayReplay(kind) && button("Replay the task", again);
 }
 
 /** Returns the reasons for the state of a task, as sentences. @param {Task} task @returns {Promise<string[]>} */

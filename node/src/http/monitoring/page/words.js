@@ -27,9 +27,9 @@ export function span(ms) {
   return `${Math.round(seconds / 86400)} days`;
 }
 
-const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "long" });
 
-/** Returns a date in the form and the time zone of the user. @param {string} text */
+/** Returns a date in the form and the time zone of the user, with the name of that zone. @param {string} text */
 export const date = (text) => DATE.format(new Date(text));
 
 /**
