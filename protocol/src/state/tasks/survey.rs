@@ -18,7 +18,7 @@ use crate::types::TaskId;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Survey {
-    /// The tasks that wait for a worker with labels, in the order of their kinds.
+    /// The tasks that are due and wait for a worker, in the order of their kinds.
     pub demands: Vec<Demand>,
     /// The schedules that skip runs, in the order of their names.
     pub skipping: Vec<SkippingSchedule>,
@@ -32,7 +32,7 @@ pub struct Survey {
 pub struct Demand {
     /// The kind.
     pub kind: String,
-    /// The labels, at least one.
+    /// The labels.
     pub labels: BTreeMap<String, String>,
     /// The number of tasks.
     pub tasks: u64,
@@ -85,9 +85,6 @@ type Labels = BTreeMap<String, String>;
 
 impl Demands {
     fn add(&mut self, need: &Need, tasks: usize, example: TaskId) {
-        if need.labels.is_empty() {
-            return;
-        }
         if self.bytes > MAX_PAGE_BYTES as u64 {
             self.is_cut = true;
             return;

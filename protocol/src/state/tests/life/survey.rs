@@ -11,14 +11,15 @@ fn new_tasks_and_retries_with_the_same_labels_are_one_demand() {
     let mut world = World::dated();
     let [retried, waiting, running] = [(); 3].map(|()| world.submit(needing("a", "east")));
     let other = world.submit(needing("b", "east"));
-    world.submit(task());
+    let plain = world.submit(task());
+    world.submit_with(task(), TaskPlan { after: [plain].into(), ..TaskPlan::default() });
     world.assign(running, 1);
     let fence = world.assign(retried, 1);
     world.finish(retried, fence, failed("no", true));
 
     let demands =
         |prefix| Vec::from_iter(world.survey(prefix).demands.iter().map(|found| (found.tasks, found.example)));
-    assert_eq!(demands(""), [(2, waiting), (1, other)]);
+    assert_eq!(demands(""), [(1, plain), (2, waiting), (1, other)]);
     assert_eq!(demands("b"), [(1, other)]);
     assert!(!world.survey("").is_cut);
 }
