@@ -70,7 +70,7 @@ impl Profile {
         }
         let longest = heartbeat.max(promise).max(election_timeout).max(session).max(renewal);
         if longest > Duration::from_secs(24 * 3600) {
-            return Err(format!("a time of a profile is a day at most, not {longest:?}"));
+            return Err(format!("a duration in a profile may be a day at most, not {longest:?}"));
         }
         if heartbeat * 2 > promise || promise > election_timeout {
             return Err(format!(

@@ -42,7 +42,7 @@ pub enum FileError {
         mode: u32,
     },
     /// The file is too long, or is not text.
-    #[error("{} is no file with secrets: it is longer than {} bytes, or is not text", path.display(), FILE_MAX)]
+    #[error("{} is not a secret file: it is longer than {} bytes, or is not text", path.display(), FILE_MAX)]
     NoText {
         /// The file.
         path: PathBuf,

@@ -43,7 +43,7 @@ pub struct Seal {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsealed {
     /// The datagram is not sealed.
-    #[error("it is not encrypted: its sender has no secret, or is no node")]
+    #[error("it is not encrypted: its sender has no secret, or is not a node")]
     Open,
     /// The secret is not known here.
     #[error("it is encrypted with another secret, or for another cluster name ({0})")]
@@ -52,7 +52,7 @@ pub enum Unsealed {
     #[error("it was damaged or forged")]
     Forged,
     /// The datagram was opened before, or is very old.
-    #[error("it is a repetition")]
+    #[error("it is a replay of an earlier message")]
     Repeated,
 }
 

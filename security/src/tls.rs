@@ -317,7 +317,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 #[must_use]
 pub fn distrust(error: &io::Error) -> Option<String> {
     Some(match error.get_ref()?.downcast_ref::<Error>()? {
-        Error::InvalidMessage(_) => "it does not encrypt: it was started without a secret, or is no node".to_owned(),
+        Error::InvalidMessage(_) => "it does not encrypt: it was started without a secret, or is not a node".to_owned(),
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "its certificate comes from another secret, or from another cluster name".to_owned()
         }
@@ -336,7 +336,7 @@ pub fn distrust(error: &io::Error) -> Option<String> {
             "it has another secret, or another cluster name".to_owned()
         }
         Error::AlertReceived(AlertDescription::CertificateExpired) => {
-            "for it, the certificate of this node is not valid now; check the clocks".to_owned()
+            "by its clock, the certificate of this node is not valid; check the clocks".to_owned()
         }
         error => format!("the TLS handshake failed: {error}"),
     })

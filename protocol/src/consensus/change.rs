@@ -48,7 +48,7 @@ pub enum Refusal {
     #[error("node {0} is not a learner that is caught up")]
     Behind(NodeId),
     /// Too few of the new voters have answered recently, so the change could not be completed.
-    #[error("too few of the new voters were heard")]
+    #[error("too few of the new voters are reachable")]
     Unheard,
     /// The number of voters is not between one and seven, or a node is both a voter and a learner.
     #[error("there must be one to seven voters, and a node cannot be both voter and learner")]

@@ -122,7 +122,7 @@ pub struct Restore {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     /// A record cannot be read.
-    #[error("a record of the image cannot be read: {0}")]
+    #[error("a record of the snapshot cannot be read: {0}")]
     Unreadable(WireError),
     /// The image is of a cluster version that this build does not speak.
     #[error("the cluster has version {found}, and this build speaks only up to {known}")]
@@ -133,10 +133,10 @@ pub enum ImageError {
         known: Version,
     },
     /// A record is in the wrong place, duplicate, incomplete or invalid.
-    #[error("the image has {0}")]
+    #[error("the snapshot is damaged: it has {0}")]
     Misplaced(&'static str),
     /// The restored state has another digest than the head of the image.
-    #[error("the state in the image has digest {found:x}, expected {expected:x}")]
+    #[error("the state in the snapshot has digest {found:x}, expected {expected:x}")]
     Digest {
         /// The digest of the restored state.
         found: u64,

@@ -101,7 +101,7 @@ impl Replica {
                 ClusterChange::NodeEnded { node, via: None, .. } => Some(node_end(command).node(*node)),
                 &ClusterChange::NodeEnded { node, via: Some(via), .. } => Some(match command {
                     Command::Expire { .. } => of_worker(node, via, "worker.lost", "was lost: its session has expired"),
-                    _ => of_worker(node, via, "worker.left", "has left, or was silent for too long"),
+                    _ => of_worker(node, via, "worker.left", "has left, or has stopped answering"),
                 }),
                 ClusterChange::ClientEnded { session, cause } => {
                     session_end(*cause).map(|why| Fact::frequent("session.ended", why).subject(session))
@@ -199,7 +199,7 @@ fn session_end(cause: ClientEnd) -> Option<&'static str> {
     match cause {
         ClientEnd::Closed => None,
         ClientEnd::Expired => Some("ended: its client did not renew it in time"),
-        ClientEnd::Killed => Some("ended: another client ended it"),
+        ClientEnd::Killed => Some("ended at the request of a client"),
         ClientEnd::Proven => Some("ended: the process of its client has ended"),
         ClientEnd::Evidence => Some("ended: the node of its client is probably dead"),
     }
