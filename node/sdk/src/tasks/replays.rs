@@ -9,7 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::TaskId;
-use protocol::state::{Description, PlanView, Query, Submitted, TaskPlan, TaskSpec, TaskStage, replay_key};
+use protocol::state::{
+    Description, PlanView, Query, Submitted, TaskPlan, TaskSpec, TaskStage, replay_key, replayed_task,
+};
 use protocol::version::Version;
 
 use crate::client::{Client, ClientInternals as _};
@@ -130,10 +132,14 @@ async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<De
     Ok(known)
 }
 
-/// Returns the description of a task if the task is dead.
+/// Returns the description of a task if the task is dead, or is a cancelled replay. That is the only way to run its
+/// dead task again.
 fn dead(task: TaskId, known: Option<Description>) -> Result<Description, Error> {
+    let is_replay = |spec: &TaskSpec| replayed_task(&spec.kind, spec.once_key.as_deref()).is_some();
     match known {
-        Some(known) if known.stage.is_dead() => Ok(known),
+        Some(known) if known.stage.is_dead() || (known.stage == TaskStage::Cancelled && is_replay(&known.spec)) => {
+            Ok(known)
+        }
         Some(_) => Err(Error::Invalid(format!("{task} has neither failed nor been lost, so it cannot be replayed"))),
         None => Err(Error::Invalid(format!("no task {task}: it was never recorded, or its record has expired"))),
     }

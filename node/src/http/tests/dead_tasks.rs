@@ -61,6 +61,18 @@ async fn dead_tasks_are_listed_replayed_once_and_dropped() {
 }
 
 #[tokio::test]
+async fn a_cancelled_replay_can_be_replayed_with_its_input() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("render");
+    fixture.toy.upgrade();
+    let replay = async |task: &str| fixture.post("/v1/tasks:replay", json!({ "tasks": [task] })).await.unwrap();
+    replay(&failed(&fixture, worker, "render").await).await;
+    fixture.post("/v1/tasks/t2/cancel", json!({})).await.unwrap();
+    assert_eq!(replay("t2").await["tasks"], json!([{ "id": "t2", "replay": "t3", "fresh": true }]));
+    assert_eq!(fixture.toy.payloads(), ["in"]);
+}
+
+#[tokio::test]
 async fn the_input_of_a_task_is_shown_until_it_is_done() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
@@ -122,7 +134,7 @@ async fn an_explanation_names_the_reason_with_and_without_a_master() {
     let id = fixture.post("/v1/tasks", task).await.unwrap()["id"].as_str().unwrap().to_owned();
     let path = format!("/v1/tasks/{id}/explain");
     let explained = fixture.get(&path).await;
-    let reason = json!({ "code": "no-label", "text": "no live node that runs `tenure.echo` has the label gpu=1" });
+    let reason = json!({ "code": "no-label", "text": "no worker that runs `tenure.echo` has the label gpu=1" });
     assert_eq!((&explained["id"], &explained["reasons"]), (&json!(id), &json!([reason])));
     assert_eq!((&explained["schema"], &explained["budget"]["retries"]), (&json!("tenure/v1"), &json!(3)));
 
