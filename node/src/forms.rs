@@ -11,6 +11,7 @@ use sdk::coordination::fenced;
 use sdk::os::process_watch::WatchMessage;
 
 use crate::Fence;
+use crate::cluster::alarms::Alarms;
 use crate::cluster::folder::NameFile;
 use crate::cluster::gossip;
 use crate::cluster::join_list::{Beginning, JoinList};
@@ -25,6 +26,9 @@ fn forms_never_change() {
         for (tag, value) in gossip::tags(&identity(), ClusterId(1), part, Some("cd4976e3".into())) {
             forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());
         }
+    }
+    for (tag, value) in (Alarms { disk_percent: Some(95), certificate_days: Some(3) }).tags() {
+        forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());
     }
     for kind in 0..=u8::MAX {
         if let Some(message) = WatchMessage::decode([kind, 0, 0, 0, 0, 0, 0, 1, 2]) {

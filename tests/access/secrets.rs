@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use api::types::ProblemCode;
 use api::types::TaskState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -84,7 +85,7 @@ fn nodes_use_the_certificates_of_an_organisation_if_they_are_for_both_sides() {
         let new = "openssl req -x509 -newkey ed25519 -nodes";
         format!(
             "{new} -subj /CN=authority -keyout ca.key -out ca && {new} -subj /CN=node -keyout key -out cert -CA ca \
-             -CAkey ca.key -addext basicConstraints=CA:FALSE -addext extendedKeyUsage={usage}"
+             -CAkey ca.key -days 3 -addext basicConstraints=CA:FALSE -addext extendedKeyUsage={usage}"
         )
     };
     let issue = |usage| Command::new("sh").args(["-c", &script(usage)]).current_dir(&folder).output();
@@ -100,6 +101,9 @@ fn nodes_use_the_certificates_of_an_organisation_if_they_are_for_both_sides() {
     assert!(issue("serverAuth,clientAuth").expect("it has run before").status.success());
     let cluster = TestCluster::with(|settings| settings.flags = flags.into());
     cluster.put("linked", "yes").expect("a quorum is here");
+    let expiring = ["n1", "n2", "n3"].map(|node| format!("the certificate of {node} expires within 3 days"));
+    cluster
+        .until("one node reports the certificates of all", || cluster.problems(&ProblemCode::Certificate) == expiring);
 }
 
 #[test]

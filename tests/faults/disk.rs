@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use api::types::{Part, TaskState};
+use api::types::{Part, ProblemCode, TaskState};
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 use tempfile::TempDir;
@@ -212,6 +212,11 @@ fn the_files_of_tasks_give_way_to_the_log() {
         cluster.until("another program has taken the space", || take().is_ok());
         filler
     };
+
+    let filler = fill(2 << 20);
+    cluster.until("the node reports its disk", || !cluster.problems(&ProblemCode::Disk).is_empty());
+    drop(filler);
+    cluster.until("the report has ended", || cluster.problems(&ProblemCode::Disk).is_empty());
 
     talk();
     let filler = fill(1 << 20);

@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
 use api::types::{
-    NewSession, NewTask, NewTasks, OpenedSession, RecordedTasks, Role, Session, Sessions, Status, Task, TaskEventKind,
-    TaskState,
+    ClusterProblems, NewSession, NewTask, NewTasks, OpenedSession, ProblemCode, RecordedTasks, Role, Session, Sessions,
+    Status, Task, TaskEventKind, TaskState,
 };
 use lab::processes::{Processes, Settings, StartError};
 use nix::sys::signal::{Signal, kill};
@@ -189,6 +189,12 @@ impl TestCluster {
     /// Returns true if this node answers and is the leader.
     pub fn is_leader(&self, index: usize) -> bool {
         self.status(index).is_some_and(|status| status.role == Role::Leader)
+    }
+
+    /// Returns the messages of the problems with this code.
+    pub fn problems(&self, code: &ProblemCode) -> Vec<String> {
+        let all: ClusterProblems = self.wait(self.client.get("/v1/problems")).expect("a node answers");
+        all.problems.into_iter().filter(|problem| problem.code == *code).map(|problem| problem.message).collect()
     }
 
     /// Returns true if the first node answers and knows no unfinished task.

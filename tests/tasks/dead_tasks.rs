@@ -11,7 +11,7 @@ fn a_task_that_failed_is_explained_and_succeeds_when_it_is_replayed() {
     let needs = [("gpu".to_owned(), "1".to_owned())].into();
     let waiting = cluster.submit(NewTask { needs, ..shell("true") });
     let why = out(&ask(&cluster, &["explain", &waiting]));
-    assert!(why.contains("no live node that runs `exec` has the label gpu=1"), "{why}");
+    assert!(why.contains("no worker that runs `exec` has the label gpu=1"), "{why}");
 
     // The first worker dies, and the second attempt lacks a file.
     let file = cluster.processes.folder().join("input");

@@ -2,11 +2,11 @@
 
 use crate::access::{join_tokens, tokens};
 use crate::actors::{actor, dead_letters, messages, singletons};
-use crate::cluster::{events, monitoring, roster, status};
-use crate::coordination::{rights, sessions, shards};
+use crate::cluster::{events, history, monitoring, problems, roster, status};
+use crate::coordination::{counters, rights, sessions, shards};
 use crate::endpoint::Route;
-use crate::keys::{kv, tree};
-use crate::tasks::{dead_tasks, description, kinds, limits, schedules, task, workers};
+use crate::keys::{folders, kv, tree};
+use crate::tasks::{dead_groups, dead_tasks, description, kinds, limits, schedules, task, workers};
 
 /// Returns the routes of all endpoints.
 pub fn all() -> impl Iterator<Item = &'static Route> {
@@ -18,20 +18,25 @@ const MODULES: &[&[Route]] = &[
     task::ROUTES,
     description::ROUTES,
     dead_tasks::ROUTES,
+    dead_groups::ROUTES,
     workers::ROUTES,
     schedules::ROUTES,
     limits::ROUTES,
     kinds::ROUTES,
     kv::ROUTES,
+    folders::ROUTES,
     tree::ROUTES,
     sessions::ROUTES,
     rights::ROUTES,
+    counters::ROUTES,
     shards::ROUTES,
     actor::ROUTES,
     messages::ROUTES,
     dead_letters::ROUTES,
     singletons::ROUTES,
     status::ROUTES,
+    history::ROUTES,
+    problems::ROUTES,
     events::ROUTES,
     roster::ROUTES,
     tokens::ROUTES,

@@ -20,6 +20,7 @@ use sdk::error::StartError;
 use security::{Keyring, Keys, audit};
 use tokio::sync::watch;
 
+use crate::cluster::alarms::Alarms;
 use crate::cluster::member_file::Known;
 use crate::cluster::member_tags::{
     CLUSTER, EPHEMERAL, HTTP, NAME, OBSERVER, PART, foreign_cluster, part, part_word, row, rows,
@@ -199,18 +200,27 @@ pub(crate) fn foreigners(view: &View, ours: ClusterId) -> BTreeMap<NodeId, Strin
     view.members.values().filter_map(theirs).collect()
 }
 
-/// Sends the cluster, the role and the secrets of this node to the other members, and announces the master if it is this
-/// node.
+/// Returns the names and alarms of the live members of this cluster that have any.
+pub(crate) fn alarms(view: &View, ours: ClusterId) -> Vec<(String, Alarms)> {
+    let others = view.active().filter(|member| member.node != view.me.node && foreign_cluster(member, ours).is_none());
+    let all = std::iter::once(&view.me).chain(others).map(|member| (member, Alarms::of(&member.tags)));
+    all.filter(|(_, alarms)| *alarms != Alarms::default()).map(|(member, alarms)| (row(member).name, alarms)).collect()
+}
+
+/// Sends the cluster, the role, the secrets and the alarms of this node to the other members, and announces the master
+/// if it is this node.
 pub(crate) async fn show(
     identity: Identity,
     mut mastership: watch::Receiver<Mastership>,
     mut keys: Option<watch::Receiver<Arc<Keys>>>,
+    mut alarms: watch::Receiver<Alarms>,
     membership: Membership,
 ) {
     let mut shown = tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
     loop {
         let now = *mastership.borrow_and_update();
-        let tags = tags(&identity, now.cluster, now.part, secrets::tag(keys.as_mut()));
+        let mut tags = tags(&identity, now.cluster, now.part, secrets::tag(keys.as_mut()));
+        tags.extend(alarms.borrow_and_update().tags());
         if tags != shown {
             shown.clone_from(&tags);
             if let Err(error) = membership.set_tags(tags) {
@@ -226,6 +236,7 @@ pub(crate) async fn show(
                     return;
                 }
             }
+            Ok(()) = alarms.changed() => {}
             () = secrets::changed(keys.as_mut()) => {}
         }
     }

@@ -1,5 +1,6 @@
 //! The cluster: its nodes, its master and its events.
 
+pub(crate) mod alarms;
 pub mod folder;
 pub(crate) mod gossip;
 pub(crate) mod join_list;

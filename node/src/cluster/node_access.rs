@@ -16,6 +16,7 @@ use sdk::client::Client;
 use sdk::handler::task_logs::TaskLogs;
 use security::JoinToken;
 
+use crate::cluster::alarms::Alarms;
 use crate::cluster::readiness_state::Readiness;
 use crate::tasks::http_workers::HttpWorkers;
 
@@ -35,6 +36,10 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     /// Returns the members that belong to another cluster of the same name, each with the id of that cluster.
     fn foreigners(&self) -> BTreeMap<NodeId, String> {
         BTreeMap::new()
+    }
+    /// Returns the names and alarms of the live members that have any.
+    fn alarms(&self) -> Vec<(String, Alarms)> {
+        Vec::new()
     }
     /// Returns the secrets of this node, each with the members that do not know it.
     fn secrets(&self) -> Vec<Secret> {

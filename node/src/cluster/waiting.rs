@@ -100,8 +100,8 @@ impl dyn NodeAccess {
             .master(master);
         }
         let names: Vec<_> = here.iter().map(|node| name_of(&members, *node)).collect();
-        let message =
-            format!("no quorum: {} of {} voters answer ({}); need {need}", here.len(), voters.len(), names.join(", "));
+        let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+        let message = format!("no quorum: {} of {} voters answer{names}; need {need}", here.len(), voters.len());
         let is_beside_another = foreigners.keys().any(|node| presence(*node) == Some(Presence::Alive));
         // This node looks for the others at the addresses of its last run.
         let is_unseen = |node: &NodeId| !members.iter().any(|member| member.node == *node);

@@ -56,6 +56,7 @@ use self::access::protection::Protection;
 use self::cluster::masters;
 use self::coordination::right_watch;
 use self::keys::revision_times;
+use self::monitoring::history;
 use self::server::app::App;
 use self::server::entrance::Entrance;
 use self::server::routes::Routes;
@@ -84,6 +85,7 @@ pub(crate) struct Shared {
     right_readers: right_watch::Readers,
     /// The masters that this node has seen.
     masters: Arc<masters::Record>,
+    history: history::History,
     revision_times: Arc<Mutex<revision_times::RevisionTimes>>,
 }
 
@@ -97,6 +99,7 @@ impl HttpState {
             stopping,
             right_readers: right_watch::Readers::default(),
             masters: Arc::default(),
+            history: history::History::default(),
             revision_times: Arc::default(),
         };
         Self { shared: Arc::new(shared), is_private }
@@ -148,12 +151,13 @@ impl Server {
         let app = router(state.clone(), admission, is_guarded);
         let tcp = listening::serve(settings.listener, https, app, bounds, stopping.clone());
         let masters = masters::watch(state.clone());
+        let history = stopping.clone().run_until_cancelled_owned(history::record(state.clone()));
         let unix = socket.map(|socket| {
             let state = HttpState { is_private: true, ..state };
             socket::serve(socket, router(state, Admission::Open, false), stopping.clone())
         });
         let task = runtime.spawn(vital("the HTTP server", async move {
-            tokio::join!(tcp, OptionFuture::from(unix), masters);
+            tokio::join!(tcp, OptionFuture::from(unix), masters, history);
         }));
         Ok(Self { address, stopping, task })
     }

@@ -19,6 +19,7 @@ use sdk::handler::task_logs::TaskLogs;
 use security::{JoinToken, Keyring};
 use tokio::sync::watch;
 
+use crate::cluster::alarms::Alarms;
 use crate::cluster::members::Sightings;
 use crate::cluster::node_access::{Identity, Member, NodeAccess, Presence};
 use crate::cluster::readiness_state::Readiness;
@@ -87,6 +88,10 @@ impl NodeAccess for Inside {
 
     fn foreigners(&self) -> BTreeMap<NodeId, String> {
         gossip::foreigners(&self.membership.members(), self.mastership.borrow().cluster)
+    }
+
+    fn alarms(&self) -> Vec<(String, Alarms)> {
+        gossip::alarms(&self.membership.members(), self.mastership.borrow().cluster)
     }
 
     fn secrets(&self) -> Vec<Secret> {

@@ -33,6 +33,7 @@ use tokio::sync::watch;
 
 use super::inside::Inside;
 use super::{Local, Node};
+use crate::cluster::alarms::{self, Alarms};
 use crate::cluster::folder::NameFile;
 use crate::cluster::join_list::{Beginning, JoinList};
 use crate::cluster::member_file::MemberFile;
@@ -118,6 +119,8 @@ impl Node {
                 plan.join.clone_from(&credentials.addresses);
             }
         }
+        let (alarm_sender, alarms) = watch::channel(Alarms::default());
+        let alarm_checks = alarms::watch(folder.map(ToOwned::to_owned), plan.keyring.clone(), alarm_sender);
         let member_file = folder.map(MemberFile::new);
         let known = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
         let beginning = Beginning::new(folder, JoinList { addresses: plan.join, voters: plan.voters });
@@ -209,7 +212,8 @@ impl Node {
                 member_file::keep(member_file, membership.clone(), changes, node_runtime.mastership()),
             );
         }
-        let show = gossip::show(identity.clone(), node_runtime.mastership(), keys, membership.clone());
+        service_thread.spawn("the checks of the disk and the certificate", alarm_checks);
+        let show = gossip::show(identity.clone(), node_runtime.mastership(), keys, alarms, membership.clone());
         service_thread.spawn("the update of the gossip tags", show);
         if let Some(file) = name_file {
             service_thread.spawn(

@@ -1,5 +1,6 @@
 //! Coordination: sessions, and the locks and other rights that they hold.
 
+pub mod counters;
 pub mod rights;
 pub mod sessions;
 pub mod shards;

@@ -1,4 +1,5 @@
 //! Keys: the key-value store, and its view as a tree.
 
+pub mod folders;
 pub mod kv;
 pub mod tree;

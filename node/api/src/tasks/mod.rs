@@ -1,5 +1,6 @@
 //! Tasks: their submission, their rules and their workers.
 
+pub mod dead_groups;
 pub mod dead_tasks;
 pub mod description;
 pub mod explanation;

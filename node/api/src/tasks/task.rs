@@ -181,7 +181,7 @@ pub struct NewTask {
     /// The tenant of the task. Tasks of equal priority are taken in turns between tenants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Accepts the task even if no live node has a handler for its kind. It then waits for such a node.
+    /// Accepts the task even if no worker has a handler for its kind. It then waits for one.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub queue: bool,
     /// The task starts after this time at the earliest.

@@ -145,7 +145,7 @@ impl Facts {
         }
         match &self.description {
             Some(Description { spec, failures, .. }) if *failures > spec.retries && spec.retries > 0 => {
-                format!("; all {} retries are used", spec.retries)
+                format!("; it has used {0} of {0} retries", spec.retries)
             }
             Some(Description { spec, failures: 1.., .. }) if spec.retries > 0 => {
                 "; the failure is permanent, so no retry follows".to_owned()
@@ -236,7 +236,7 @@ impl Facts {
         let runners = format!("that runs `{}`", kind.escape_debug());
         let able: Vec<&NodeView> = self.nodes.iter().filter(|node| node.offer.kinds.contains(kind)).collect();
         if able.is_empty() {
-            return reason(ReasonCode::NoHandler, format!("there is no live node {runners}"));
+            return reason(ReasonCode::NoHandler, format!("there is no worker {runners}"));
         }
         let needs = self.description.as_ref().map(|known| Need::of(&known.spec).labels).unwrap_or_default();
         let fitting = |needs: &BTreeMap<String, String>| {
@@ -253,10 +253,10 @@ impl Facts {
             let text = match &missing[..] {
                 [] => {
                     let all: Vec<String> = needs.iter().map(label).collect();
-                    format!("no live node {runners} has all of the labels {}", all.join(", "))
+                    format!("no worker {runners} has all of the labels {}", all.join(", "))
                 }
-                [label] => format!("no live node {runners} has the label {label}"),
-                labels => format!("no live node {runners} has any of the labels {}", labels.join(", ")),
+                [label] => format!("no worker {runners} has the label {label}"),
+                labels => format!("no worker {runners} has any of the labels {}", labels.join(", ")),
             };
             return reason(ReasonCode::NoLabel, text);
         }

@@ -1,6 +1,6 @@
 //! Queries about outside workers, for the code of the node.
 
-use protocol::state::{OutsidePage, OutsideView, Query, Runner};
+use protocol::state::{NodeView, Offer, OutsidePage, OutsideView, PauseView, Query, Runner};
 use protocol::version::Version;
 use protocol::{NodeId, TaskId};
 
@@ -24,6 +24,28 @@ pub async fn all(client: &Client) -> Result<Vec<OutsideView>, Error> {
         next = found.next;
     }
     Ok(all)
+}
+
+/// Returns the offers of the nodes and outside workers that take tasks: they have slots, and are not drained.
+pub async fn open_offers(client: &Client) -> Result<Vec<Offer>, Error> {
+    let (mut workers, mut pauses) = (client.nodes().await?, client.pauses().await?);
+    separate(all(client).await?, &mut workers, &mut pauses);
+    let open = workers.into_iter().filter(|worker| worker.offer.slots > 0 && !pauses.workers.contains(&worker.node));
+    Ok(open.map(|worker| worker.offer).collect())
+}
+
+/// Lists the outside workers beside the nodes, whose views include them.
+pub(super) fn separate(workers: Vec<OutsideView>, nodes: &mut Vec<NodeView>, pauses: &mut PauseView) {
+    for OutsideView { worker, outside, is_drained } in workers {
+        if let Some(node) = nodes.iter_mut().find(|node| node.node == outside.via) {
+            let slots = if pauses.workers.contains(&worker.node) { 0 } else { worker.offer.slots };
+            node.offer.slots = node.offer.slots.saturating_sub(slots);
+            node.assigned = node.assigned.saturating_sub(worker.assigned);
+            node.offer.kinds.retain(|kind| !worker.offer.kinds.contains(kind));
+        }
+        pauses.workers.extend(is_drained.then_some(worker.node));
+        nodes.push(worker);
+    }
 }
 
 /// Returns the number of attempts of a node or of an outside worker.

@@ -83,6 +83,13 @@ impl Record {
         self.terms().back().filter(|last| !last.has_ended).map_or(Duration::ZERO, |last| last.begin.elapsed())
     }
 
+    /// Returns the number of masters that have followed an earlier one within this time.
+    pub(crate) fn changes(&self, now: Instant, within: Duration) -> usize {
+        let terms = self.terms();
+        let pairs = terms.iter().zip(terms.iter().skip(1));
+        pairs.filter(|(old, new)| old.epoch != new.epoch && now.duration_since(new.begin) <= within).count()
+    }
+
     /// Records the master that works now, if there is one.
     fn note(&self, now: Instant, master: Option<(NodeId, Epoch)>) {
         let mut terms = self.terms();
@@ -127,6 +134,11 @@ mod tests {
         let times = |term: &Term| (term.begin, term.seen, term.has_ended);
         let terms: Vec<_> = record.terms().iter().map(times).collect();
         assert_eq!(terms, [(at(0), at(5), true), (at(8), at(8), false)]);
+
+        // The same master after a gap is no change.
+        record.note(at(9), None);
+        record.note(at(10), Some(second));
+        assert_eq!([1, 60].map(|seconds| record.changes(at(10), Duration::from_secs(seconds))), [0, 1]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Keys: the key-value store, and its view as a tree.
 
+mod folders;
 pub(crate) mod kv;
 pub(crate) mod revision_times;
 pub(crate) mod tree;
@@ -8,5 +9,6 @@ use super::server::routes::Routes;
 
 pub(super) fn routes(routes: &mut Routes) {
     kv::routes(routes);
+    folders::routes(routes);
     tree::routes(routes);
 }

@@ -27,6 +27,7 @@ async fn about(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
         "This is Tenure: node {name} of the cluster {cluster}.\n\n\
          /ui            the page for browsers\n\
          /v1/status     the master, and the number of tasks\n\
+         /v1/problems   what is wrong\n\
          /v1/members    the nodes\n\
          /v1/tasks      tasks\n\
          /v1/kv         keys\n\

@@ -1,6 +1,6 @@
 //! Check of the task kind at a submission over HTTP.
 //!
-//! The cluster accepts every kind, because a worker for it may start later. But if no live node has a handler, the name
+//! The cluster accepts every kind, because a worker for it may start later. But if no worker has a handler, the name
 //! is nearly always wrong. So a submission over HTTP is then refused, unless the request says `"queue": true`.
 //!
 //! # Invariants
@@ -25,7 +25,7 @@ use crate::http::access::admission;
 pub(crate) struct Known(Mutex<BTreeSet<String>>);
 
 impl Known {
-    /// Returns an error if no live node runs this kind.
+    /// Returns an error if no worker runs this kind.
     pub(crate) async fn check(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
         // The submission of another team's kind is refused later, with the same answer whether a node runs it or not.
         if !admission::covers(kind) || node.identity().kinds.contains(kind) || self.lock().contains(kind) {
@@ -53,7 +53,7 @@ impl Known {
         }
         let diagnostic = Diagnostic::new(
             Code::UnknownKind,
-            format!("no live node has a handler for kind `{}`; known: {list}", kind.escape_debug()),
+            format!("no worker has a handler for kind `{}`; known: {list}", kind.escape_debug()),
         );
         Err(match kind {
             sdk::handler::exec::KIND => diagnostic.hint("start a node with `tenure node --allow-exec`"),

@@ -1,8 +1,10 @@
 //! Tasks: their submission, their rules and their workers.
 
+mod dead_groups;
 pub(crate) mod dead_tasks;
 pub(crate) mod drains;
 pub(crate) mod ended;
+mod error_pattern;
 pub(crate) mod kinds;
 pub(crate) mod limits;
 pub(crate) mod pauses;
@@ -25,6 +27,7 @@ pub(super) fn routes(routes: &mut Routes) {
     task_logs::routes(routes);
     withdrawal::routes(routes);
     dead_tasks::routes(routes);
+    dead_groups::routes(routes);
     worker_sessions::routes(routes);
     workers::routes(routes);
     schedules::routes(routes);

@@ -77,8 +77,11 @@ async fn submit_batch(
     }
     let (mut specs, mut plans) = (Vec::with_capacity(tasks.len()), BTreeMap::new());
     for (place, task) in (0..).zip(tasks) {
-        let named =
-            |why: Diagnostic| Diagnostic { message: format!("task {place} of the batch: {}", why.message), ..why };
+        let named = |why: Diagnostic| match why.code {
+            // The message names the kind, which says more than an index.
+            Code::UnknownKind => why,
+            _ => Diagnostic { message: format!("task {place} of the batch: {}", why.message), ..why },
+        };
         plans.extend(plan(&task).map_err(named)?.map(|plan| (place, plan)));
         specs.push(state.spec(task).await.map_err(named)?);
     }

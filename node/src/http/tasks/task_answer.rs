@@ -89,7 +89,7 @@ fn explanation(cause: ReleaseCause) -> &'static str {
     match cause {
         ReleaseCause::Evidence => "the worker is dead (its connection closed and a new one was refused)",
         ReleaseCause::SessionEnded => "the worker's session ended",
-        ReleaseCause::NotHeld => "the worker no longer holds it",
+        ReleaseCause::NotHeld => "its worker has stopped, or has given it up",
         ReleaseCause::TimedOut => "it exceeded its time limit",
         ReleaseCause::HandedBack => "the worker handed it back",
     }

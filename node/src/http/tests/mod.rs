@@ -23,6 +23,7 @@ mod tasks;
 mod teams;
 mod tree;
 mod two_teams;
+mod views;
 mod workers;
 
 use std::collections::BTreeSet;

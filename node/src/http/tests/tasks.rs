@@ -99,7 +99,7 @@ async fn a_kind_that_nobody_runs_is_refused_unless_it_may_wait() {
     fixture.toy.add_worker("render");
     let error = fixture.post("/v1/tasks", json!({ "kind": "rendr" })).await.unwrap_err();
     assert_eq!((error.code, error.code.exit()), (Code::UnknownKind, 2));
-    assert_eq!(error.message, "no live node has a handler for kind `rendr`; known: render, tenure.echo");
+    assert_eq!(error.message, "no worker has a handler for kind `rendr`; known: render, tenure.echo");
     assert!(fixture.post("/v1/tasks", json!({ "kind": "rendr", "queue": true })).await.is_ok());
     assert!(fixture.post("/v1/tasks", json!({ "kind": "render" })).await.is_ok());
 }

@@ -161,7 +161,7 @@ async fn a_late_result_gets_409_and_the_reason() {
     let result = json!({ "attempt": format!("{task}#1"), "fence": fence.0 });
     let refused = fixture.post(&format!("{worker}/complete"), result).await.unwrap_err();
     assert_eq!((refused.code, refused.status()), (Code::Fenced, 409));
-    assert!(refused.message.contains("the worker no longer holds it"), "{}", refused.message);
+    assert!(refused.message.contains("its worker has stopped, or has given it up"), "{}", refused.message);
 }
 
 #[tokio::test]

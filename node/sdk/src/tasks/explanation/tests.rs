@@ -77,12 +77,12 @@ fn check(facts: &Facts, expected: &[(&str, &str)]) {
 #[test]
 fn a_task_waits_for_a_node_that_can_run_it() {
     let waits = |nodes, needs: &[(&str, &str)]| facts(pending(), nodes, needs, Vec::new());
-    check(&waits(vec![], &[]), &[("no-handler", "there is no live node that runs `resize`")]);
+    check(&waits(vec![], &[]), &[("no-handler", "there is no worker that runs `resize`")]);
     let nodes = || vec![node(1, 0, &[("zone", "a")]), node(2, 0, &[("gpu", "2")])];
     for (needs, text) in [
-        (&[("gpu", "1")][..], "no live node that runs `resize` has the label gpu=1"),
-        (&[("gpu", "1"), ("zone", "b")][..], "no live node that runs `resize` has any of the labels gpu=1, zone=b"),
-        (&[("gpu", "2"), ("zone", "a")][..], "no live node that runs `resize` has all of the labels gpu=2, zone=a"),
+        (&[("gpu", "1")][..], "no worker that runs `resize` has the label gpu=1"),
+        (&[("gpu", "1"), ("zone", "b")][..], "no worker that runs `resize` has any of the labels gpu=1, zone=b"),
+        (&[("gpu", "2"), ("zone", "a")][..], "no worker that runs `resize` has all of the labels gpu=2, zone=a"),
     ] {
         check(&waits(nodes(), needs), &[("no-label", text)]);
     }
@@ -139,7 +139,7 @@ fn a_task_waits_for_the_time_of_its_next_attempt() {
     check(&facts, &[("later", text)]);
     // It would wait even if the time had come.
     facts.nodes.clear();
-    check(&facts, &[("later", text), ("no-handler", "there is no live node that runs `resize`")]);
+    check(&facts, &[("later", text), ("no-handler", "there is no worker that runs `resize`")]);
     facts.task.history.truncate(2);
     assert!(facts.explanation().reasons[0].text.ends_with("because attempt 1 failed: no space"));
     facts.task.history.clear();
@@ -257,7 +257,7 @@ fn a_task_that_runs_or_has_ended_does_not_wait() {
     let mut facts = facts(failed, Vec::new(), &[], vec![assigned(1, 1), line(1, HistoryEvent::Failed("no".into()))]);
     assert!(facts.explanation().reasons[0].text.ends_with("; the failure is permanent, so no retry follows"));
     facts.description.as_mut().unwrap().failures = 4;
-    assert!(facts.explanation().reasons[0].text.ends_with("; all 3 retries are used"));
+    assert!(facts.explanation().reasons[0].text.ends_with("; it has used 3 of 3 retries"));
 }
 
 #[test]

@@ -1,0 +1,90 @@
+//! The problems that an operator should look at: `/v1/problems`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::Schema;
+
+endpoints! {
+    group "cluster";
+
+    /// List what is wrong with the cluster.
+    LIST: Endpoint<(), (), ClusterProblems> = GET "/v1/problems", "listProblems";
+}
+
+/// The problems that the asked node sees. It needs no quorum. A token with a prefix gets those of the nodes and of its
+/// own names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClusterProblems {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The problems, the critical ones first, and at most ten with the same code and severity.
+    pub problems: Vec<ClusterProblem>,
+    /// The number of further problems that are not listed.
+    pub omitted: u64,
+    /// The checks that were not completed, each as `what: why`. All is well only if this is empty, too.
+    pub unchecked: Vec<String>,
+}
+
+/// One problem.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClusterProblem {
+    /// The sort of problem, for programs.
+    pub code: ProblemCode,
+    /// The urgency.
+    pub severity: Severity,
+    /// The name of the node, kind or schedule, as the code says. Empty if the problem concerns the whole cluster.
+    pub subject: String,
+    /// The problem, for people.
+    pub message: String,
+    /// The next step, for people.
+    pub hint: String,
+    /// The id of a task that shows the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+}
+
+words! {
+    /// The urgency of a problem.
+    Severity {
+        /// Work has stopped, or will stop at the next failure.
+        Critical = "critical",
+        /// The cluster works, but needs attention.
+        Warning = "warning",
+    }
+}
+
+words! {
+    /// A sort of problem.
+    ProblemCode {
+        /// The cluster has no working master.
+        NoMaster = "no-master",
+        /// The asked node has seen more than three changes of the master within 15 minutes.
+        MasterChanges = "master-changes",
+        /// A voter does not answer. The subject is the node.
+        VoterDown = "voter-down",
+        /// The disk of a node is nearly full. The subject is the node.
+        Disk = "disk",
+        /// The certificate of a node expires within 14 days, or is not valid. The subject is the node.
+        Certificate = "certificate",
+        /// The data takes 90 % of the quota.
+        Quota = "quota",
+        /// Unfinished tasks take 80 % of their limit.
+        Backlog = "backlog",
+        /// Tasks wait, and no worker can run them. The subject is their kind.
+        NoWorker = "no-worker",
+        /// Tasks wait, because their kind is paused. The subject is the kind.
+        Paused = "paused",
+        /// A schedule has skipped its last run, or a run within the last hour. The subject is the schedule.
+        ScheduleSkips = "schedule-skips",
+        /// Tasks have failed for good or were lost, and were not replayed.
+        DeadTasks = "dead-tasks",
+        /// Messages wait, and no node hosts their actors. The subject is the kind of actor.
+        NoHost = "no-host",
+        /// Messages of actors have failed, and were set aside. The subject is the kind of actor.
+        DeadLetters = "dead-letters",
+    }
+}

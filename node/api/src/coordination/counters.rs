@@ -1,0 +1,40 @@
+//! The list of counters: `/v1/counters`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::{Counter, Schema};
+
+endpoints! {
+    group "counters";
+
+    /// List counters.
+    LIST: Endpoint<(), CountersQuery, Counters> = GET "/v1/counters", "listCounters";
+}
+
+query! {
+    /// The query of [`LIST`].
+    CountersQuery {
+        /// Only counters whose names begin with this text.
+        prefix: Option<String>,
+        /// The page begins after this name.
+        after: Option<String>,
+        /// The maximum number of counters, at most 1000.
+        limit: Option<u32>,
+    }
+}
+
+paged!(CountersQuery);
+rows!(Counters<Counter> in counters, next |page, _| page.next.as_deref());
+
+/// One page of counters, in the order of their names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
+#[serde(default)]
+pub struct Counters<T = Counter> {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The counters.
+    pub counters: Vec<T>,
+    /// The value of `after` for the next page, if there may be more counters.
+    pub next: Option<String>,
+}

@@ -1,0 +1,79 @@
+//! Alarms: the troubles that only a node itself can see, a disk that fills and a certificate that expires.
+//!
+//! A node sends its alarms to the others as gossip tags, so every node can report them. A healthy node sends none.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::store::spare::Shortage;
+use security::{Keyring, unix_time};
+use tokio::sync::watch;
+
+/// The alarms of one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Alarms {
+    /// The used part of the disk of the data folder, in percent of its bytes or inodes, if it is nearly full.
+    pub(crate) disk_percent: Option<u8>,
+    /// The number of days within which the certificate expires, if there are few. Zero if it is not valid.
+    pub(crate) certificate_days: Option<u8>,
+}
+
+impl Alarms {
+    /// Reads the alarms in the tags of a node.
+    pub(crate) fn of(tags: &BTreeMap<String, String>) -> Self {
+        let number = |tag| tags.get(tag)?.parse().ok();
+        Self { disk_percent: number(DISK), certificate_days: number(CERTIFICATE) }
+    }
+
+    /// Returns the tags that carry the alarms.
+    pub(crate) fn tags(self) -> impl Iterator<Item = (String, String)> {
+        let all = [(DISK, self.disk_percent), (CERTIFICATE, self.certificate_days)];
+        all.into_iter().filter_map(|(tag, number)| Some((tag.to_owned(), number?.to_string())))
+    }
+}
+
+/// Checks the data folder and the certificate at intervals, as long as the node runs.
+pub(crate) async fn watch(folder: Option<PathBuf>, keyring: Option<Arc<Keyring>>, alarms: watch::Sender<Alarms>) {
+    // A worker that has joined with a token renews its short-lived certificate by itself.
+    let keyring = keyring.filter(|keyring| keyring.worker().is_none());
+    let check = move || Alarms {
+        disk_percent: folder.as_deref().and_then(disk_percent),
+        certificate_days: keyring.as_deref().and_then(certificate_days),
+    };
+    // A stalled disk must not stall the other services of the node.
+    while let Ok(found) = tokio::task::spawn_blocking(check.clone()).await {
+        alarms.send_if_modified(|known| std::mem::replace(known, found) != found);
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+fn disk_percent(folder: &Path) -> Option<u8> {
+    let disk = rustix::fs::statvfs(folder).ok()?;
+    let used =
+        |free: u64, all: u64| free.saturating_mul(100).checked_div(all).map_or(0, |free| 100 - free.min(100) as u8);
+    let percent = used(disk.f_bavail, disk.f_blocks);
+    let is_tight = percent >= FULL_PERCENT && disk.f_bavail.saturating_mul(disk.f_frsize) < AMPLE_BYTES;
+    (is_tight || Shortage::of(folder, 0).exists()).then(|| percent.max(used(disk.f_favail, disk.f_files)))
+}
+
+fn certificate_days(keyring: &Keyring) -> Option<u8> {
+    let is_refused = |days: &u8| keyring.refusal(unix_time() + u64::from(*days) * 86_400).is_some();
+    // Each check verifies signatures, and two of them settle the common case.
+    [0, NOTICE_DAYS].into_iter().find(is_refused).and_then(|latest| (0..=latest).find(is_refused))
+}
+
+const DISK: &str = "disk";
+const CERTIFICATE: &str = "cert";
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The used part from which on a disk is nearly full, unless it has [`AMPLE_BYTES`] free.
+const FULL_PERCENT: u8 = 90;
+
+/// Ten times the default quota. A tenth of a large disk is still much room.
+const AMPLE_BYTES: u64 = 5 << 30;
+
+/// The number of days before its end from which on a certificate is reported.
+const NOTICE_DAYS: u8 = 14;

@@ -1,0 +1,31 @@
+//! `GET /v1/counters`: the list of counters.
+
+use api::coordination::counters::{self, CountersQuery};
+use api::types::{Counter, Counters, Schema};
+use axum::http::HeaderMap;
+use protocol::state::{Counted, Query};
+use protocol::version::Version;
+use sdk::client::ClientInternals as _;
+use sdk::error::Error;
+
+use crate::http::HttpState;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(counters::LIST, list);
+}
+
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: CountersQuery) -> Answer<Counters> {
+    let client = state.client(&headers);
+    state.answer(client.require(Version::V7)).await?;
+    let limit = query.limit.unwrap_or(LIST_MAX).clamp(1, LIST_MAX);
+    let query =
+        Query::Counters { prefix: query.prefix.unwrap_or_default(), after: query.after.unwrap_or_default(), limit };
+    let found: Vec<(String, Counted)> = state.answer(client.read(query)).await?.try_into().map_err(Error::from)?;
+    let next = found.get(limit as usize - 1).map(|(name, _)| name.clone());
+    let row = |(counter, Counted { value, revision })| Counter { schema: Schema, counter, value, revision: revision.0 };
+    Ok(Counters { schema: Schema, counters: found.into_iter().map(row).collect(), next })
+}
+
+/// Maximum number of counters in one answer.
+const LIST_MAX: u32 = 1_000;

@@ -1,0 +1,144 @@
+//! `GET /v1/history`: the activity of the last hour, for charts.
+//!
+//! Each node reads the totals of the replicated state at intervals, and keeps them in memory. So every node can show
+//! the whole cluster, also without a quorum, and nothing is written to the log for it.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use api::cluster::history;
+use api::types::{Activity, ActivitySample, Schema, millis};
+use axum::http::HeaderMap;
+use protocol::access::NodeRequest;
+use protocol::effects::Part;
+use protocol::state::Summary;
+
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::cluster::status::summary;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(history::GET, show);
+}
+
+/// The readings of the last hour, oldest first.
+#[derive(Default)]
+pub(crate) struct History(Mutex<VecDeque<Reading>>);
+
+/// The totals of the cluster at one moment.
+#[derive(Clone)]
+struct Reading {
+    at: Instant,
+    totals: Summary,
+}
+
+async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Activity> {
+    admission::allow(NodeRequest::Status)?;
+    let present = summary(&state).await;
+    Ok(Activity { schema: Schema, samples: state.history.samples(Instant::now(), present) })
+}
+
+/// Records the totals at intervals. It never returns.
+pub(crate) async fn record(state: HttpState) {
+    // A node that replays its log at the start would record old activity as new.
+    while !state.node.status().await.is_some_and(|status| status.has_caught_up || is_worker(&status)) {
+        tokio::time::sleep(START_POLL).await;
+    }
+    loop {
+        let (totals, interval) = match state.node.stats().await {
+            Some(stats) => (Some(stats.state.summary), INTERVAL),
+            None => (summary(&state).await, REMOTE_INTERVAL),
+        };
+        if let Some(totals) = totals {
+            state.history.note(Reading { at: Instant::now(), totals });
+        }
+        tokio::time::sleep(interval).await;
+    }
+}
+
+/// Returns true if the node has a master, and no log of its own.
+fn is_worker(status: &protocol::replica::Status) -> bool {
+    status.part == Part::Outside && status.master_fresh
+}
+
+impl History {
+    fn note(&self, reading: Reading) {
+        let mut readings = self.readings();
+        readings.retain(|old| reading.at.duration_since(old.at) <= KEPT);
+        // A node that gets the log has older totals than the voters that it has asked before.
+        if readings.back().is_none_or(|last| last.totals.revision <= reading.totals.revision) {
+            readings.push_back(reading);
+        }
+    }
+
+    fn samples(&self, now: Instant, present: Option<Summary>) -> Vec<ActivitySample> {
+        let present = present.map(|totals| Reading { at: now, totals });
+        let readings: Vec<Reading> = self.readings().iter().cloned().chain(present).collect();
+        readings.windows(2).map(|pair| pair[1].since(&pair[0], now)).filter(|sample| sample.length_ms > 0).collect()
+    }
+
+    fn readings(&self) -> MutexGuard<'_, VecDeque<Reading>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reading {
+    fn since(&self, earlier: &Self, now: Instant) -> ActivitySample {
+        let growth = |total: fn(&Summary) -> u64| total(&self.totals).saturating_sub(total(&earlier.totals));
+        ActivitySample {
+            ago_ms: millis(now.duration_since(self.at)),
+            length_ms: millis(self.at.duration_since(earlier.at)),
+            waiting: self.totals.pending,
+            running: self.totals.assigned,
+            done: growth(|totals| totals.results_recorded),
+            failed_attempts: growth(|totals| totals.attempts.saturating_sub(totals.assigned + totals.results_recorded)),
+            writes: growth(|totals| totals.revision.0),
+        }
+    }
+}
+
+const KEPT: Duration = Duration::from_secs(3600);
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The interval of a node without the log. It asks a voter, and there may be thousands of such nodes.
+const REMOTE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Interval between two checks until the node has the data.
+const START_POLL: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use protocol::Revision;
+
+    use super::*;
+
+    #[test]
+    fn the_last_hour_is_kept_with_the_growth_of_each_interval() {
+        let (history, begin) = (History::default(), Instant::now());
+        let totals = |step: u64| {
+            let (revision, attempts, results_recorded) = (Revision(10 * step), 6 * step, 3 * step);
+            Summary { revision, attempts, results_recorded, assigned: step, pending: 7, ..Summary::default() }
+        };
+        for step in 0..1_000 {
+            history.note(Reading { at: begin + INTERVAL * step, totals: totals(step.into()) });
+        }
+        let now = begin + INTERVAL * 1_000;
+        history.note(Reading { at: now, totals: totals(5) });
+
+        let samples = history.samples(now, Some(totals(1_000)));
+        assert_eq!(samples[0].ago_ms + samples[0].length_ms, millis(KEPT));
+        let last = ActivitySample {
+            ago_ms: 0,
+            length_ms: 5_000,
+            waiting: 7,
+            running: 1_000,
+            done: 3,
+            failed_attempts: 2,
+            writes: 10,
+        };
+        assert_eq!(samples.last(), Some(&last));
+    }
+}

@@ -1,0 +1,52 @@
+//! `GET /v1/problems`: the answer to the first question of an operator, "what is wrong?"
+//!
+//! The checks read gossip and the state of a single node, so they work without a quorum. They read with the
+//! permissions of the request, so a token with a prefix learns no other names.
+//!
+//! # Invariants
+//!
+//! * A check that fails, takes too long, or sees only a part is named in the answer. It never counts as passed.
+
+mod data;
+mod nodes;
+mod report;
+mod tasks;
+
+use std::time::Duration;
+
+use api::cluster::problems;
+use api::types::ClusterProblems;
+use axum::http::HeaderMap;
+use protocol::access::NodeRequest;
+use sdk::client::ClientInternals as _;
+
+use self::report::Report;
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::cluster::status::not_running;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(problems::LIST, list);
+}
+
+async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<ClusterProblems> {
+    admission::allow(NodeRequest::Status)?;
+    let status = state.node.status().await.ok_or_else(not_running)?;
+    let client = state.client(&headers).stale();
+    let report = Report::new(TIMEOUT.min(client.call_timeout() / 2));
+    nodes::master(&*state.node, &status, &report);
+    nodes::master_changes(&state.masters, &report);
+    nodes::alarms(&*state.node, &report);
+    tokio::join!(
+        report.check("voters", nodes::voters(&*state.node, &status, &client, &report)),
+        report.check("quota", data::room(&client, &report)),
+        report.check("waiting tasks and schedules", tasks::stuck(&client, &report)),
+        report.check("dead tasks", tasks::dead(&client, &report)),
+        report.check("actors", data::actors(&client, &report)),
+    );
+    Ok(report.finish())
+}
+
+/// Time limit for each check. They run side by side.
+const TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,0 +1,84 @@
+//! Checks of the nodes: the master, the voters, disks and certificates.
+
+use std::time::{Duration, Instant};
+
+use api::diagnostic::Diagnostic;
+use api::types::{ClusterProblem, ProblemCode};
+use protocol::NodeId;
+use protocol::effects::Part;
+use protocol::replica::Status;
+use protocol::state::{Query, RosterView};
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
+
+use super::report::{Report, counted, critical_if, warning};
+use crate::cluster::node_access::{NodeAccess, Presence, name_of};
+use crate::http::cluster::masters;
+
+pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &Report) {
+    if !status.master_fresh {
+        let Diagnostic { message, hint, .. } = node.unled(status, "there is no master");
+        report.add(critical_if(true, warning(ProblemCode::NoMaster, "", message, hint.unwrap_or_default())));
+    }
+}
+
+/// A rolling restart of three nodes may change the master three times.
+pub(super) fn master_changes(masters: &masters::Record, report: &Report) {
+    if let changes @ 4.. = masters.changes(Instant::now(), Duration::from_mins(15)) {
+        let message = format!("the master has changed {changes} times within 15 minutes");
+        let hint =
+            "`tenure events` says why; `tenure doctor` checks disks and links; busy machines need the profile `wan`";
+        report.add(warning(ProblemCode::MasterChanges, "", message, hint));
+    }
+}
+
+pub(super) async fn voters(
+    node: &dyn NodeAccess,
+    status: &Status,
+    client: &Client,
+    report: &Report,
+) -> Result<(), Error> {
+    let voters: Vec<NodeId> = match status.part {
+        Part::Outside => RosterView::try_from(client.read(Query::Roster).await?)?.roster.voters.into_iter().collect(),
+        Part::Learner | Part::Voter => status.voters.clone(),
+    };
+    let members = node.members();
+    let is_alive =
+        |voter: NodeId| members.iter().any(|member| member.node == voter && member.presence == Presence::Alive);
+    let down: Vec<NodeId> = voters.iter().copied().filter(|voter| !is_alive(*voter)).collect();
+    let (alive, quorum) = (voters.len() - down.len(), voters.len() / 2 + 1);
+    let margin = if alive == quorum { "; one more failure stops the cluster" } else { "" };
+    for name in down.into_iter().map(|voter| name_of(&members, voter)) {
+        let message = format!("the voter {} is down{margin}", name.escape_debug());
+        let hint =
+            "start it again with its data folder; if that is lost, replace the node: see `tenure help node remove`";
+        report.add(critical_if(alive <= quorum, warning(ProblemCode::VoterDown, &name, message, hint)));
+    }
+    Ok(())
+}
+
+pub(super) fn alarms(node: &dyn NodeAccess, report: &Report) {
+    for (name, alarms) in node.alarms() {
+        let found = [
+            alarms.disk_percent.map(|percent| disk(&name, percent)),
+            alarms.certificate_days.map(|days| certificate(&name, days)),
+        ];
+        found.into_iter().flatten().for_each(|problem| report.add(problem));
+    }
+}
+
+fn disk(name: &str, percent: u8) -> ClusterProblem {
+    let message = format!("the disk of {} is {percent} % full", name.escape_debug());
+    let hint = "free space on the disk of its data folder; a node with a full disk accepts no writes";
+    critical_if(percent >= 99, warning(ProblemCode::Disk, name, message, hint))
+}
+
+fn certificate(name: &str, days: u8) -> ClusterProblem {
+    let end = match days {
+        0 => "has expired, or is not valid".to_owned(),
+        days => format!("expires within {}", counted(days.into(), "day")),
+    };
+    let message = format!("the certificate of {} {end}", name.escape_debug());
+    let hint = "renew it, or that of its authority if that ends first; then send the node SIGHUP";
+    critical_if(days <= 1, warning(ProblemCode::Certificate, name, message, hint))
+}

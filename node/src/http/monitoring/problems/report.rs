@@ -1,0 +1,76 @@
+//! The report into which all checks write their problems.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use api::types::{ClusterProblem, ClusterProblems, ProblemCode, Severity};
+use sdk::error::Error;
+
+/// The problems that were found so far.
+pub(super) struct Report {
+    found: Mutex<ClusterProblems>,
+    /// Time limit for each check.
+    timeout: Duration,
+}
+
+impl Report {
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { found: Mutex::default(), timeout }
+    }
+
+    /// Runs a check, and notes it if it does not complete.
+    pub(super) async fn check(&self, what: &str, check: impl Future<Output = Result<(), Error>>) {
+        match tokio::time::timeout(self.timeout, check).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => self.unchecked(what, &error.to_string()),
+            Err(_) => self.unchecked(what, &format!("no answer within {:?}", self.timeout)),
+        }
+    }
+
+    pub(super) fn unchecked(&self, what: &str, why: &str) {
+        self.found().unchecked.push(format!("{what}: {why}"));
+    }
+
+    pub(super) fn add(&self, problem: ClusterProblem) {
+        let mut found = self.found();
+        let is_alike = |other: &&ClusterProblem| other.code == problem.code && other.severity == problem.severity;
+        if found.problems.iter().filter(is_alike).count() < ALIKE_MAX {
+            found.problems.push(problem);
+        } else {
+            found.omitted += 1;
+        }
+    }
+
+    /// Returns the problems, the most urgent first.
+    pub(super) fn finish(self) -> ClusterProblems {
+        let mut found = std::mem::take(&mut *self.found());
+        found
+            .problems
+            .sort_by_cached_key(|problem| (problem.severity.clone(), problem.code.clone(), problem.subject.clone()));
+        found.unchecked.sort();
+        found
+    }
+
+    fn found(&self) -> MutexGuard<'_, ClusterProblems> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns a problem that needs attention.
+pub(super) fn warning(code: ProblemCode, subject: &str, message: String, hint: impl Into<String>) -> ClusterProblem {
+    let (severity, subject) = (Severity::Warning, subject.to_owned());
+    ClusterProblem { code, severity, subject, message, hint: hint.into(), task: None }
+}
+
+/// Returns the same problem, as a critical one if the condition holds.
+pub(super) fn critical_if(is_critical: bool, problem: ClusterProblem) -> ClusterProblem {
+    if is_critical { ClusterProblem { severity: Severity::Critical, ..problem } } else { problem }
+}
+
+/// Returns a number with its noun, such as `1 task` or `2 tasks`.
+pub(super) fn counted(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// The greatest number of problems with the same code and severity. More would hide the other ones.
+const ALIKE_MAX: usize = 10;

@@ -1,0 +1,131 @@
+//! Checks of the tasks: those that no worker can run, schedules that skip, and dead tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::types::{ClusterProblem, ProblemCode};
+use protocol::TaskId;
+use protocol::state::{Demand, KindPause, KindView, Need, Offer, Query, SkipReason, SkippingSchedule, Survey};
+use protocol::version::Version;
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
+use sdk::handler::exec;
+use sdk::tasks::dead_tasks::{DeadTasks, find};
+use sdk::tasks::outside;
+
+use super::report::{Report, counted, critical_if, warning};
+
+/// Reports the tasks that wait in vain, and the schedules that skip.
+pub(super) async fn stuck(client: &Client, report: &Report) -> Result<(), Error> {
+    let offers = outside::open_offers(client).await?;
+    let mut workers = BTreeMap::<&str, Vec<&Offer>>::new();
+    for offer in &offers {
+        offer.kinds.iter().for_each(|kind| workers.entry(kind).or_default().push(offer));
+    }
+    let survey = survey(client, report).await?;
+    let unmet = survey.demands.iter().filter_map(|demand| unmet(demand, workers.get(&*demand.kind)?));
+    unmet.chain(survey.skipping.iter().map(skipping)).for_each(|problem| report.add(problem));
+
+    let due: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect();
+    let mut page = client.kinds(None, u32::MAX).await?;
+    while let Some(last) = page.last() {
+        for kind in page.iter().filter(|kind| kind.pending > 0) {
+            if kind.pause == Some(KindPause::Paused) {
+                report.add(paused(kind));
+            } else if !workers.contains_key(&*kind.kind) {
+                report.add(critical_if(survey.is_cut || due.contains(&*kind.kind), without_worker(kind)));
+            }
+        }
+        page = client.kinds(Some(last.kind.clone()), u32::MAX).await?;
+    }
+    Ok(())
+}
+
+/// Returns the survey, and reports if it is cut. That of an older cluster is empty and cut.
+async fn survey(client: &Client, report: &Report) -> Result<Survey, Error> {
+    if !client.speaks(Version::V7).await? {
+        report.unchecked(SURVEYED, "some nodes run an older release");
+        let mut empty = Survey::default();
+        empty.is_cut = true;
+        return Ok(empty);
+    }
+    let survey: Survey = client.read(Query::Survey { prefix: String::new() }).await?.try_into()?;
+    if survey.is_cut {
+        report.unchecked(SURVEYED, "there are too many to look at all");
+    }
+    Ok(survey)
+}
+
+fn paused(KindView { kind, pending, .. }: &KindView) -> ClusterProblem {
+    let message = format!("the kind `{}` is paused, with {}", kind.escape_debug(), counted(*pending, "waiting task"));
+    // A hint is pasted into a shell, so it contains no name that a user has chosen.
+    warning(ProblemCode::Paused, kind, message, "resume it with `tenure kind resume KIND`")
+}
+
+fn without_worker(KindView { kind, pending, .. }: &KindView) -> ClusterProblem {
+    let start = if kind == exec::KIND {
+        "start a node with `tenure node --allow-exec`"
+    } else {
+        "start a worker for this kind"
+    };
+    let hint = format!("{start}; `tenure worker ls` shows the workers, and which of them are drained");
+    let message =
+        format!("no worker can run {} of the kind `{}`", counted(*pending, "waiting task"), kind.escape_debug());
+    warning(ProblemCode::NoWorker, kind, message, hint)
+}
+
+fn unmet(Demand { kind, labels, tasks, example, .. }: &Demand, workers: &[&Offer]) -> Option<ClusterProblem> {
+    let need = Need::new(kind.clone(), labels.clone(), false);
+    if workers.iter().any(|offer| need.is_met_by(offer)) {
+        return None;
+    }
+    let labels = labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" and ");
+    let (name, tasks) = (kind.escape_debug(), counted(*tasks, "waiting task"));
+    let message = format!("no worker can run {tasks} of the kind `{name}`: none has {}", labels.escape_debug());
+    let hint = format!("start a worker with these labels, or see `tenure explain {example}`");
+    let problem = critical_if(true, warning(ProblemCode::NoWorker, kind, message, hint));
+    Some(ClusterProblem { task: Some(example.to_string()), ..problem })
+}
+
+fn skipping(SkippingSchedule { name, ago, reason, after, .. }: &SkippingSchedule) -> ClusterProblem {
+    let (why, hint) = match reason {
+        SkipReason::Overlap => (
+            "its previous task had not ended",
+            "see why that task takes so long, or see `tenure schedule add --overlap`",
+        ),
+        SkipReason::Draining => ("its kind accepted no new tasks", "resume the kind with `tenure kind resume KIND`"),
+        _ => ("the cluster was down or full", "to make up for it, use `tenure schedule run NAME`"),
+    };
+    let ago = jiff::SignedDuration::from_secs(ago.as_secs().cast_signed());
+    let message = format!("the schedule `{}` skipped a run {ago:#} ago, because {why}", name.escape_debug());
+    let task = after.filter(|_| *reason == SkipReason::Overlap).map(|task| task.to_string());
+    ClusterProblem { task, ..warning(ProblemCode::ScheduleSkips, name, message, hint) }
+}
+
+/// Reports dead tasks. It counts only the first ones, because each is read with its output.
+pub(super) async fn dead(client: &Client, report: &Report) -> Result<(), Error> {
+    if client.status().await?.failed == 0 {
+        return Ok(());
+    }
+    let (mut count, mut next) = (0, Some(TaskId(0)));
+    while next.is_some() && count <= DEAD_MAX {
+        let wanted = DeadTasks { lost: true, after: next, ..DeadTasks::default() };
+        let page = find(client, &wanted, u32::MAX, Duration::ZERO).await?;
+        (count, next) = (count + page.tasks.len() as u64, page.next);
+    }
+    let tasks = match count {
+        0 => return Ok(()),
+        1..=DEAD_MAX => counted(count, "task"),
+        _ => format!("more than {DEAD_MAX} tasks"),
+    };
+    let message = format!("{tasks} failed for good or got lost");
+    let hint = "`tenure task dead ls --by-error` shows why; replay or drop them";
+    report.add(warning(ProblemCode::DeadTasks, "", message, hint));
+    Ok(())
+}
+
+/// The name of the checks that need a survey.
+const SURVEYED: &str = "labels of tasks, and schedules";
+
+/// The greatest number of dead tasks that are counted.
+const DEAD_MAX: u64 = 100;

@@ -1,0 +1,78 @@
+//! `GET /v1/tasks:dead`: dead tasks, grouped by their kind and the pattern of their error.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use api::tasks::dead_groups::{self, DeadGroupsQuery};
+use api::types::{self, DeadGroup, DeadGroups, Schema};
+use axum::http::HeaderMap;
+use protocol::state::{TaskState, TaskView};
+use sdk::client::ClientInternals as _;
+use sdk::tasks::dead_tasks::{DeadTasks, find};
+
+use super::error_pattern::pattern_of;
+use super::task::task_id;
+use crate::http::HttpState;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(dead_groups::LIST, list);
+}
+
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: DeadGroupsQuery) -> Answer<DeadGroups> {
+    let (client, begin) = (state.client(&headers), Instant::now());
+    let after = query.after.as_deref().filter(|after| !after.is_empty()).map(task_id).transpose()?;
+    let mut wanted = DeadTasks { kind: query.kind, since: query.since, after, before: None, lost: true };
+    let mut groups = Groups::default();
+    for _ in 0..PAGES_MAX {
+        // Without time, the search reads one page. More would not fit into memory if the tasks have large outputs.
+        let page = state.answer(find(&client, &wanted, PAGE, Duration::ZERO)).await?;
+        page.tasks.into_iter().for_each(|task| groups.add(task));
+        wanted.after = page.next;
+        if page.next.is_none() || begin.elapsed() >= client.call_timeout() / 4 {
+            break;
+        }
+    }
+    Ok(DeadGroups { schema: Schema, groups: groups.largest_first(), next: wanted.after.map(|last| last.to_string()) })
+}
+
+/// Groups by their kind, state and pattern.
+#[derive(Default)]
+struct Groups(BTreeMap<(String, types::TaskState, String), DeadGroup>);
+
+impl Groups {
+    fn add(&mut self, task: TaskView) {
+        let (error, ended) = match &task.state {
+            TaskState::Failed { message, at, .. } => (message.as_str(), at),
+            TaskState::Lost { at } => ("", at),
+            _ => return,
+        };
+        let key = (task.kind, (&task.state).into(), shortened(&pattern_of(error)));
+        let group = self.0.entry(key).or_default();
+        group.tasks.push(task.id.to_string());
+        group.example = shortened(error);
+        group.ended_ms = group.ended_ms.max(ended.0);
+    }
+
+    fn largest_first(self) -> Vec<DeadGroup> {
+        let named =
+            self.0.into_iter().map(|((kind, state, pattern), group)| DeadGroup { kind, state, pattern, ..group });
+        let mut groups: Vec<DeadGroup> = named.collect();
+        groups.sort_by_key(|group| Reverse(group.tasks.len()));
+        groups
+    }
+}
+
+fn shortened(error: &str) -> String {
+    error.chars().take(ERROR_MAX).collect()
+}
+
+/// The number of tasks that one query reads.
+const PAGE: u32 = 1_000;
+
+/// The number of queries for one answer.
+const PAGES_MAX: usize = 10;
+
+/// The longest error in an answer, in characters.
+const ERROR_MAX: usize = 300;

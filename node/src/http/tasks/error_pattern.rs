@@ -1,0 +1,81 @@
+//! Patterns of errors: the words that tasks share if they fail for the same reason with different inputs.
+
+/// Returns an error with `…` in the place of its quoted texts, paths, addresses, numbers and ids.
+///
+/// A number that tells the reason stays, as in `exit code 2` or `HTTP 503`.
+pub(super) fn pattern_of(error: &str) -> String {
+    let unquoted = without_quoted(error);
+    let mut previous = "";
+    let words = unquoted.split_whitespace().map(|word| {
+        let core = word.trim_matches(|sign: char| "()[]{}<>,:;.!?".contains(sign));
+        let is_kept = is_code(std::mem::replace(&mut previous, core), core) || !is_variable(core);
+        if is_kept { word.to_owned() } else { word.replacen(core, GAP, 1) }
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+fn without_quoted(mut rest: &str) -> String {
+    let mut text = String::new();
+    while let Some(sign) = rest.chars().next() {
+        rest = &rest[sign.len_utf8()..];
+        // An apostrophe within a word begins no quotation.
+        let quotes = QUOTES.iter().find(|(opening, _)| *opening == sign && !text.ends_with(char::is_alphanumeric));
+        match quotes.and_then(|(_, closing)| rest.split_once(*closing)) {
+            Some((_, after)) => {
+                text.push_str(GAP);
+                rest = after;
+            }
+            None => text.push(sign),
+        }
+    }
+    text
+}
+
+fn is_code(previous: &str, word: &str) -> bool {
+    let is_small_number = word.len() <= 3 && word.bytes().all(|byte| byte.is_ascii_digit());
+    is_small_number && BEFORE_CODES.iter().any(|known| previous.to_ascii_lowercase().ends_with(known))
+}
+
+fn is_variable(word: &str) -> bool {
+    let is_type = word.ends_with("Error") || word.ends_with("Exception");
+    !is_type && word.contains(|sign: char| sign.is_ascii_digit() || "/\\@.".contains(sign))
+}
+
+const GAP: &str = "…";
+
+const QUOTES: [(char, char); 5] = [('\'', '\''), ('"', '"'), ('`', '`'), ('‘', '’'), ('“', '”')];
+
+/// The endings of the words that precede a code.
+const BEFORE_CODES: [&str; 6] = ["code", "errno", "error", "http", "signal", "status"];
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+
+    #[test]
+    fn the_input_goes_and_the_reason_stays() {
+        for (error, pattern) in [
+            ("exit code 1: gzip: cat.png: No such file", "exit code 1: gzip: …: No such file"),
+            ("OSError: [Errno 2] can't open 'my cat'", "OSError: [Errno 2] can't open …"),
+            ("urllib3.HTTPError: 503 for https://shop.test/a", "urllib3.HTTPError: 503 for …"),
+            ("row 17 of order 9f3a-77 is empty.", "row … of order … is empty."),
+            ("no mail to ada@shop (\"full\")", "no mail to … (…)"),
+            ("a lone ' stays", "a lone ' stays"),
+        ] {
+            assert_eq!(pattern_of(error), pattern);
+        }
+    }
+
+    #[test]
+    fn the_pattern_of_any_text_is_no_longer_and_has_no_path() {
+        let (signs, mut random) = (Vec::from_iter("aä7 \n/.:('\"‘’…".chars()), StdRng::seed_from_u64(1));
+        for _ in 0..2_000 {
+            let error: String = (0..20).map(|_| signs[random.random_range(..signs.len())]).collect();
+            let pattern = pattern_of(&error);
+            assert!(pattern.chars().count() <= 20 && !pattern.contains(['/', '7']), "{error:?}: {pattern:?}");
+        }
+    }
+}
