@@ -4,13 +4,20 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::cluster::problems;
+use api::diagnostic::Code;
 use api::types::{ClusterProblem, ClusterProblems, Document, ProblemCode, Severity};
+use serde_json::json;
 
 use crate::shell::output::{Output, Paint};
 
-/// Asks a node for the problems. Returns `None` if it does not tell them, like a node of an earlier release.
-pub(super) async fn read(cluster: &Cluster) -> Option<Document<ClusterProblems>> {
-    cluster.clone().timeout(TIMEOUT).fetch(problems::LIST.document().at(())).await.ok()
+/// Asks a node for the problems. If it does not tell them, they count as unchecked, so that silence never reads as health.
+pub(super) async fn read(cluster: &Cluster) -> Document<ClusterProblems> {
+    let why = match cluster.clone().timeout(TIMEOUT).fetch(problems::LIST.document().at(())).await {
+        Ok(found) => return found,
+        Err(error) if error.code == Code::NotFound => "the node runs an older release".to_owned(),
+        Err(error) => error.message,
+    };
+    serde_json::from_value(json!({ "unchecked": [format!("problems: {why}")] })).expect("all fields have defaults")
 }
 
 /// Returns each problem with its hint, and the checks that were not completed.

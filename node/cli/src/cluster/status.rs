@@ -34,7 +34,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     let status = if args.exit_when_ready { ready(frame).await? } else { status(frame).await? };
     let is_name = frame.output.format() == Format::Name;
-    let found = if is_name { None } else { problems::read(&frame.cluster()?).await };
+    let found = if is_name { None } else { Some(problems::read(&frame.cluster()?).await) };
     show(&status, found.as_ref(), &frame.output);
     if let Some(why) = unled(&status) {
         return Err(why);
@@ -142,6 +142,7 @@ fn show(status: &Document<Status>, found: Option<&Document<ClusterProblems>>, ou
             let mut document = status.json.clone();
             if let (Some(fields), Some(found)) = (document.as_object_mut(), found) {
                 fields.insert("problems".into(), found.json["problems"].clone());
+                fields.insert("unchecked".into(), found.json["unchecked"].clone());
             }
             output.json(document);
         }

@@ -41,7 +41,7 @@ async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
         let status: &Status = &document;
         if is_in_place {
             let found = problems::read(&cluster).await;
-            shown = replace(shown, &all_lines(status, found.as_ref(), output))
+            shown = replace(shown, &all_lines(status, &found, output))
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot write to the terminal: {error}")))?;
         } else {
             let is_name = output.format() == Format::Name;
@@ -60,8 +60,8 @@ async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
 }
 
 /// Returns the status with the reason why there is no master, which `tenure status` prints as an error.
-fn all_lines(status: &Status, found: Option<&Document<ClusterProblems>>, output: &Output) -> Vec<String> {
-    let mut lines = lines(status, found, output);
+fn all_lines(status: &Status, found: &Document<ClusterProblems>, output: &Output) -> Vec<String> {
+    let mut lines = lines(status, Some(found), output);
     if let Some(wait) = &status.waits_for {
         lines.push(String::new());
         lines.push(wait.why.clone());
