@@ -1,11 +1,11 @@
 //! Data of earlier releases. Every later release must open it whole.
 //!
-//! `tests/data` has one data folder of a single voter for each format since 6. `docs/operating/operations.md` names the releases.
+//! `tests/data` has one data folder of a single voter for each format since 6. `docs/operating/upgrade.md` names the releases.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use api::types::{Counter, Limit, Quota, Right, Schedule, TaskState, TreePath};
+use api::types::{Counter, Limit, ProblemCode, Quota, Right, Schedule, TaskState, TreePath};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -48,7 +48,18 @@ fn data_of_format_10_opens_whole() {
 
 #[test]
 fn data_of_format_11_opens_whole() {
-    let Opened { cluster, .. } = &Opened::from("format-11.tar.gz");
+    check_format_11(&Opened::from("format-11.tar.gz").cluster);
+}
+
+#[test]
+fn data_of_format_12_opens_whole() {
+    let Opened { cluster, .. } = &Opened::from("format-12.tar.gz");
+    check_format_11(cluster);
+    assert_eq!(cluster.problems(&ProblemCode::ScheduleSkips).len(), 1);
+}
+
+/// Checks what the data folders since format 11 hold.
+fn check_format_11(cluster: &TestCluster) {
     check_format_10(cluster);
     let get = |path| -> Value { cluster.wait(cluster.client.get(path)).expect("it is there") };
     assert_eq!(get("/v1/actors/demo.account/ada")["state"], 5);
@@ -124,6 +135,7 @@ fn the_present_format_is_written() {
         settings.nodes = 1;
         settings.folder = Some(folder.clone());
         settings.demo_actors = true;
+        settings.flags = vec!["--snapshot-every=100".into()];
     });
     for line in CONTENT.lines() {
         let words: Vec<&str> = line.split('|').map(str::trim).collect();
@@ -137,6 +149,11 @@ fn the_present_format_is_written() {
     let door = json!({ "create": "door", "access": ["sasl:ada:r", "x509:CN=ada:w"] });
     let steps = json!({ "admin": true, "steps": [vault, { "create": "vault/n-", "numbered": true }, door] });
     let _: Value = cluster.wait(cluster.client.post("/v1/tree", &steps)).expect("the tree is new");
+    cluster.until("the schedule has skipped a run", || !cluster.problems(&ProblemCode::ScheduleSkips).is_empty());
+    let written = cluster.answer(0).applied;
+    cluster.until("a snapshot has all of this", || {
+        cluster.put("filler", "").is_ok() && cluster.answer(0).snapshot >= written
+    });
 }
 
 /// The commands that write the data, with their arguments.
@@ -159,7 +176,8 @@ schedule | add | nightly | --cron | 0 2 * * * | -- | true
 schedule | pause | nightly
 actor | call | demo.account | ada | {\"deposit\":2} | --once | first | --keep | 720h
 actor | send | demo.account | ada | {\"withdraw\":9}
-actor | call | demo.account | ada | {\"deposit\":3}";
+actor | call | demo.account | ada | {\"deposit\":3}
+schedule | add | stuck | --every | 1s | --needs | gpu=yes | -- | true";
 
 /// Checks what every data folder in `tests/data` holds.
 fn check(cluster: &TestCluster) {
