@@ -188,6 +188,17 @@ fn the_links_of_the_docs_lead_somewhere() {
     assert_eq!(broken, NONE);
 }
 
+#[test]
+fn each_page_is_in_the_site_and_in_the_index() {
+    const LISTS: [&str; 2] = ["docs/SUMMARY.md", "docs/README.md"];
+    for list in LISTS {
+        let (text, mut pages) = (read(list), pages());
+        pages.retain(|page| !LISTS.contains(&page.as_str()));
+        pages.retain(|page| page.strip_prefix("docs/").is_some_and(|path| !text.contains(&format!("]({path})"))));
+        assert_eq!(pages, NONE, "add the page to {list}");
+    }
+}
+
 /// A page names a path in backticks, from the top of the repository or from its own folder. Code names pages.
 #[test]
 fn the_named_paths_exist() {
