@@ -64,6 +64,8 @@ fn a_client_needs_the_authority_of_the_secret() {
     let [secret, authority, file] = ["test.secret", "test.pem", "reader.token"].map(|name| context.join(name));
     assert!(tenure(&["secret", "new", text(&secret)], context).status.success());
     let printed = tenure(&["secret", "authority", text(&secret), "--cluster=test"], context);
+    let assumed = err(&tenure(&["secret", "authority", text(&secret)], context));
+    assert!(assumed.contains("cluster name `tenure`") && printed.stderr.is_empty(), "{assumed}");
     fs::write(&authority, out(&printed)).expect("the folder is there");
     let cluster = TestCluster::unready(|settings| {
         settings.nodes = 1;
@@ -78,5 +80,6 @@ fn a_client_needs_the_authority_of_the_secret() {
     assert!(answered.status.success(), "{}", err(&answered));
     let refused = tenure(&status, context);
     assert_eq!(refused.status.code(), Some(3));
-    assert!(err(&refused).contains("--ca"), "{}", err(&refused));
+    let error = err(&refused);
+    assert!(error.contains("--context NAME, or --ca") && !error.contains("tenure dev"), "{error}");
 }

@@ -71,7 +71,9 @@ fn a_dev_cluster_serves_http_at_the_given_port_unless_that_is_taken() {
     let address = socket.local_addr().expect("it is bound").to_string();
     let mut dev = Running::dev(&["-n", "1", "--http", &address], folder.path());
     assert!(tenure(&["status", "--node", &address], folder.path()).status.success());
-    for (address, why) in [(address.as_str(), "port-in-use"), ("127.0.0.1:65535", "no 3 ports")] {
+    // Three nodes do not fit at the last port, so nothing would listen there even if the address were accepted.
+    let public = ("0.0.0.0:65535", "not a loopback address");
+    for (address, why) in [(address.as_str(), "port-in-use"), ("127.0.0.1:65535", "no 3 ports"), public] {
         let error = err(&tenure(&["dev", "--http", address], folder.path()));
         assert!(error.contains(why) && error.contains(address), "{error}");
     }

@@ -106,6 +106,41 @@ fn the_schedule_that_an_earlier_release_made_of_a_line_is_replaced() {
     assert!(matches!(&user.names()[..], [name] if imported == format!("{name}  paused")), "{imported}");
 }
 
+#[test]
+fn a_second_import_names_the_flags_that_change() {
+    let user = User::new();
+    user.write("a", "@yearly ./dump");
+    let flags = "a --keep=3d --retries=2 --attempt-timeout=5m --priority=4 --limit=y --limit=x --one-per=db \
+                 --tenant=shop --overlap=queue --missed=all";
+    for _ in 0..2 {
+        assert_eq!(err(&user.import(&flags.split(' ').collect::<Vec<_>>())), "");
+    }
+    let changes = "--overlap from queue to parallel, --missed from all to skip, --keep from 3d to 1h, \
+                   --retries from 2 to 0, --attempt-timeout from 5m to none, --priority from 4 to 0, \
+                   --limit from x,y to none, --one-per from db to none, --tenant from shop to none";
+    let name = user.names().remove(0);
+    assert_eq!(err(&user.import(&["a", "--dry-run"])).trim(), format!("{name} would change {changes}"));
+    assert_eq!(err(&user.import(&["a"])).trim(), format!("{name} changes {changes}"));
+    assert_eq!(err(&user.import(&["a"])), "");
+    let notes = err(&user.import(&["a", "--needs=disk=ssd"]));
+    assert!(notes.contains("--needs from none to disk=ssd") && notes.contains("both run"), "{notes}");
+}
+
+#[test]
+fn a_job_that_a_percent_sign_cuts_gets_a_warning_and_is_listed_as_failed() {
+    let user = User::new();
+    user.write("a", "MAILTO=ops\n@yearly echo $(date +%F)\n@yearly true $(date +\\%F)\n");
+    let notes = err(&user.import(&["a"]));
+    assert_eq!(["no mail", "ends at `%`", "line 2"].map(|words| notes.matches(words).count()), [1; 3], "{notes}");
+    let name = user.names().remove(0);
+    let task = out(&ask(&user.cluster, &["schedule", "run", &name]));
+    ask(&user.cluster, &["task", "wait", &task]);
+    for args in [&["schedule", "ls"][..], &["schedule", "get", &name]] {
+        let shown = out(&ask(&user.cluster, args));
+        assert!(shown.contains(&format!("{task} failed")) && shown.contains("/bin/sh -c 'echo $(date +'"), "{shown}");
+    }
+}
+
 /// A user with a home folder, and a cluster.
 struct User {
     cluster: TestCluster,

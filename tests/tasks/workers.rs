@@ -28,6 +28,23 @@ fn a_worker_without_a_temporary_folder_fails_its_tasks_instead_of_repeating_them
 }
 
 #[test]
+fn the_failure_of_a_program_is_shown_as_text() {
+    let cluster = TestCluster::of_any_size();
+    assert!(err(&ask(&cluster, &["worker", "ls"])).contains("tenure node ls"));
+    let (nodes, complaint) = (cluster.processes.https().join(","), "x".repeat(100));
+    let script = format!("echo half; echo {complaint} >&2; exit 1");
+    let args = ["--node", &nodes, "worker", "exec", "count", "--", "sh", "-c", &script];
+    let worker = command(&args, cluster.processes.folder()).stdin(Stdio::null()).stderr(Stdio::null()).spawn();
+    let _worker = Running(worker.expect("the binary is there"));
+    let task = out(&ask(&cluster, &["submit", "count", "1", "--queue", "--retries", "0"]));
+    ask(&cluster, &["task", "wait", &task]);
+    let shown = out(&ask(&cluster, &["task", "get", &task]));
+    assert!(shown.contains("output\nhalf") && shown.contains(&complaint) && !shown.contains("exit_code"), "{shown}");
+    let listed = out(&ask(&cluster, &["task", "dead", "ls", "-o", "wide"]));
+    assert!(listed.contains("xxx..."), "{listed}");
+}
+
+#[test]
 fn an_empty_or_large_file_does_not_replace_a_checkpoint() {
     let cluster = TestCluster::of_any_size();
     let folder = tempfile::tempdir().expect("a temporary folder");

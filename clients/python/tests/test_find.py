@@ -47,6 +47,11 @@ class Find(unittest.TestCase):
         for name in ("TENURE_NODES", "TENURE_TOKEN", "TENURE_CA"):
             os.environ.pop(name, None)
 
+    def test_a_context_with_a_secret_is_refused_with_the_command_for_a_token(self) -> None:
+        with mock.patch("tenure._find._saved", return_value={"secret": "a"}), self.assertRaises(TenureError) as caught:
+            find()
+        assert "tenure token new worker --role submitter" in str(caught.exception.hint)
+
     def test_a_tilde_is_the_home_folder(self) -> None:
         (self.folder / "ca.pem").write_text("authority")
         os.environ["HOME"] = str(self.folder)

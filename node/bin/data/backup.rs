@@ -19,6 +19,7 @@ use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
 use cli::shell::output::{Format, Output, Paint};
 use cli::shell::signals::interrupted;
+use cli::shell::value::counted;
 use jiff::Timestamp;
 use protocol::replica::Successor;
 use protocol::state::Contents;
@@ -283,8 +284,12 @@ impl Report {
 
     /// Returns the content on one line.
     fn in_words(&self) -> String {
-        let Self { bytes, index, keys, tasks, counters, digest, .. } = self;
-        format!("{bytes} bytes: {keys} keys  {tasks} tasks  {counters} counters  at entry {index}  digest {digest}")
+        let Self { bytes, index, digest, .. } = self;
+        format!("{bytes} bytes: {}  at entry {index}  digest {digest}", self.counts())
+    }
+
+    fn counts(&self) -> String {
+        [counted(self.keys, "key"), counted(self.tasks, "task"), counted(self.counters, "counter")].join("  ")
     }
 
     /// Prints the report, and the new cluster if there is one.
@@ -300,8 +305,7 @@ impl Report {
                 line("backup", format!("{}  {} bytes", self.file, self.bytes));
                 line("cluster", format!("{}  {}", self.cluster, output.paint(Paint::Dim, &self.cluster_id)));
                 line("saved", format!("{saved}  at entry {} of epoch {}", self.index, self.epoch));
-                let Self { keys, tasks, counters, rights, .. } = self;
-                line("holds", format!("{keys} keys  {tasks} tasks  {counters} counters  {rights} rights"));
+                line("holds", format!("{}  {}", self.counts(), counted(self.rights, "right")));
                 line("digest", self.digest.clone());
                 if let Some(Restored { cluster, cluster_id, folder, .. }) = restored {
                     let done = output.symbol("✓");

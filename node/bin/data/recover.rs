@@ -14,6 +14,7 @@ use api::types::short;
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
 use cli::shell::output::{Format, Output, Paint};
+use cli::shell::value::counted;
 use jiff::Timestamp;
 use protocol::replica::{Remembered, Successor, Unrecoverable};
 use protocol::state::{Answer, Query};
@@ -218,7 +219,13 @@ impl<'a> Found<'a> {
         }
         let held = self.remembered.summary();
         let tasks = held.pending + held.assigned + held.done + held.failed;
-        line("holds", format!("{} keys  {tasks} tasks  {} rights  {} sessions", held.keys, held.rights, held.sessions));
+        let counts = [
+            counted(held.keys, "key"),
+            counted(tasks, "task"),
+            counted(held.rights, "right"),
+            counted(held.sessions, "session"),
+        ];
+        line("holds", counts.join("  "));
         if !self.remembered.has_vote() {
             output.note("This node was not a voter. Writes did not wait for it, so it may lack many of them.");
         }

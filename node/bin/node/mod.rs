@@ -83,7 +83,7 @@ pub(crate) struct StartArgs {
     /// Addresses of the first nodes, the same list on every node; without it, a cluster of one node
     #[arg(long, env = "TENURE_JOIN", value_delimiter = ',', value_name = "ADDR,ADDR,…")]
     pub(crate) join: Vec<String>,
-    /// Number of nodes in --join that vote; used only when the cluster is created
+    /// Number of nodes in --join that vote; used only when the cluster is created [default: all, up to 7]
     #[arg(long, env = "TENURE_VOTERS", value_parser = clap::value_parser!(u8).range(1..=7))]
     voters: Option<u8>,
     /// Label of this node, which tasks can require; `name=NAME` sets the node's display name

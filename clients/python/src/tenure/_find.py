@@ -57,7 +57,11 @@ def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, 
     listed = _listed(nodes if nodes is not None else "" if context else os.environ.get("TENURE_NODES", ""))
     saved = _saved(context) if context or not listed else {}
     if "secret" in saved:
-        raise _unusable("the context has the secret of the cluster", "save a context with --token-file instead")
+        raise _unusable(
+            "the context has the secret of the cluster, and Python needs a token",
+            "create one with `tenure token new worker --role submitter > worker.token`, "
+            "and save a context with --token-file and --ca",
+        )
     listed = listed or _listed(saved.get("nodes", ())) or _local() or (DEFAULT_NODE,)
     if any(masked(node) != node for node in listed):
         raise _unusable("the address of a node contains a token", "give the token with `token` or TENURE_TOKEN")

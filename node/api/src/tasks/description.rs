@@ -66,6 +66,13 @@ pub struct TaskOptions {
 
 impl From<&Description> for TaskOptions {
     fn from(Description { spec, limits, .. }: &Description) -> Self {
+        Self::of(spec, limits)
+    }
+}
+
+impl TaskOptions {
+    /// Returns the options of a task that runs under these limits.
+    pub fn of(spec: &state::TaskSpec, limits: &state::TaskLimits) -> Self {
         Self {
             delivery: match spec.delivery {
                 state::Delivery::AtLeastOnce => Delivery::AtLeastOnce,

@@ -1,12 +1,15 @@
 //! Requests and answers of the routes for schedules.
 
+use std::ffi::OsStr;
+
 use protocol::state::Skips;
 use serde::{Deserialize, Serialize};
 
 use super::task::NewTask;
 use crate::endpoint::{Body, Name};
 use crate::pages::PageQuery;
-use crate::types::Schema;
+use crate::parse::{abridged, quoted};
+use crate::types::{Schema, TaskOptions, TaskState};
 
 endpoints! {
     group "schedules";
@@ -104,6 +107,15 @@ pub struct Schedule {
     pub name: String,
     /// The kind of its task.
     pub kind: String,
+    /// The command of an `exec` task as a line for a shell, cut with `...` after 1,000 bytes. An observer does not get it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// The options of its task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub options: Option<TaskOptions>,
+    /// The tenant of its task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// The dates as a cron expression.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
@@ -125,6 +137,9 @@ pub struct Schedule {
     pub last: Option<String>,
     /// The last task, such as `t42`. Its record may have expired.
     pub last_task: Option<String>,
+    /// The state of the last task while its record is kept, in a list and for one schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_task_state: Option<TaskState>,
     /// The number of dates on which no task was submitted.
     pub skipped: u64,
     /// The same dates by reason, in a list and for one schedule. Release 0.3.0 has counted dates without a reason.
@@ -133,6 +148,17 @@ pub struct Schedule {
     /// The name of the crontab that the schedule was imported from. It is empty for a crontab without a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crontab: Option<String>,
+}
+
+impl Schedule {
+    /// Maximum length of a command, in bytes. A page may have a thousand of them.
+    const COMMAND_MAX: usize = 1_000;
+
+    /// Returns the field `command` for a program and its arguments.
+    pub fn command_line(words: impl Iterator<Item = impl AsRef<OsStr>>) -> String {
+        let words: Vec<_> = words.map(|word| quoted(&word.as_ref().to_string_lossy())).collect();
+        abridged(&words.join(" "), Self::COMMAND_MAX)
+    }
 }
 
 /// The numbers of dates on which a schedule submitted no task.

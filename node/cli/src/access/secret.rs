@@ -30,9 +30,9 @@ pub enum Verb {
     Authority {
         /// The file with the secret
         file: PathBuf,
-        /// The cluster's name
-        #[arg(long, env = "TENURE_CLUSTER", default_value = "tenure", value_name = "NAME")]
-        cluster: String,
+        /// The cluster's name [default: tenure]
+        #[arg(long, env = "TENURE_CLUSTER", value_name = "NAME")]
+        cluster: Option<String>,
     },
 }
 
@@ -40,7 +40,12 @@ pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let file = match verb {
         Verb::New { file } => file,
         Verb::Authority { file, cluster } => {
-            frame.output.bytes(authorities(&cluster, file)?.as_bytes());
+            frame.output.bytes(authorities(cluster.as_deref().unwrap_or(CLUSTER), file)?.as_bytes());
+            if cluster.is_none() {
+                frame.output.note(format!(
+                    "assumed the cluster name `{CLUSTER}`; for another, use `tenure secret authority --cluster`"
+                ));
+            }
             return Ok(Exit::OK);
         }
     };
@@ -105,6 +110,9 @@ pub(crate) fn protect_stdout() -> Result<(), Diagnostic> {
             .hint("write into a file of your own")
     })
 }
+
+/// The default name of a cluster.
+const CLUSTER: &str = "tenure";
 
 /// Permissions of a file that only its owner can read.
 const PRIVATE: u32 = 0o600;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::escaping;
+pub use api::parse::quoted;
 use api::types::{Encoded, Encoding, coded, encoded};
 use protocol::wire::MAX_VALUE;
 
@@ -87,14 +88,10 @@ pub fn cell(value: Option<&str>, encoding: Option<&Encoding>) -> String {
     }))
 }
 
-/// Returns a word as a shell accepts it, in quotes if necessary.
-pub fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@%+=".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
+/// Returns a number with its noun, such as `1 key` or `2 keys`.
+pub fn counted(number: impl ToString, noun: &str) -> String {
+    let number = number.to_string();
+    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
 }
 
 /// Reads all bytes, or fails if there are more than `limit`. To notice that, it reads one byte more.

@@ -94,7 +94,7 @@ fn row(task: &Task, now: Now, output: &Output) -> Vec<String> {
         task.attempts.to_string(),
         or_dash(now.age_ms(task).map(times::rounded)),
         or_dash(now.duration_ms(task).map(times::rounded)),
-        detail.lines().next().unwrap_or_default().chars().take(60).collect(),
+        parse::abridged(detail.lines().next().unwrap_or_default(), DETAIL_MAX),
     ]
 }
 
@@ -124,6 +124,9 @@ impl Filter {
 
 /// The columns. Only the format `wide` has the last one.
 const COLUMNS: &[&str] = &["TASK", "KIND", "STATE", "ATTEMPTS", "AGE", "DURATION", "DETAIL", "INPUT"];
+
+/// Maximum length of an error or another detail, in bytes.
+const DETAIL_MAX: usize = 60;
 
 /// Maximum number of inputs that are read at the same time.
 const READS_AT_ONCE: usize = 8;

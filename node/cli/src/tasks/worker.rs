@@ -14,6 +14,7 @@ use self::exec::ExecArgs;
 use crate::cluster::roster::Whom;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
+use crate::shell::output::Format;
 use crate::tasks::drain;
 
 /// The verbs under `worker`.
@@ -55,10 +56,15 @@ async fn list(frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut list = frame.output.list("workers", &["ID", "NAME", "NODE", "STATE", "RUNNING", "KINDS"]);
     let mut pages = cluster.pages(workers::LIST.rows(), PageQuery::default(), u32::MAX);
+    let mut is_empty = true;
     while let Some(page) = pages.next().await? {
+        is_empty &= page.workers.is_empty();
         list.page(&page.workers, |worker| &worker.id, |worker| cells(worker));
     }
     list.end(json!({}));
+    if is_empty && matches!(frame.output.format(), Format::Table | Format::Wide) {
+        frame.output.note("no worker is connected; nodes run tasks, too, and `tenure node ls` lists them");
+    }
     Ok(Exit::OK)
 }
 

@@ -6,12 +6,15 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
 use api::pages::PageQuery;
 use api::tasks::schedules::{self, ScheduleQuery};
-use api::types::{Missed, NewSchedule, Overlap, Schedule, Schedules, Schema, StartedTask, millis};
+use api::types::{
+    Missed, NewSchedule, Overlap, Schedule, Schedules, Schema, StartedTask, TaskOptions, TaskState, millis,
+};
 use axum::http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::UnixTime;
-use protocol::state::{self, Query, ScheduleView, Skips, TaskPlan, TaskSpec, Timing};
+use protocol::access::ClientRole;
+use protocol::state::{self, Query, ScheduleView, Skips, TaskPlan, TaskSpec, TaskStage, Timing};
 use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -20,10 +23,12 @@ use sdk::tasks::schedules::next_ticks;
 
 use super::task::plan;
 use crate::http::HttpState;
+use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::shapes;
 use crate::http::server::problem::naming;
 use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::stale;
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(schedules::LIST, list);
@@ -67,16 +72,48 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
     let next = found.last().map(|last| last.name.clone());
     let mut schedules: Vec<_> = found.iter().map(|schedule| answer(schedule, 1)).collect();
     state.answer(add_skips(&client, &mut schedules)).await?;
+    add_last_states(&state, &headers, &found, &mut schedules).await?;
     Ok(Schedules { schema: Schema, schedules, next })
 }
 
 async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQuery) -> Answer<Schedule> {
     let count = query.next.unwrap_or(1).min(NEXT_MAX);
     let client = state.client(&headers);
-    let schedule = state.answer(client.schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    let mut schedule = answer(&schedule, count as usize);
+    let view = state.answer(client.schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    let mut schedule = answer(&view, count as usize);
     state.answer(add_skips(&client, std::slice::from_mut(&mut schedule))).await?;
+    add_last_states(&state, &headers, &[view], std::slice::from_mut(&mut schedule)).await?;
     Ok(schedule)
+}
+
+/// Adds the states of the last tasks that still have a record, and whose kinds the client may see.
+async fn add_last_states(
+    state: &HttpState,
+    headers: &HeaderMap,
+    views: &[ScheduleView],
+    schedules: &mut [Schedule],
+) -> Result<(), Diagnostic> {
+    // The client of a token with a prefix would look up each task, and refuse all if one has another team's kind.
+    let client = state.node.client().timeout(state.client(headers).call_timeout());
+    let client = if stale::is_asked(headers) { client.stale() } else { client };
+    let tasks: Vec<_> = views.iter().filter_map(|view| view.last_task).collect();
+    let found = state.answer(client.describe(&tasks)).await?;
+    for (schedule, task) in schedules.iter_mut().filter(|schedule| schedule.last_task.is_some()).zip(found) {
+        let visible = task.filter(|task| admission::covers(&task.spec.kind));
+        schedule.last_task_state = visible.map(|task| task_state(task.stage));
+    }
+    Ok(())
+}
+
+fn task_state(stage: TaskStage) -> TaskState {
+    match stage {
+        TaskStage::Pending => TaskState::Pending,
+        TaskStage::Assigned => TaskState::Assigned,
+        TaskStage::Done => TaskState::Done,
+        TaskStage::Failed => TaskState::Failed,
+        TaskStage::Cancelled => TaskState::Cancelled,
+        TaskStage::Lost => TaskState::Lost,
+    }
 }
 
 /// Adds the reasons to the schedules that have skipped dates, if the cluster counts them.
@@ -165,10 +202,17 @@ fn answer(view: &ScheduleView, count: usize) -> Schedule {
     };
     let time_zone = zone.as_deref().and_then(api::zones::find).unwrap_or(TimeZone::UTC);
     let date = |date: UnixTime| in_words(date, &time_zone);
+    let task = Some(&view.schedule.task).filter(|task| admission::covers(&task.kind));
+    let order = task.and_then(order_of);
+    let sees_inputs = admission::own().is_ok_and(|access| access.role >= ClientRole::Submitter);
+    let words = order.as_ref().filter(|_| sees_inputs).map(|order| order.command.iter().map(|word| &word.0));
     Schedule {
         schema: Schema,
         name: view.name.clone(),
         kind: view.schedule.task.kind.clone(),
+        command: words.map(Schedule::command_line),
+        options: task.map(|task| TaskOptions::of(task, &view.schedule.limits)),
+        tenant: task.and_then(TaskSpec::tenant).map(str::to_owned),
         cron,
         zone,
         every_ms,
@@ -186,14 +230,15 @@ fn answer(view: &ScheduleView, count: usize) -> Schedule {
         next: next_ticks(view, count).into_iter().map(date).collect(),
         last: view.last_tick.map(date),
         last_task: view.last_task.map(|task| task.to_string()),
+        last_task_state: None,
         skipped: view.skipped,
         skipped_by: None,
-        crontab: crontab_of(&view.schedule.task),
+        crontab: order.and_then(|order| order.crontab),
     }
 }
 
-fn crontab_of(task: &TaskSpec) -> Option<String> {
-    (task.kind == exec::KIND).then(|| serde_json::from_slice::<Order>(&task.payload).ok()?.crontab).flatten()
+fn order_of(task: &TaskSpec) -> Option<Order> {
+    (task.kind == exec::KIND).then(|| serde_json::from_slice(&task.payload).ok()).flatten()
 }
 
 fn in_words(date: UnixTime, zone: &TimeZone) -> String {

@@ -1,5 +1,9 @@
 //! Tests of tasks that wait for a time or for others, and of the routes for schedules.
 
+use protocol::access::{Access, ClientRole};
+use protocol::state::{Missed, Overlap, Schedule, TaskLimits, TaskSpec, Timing};
+
+use super::two_teams::{TwoTeams, unlimited};
 use super::*;
 
 #[tokio::test]
@@ -76,4 +80,44 @@ async fn a_schedule_is_added_shown_run_paused_and_removed() {
     fixture.once(Request::new(Method::DELETE, "/v1/schedules/nightly")).await.unwrap();
     let gone = fixture.post("/v1/schedules/nightly/run", json!({})).await.unwrap_err();
     assert!(gone.code == Code::NotFound && gone.message.contains("nightly"), "{}", gone.message);
+}
+
+#[tokio::test]
+async fn a_team_sees_only_the_details_of_its_own_kinds() {
+    let teams = TwoTeams::new().await;
+    let client = unlimited(&teams.fixture);
+    client.set_schedule("alpha.gift", hourly(&["true"])).await.unwrap();
+    for name in ["alpha.gift", "alpha.nightly"] {
+        client.run_schedule(name).await.unwrap();
+    }
+    let list = teams.ask("GET /v1/schedules").await;
+    assert!(
+        ["command", "options", "last_task_state"].iter().all(|field| list["schedules"][0][field].is_null()),
+        "{list}"
+    );
+    assert_eq!(list["schedules"][1]["last_task_state"], "pending");
+}
+
+#[tokio::test]
+async fn a_command_is_cut_and_hidden_from_observers() {
+    let fixture = protected(None, |settings| settings.needs_token = true);
+    fixture.toy.upgrade();
+    unlimited(&fixture).set_schedule("long", hourly(&["echo", &"€".repeat(1_000)])).await.unwrap();
+    for (role, is_shown) in [(ClientRole::Observer, false), (ClientRole::Submitter, true)] {
+        let access = Access { role, prefix: String::new() };
+        let token = unlimited(&fixture).create_token(role.to_string(), access, None).await.unwrap();
+        let head = format!("Host: localhost\r\nAuthorization: Bearer {}\r\nConnection: close", token.as_str());
+        let answer = fixture.raw(format!("GET /v1/schedules HTTP/1.1\r\n{head}\r\n\r\n")).await;
+        assert_eq!(
+            ["long", "echo '€", "€..."].map(|text| answer.contains(text)),
+            [true, is_shown, is_shown],
+            "{answer}"
+        );
+    }
+}
+
+fn hourly(command: &[&str]) -> Schedule {
+    let task = TaskSpec::new("exec", json!({ "command": command }).to_string());
+    let timing = Timing::Every(Duration::from_secs(3_600));
+    Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits: TaskLimits::default() }
 }

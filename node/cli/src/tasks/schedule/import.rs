@@ -11,6 +11,7 @@ use sdk::handler::exec::Order;
 use sdk::handler::word::Word;
 use serde_json::json;
 
+use super::changes::{self, Change};
 use super::jobs::{self, Planned};
 use super::sources::{self, Found};
 use super::{Choices, knows_places, own_zone, show};
@@ -44,7 +45,7 @@ pub struct Args {
     /// Name by which a later import recognises this crontab [default: the machine and the path; none for stdin]
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: Option<String>,
-    /// Show what would be added and removed, and change nothing
+    /// Show what would be added, changed and removed, and change nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -70,11 +71,16 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
             let advice = "to run both, give each crontab its own --name";
             output.note(format!("{}: {other} has the same job, and it runs only once; {advice}", job.place));
         }
+        let earlier = changes::earlier(job, schedule, &present);
+        let changes = earlier.map(|earlier| changes::between(earlier, schedule)).unwrap_or_default();
         if args.dry_run {
-            foretell(job, schedule, present.contains_key(&job.name), output);
+            foretell(job, schedule, &changes, present.contains_key(&job.name), output);
         } else {
             let was_paused = present.get(&job.former_name).is_some_and(|former| former.is_paused);
             add(job, schedule, was_paused, cluster, frame).await.map_err(|error| error.cause(&job.place))?;
+        }
+        if let Some(earlier) = earlier {
+            args.note_changes(job, earlier, &changes, output);
         }
     }
     let former: BTreeSet<_> =
@@ -104,7 +110,25 @@ impl Args {
             all.iter_mut().for_each(|found| found.name.clone_from(name));
         }
         self.check(&all, output)?;
+        if let Some(note) = jobs::mail_note(&all) {
+            output.note(note);
+        }
         Ok(jobs::plan(&all, &json!([self.name, self.choices.options.task()?.needs])))
+    }
+
+    /// Says how a job differs from its earlier schedule, because the user may have forgotten a flag.
+    fn note_changes(&self, job: &Planned, earlier: &Schedule, changes: &[Change], output: &Output) {
+        let (name, verb) = (&job.name, if self.dry_run { "would change" } else { "changes" });
+        if !changes.is_empty() {
+            let changes: Vec<_> = changes.iter().map(Change::to_string).collect();
+            output.note(format!("{name} {verb} {}", changes.join(", ")));
+        }
+        if !self.prune && ![name, &job.former_name].contains(&&earlier.name) {
+            output.note(format!("{name} does not replace {}, which has other --needs, so both run", earlier.name));
+        }
+        if earlier.options.is_none() {
+            output.note(format!("{name}: the node is too old to show if --keep or another option of the task changes"));
+        }
     }
 
     /// Refuses crontabs with invalid lines, or says that these are left out.
@@ -187,10 +211,10 @@ async fn add(
 }
 
 /// Shows a schedule that a dry run leaves out.
-fn foretell(job: &Planned, schedule: &NewSchedule, is_present: bool, output: &Output) {
+fn foretell(job: &Planned, schedule: &NewSchedule, changes: &[Change], is_present: bool, output: &Output) {
     let (name, verb) = (&job.name, if is_present { "replace" } else { "add" });
     if output.is_json() {
-        return output.json(json!({ "name": name, "would": verb, "schedule": schedule }));
+        return output.json(json!({ "name": name, "would": verb, "schedule": schedule, "changes": changes }));
     }
     let text = |word: Option<&Word>| word.map(|word| word.0.to_string_lossy().into_owned());
     let (cron, zone) = (&job.cron, schedule.zone.as_deref().unwrap_or_default());

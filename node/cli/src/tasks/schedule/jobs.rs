@@ -38,6 +38,14 @@ pub(super) fn plan(all: &[Found], scope: &Value) -> Vec<Planned> {
     all.iter().flat_map(|found| found.crontab.jobs.iter().map(move |job| Planned::of(job, found, scope))).collect()
 }
 
+/// Returns one warning for all jobs that expect mail.
+pub(super) fn mail_note(all: &[Found]) -> Option<String> {
+    let values = all.iter().flat_map(|found| &found.crontab.jobs).filter_map(|job| job.variable("MAILTO"));
+    let recipients: BTreeSet<_> = values.map(|to| to.display().to_string()).collect();
+    let to = recipients.into_iter().reduce(|all, to| format!("{all}, {to}"))?;
+    Some(format!("no mail goes to {to}; `tenure task logs` has the output, for as long as --keep says"))
+}
+
 /// Numbers the names of equal jobs. A job keeps the schedule that an earlier import of its crontab has made.
 pub(super) fn number(jobs: &mut [Planned], present: &BTreeMap<String, Schedule>) {
     let (mut taken, mut new) = (BTreeSet::new(), Vec::new());
@@ -92,11 +100,11 @@ fn home_of(user: Option<&String>) -> Option<OsString> {
 
 fn notes(job: &Job, user: Option<&String>) -> Vec<String> {
     let user = user.map(|user| format!("the job runs as the user of the node, also if that is not `{user}`"));
-    let mail = job.variable("MAILTO").map(|to| {
-        format!("no mail goes to {}; `tenure task logs` has the output, for as long as --keep says", to.display())
-    });
     let delay = job.variable("RANDOM_DELAY").map(|_| "RANDOM_DELAY has no effect".to_owned());
-    [user, mail, delay].into_iter().flatten().collect()
+    let input = job.input.as_ref().map(|_| {
+        r"as in cron, the command ends at `%`, and the rest is its input; write `\%` for a percent sign".to_owned()
+    });
+    [user, delay, input].into_iter().flatten().collect()
 }
 
 /// Returns the name of the job's program with a hash of the job.

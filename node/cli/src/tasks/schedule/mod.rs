@@ -1,9 +1,11 @@
 //! `tenure schedule`: tasks that the cluster submits again and again.
 
+mod changes;
 mod crontab;
 mod import;
 mod jobs;
 mod sources;
+mod view;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -14,17 +16,14 @@ use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::schedules;
-use api::types::{Document, Missed, NewSchedule, NewTask, Overlap, PageQuery, Schedule, ScheduleQuery, millis};
-use jiff::Timestamp;
+use api::types::{Missed, NewSchedule, NewTask, Overlap, ScheduleQuery, millis};
 use protocol::version::Version;
 use sdk::handler::exec::Order;
 use sdk::handler::word::Word;
-use serde_json::json;
 
+use self::view::{list, show, show_details};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
-use crate::shell::output::or_dash;
-use crate::shell::times;
 use crate::tasks::options::{TaskOptions, command_task, folder};
 
 /// The verbs under `schedule`.
@@ -36,6 +35,11 @@ pub enum Verb {
     Add(Box<Add>),
     /// List the schedules
     Ls,
+    /// Show a schedule with its command, its options and the state of its last task
+    Get {
+        /// Name of the schedule
+        name: String,
+    },
     /// Show the next dates of a schedule
     Next {
         /// Name of the schedule
@@ -67,7 +71,8 @@ pub enum Verb {
     /// Add a schedule for each job of a crontab
     ///
     /// As under cron, a job runs once at each date, in the home folder, whatever its exit code. A schedule has the name of
-    /// its program and a hash of its job, so the same file can be imported again. If a line is invalid, nothing is added.
+    /// its program and a hash of its job, so the same file can be imported again, with the same flags.
+    /// If a line is invalid, nothing is added.
     Import(Box<import::Args>),
 }
 
@@ -93,7 +98,7 @@ pub struct Add {
     /// Input of the task of this kind
     #[arg(long, value_name = "TEXT", requires = "kind", conflicts_with = "command")]
     payload: Option<String>,
-    /// Accept the schedule even if no live node has a handler for its kind
+    /// Accept the schedule even if no worker has a handler for its kind
     #[arg(long)]
     queue: bool,
     /// Run the command in this folder [default: the current one; where that is missing, a program from PATH runs in an
@@ -129,6 +134,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             show(&added, frame);
         }
         Verb::Ls => list(&cluster, frame).await?,
+        Verb::Get { name } => show_details(&cluster.fetch(schedules::GET.document().at(&name)).await?, output),
         Verb::Next { name, count } => {
             let schedule = cluster.call(schedules::GET.document(), &name, &ScheduleQuery { next: Some(count) }).await?;
             if output.is_json() {
@@ -199,55 +205,6 @@ impl Choices {
         let overlap = self.overlap.as_deref().map(Overlap::from);
         let missed = self.missed.as_deref().map(Missed::from);
         NewSchedule { overlap, missed, task, ..NewSchedule::default() }
-    }
-}
-
-async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
-    let mut list = frame.output.list("schedules", &["SCHEDULE", "DATES", "KIND", "NEXT", "IN", "LAST TASK", "SKIPPED"]);
-    let mut pages = cluster.pages(schedules::LIST.rows(), PageQuery::default(), u32::MAX);
-    while let Some(page) = pages.next().await? {
-        list.page(&page.schedules, |schedule| &schedule.name, |schedule| cells(schedule));
-    }
-    list.end(json!({}));
-    Ok(())
-}
-
-fn show(schedule: &Document<Schedule>, frame: &Frame) {
-    let output = &frame.output;
-    if output.is_json() {
-        return output.json(schedule);
-    }
-    match schedule.next.first() {
-        Some(next) => output.line(format!("{}  next: {next}", schedule.name)),
-        None => output.line(format!("{}  paused", schedule.name)),
-    }
-}
-
-fn cells(schedule: &Schedule) -> Vec<String> {
-    let every = schedule.every_ms.map(|every| format!("every {}", times::exact(every)));
-    let zone = schedule.zone.as_deref().unwrap_or_default();
-    let dates = schedule.cron.as_ref().map(|cron| format!("{cron} {zone}")).or(every);
-    let next = if schedule.is_paused { Some("paused") } else { schedule.next.first().map(String::as_str) };
-    let date = schedule.next.first().and_then(|date| date.parse().ok());
-    vec![
-        schedule.name.clone(),
-        or_dash(dates),
-        schedule.kind.clone(),
-        or_dash(next),
-        or_dash(date.map(|date| times::rounded(times::between(Timestamp::now(), date)))),
-        or_dash(schedule.last_task.as_ref()),
-        skipped(schedule),
-    ]
-}
-
-/// Returns the number of skipped dates with their reasons, such as `3 (2 overlap, 1 missed)`.
-fn skipped(schedule: &Schedule) -> String {
-    let by = schedule.skipped_by.unwrap_or_default();
-    let counts = [(by.overlap, "overlap"), (by.missed, "missed"), (by.draining, "draining")];
-    let reasons = counts.iter().filter(|(count, _)| *count > 0).map(|(count, reason)| format!("{count} {reason}"));
-    match reasons.collect::<Vec<_>>().join(", ") {
-        reasons if reasons.is_empty() => schedule.skipped.to_string(),
-        reasons => format!("{} ({reasons})", schedule.skipped),
     }
 }
 

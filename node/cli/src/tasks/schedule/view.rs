@@ -1,0 +1,114 @@
+//! Schedules as people read them: in a list, in one line, and with all details.
+
+use api::client::Cluster;
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::tasks::schedules;
+use api::types::{Document, PageQuery, Schedule, Task};
+use jiff::Timestamp;
+use serde_json::json;
+
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, Paint, or_dash};
+use crate::shell::times;
+use crate::tasks::description::options_in_words;
+use crate::tasks::states;
+
+pub(super) async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
+    let mut list = frame.output.list("schedules", COLUMNS);
+    let mut pages = cluster.pages(schedules::LIST.rows(), PageQuery::default(), u32::MAX);
+    while let Some(page) = pages.next().await? {
+        list.page(&page.schedules, |schedule| &schedule.name, |schedule| cells(schedule, &frame.output));
+    }
+    list.end(json!({}));
+    Ok(())
+}
+
+pub(super) fn show(schedule: &Document<Schedule>, frame: &Frame) {
+    let output = &frame.output;
+    if output.is_json() {
+        return output.json(schedule);
+    }
+    match schedule.next.first() {
+        Some(next) => output.line(format!("{}  next: {next}", schedule.name)),
+        None => output.line(format!("{}  paused", schedule.name)),
+    }
+}
+
+pub(super) fn show_details(schedule: &Document<Schedule>, output: &Output) {
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(schedule),
+        Format::Name => output.line(&schedule.name),
+        Format::Table | Format::Wide => {
+            for (name, value) in details(schedule, output) {
+                output.line(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
+            }
+        }
+    }
+}
+
+fn details(schedule: &Schedule, output: &Output) -> Vec<(&'static str, String)> {
+    let task = Task { tenant: schedule.tenant.clone(), ..Task::default() };
+    let all = [
+        ("schedule", Some(schedule.name.clone())),
+        ("dates", dates(schedule)),
+        ("kind", Some(schedule.kind.clone())),
+        ("command", schedule.command.clone()),
+        ("options", schedule.options.as_ref().map(|options| options_in_words(&task, options))),
+        ("overlap", Some(schedule.overlap.to_string())),
+        ("missed", Some(schedule.missed.to_string())),
+        ("crontab", schedule.crontab.clone().filter(|name| !name.is_empty())),
+        ("next", next(schedule)),
+        ("last date", schedule.last.clone()),
+        ("last task", last_task(schedule, output)),
+        ("skipped", Some(skipped(schedule))),
+    ];
+    all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+fn cells(schedule: &Schedule, output: &Output) -> Vec<String> {
+    let date = schedule.next.first().and_then(|date| date.parse().ok());
+    let command_max = if output.format() == Format::Wide { usize::MAX } else { COMMAND_MAX };
+    vec![
+        schedule.name.clone(),
+        or_dash(dates(schedule)),
+        schedule.kind.clone(),
+        or_dash(next(schedule)),
+        or_dash(date.map(|date| times::rounded(times::between(Timestamp::now(), date)))),
+        or_dash(last_task(schedule, output)),
+        skipped(schedule),
+        or_dash(schedule.command.as_ref().map(|command| parse::abridged(command, command_max))),
+    ]
+}
+
+fn dates(schedule: &Schedule) -> Option<String> {
+    let every = schedule.every_ms.map(|every| format!("every {}", times::exact(every)));
+    let zone = schedule.zone.as_deref().unwrap_or_default();
+    schedule.cron.as_ref().map(|cron| format!("{cron} {zone}")).or(every)
+}
+
+fn next(schedule: &Schedule) -> Option<String> {
+    if schedule.is_paused { Some("paused".to_owned()) } else { schedule.next.first().cloned() }
+}
+
+/// Returns the last task with its state if that is known, such as `t42 failed`.
+fn last_task(schedule: &Schedule, output: &Output) -> Option<String> {
+    let state = schedule.last_task_state.as_ref().map(|state| format!(" {}", states::painted(state, output)));
+    Some(format!("{}{}", schedule.last_task.as_ref()?, state.unwrap_or_default()))
+}
+
+/// Returns the number of skipped dates with their reasons, such as `3 (2 overlap, 1 missed)`.
+fn skipped(schedule: &Schedule) -> String {
+    let by = schedule.skipped_by.unwrap_or_default();
+    let counts = [(by.overlap, "overlap"), (by.missed, "missed"), (by.draining, "draining")];
+    let reasons = counts.iter().filter(|(count, _)| *count > 0).map(|(count, reason)| format!("{count} {reason}"));
+    match reasons.collect::<Vec<_>>().join(", ") {
+        reasons if reasons.is_empty() => schedule.skipped.to_string(),
+        reasons => format!("{} ({reasons})", schedule.skipped),
+    }
+}
+
+const COLUMNS: &[&str] = &["SCHEDULE", "DATES", "KIND", "NEXT", "IN", "LAST TASK", "SKIPPED", "COMMAND"];
+
+/// Maximum length of a command in the format `table`, in bytes.
+const COMMAND_MAX: usize = 60;
