@@ -35,5 +35,5 @@ pub(crate) fn membership(error: membership::StartError) -> StartError {
 /// Other nodes cannot reach this one at the address that they would be told.
 pub(crate) fn not_reachable(address: SocketAddr) -> Diagnostic {
     Diagnostic::new(Code::Config, membership::StartError::Unreachable(address).to_string())
-        .hint("keep --listen, and add that address with --advertise")
+        .hint("keep --listen, and set --advertise to the address at which other nodes reach this one")
 }

@@ -78,7 +78,7 @@ fn a_node_starts_with_the_settings_of_its_file() {
 fn an_address_that_cannot_work_is_refused_before_anything_is_written() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let data = folder.path().join("data");
-    for (address, hint) in [("nonsense", "HOST:PORT"), ("0.0.0.0:0", "add that address with --advertise")] {
+    for (address, hint) in [("nonsense", "HOST:PORT"), ("0.0.0.0:0", "set --advertise to the address")] {
         let flags = ["node", "--insecure", "--http=127.0.0.1:0", "--listen", address, "--data"];
         let refused = command(&flags, folder.path()).arg(&data).output().expect("the binary is there");
         assert_eq!(refused.status.code(), Some(2));
@@ -100,9 +100,9 @@ fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
     let labels: Vec<String> = (0..64).map(|number| format!("{number}=a")).collect();
     let gateway = "zookeeper = '127.0.0.1:0'";
     let refusals = [
-        ("cluster = ''", "a cluster's name has 1 to"),
+        ("cluster = ''", "a cluster's name must have 1 to"),
         ("ephemeral = true; data = 'kept'", "exclude each other"),
-        ("require-token = true", "tokens do not protect"),
+        ("require-token = true", "requires tokens also needs a secret"),
         ("https = true", "HTTPS needs a certificate"),
         ("listen = '0.0.0.0:0'", "not a loopback address"),
         ("listen = '0.0.0.0:0'; insecure = true", "other nodes cannot connect"),
@@ -118,7 +118,7 @@ fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
         ("secret = 'secret'; join-token = 'text'", "and a join token"),
         ("join-token = 'text'", "no join token in text"),
         ("tls-cert = 'text'", "needs --tls-key"),
-        ("tls-cert = 'text'; tls-key = 'text'; tls-ca = 'text'", "certificates alone"),
+        ("tls-cert = 'text'; tls-key = 'text'; tls-ca = 'text'", "certificates also needs a secret"),
         (&format!("label = 'name={long}'"), "is longer than"),
         (&format!("label = 'zone={long}'"), "has 300 bytes"),
         (&format!("label = {labels:?}"), "64 labels"),
@@ -222,7 +222,7 @@ fn a_setting_that_does_not_do_what_it_seems_to_is_named() {
         (&[], &["TENURE_TASK_LOG=64"], 0, "TENURE_TASK_LOG has no unit, so it means 64 bytes"),
         (&["--label=zone=a,zone=b"], &[], 0, "`zone=a` has no effect"),
         (&["--label=zone = a"], &[], 0, "write zone=a"),
-        (&["--node=127.0.0.1:7400"], &[], 0, "--join names the other nodes"),
+        (&["--node=127.0.0.1:7400"], &[], 0, "to name the other nodes, use --join"),
         (&[], &["TENURE_SECRET=photos.secret"], 0, "TENURE_SECRET_FILE"),
         (&[], &["TENURE_TLS_CA=ca.pem\r"], 2, "TENURE_TLS_CA needs --tls-cert"),
         (&[], &["TENURE_LOG=warning"], 2, "`warning` is none of the levels"),

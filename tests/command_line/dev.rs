@@ -73,7 +73,7 @@ fn a_dev_cluster_serves_http_at_the_given_port_unless_that_is_taken() {
     assert!(tenure(&["status", "--node", &address], folder.path()).status.success());
     // Three nodes do not fit at the last port, so nothing would listen there even if the address were accepted.
     let public = ("0.0.0.0:65535", "not a loopback address");
-    for (address, why) in [(address.as_str(), "port-in-use"), ("127.0.0.1:65535", "no 3 ports"), public] {
+    for (address, why) in [(address.as_str(), "port-in-use"), ("127.0.0.1:65535", "3 consecutive ports"), public] {
         let error = err(&tenure(&["dev", "--http", address], folder.path()));
         assert!(error.contains(why) && error.contains(address), "{error}");
     }

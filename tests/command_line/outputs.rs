@@ -288,7 +288,7 @@ fn a_command_has_as_long_to_end_as_its_session_allows() {
     assert_eq!(out(&output), "done");
     let refused = lock(&["--grace=10s"]);
     expect(&refused, 2);
-    for part in ["a session of 6s is too short for a grace period of 10s", "--grace=1900ms", "--ttl=30.3s"] {
+    for part in ["a session TTL of 6s is too short for a grace period of 10s", "--grace=1900ms", "--ttl=30.3s"] {
         assert!(err(&refused).contains(part), "{part} is not in {}", err(&refused));
     }
     expect(&lock(&["--ttl=200ms"]), 2);

@@ -99,7 +99,7 @@ class Values(unittest.TestCase):
             dumps(Fraction(1, 3))
         tenure.register_type(Fraction, Fraction.as_integer_ratio, lambda parts: Fraction(*parts))
         assert loads(dumps({"part": Fraction(1, 3)})) == {"part": Fraction(1, 3)}
-        with self.assertRaisesRegex(ValueError, "another type"):
+        with self.assertRaisesRegex(ValueError, "reserved or already registered"):
             tenure.register_type(complex, str, complex, name="uuid")
 
     def test_a_text_imports_no_module_and_makes_no_other_object(self) -> None:
@@ -179,7 +179,7 @@ class Arguments(unittest.TestCase):
         assert read(lambda a, b, c=1: 0, "[1, 2]") == [1, 2]
         assert read(lambda a, *, b=1: 0, "[1, 2]") == [[1, 2]]
         assert read(lambda a, b=1: 0, "[1, 2, 3]") == [[1, 2, 3]]
-        with self.assertRaisesRegex(ValueError, "may be one argument or 2"):
+        with self.assertRaisesRegex(ValueError, "could mean 1 or 2 arguments"):
             read(lambda a, b=1, c=2: 0, "[1, 2]")
 
 

@@ -143,7 +143,7 @@ pub fn name(text: &str) -> Result<String, String> {
 /// The message for the user.
 pub fn cluster(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > NAME_MAX {
-        return Err(format!("a cluster's name has 1 to {NAME_MAX} bytes, not {}", text.len()));
+        return Err(format!("a cluster's name must have 1 to {NAME_MAX} bytes, not {}", text.len()));
     }
     Ok(text.into())
 }

@@ -62,11 +62,12 @@ fn check_shell_syntax(folder: &Path, written: &Path) -> Result<(), String> {
         let part = part.to_string_lossy();
         if has_variable(&part) && !exists(&path) {
             return Err(format!(
-                "no shell replaces the variable in `{part}`; write its value, or create that name first"
+                "the variable in `{part}` is not expanded here; write its value, or create the path first if you mean \
+                 it literally"
             ));
         }
         if place == 0 && part.starts_with(['"', '\'']) && !exists(&path) {
-            return Err("no shell removes the quotes around this path; write it without them".to_owned());
+            return Err("the quotes would become part of this path; write it without them".to_owned());
         }
     }
     Ok(())

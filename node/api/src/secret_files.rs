@@ -19,8 +19,8 @@ pub fn open(cluster: &str, secret: Option<PathBuf>, tls: Option<TlsFiles>) -> Re
             }
             Ok(Some(keyring))
         }
-        (None, Some(_)) => Err(Diagnostic::new(Code::Config, "certificates alone do not protect a node")
-            .cause("its gossip is encrypted with a secret")
+        (None, Some(_)) => Err(Diagnostic::new(Code::Config, "a node with certificates also needs a secret")
+            .cause("gossip is encrypted with the secret, not with certificates")
             .hint("add --secret")),
         (None, None) => Ok(None),
     }

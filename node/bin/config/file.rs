@@ -262,7 +262,7 @@ mod tests {
             ("join = ['a:1']\nvoters = 9", "2:10", "`9` is not a value for `voters`: 9 is not in 1..=7", ""),
             ("profile = 'lam'", "1:11", "use one of dev, lan, wan", ""),
             ("label = [\n'a=b',\n'c']", "3:1", "`c` is not a label", ""),
-            ("data = '$HOME/data'", "1:8", "no shell replaces the variable in `$HOME`", ""),
+            ("data = '$HOME/data'", "1:8", "the variable in `$HOME` is not expanded", ""),
             ("data = ''", "1:8", "`` is not a value for `data`", ""),
             ("join = ['a:1',\n'b']", "2:1", "`b` is not a value for `join`: it has no port", ""),
             ("listen = '::1'", "1:10", "`::1` is not a value for `listen`: an IPv6 address needs brackets", ""),

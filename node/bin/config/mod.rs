@@ -71,7 +71,7 @@ pub(crate) fn run(verb: Verb, settings: Settings, output: &Output) -> Result<Exi
 /// Prints the settings, also those that the node would refuse: their sources show where the mistake is.
 fn show(flags: StartArgs, mut settings: Settings, output: &Output) -> Result<(), Diagnostic> {
     if flags.config.is_none() {
-        output.note("there is no configuration file: --config or TENURE_CONFIG names one");
+        output.note("no configuration file is in use; to use one, set --config or TENURE_CONFIG");
     }
     settings.overrule(flags.is_ephemeral(&settings.sources));
     let mut list = output.list("settings", &["KEY", "VALUE", "SOURCE"]);

@@ -336,7 +336,7 @@ fn refusal(error: &RecoveryError, args: &Args) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     let folder = args.data.display();
     match error {
-        RecoveryError::NoData(_) => diagnostic.hint("set the data folder of a node that is left with --data"),
+        RecoveryError::NoData(_) => diagnostic.hint("set --data to the data folder of a surviving node"),
         RecoveryError::Unrecoverable { why: Unrecoverable::Unreadable(_), .. } => diagnostic.hint(OTHER_FOLDER),
         RecoveryError::Unrecoverable { .. } => {
             diagnostic.hint("recover the folder of a voter; `tenure node ls` shows the roles while a node runs")

@@ -74,7 +74,9 @@ impl Disk {
 /// Returns the finding for a folder in which no file can be written.
 fn refused(folder: &str, error: &io::Error) -> Finding {
     let remedy = match error.kind() {
-        io::ErrorKind::PermissionDenied => "give the folder to the user of the node, and run this command as that user",
+        io::ErrorKind::PermissionDenied => {
+            "make the node's user the owner of the folder, and run this command as that user"
+        }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space",
         _ => "check that the disk is mounted, and that it works",
     };
@@ -156,7 +158,7 @@ pub(super) fn slow_writes(
     };
     Finding::new(level, "writes", what, value)
         .should_be(format!("below {:.0} ms and {:.0} ms", ms(MEDIAN_MAX), ms(timeout / 2)))
-        .remedy("use a local SSD, and no disk to which other programs write a lot")
+        .remedy("use a local SSD that other programs do not write to heavily")
 }
 
 fn judge_space(folder: &str, space: Space, quota: u64) -> Vec<Finding> {

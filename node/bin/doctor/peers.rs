@@ -53,7 +53,7 @@ async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> Peer {
         Err(error) => return Peer::Nameless(error.to_string()),
     };
     if found.is_empty() {
-        return Peer::Nameless("the name has no address".to_owned());
+        return Peer::Nameless("the host name does not resolve to an address".to_owned());
     }
     match timeout(CONNECT_MAX, TcpStream::connect(&found[..])).await {
         Ok(Ok(_)) => identify(address, client).await,

@@ -85,7 +85,7 @@ impl Ports {
 /// Returns the first address of `host:port`, which is the one that a node uses.
 async fn resolved(text: &str) -> io::Result<SocketAddr> {
     let found = lookup_host(text).await?.next();
-    found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
+    found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to an address"))
 }
 
 /// Converts the result of an attempt to listen, and closes the socket.

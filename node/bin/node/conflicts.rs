@@ -98,7 +98,7 @@ impl StartArgs {
         for (key, value) in &self.label {
             if let Some(earlier) = seen.insert(key, value).filter(|earlier| *earlier != value) {
                 let why = format!("the label `{key}={earlier}` has no effect, because `{key}={value}` follows it");
-                warnings.push(wrong(why).hint("a label has one value; use two names"));
+                warnings.push(wrong(why).hint("a label can have only one value; remove one, or use two label names"));
             }
             if key.trim() != key || value.trim() != value {
                 let why = format!("the blanks in the label `{key}={value}` are a part of its name or value");
@@ -129,8 +129,8 @@ fn without_unit(sources: &Sources) -> Vec<Diagnostic> {
 fn for_clients(sources: &Sources) -> impl Iterator<Item = Diagnostic> {
     sources.client_flags.iter().filter_map(|flag| {
         let similar = match flag.as_str() {
-            "node" | "context" => "--join names the other nodes",
-            "ca" => "--tls-ca names the authority of its certificate",
+            "node" | "context" => "to name the other nodes, use --join",
+            "ca" => "to set the node's certificate authority, use --tls-ca",
             "token-file" => "--join-token names the file with a join token",
             _ => return None,
         };
@@ -141,7 +141,9 @@ fn for_clients(sources: &Sources) -> impl Iterator<Item = Diagnostic> {
 /// Returns warnings about variables that are named like a flag whose variable has another name.
 fn misnamed_variables() -> impl Iterator<Item = Diagnostic> {
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    let warning = |name| wrong(format!("{name} has no effect")).hint(format!("name the file with {name}_FILE"));
+    let warning = |name| {
+        wrong(format!("{name} has no effect")).hint(format!("put the value in a file, and set {name}_FILE to its path"))
+    };
     ["TENURE_SECRET", "TENURE_JOIN_TOKEN"].into_iter().filter(is_set).map(warning)
 }
 

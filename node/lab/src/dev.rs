@@ -126,10 +126,12 @@ fn nodes(text: &str) -> Result<u8, String> {
 fn check_http(first: SocketAddr, nodes: u8) -> Result<(), Diagnostic> {
     if !first.ip().is_loopback() {
         let why = format!("{first} is not a loopback address, and this cluster runs the commands of any client");
-        return Err(Diagnostic::new(Code::Usage, why).hint("use 127.0.0.1; `tenure node` serves other machines"));
+        return Err(
+            Diagnostic::new(Code::Usage, why).hint("use 127.0.0.1; to serve other machines, run `tenure node` instead")
+        );
     }
     let Some(last) = first.port().checked_add(u16::from(nodes) - 1) else {
-        let why = format!("there are no {nodes} ports from {first} on");
+        let why = format!("{nodes} consecutive ports starting at {first} would go beyond port 65535");
         return Err(Diagnostic::new(Code::Usage, why).hint("choose a lower port"));
     };
     if first.port() == 0 {

@@ -29,11 +29,14 @@ pub fn decode(file: &[u8]) -> Result<Frame, String> {
     let is_frame = (info.width as usize, info.height as usize) == (WIDTH, HEIGHT)
         && (info.color_type, info.bit_depth) == (png::ColorType::Indexed, png::BitDepth::Eight);
     if !is_frame {
-        return Err(format!("a picture of {}x{}, not a frame", info.width, info.height));
+        return Err(format!(
+            "the picture ({}x{}) is not a frame: its size or color format is wrong",
+            info.width, info.height
+        ));
     }
     let mut pixels = vec![0; WIDTH * HEIGHT];
     reader.next_frame(&mut pixels).map_err(|error| format!("a damaged picture: {error}"))?;
-    Frame::from_pixels(pixels).ok_or_else(|| "a picture of another size".to_owned())
+    Frame::from_pixels(pixels).ok_or_else(|| "the picture does not have the size of a frame".to_owned())
 }
 
 /// Returns a sheet with all frames, at a quarter of their width and height, in rows of [`COLUMNS`]. The place of a

@@ -368,8 +368,8 @@ fn newest_holder(fence: Fence) -> String {
 fn limits_of_calls() -> String {
     let (calls, writes, replies) = (grouped(CALLS_MAX as u64), WAITING_MAX >> 20, MAX_REPLY_BYTES >> 20);
     format!(
-        "a client process may have {calls} calls, and {PUT_OFF_MAX} submissions that wait for capacity; the master takes \
-         {writes} MiB of waiting writes, and stores {replies} MiB of replies until their clients have them"
+        "the limits are {calls} calls in progress and {PUT_OFF_MAX} submissions waiting for capacity per client \
+         process, and {writes} MiB of waiting writes and {replies} MiB of replies not yet delivered on the master"
     )
 }
 

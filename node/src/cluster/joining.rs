@@ -261,7 +261,7 @@ async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Re
         let now = utc(unix_time());
         return Err(error
             .cause(format!("the certificate of a node is not valid by the clock of this machine, which shows {now}"))
-            .hint("set the clock: it may differ from those of the nodes by an hour at most; the token is not used"));
+            .hint("set this machine's clock to within an hour of the nodes' clocks; the token has not been used up"));
     }
     Err(error
         .cause(last)
@@ -284,7 +284,7 @@ fn read_token(path: &Path) -> Result<JoinToken, Diagnostic> {
     // A token instead of a path must not be repeated in an error.
     if line.is_err() && is_secret_text(path) {
         return Err(Diagnostic::new(Code::Config, "a join token on the command line is visible to other users")
-            .hint("write it into a file, and name the file"));
+            .hint("write the token into a file, and pass the path of that file"));
     }
     let line = line.map_err(|error| wrong(error.to_string()))?;
     let token = line.parse::<JoinToken>().map_err(|error| wrong(error.to_string()))?;
@@ -380,8 +380,11 @@ fn incomplete(file: Option<&Path>) -> Diagnostic {
 
 /// Returns the error for a data folder that belongs to a node with the secret.
 fn other_folder(folder: &Path) -> Diagnostic {
-    Diagnostic::new(Code::DataFolder, format!("the data folder {} belongs to a node without a token", folder.display()))
-        .hint("a worker needs a data folder of its own: choose another one with --data")
+    Diagnostic::new(
+        Code::DataFolder,
+        format!("the data folder {} belongs to a node that did not join with a token", folder.display()),
+    )
+    .hint("a worker needs a data folder of its own: choose another one with --data")
 }
 
 /// The path of standard input.

@@ -147,12 +147,11 @@ fn zookeeper(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
     let unready = |why: &str| Diagnostic::new(Code::NoQuorum, format!("ZooKeeper's clients are not served yet: {why}"));
     Some(match status.part {
         Part::Outside => unready("this node does not hold the log").hint(
-            "a master of release 0.4.0 or earlier gives the log only to voters, and none gives it to a node that has \
-             joined with a token; leave out --zookeeper if that is so",
+            "leave out --zookeeper if this node joined with a token, or if it is not a voter and the master runs \
+             release 0.4.0 or earlier: such a node does not receive the log",
         ),
-        _ if status.version < Version::TREE && status.has_caught_up => {
-            unready("the cluster version is below 3").hint("it rises when all nodes have release 0.3.0 or a later one")
-        }
+        _ if status.version < Version::TREE && status.has_caught_up => unready("the cluster version is below 3")
+            .hint("upgrade all nodes to release 0.3.0 or later to raise the cluster version"),
         _ => unready("this node is catching up with the log"),
     })
 }

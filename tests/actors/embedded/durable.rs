@@ -163,7 +163,7 @@ async fn a_state_is_upgraded_or_refused_and_never_reset() {
     let builder = || Node::builder("versions").data_dir(folder.path());
     let is_unreadable = |error| matches!(error, Error::Actor(ActorFailure::UnreadableState(_)));
     let twice = builder().actor(Puppet::default()).actor(Successor).start().await.unwrap_err();
-    assert!(twice.to_string().contains("used twice"), "{twice}");
+    assert!(twice.to_string().contains("registered twice"), "{twice}");
 
     let node = builder().actor(Puppet::default()).start().await.unwrap();
     for (key, sum) in [("good", 7.0), ("bad", -7.0)] {

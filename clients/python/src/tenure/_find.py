@@ -58,7 +58,7 @@ def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, 
     saved = _saved(context) if context or not listed else {}
     if "secret" in saved:
         raise _unusable(
-            "the context has the secret of the cluster, and Python needs a token",
+            "the context uses the cluster's secret, but the Python client needs a token",
             "create one with `tenure token new worker --role submitter > worker.token`, "
             "and save a context with --token-file and --ca",
         )
@@ -174,7 +174,7 @@ def parse_toml(text: str) -> dict[str, Any]:
         try:
             return tomllib.loads(text)
         except tomllib.TOMLDecodeError:
-            raise _unusable("the file with the contexts is not valid", "correct it, or delete it") from None
+            raise _unusable("the contexts file is not valid", "correct it, or delete it") from None
     return parse_simple_toml(text)
 
 
@@ -227,7 +227,7 @@ def _matched(pattern: re.Pattern[str], text: str, at: int) -> re.Match[str]:
     found = pattern.match(text, at)
     if found is None:
         line = text.count("\n", 0, at) + 1
-        raise _unusable(f"line {line} of the file with the contexts is not valid", "correct it, or delete the file")
+        raise _unusable(f"line {line} of the contexts file is not valid", "correct it, or delete the file")
     return found
 
 

@@ -89,7 +89,7 @@ class Actor:
         if once is not None:
             keep_ms = max(keep_ms, millis(KEEP if keep is None else keep))
         elif keep is not None:
-            raise Invalid("`keep` needs a once key", code="usage", hint="give `once`, too")
+            raise Invalid("`keep` can only be used with a once key", code="usage", hint="give `once`, too")
         new = {"message": message, "once": uuid.uuid4().hex if once is None else once, "keep_ms": keep_ms}
         # The cluster stores and limits this very text, so it is compact.
         body = json.dumps(new, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()

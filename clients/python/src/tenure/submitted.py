@@ -101,7 +101,7 @@ def call_of(
     """Return the call for the arguments of a method whose other named arguments are options."""
     if isinstance(kind, Call):
         if args or kwargs:
-            raise TypeError(f"a call has its arguments already, so it takes no others: {[*args, *kwargs]!r}")
+            raise TypeError(f"a Call already contains its arguments; remove the extra ones: {[*args, *kwargs]!r}")
         return kind
     if isinstance(kind, str) and kwargs:
         raise TypeError(f"`{next(iter(kwargs))}` is not an option; use tenure.Call to give `{kind}` named arguments")

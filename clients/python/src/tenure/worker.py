@@ -56,5 +56,5 @@ class Worker:
     def run(self) -> None:
         """Run tasks until :meth:`stop` is called from another thread or from a signal handler."""
         if modules.is_loading:
-            raise RuntimeError('a child imports this module, so run the worker under `if __name__ == "__main__":`')
+            raise RuntimeError('child processes import this module; run the worker under `if __name__ == "__main__":`')
         self._supervisor.run()

@@ -101,7 +101,7 @@ pub(super) fn is_private(uri: &Uri) -> bool {
 /// Checks the address of a node, as a user has written it.
 pub(super) fn check(node: &str) -> Result<(), String> {
     match node.strip_prefix(UNIX) {
-        Some("") => Err("it has no path".into()),
+        Some("") => Err("the socket path after `unix:` is missing".into()),
         Some(_) => Ok(()),
         None => address::check(node.strip_prefix(HTTPS).unwrap_or(node)),
     }

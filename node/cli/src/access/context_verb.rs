@@ -73,7 +73,8 @@ pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 fn given(frame: &Frame, secret: SecretArgs) -> Result<SavedContext, Diagnostic> {
     let nodes = frame.listed_nodes();
     if nodes.is_empty() {
-        return Err(Diagnostic::new(Code::Usage, "a context needs nodes").hint("add --node HOST:PORT"));
+        return Err(Diagnostic::new(Code::Usage, "a context needs the address of at least one node")
+            .hint("add --node HOST:PORT"));
     }
     Cluster::checked(nodes.clone(), "--node")?;
     let token = frame.credentials.token()?.filter(|_| secret.secret.is_none());

@@ -106,8 +106,8 @@ pub(crate) fn protect_stdout() -> Result<(), Diagnostic> {
         Ok(())
     };
     protect().map_err(|error| {
-        Diagnostic::new(Code::Config, format!("cannot hide the output from other users: {error}"))
-            .hint("write into a file of your own")
+        Diagnostic::new(Code::Config, format!("cannot make the output file unreadable for other users: {error}"))
+            .hint("redirect the output to a file that you own")
     })
 }
 

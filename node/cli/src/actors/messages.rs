@@ -77,7 +77,7 @@ impl Args {
             (false, _) => error,
             (true, Some(_)) => error.hint("repeat the command with the same --once; the message takes effect once"),
             (true, None) => {
-                error.hint("the actor may still handle the message; only one with --once is safe to repeat")
+                error.hint("the actor may still handle the message; a retry is safe only if it was sent with --once")
             }
         }
     }

@@ -174,7 +174,9 @@ async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> 
                 Diagnostic::new(Code::Timeout, format!("no cluster was created within {}", duration_text(timeout)));
             return Err(match status.waits_for {
                 Some(WaitsFor { why, hint: Some(hint), .. }) => late.cause(why).hint(hint),
-                _ => late.hint("run this command at the first node left in the join list, and read its log"),
+                _ => late.hint(
+                    "run this command at the first node of the join list that you do not leave out, and read its log",
+                ),
             });
         }
         tokio::time::sleep(POLL).await;

@@ -156,7 +156,7 @@ impl Guarded {
             }
             Err(error) if guardian.wait().await.map_err(failed)?.code() == Some(Exit::LOST.0.into()) => {
                 tracing::debug!(%error, "the guardian did not start the command");
-                Err(Diagnostic::new(Code::Lost, "the right ended before the command could start"))
+                Err(Diagnostic::new(Code::Lost, "the lock or other right was lost before the command could start"))
             }
             Err(error) => Err(failed(error)),
         }
@@ -183,8 +183,11 @@ impl Guarded {
     /// Waits until all processes of the command have ended. If the guardian was killed, kills the processes that are
     /// left. Cancellation safe.
     pub(crate) async fn ended(&mut self) -> Result<Ended, Diagnostic> {
-        let status =
-            self.guardian.wait().await.map_err(|error| wrong(&format!("cannot wait for the guardian: {error}")))?;
+        let status = self
+            .guardian
+            .wait()
+            .await
+            .map_err(|error| wrong(&format!("cannot wait for the process that supervises the command: {error}")))?;
         match status.code() {
             Some(code) => Ok(Ended::Guarded(u8::try_from(code).unwrap_or(1))),
             None => {
@@ -225,11 +228,11 @@ async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Resul
 
 /// Runs the guardian: starts the command, and waits until all of its processes have ended.
 pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
-    let failed = |error: std::io::Error| wrong(&format!("cannot guard a command: {error}"));
+    let failed = |error: std::io::Error| wrong(&format!("cannot supervise the command: {error}"));
     let adoption = Adoption::request().map_err(failed)?;
     let mut link = UnixStream::connect_addr(&address(&args.socket).map_err(failed)?).map_err(failed)?;
     let mut until = [0; 8];
-    link.read_exact(&mut until).map_err(|_| wrong("the process that started the guardian has ended"))?;
+    link.read_exact(&mut until).map_err(|_| wrong("cannot supervise the command: the parent process has ended"))?;
     let mut right = Right { until: Nanos(u64::from_be_bytes(until)), grace: args.grace, is_told: Arc::default() };
     if right.step(GuardPolicy::COMMAND).is_err() {
         return Ok(Exit::LOST);

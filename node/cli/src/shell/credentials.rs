@@ -109,7 +109,7 @@ fn read(file: &Path) -> Result<String, Diagnostic> {
         // A token instead of a path must not be repeated in an error.
         if is_secret_text(file) {
             return Diagnostic::new(Code::Config, "a token on the command line is visible to other users")
-                .hint("write it into a file, and name the file");
+                .hint("write the token into a file, and pass the path of that file");
         }
         unusable(error.to_string())
     })?;

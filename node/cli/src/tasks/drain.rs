@@ -46,7 +46,8 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
                 tasks(drained.running)
             );
             return Err(Diagnostic::new(Code::Timeout, why).hint(
-                "it gets no new tasks; repeat the command to wait, or take it back with `tenure worker undrain`",
+                "the worker gets no new tasks; repeat the command to keep waiting, or undo the drain with `tenure \
+                 worker undrain`",
             ));
         }
     }

@@ -47,7 +47,7 @@ pub struct Args {
     /// Run the task at most once; it ends as `lost` if its worker dies
     #[arg(long)]
     at_most_once: bool,
-    /// Accept the task even if no live node has a handler for its kind; it waits for such a node
+    /// Accept the task even if no worker has a handler for its kind; it waits for one
     #[arg(long)]
     queue: bool,
     /// Start the task on this date at the earliest: `02:00`, `2026-12-24 02:00`, or with an offset

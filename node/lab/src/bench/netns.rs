@@ -403,8 +403,12 @@ impl Lonely {
     async fn first_ack_after(&self, from: Instant) -> Result<Duration, Diagnostic> {
         let mut acks = self.acks.clone();
         let is_there = |acks: &Vec<Ack>| acks.iter().any(|ack| ack.begin >= from);
-        let late =
-            || Diagnostic::new(Code::Timeout, format!("no write {} s after the end of the fault", TIMEOUT.as_secs()));
+        let late = || {
+            Diagnostic::new(
+                Code::Timeout,
+                format!("no write succeeded within {} s after the end of the fault", TIMEOUT.as_secs()),
+            )
+        };
         let acks = tokio::time::timeout(TIMEOUT, acks.wait_for(is_there)).await.map_err(|_| late())?;
         let first = acks.map_err(|_| late())?.iter().find(|ack| ack.begin >= from).map(|ack| ack.end - from);
         first.ok_or_else(late)

@@ -103,7 +103,7 @@ impl Hosted {
             let refusal = |why: &str| Diagnostic::new(Code::Config, format!("cannot host {kind}: {why}"));
             kind.check().map_err(|why| refusal(&why.to_string()))?;
             if all[..index].iter().any(|earlier| earlier.kind == *kind) {
-                return Err(refusal("the name is used twice"));
+                return Err(refusal("this kind of actor is registered twice"));
             }
         }
         Ok(())

@@ -206,7 +206,10 @@ impl Facts {
         let Some(LimitWait { limits, one_per, running }) = &self.limits else { return Vec::new() };
         let key = one_per.as_ref().zip(*running).map(|(key, running)| {
             let key = key.escape_debug();
-            reason(ReasonCode::Limit, format!("{running} runs for `{key}`, and only one task at a time does"))
+            reason(
+                ReasonCode::Limit,
+                format!("{running} runs for `{key}`, and only one task per key may run at a time"),
+            )
         });
         let mut reasons: Vec<Reason> = key.into_iter().collect();
         for LimitView { name, limit, taken, started, renewed, .. } in limits {

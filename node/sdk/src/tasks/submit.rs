@@ -342,7 +342,9 @@ impl<T: 'static> IntoFuture for Submit<T> {
             let Self { client, spec, plan, decode } = self;
             let plans = plan.map(|plan| (0, plan)).into_iter().collect();
             let submitted = client.submit_planned_part(vec![spec?], plans).await?;
-            let first = submitted.first().ok_or_else(|| Error::Codec("the cluster recorded no task".into()))?;
+            let first = submitted
+                .first()
+                .ok_or_else(|| Error::Codec("the cluster's answer to the submission contains no task".into()))?;
             Ok(Handle { client, task: first.task, is_fresh: first.fresh, decode })
         })
     }

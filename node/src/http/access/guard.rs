@@ -26,7 +26,7 @@ pub(crate) async fn check(is_guarded: bool, request: Request, next: impl Next) -
     // RFC 9112, section 3.2.
     let hosts = request.headers().get_all(header::HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
-        let why = format!("the request has {hosts} headers `Host`");
+        let why = format!("the request has {hosts} `Host` headers");
         return Diagnostic::new(Code::Usage, why).hint("send exactly one `Host`").into_response();
     }
     if is_guarded && let Err(refusal) = judge(request.headers(), request.uri()) {

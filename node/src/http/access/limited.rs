@@ -167,5 +167,5 @@ pub(crate) fn denied(why: Forbidden) -> Error {
 }
 
 pub(crate) fn no_token() -> Error {
-    Error::Denied("this needs a token".to_owned())
+    Error::Denied("this request needs a token".to_owned())
 }

@@ -285,8 +285,11 @@ fn one_page(view: Result<RightView, Error>) -> Result<RightView, Diagnostic> {
     match view {
         Ok(view) if view.has_more => {
             let shown = view.holders.len();
-            Err(Diagnostic::new(Code::TooLarge, format!("too many holders for one event: it can show {shown}"))
-                .hint("poll with `after=REVISION&wait=30s`, and read further pages with `after_fence=FENCE`"))
+            Err(Diagnostic::new(
+                Code::TooLarge,
+                format!("too many holders to watch: an event can list at most {shown}"),
+            )
+            .hint("poll with `after=REVISION&wait=30s`, and read further pages with `after_fence=FENCE`"))
         }
         view => view.map_err(Diagnostic::from),
     }

@@ -96,7 +96,7 @@ fn document(key: &str, PathView { value, stat, access, children, next, .. }: Pat
 
 fn step(step: TreeTransactionStep) -> Result<TreeStep, Diagnostic> {
     if (step.set_access.is_some() && step.access.is_none()) || (step.create.is_some() && step.version.is_some()) {
-        return Err(malformed("`set_access` needs `access`, and `create` has no `version`".into()));
+        return Err(malformed("`set_access` needs `access`, and `create` must not have a `version`".into()));
     }
     let (value, access) = (value(step.value, step.value_encoding.as_ref())?, access(step.access)?);
     let (life, version) = (life(step.session.as_deref(), step.container, step.idle_ms)?, step.version);

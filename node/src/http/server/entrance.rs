@@ -76,7 +76,7 @@ async fn readable(request: Request, next: impl Next) -> Response {
         (true, false) => "query",
     };
     Diagnostic::new(Code::Usage, format!("the {what} is not valid UTF-8"))
-        .hint("encode the text as UTF-8, and then with percent signs")
+        .hint("encode the text as UTF-8, then percent-encode it")
         .into_response()
 }
 

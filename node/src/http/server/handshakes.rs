@@ -66,9 +66,9 @@ impl Handshakes {
             return self.https.accept(stream).await;
         }
         let why = Diagnostic::new(Code::Usage, ONLY_HTTPS).hint(
-            "use an address that begins with `https://`, and the authority of the cluster: `tenure secret authority`; \
-             on the machine of the node, root and its user can use `--node unix:PATH` with `http.sock` in its data \
-             folder, or with the path of `tenure node --http-socket`",
+            "use an address that begins with `https://`, and trust the certificate that `tenure secret authority` \
+             prints; on the node's machine, root and the node's user can also use `--node unix:PATH`, where PATH is \
+             `http.sock` in the data folder or the value of `tenure node --http-socket`",
         );
         stream.write_all(problem::unread(&why).as_bytes()).await?;
         stream.shutdown().await?;

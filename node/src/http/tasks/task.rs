@@ -54,7 +54,9 @@ async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask
     let spec = state.spec(task).await?;
     let payload = spec.payload.clone();
     let submitted = state.record(&headers, vec![spec], plans).await?;
-    let first = submitted.first().ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster recorded no task"))?;
+    let first = submitted
+        .first()
+        .ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task"))?;
     let status = if first.fresh { StatusCode::CREATED } else { StatusCode::OK };
     let id = first.task.to_string();
     let location = [("location", task::GET.path(&id))];
@@ -113,7 +115,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     if is_dead && stages.is_empty() {
         stages = TaskStage::ALL.into_iter().filter(|stage| stage.is_dead()).collect();
     } else if is_dead && !stages.iter().all(|stage| stage.is_dead()) {
-        return Err(Diagnostic::new(Code::Usage, "dead tasks are `failed` or `lost`, and have no other state"));
+        return Err(Diagnostic::new(Code::Usage, "`dead` can only be combined with the states `failed` and `lost`"));
     }
     let kind = query.kind.filter(|kind| !kind.is_empty());
     let client = state.client(&headers);

@@ -154,8 +154,8 @@ impl Builder {
             return Err(start::not_loopback(&why));
         }
         if self.needs_token {
-            return Err(wrong("tokens do not protect a node without a secret".to_owned())
-                .cause(format!("every user of this machine could connect to {listen}, like another node"))
+            return Err(wrong("a node that requires tokens also needs a secret".to_owned())
+                .cause(format!("without one, any user of this machine could connect to {listen} as a node"))
                 .hint("create a secret with `tenure secret new > FILE`, and name the file with --secret"));
         }
         unprotected("advertised", reached)?;
@@ -204,7 +204,7 @@ impl Builder {
                     .hint("leave out --secret, or --join-token"))
             }
             (Some(_), Some(folder), None) => {
-                let why = format!("the data folder {} belongs to a worker without the secret", folder.display());
+                let why = format!("the data folder {} belongs to a worker that joined with a token", folder.display());
                 Err(Diagnostic::new(Code::DataFolder, why)
                     .hint("choose another folder with --data, or leave out --secret"))
             }
@@ -292,7 +292,7 @@ fn check_distinct(settings: &[(&str, Option<SocketAddr>)]) -> Result<(), Diagnos
             |other: SocketAddr| other.port() == at.port() && (other == at || covers(at, other) || covers(other, at));
         if let Some((other, _)) = fixed.clone().take(place).find(|(_, other)| is_same(*other)) {
             return Err(wrong(format!("the {other} address and the {name} address have the same port, {}", at.port()))
-                .hint("choose a port of its own for each"));
+                .hint("use a different port for each address"));
         }
     }
     Ok(())
@@ -343,7 +343,7 @@ fn resolve(what: &str, text: &str) -> Result<SocketAddr, Diagnostic> {
     };
     parse::address(text).map_err(|why| wrong(why, WRITE_ADDRESS))?;
     let mut found = text.to_socket_addrs().map_err(|error| wrong(error.to_string(), CORRECT_NAME))?;
-    found.next().ok_or_else(|| wrong("the name has no address".to_owned(), CORRECT_NAME))
+    found.next().ok_or_else(|| wrong("the host name does not resolve to an address".to_owned(), CORRECT_NAME))
 }
 
 /// Hint for a name without an address.

@@ -32,7 +32,8 @@ impl Builder {
         }
         let task_logs::Limits { attempt, node } = self.task_logs;
         if attempt > node && attempt != task_logs::Limits::default().attempt {
-            let why = format!("one attempt cannot keep {attempt} bytes of output: all attempts together keep {node}");
+            let why =
+                format!("the output limit for one attempt ({attempt} bytes) exceeds that for all attempts ({node})");
             doubt(why, "raise the limit for all attempts");
         }
         doubts
@@ -51,7 +52,7 @@ mod tests {
             (plain().https(), "no HTTP address"),
             (plain().http("127.0.0.1:0").advertise_http("0.0.0.0:80"), "cannot connect"),
             (plain().voters(4), "4 voters"),
-            (plain().task_logs(2 << 30, 1 << 30), "cannot keep"),
+            (plain().task_logs(2 << 30, 1 << 30), "output limit for one attempt"),
         ] {
             let doubts = builder.doubts();
             assert!(doubts.len() == 1 && doubts[0].message.contains(said), "{said}: {doubts:?}");

@@ -100,7 +100,7 @@ class Parameters:
             return [value]
         if len(value) == count or not self._takes(1):
             return value
-        raise ValueError(f'the list may be one argument or {len(value)}; send {{"{TAG}": "call", "args": […]}}')
+        raise ValueError(f'the list could mean 1 or {len(value)} arguments; send {{"{TAG}": "call", "args": […]}}')
 
     def _takes(self, count: int) -> bool:
         try:

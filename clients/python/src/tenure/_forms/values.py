@@ -48,7 +48,7 @@ def register_type(
     new = _Type(name or _name_of(cls), encode, decode)
     others = [other for other, known in _BY_CLASS.items() if known.name == new.name]
     if new.name in _RESERVED or any(_name_of(other) != _name_of(cls) for other in others):
-        raise ValueError(f"another type has the name `{new.name}`")
+        raise ValueError(f"the type name `{new.name}` is reserved or already registered; choose another `name`")
     _BY_CLASS[cls] = _BY_NAME[new.name] = new
 
 

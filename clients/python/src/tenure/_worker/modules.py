@@ -73,5 +73,5 @@ def _import(name: str) -> ModuleType:
     module = importlib.import_module(file[: -len(".py")])
     imported = getattr(module, "__file__", None) or "a module of Python"
     if os.path.realpath(imported) != os.path.realpath(name):
-        raise Unusable(f"{name} has the same name as {imported}; give the name of its module, with the package")
+        raise Unusable(f"{name} has the same name as {imported}; rename it, or give it as package.module")
     return module

@@ -35,10 +35,10 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let result =
         run_under(frame, RightId::new(RightKind::Lock, args.name), claim, wait, args.under, &Ending::Release).await;
     result.map_err(|error| match error.code {
-        Code::Held if wait.is_zero() => error.hint("--wait waits until the lock is free"),
+        Code::Held if wait.is_zero() => error.hint("add --wait to wait until the lock is free"),
         Code::Held => error
             .cause(format!("it was not released within {}", parse::duration_text(wait)))
-            .hint("--wait without a time waits until the lock is free"),
+            .hint("use --wait without a duration to wait until the lock is free"),
         _ => error,
     })
 }

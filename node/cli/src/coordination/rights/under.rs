@@ -58,11 +58,11 @@ fn grace_within(asked: Option<Duration>, ttl: Duration) -> Result<Duration, Diag
     let most = (ttl / 3).saturating_sub(margin);
     let grace = asked.unwrap_or((ttl / 6).min(GRACE).min(most));
     if most.is_zero() {
-        let why = format!("a session of {ttl:?} is too short to stop a command in time");
+        let why = format!("a session TTL of {ttl:?} is too short to stop a command in time");
         return Err(Diagnostic::new(Code::Usage, why).hint("use --ttl=1s or more"));
     }
     if grace > most {
-        let why = format!("a session of {ttl:?} is too short for a grace period of {grace:?}");
+        let why = format!("a session TTL of {ttl:?} is too short for a grace period of {grace:?}");
         let enough = grace.saturating_add(margin).saturating_mul(3);
         let hint = format!("use --grace={}ms or less, or --ttl={enough:?} or more", most.as_millis());
         return Err(Diagnostic::new(Code::Usage, why).hint(hint));

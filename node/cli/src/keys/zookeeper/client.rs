@@ -209,8 +209,8 @@ fn silent(address: &str) -> Diagnostic {
 
 fn broken(address: &str, why: impl std::fmt::Display) -> Diagnostic {
     Diagnostic::new(Code::Unreachable, format!("cannot talk to ZooKeeper at {address}: {why}")).hint(format!(
-        "check that it is the port for clients, and that the server has a quorum: send `srvr` to {address}. \
-         A port with TLS needs its authority, and perhaps a certificate"
+        "check that this is ZooKeeper's client port, and that the server has a quorum: send `srvr` to {address}. For \
+         a TLS port, give its certificate authority, and a client certificate if it requires one"
     ))
 }
 

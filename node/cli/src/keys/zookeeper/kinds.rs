@@ -120,7 +120,7 @@ struct Fields<R>(R);
 impl<R: Read> Fields<R> {
     fn header(&mut self, magic: &[u8; 4]) -> io::Result<()> {
         let (found, _version_and_database) = (self.array::<4>()?, self.array::<12>()?);
-        if found == *magic { Ok(()) } else { Err(io::Error::other("it is not a file of ZooKeeper")) }
+        if found == *magic { Ok(()) } else { Err(io::Error::other("it is not a ZooKeeper data file")) }
     }
 
     fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
@@ -139,7 +139,7 @@ impl<R: Read> Fields<R> {
     fn bytes(&mut self) -> io::Result<Vec<u8>> {
         let len = usize::try_from(self.int()?).unwrap_or_default();
         if len > FIELD_MAX {
-            return Err(io::Error::other(format!("a field claims {len} bytes")));
+            return Err(io::Error::other(format!("a field has an invalid length of {len} bytes")));
         }
         let mut bytes = vec![0; len];
         self.0.read_exact(&mut bytes).map(|()| bytes)

@@ -107,7 +107,7 @@ impl Place {
             self.tls_cert.clone().zip(self.tls_key.clone()).map(|(certificate, key)| KeyFiles { certificate, key });
         let tls = self.tls_ca.as_deref().map(|authorities| PortClient::open(authorities, own.as_ref())).transpose();
         let tls = tls.map_err(|error| Diagnostic::new(Code::Usage, error.to_string()))?;
-        let mut opened = Err(Diagnostic::new(Code::Usage, "no server of ZooKeeper was named"));
+        let mut opened = Err(Diagnostic::new(Code::Usage, "no ZooKeeper server was given"));
         for server in parse::list(&self.servers) {
             parse::address(server).map_err(|why| {
                 Diagnostic::new(Code::Usage, format!("the address `{server}` cannot be used: {why}"))
@@ -152,7 +152,8 @@ impl Copied {
 /// Parses a path, and returns its key.
 fn key(path: &str) -> Result<String, String> {
     let key = path.strip_prefix('/').map(|key| key.trim_end_matches('/'));
-    let key = key.filter(|key| is_path(key)).ok_or("a path begins with a slash, like /app/config")?;
+    let key =
+        key.filter(|key| is_path(key)).ok_or("expected a valid path that begins with a slash, like /app/config")?;
     if key.split('/').next() == Some(SYSTEM) {
         Err("/zookeeper is reserved for ZooKeeper itself, and cannot be copied".into())
     } else {

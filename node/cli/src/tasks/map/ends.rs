@@ -35,7 +35,9 @@ impl Ends {
     pub(super) async fn of(&self, task: &str) -> Result<Task, Diagnostic> {
         let (waiter, ended) = oneshot::channel();
         let _ = self.waiters.send((task.to_owned(), waiter));
-        ended.await.unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "the wait for the tasks has ended")))
+        ended.await.unwrap_or_else(|_| {
+            Err(Diagnostic::new(Code::Internal, "waiting for the results of the tasks stopped unexpectedly"))
+        })
     }
 }
 

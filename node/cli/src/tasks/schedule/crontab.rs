@@ -94,9 +94,7 @@ fn job(line: usize, text: &[u8], form: Form, variables: &BTreeMap<String, OsStri
     // In cronie, a dash in front keeps a job out of the system's log.
     let mut rest = text.strip_prefix(b"-").unwrap_or(text);
     if rest.starts_with(b"@reboot") {
-        return Err(
-            "`@reboot` has no date, and nodes start at different times; start such a command with the node".into()
-        );
+        return Err("`@reboot` cannot become a schedule; run this command from the service that starts the node".into());
     }
     let count = if rest.starts_with(b"@") { 1 } else { 5 };
     let fields: Option<Vec<String>> = (0..count).map(|_| take_word(&mut rest)).collect();

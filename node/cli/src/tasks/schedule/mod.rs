@@ -214,9 +214,8 @@ fn own_zone(given: Option<&str>) -> Result<String, Diagnostic> {
     match given {
         Some(name) if api::zones::find(name).is_some() => Ok(name.to_owned()),
         Some(name) => Err(refusal(format!("`{}` is not a time zone", name.escape_debug()))),
-        None => api::zones::of_this_machine().ok_or_else(|| {
-            refusal("the time zone of this machine has no name that the nodes could look up".to_owned())
-        }),
+        None => api::zones::of_this_machine()
+            .ok_or_else(|| refusal("cannot find the IANA name of this machine's time zone".to_owned())),
     }
 }
 

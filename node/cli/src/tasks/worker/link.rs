@@ -196,7 +196,9 @@ impl Link {
     async fn send<A: DeserializeOwned>(&self, request: Request<A>, wait: Duration) -> Result<A, Diagnostic> {
         let mut place = self.place.subscribe();
         let (node, cluster) = (place.borrow().node.clone(), self.cluster.waiting(wait));
-        let moving = || Diagnostic::new(Code::Unreachable, format!("the worker leaves the node at {node}"));
+        let moving = || {
+            Diagnostic::new(Code::Unreachable, format!("the worker is moving from the node at {node} to another one"))
+        };
         tokio::select! {
             biased;
             _ = place.changed() => Err(moving()),

@@ -111,13 +111,14 @@ impl From<Error> for Diagnostic {
         let message = error.to_string();
         match error {
             Error::Stale { .. } => Self::new(Code::Fenced, message)
-                .hint("a later holder has the right, and nothing was written: stop, and claim the right again"),
+                .hint("nothing was written: a newer holder took over; stop, and claim the lock or other right again"),
             Error::Unreadable(_) => Self::new(Code::DataFolder, message).hint(
-                "claim the right again, and write its fence, a number, into the file: it keeps out earlier holders",
+                "claim the lock or other right again, and write the new fence number into the file to keep out \
+                 earlier holders",
             ),
             Error::Io { .. } => Self::new(Code::DataFolder, message),
             Error::HardLinks { .. } => {
-                Self::new(Code::DataFolder, message).hint("replace its other names by symbolic links, or by copies")
+                Self::new(Code::DataFolder, message).hint("replace the other hard links with symbolic links or copies")
             }
         }
     }

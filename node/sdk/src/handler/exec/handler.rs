@@ -263,8 +263,8 @@ impl Files {
             return Ok(());
         }
         Err(TaskError::retry(
-            "files beside TENURE_EFFECTS were emptied or removed, as happens to large ones when the node's disk is short \
-             of space: keep them elsewhere",
+            "files in the folder of TENURE_EFFECTS were emptied or removed; the node does this to large files when \
+             its disk is short of space, so keep them elsewhere",
         ))
     }
 

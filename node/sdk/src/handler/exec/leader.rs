@@ -53,7 +53,7 @@ impl Leader {
             Err(error) => {
                 let _ = killpg(id, Signal::SIGKILL);
                 collect(id, janitor.as_deref());
-                Err(io::Error::other(format!("it cannot be watched: {error}")))
+                Err(io::Error::other(format!("its process cannot be monitored: {error}")))
             }
         }
     }

@@ -125,7 +125,7 @@ async fn greet(stream: &mut UnixStream) -> io::Result<()> {
     stream.write_all(&greeting).await?;
     let mut echo = [0; GREETING];
     stream.read_exact(&mut echo).await?;
-    if echo == greeting { Ok(()) } else { Err(io::Error::other("the process did not return the greeting")) }
+    if echo == greeting { Ok(()) } else { Err(io::Error::other("the process sent an invalid handshake reply")) }
 }
 
 /// Reads messages until the process closes the socket or sends an invalid one.
@@ -169,8 +169,10 @@ impl Process {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the process belongs to another user"));
         }
         // A process in another pid namespace has no id here.
-        let id =
-            credentials.pid().filter(|&id| id > 0).ok_or_else(|| io::Error::other("the process has no id here"))?;
+        let id = credentials
+            .pid()
+            .filter(|&id| id > 0)
+            .ok_or_else(|| io::Error::other("the process id is not visible in the node's PID namespace"))?;
         Self::numbered(id)
     }
 
@@ -247,7 +249,7 @@ impl Named {
     /// not, both have ended.
     fn add(&mut self, other: u32) -> io::Result<()> {
         if self.others.len() >= OTHERS_MAX {
-            return Err(io::Error::other("the process names too many others"));
+            return Err(io::Error::other("the process registered too many other processes to watch"));
         }
         let id = i32::try_from(other).map_err(|_| io::Error::other("invalid process id"))?;
         match Process::numbered(id) {

@@ -175,7 +175,7 @@ fn a_task_waits_for_its_limits() {
     let mailer = limit("mailer", Limit { at_once: None, rate }, 1, 100);
     let wait = LimitWait { limits: vec![ceph, mailer], one_per: Some("customer-17".into()), running: Some(TaskId(5)) };
     facts.limits = Some(wait.clone());
-    let key = "t5 runs for `customer-17`, and only one task at a time does";
+    let key = "t5 runs for `customer-17`, and only one task per key may run at a time";
     let mailer = "limit `mailer`: 100 of 100 starts in 60s are used; more follow in 12.0s";
     check(&facts, &[("limit", key), ("limit", "limit `ceph`: 5 of 5 running"), ("limit", mailer)]);
     let mut limits = wait.limits;
