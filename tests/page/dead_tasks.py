@@ -23,6 +23,8 @@ def check(browser: Browser, node: str) -> None:
     replay(browser, node, tasks)
     merge_lost_tasks(browser)
     filter_events(browser, node, tasks[0])
+    replay_cancelled(browser, node, tasks[0])
+    assert post(node, "/v1/tasks:purge", kind=KIND)["purged"] == 349
     browser.check_console("/v1/tasks:replay")
 
 
@@ -42,7 +44,15 @@ def replay(browser: Browser, node: str, tasks: list[str]) -> None:
     browser.run("held.pop()(); held = null")
     browser.expect("✓ 149 of 150 tasks replayed; 1 no longer on record", within="#notice")
     assert not send(node, "GET", f"/v1/tasks?dead&kind={KIND}")["tasks"]
-    assert post(node, "/v1/tasks:purge", kind=KIND)["purged"] == 349
+
+
+def replay_cancelled(browser: Browser, node: str, dead: str) -> None:
+    """A replay that came too early is cancelled, and replayed itself."""
+    task = send(node, "GET", f"/v1/tasks/{dead}")["replay"]
+    post(node, f"/v1/tasks/{task}/cancel")
+    browser.go(f"tasks/{task}")
+    browser.click("Replay the task")
+    browser.expect("replayed as")
 
 
 def merge_lost_tasks(browser: Browser) -> None:

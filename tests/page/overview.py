@@ -8,7 +8,7 @@ import signal
 from typing import Any
 
 from browser import Browser
-from cluster import Cluster, frozen, post
+from cluster import Cluster, frozen, post, send
 
 # The page must continue within this time after the death of its node, in seconds.
 FAILOVER = 3.0
@@ -16,6 +16,7 @@ FAILOVER = 3.0
 
 def check(browser: Browser, node: str) -> None:
     problem(browser, node)
+    skipping_schedule(browser, node)
     charts(browser)
     unchecked(browser)
     # A node without the log may have no list of voters.
@@ -35,6 +36,17 @@ def problem(browser: Browser, node: str) -> None:
     browser.run("document.querySelector('#problems [href*=transcode]').click()")
     browser.click(task)
     browser.expect("Why it waits")
+
+
+def skipping_schedule(browser: Browser, node: str) -> None:
+    """A schedule that skips leads to its command, and to the task that holds it up."""
+    task = {"kind": "exec", "payload": {"command": ["make", "report"]}, "needs": {"printer": "yes"}}
+    send(node, "PUT", "/v1/schedules/stuck", json.dumps({"every_ms": 1000, "task": task}).encode())
+    browser.go("overview")
+    browser.expect("skipped a run", "printer=yes", within="#problems")
+    browser.run("document.querySelector('#problems [href*=schedules]').click()")
+    browser.expect("make report", "waiting")
+    send(node, "DELETE", "/v1/schedules/stuck")
 
 
 def charts(browser: Browser) -> None:
