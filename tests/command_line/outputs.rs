@@ -224,7 +224,7 @@ fn bytes_arrive_as_they_were_given() {
     let (first, same, other) = (submit("1"), submit("1"), submit("2"));
     expect(&first, 0);
     assert_eq!((&same.stdout, err(&same)), (&first.stdout, String::new()));
-    assert!(other.stdout == first.stdout && err(&other).contains("first payload counts"), "{}", err(&other));
+    assert!(other.stdout == first.stdout && err(&other).contains("first input counts"), "{}", err(&other));
 
     // An unknown task does not end the wait for another one, and a hint repeats the given options.
     let waited = ask(&cluster, &["task", "wait", "t999999", &out(&first)]);

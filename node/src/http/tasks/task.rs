@@ -61,7 +61,7 @@ async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask
     let id = first.task.to_string();
     let location = [("location", task::GET.path(&id))];
     let is_other = state.payloads.differ(*first, &payload);
-    let note = is_other.then(|| format!("task {id} has this once key: its first payload counts, this one is ignored"));
+    let note = is_other.then(|| format!("task {id} has this once key: its first input counts, this one is ignored"));
     let recorded = Recorded { schema: Schema, id, fresh: first.fresh, once_key, note };
     Ok(Reply::new(recorded).status(status).headers(location))
 }
