@@ -60,13 +60,18 @@ impl Tasks {
         for (need, queue) in queues.by_ref().take(VISITED_MAX) {
             demands.add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
         }
+        // A task under a limit, like that of a schedule, enters no queue while no worker can run it.
+        let mut blocked = self.permits.blocked(prefix);
+        for (need, task) in blocked.by_ref().take(VISITED_MAX) {
+            demands.add(need, 1, task);
+        }
         for task in self.returned.iter().take(RETURNED_MAX) {
             let need = self.records[task].record().need();
             if need.kind.starts_with(prefix) {
                 demands.add(&need, 1, *task);
             }
         }
-        demands.is_cut |= queues.next().is_some() || self.returned.len() > RETURNED_MAX;
+        demands.is_cut |= queues.next().is_some() || blocked.next().is_some() || self.returned.len() > RETURNED_MAX;
         demands
     }
 }
@@ -97,7 +102,7 @@ impl Demands {
     }
 }
 
-/// The number of queues, and of schedules, that one survey visits.
+/// The number of queues, of tasks under limits, and of schedules, that one survey visits.
 const VISITED_MAX: usize = 16_384;
 
 /// The number of tasks between two attempts that one survey visits. Each record has to be decoded.

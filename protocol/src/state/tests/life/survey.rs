@@ -25,6 +25,16 @@ fn new_tasks_and_retries_with_the_same_labels_are_one_demand() {
 }
 
 #[test]
+fn a_task_under_a_limit_is_a_demand_although_it_gets_no_permit() {
+    let mut world = World::dated();
+    let tasks = ["a", "b"].map(|kind| world.submit_with(needing(kind, "east"), keyed()));
+    world.expire();
+    let examples = |prefix| Vec::from_iter(world.survey(prefix).demands.iter().map(|found| found.example));
+    assert_eq!(examples(""), tasks);
+    assert_eq!(examples("b"), tasks[1..]);
+}
+
+#[test]
 fn a_survey_of_very_many_labels_says_that_it_is_cut() {
     let mut world = World::dated();
     for batch in 0..10 {

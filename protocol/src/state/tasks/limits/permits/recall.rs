@@ -64,6 +64,12 @@ impl Recalls {
 }
 
 impl Permits {
+    /// Returns the tasks that are in no line because their need is blocked, of the kinds that begin with the prefix.
+    pub(in crate::state::tasks) fn blocked<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Need, TaskId)> {
+        let later = self.recalls.paused.range((Arc::new(Need::first_with((prefix, None))), TaskId(0))..);
+        later.map(|(need, task)| (&**need, *task)).take_while(move |(need, _)| need.kind.starts_with(prefix))
+    }
+
     /// Records whether this kind of task is paused.
     pub(in crate::state::tasks) fn pause(&mut self, kind: &str, is_paused: bool) {
         self.change_needs(|needs| needs.pause(kind, is_paused));
