@@ -583,13 +583,19 @@ fn raw<'de, D: Deserializer<'de>>(source: D) -> Result<Option<Box<RawValue>>, D:
 
 impl From<&state::TaskState> for TaskState {
     fn from(state: &state::TaskState) -> Self {
-        match state {
-            state::TaskState::Pending { .. } => Self::Pending,
-            state::TaskState::Assigned { .. } => Self::Assigned,
-            state::TaskState::Done { .. } => Self::Done,
-            state::TaskState::Failed { .. } => Self::Failed,
-            state::TaskState::Cancelled { .. } => Self::Cancelled,
-            state::TaskState::Lost { .. } => Self::Lost,
+        state.stage().into()
+    }
+}
+
+impl From<state::TaskStage> for TaskState {
+    fn from(stage: state::TaskStage) -> Self {
+        match stage {
+            state::TaskStage::Pending => Self::Pending,
+            state::TaskStage::Assigned => Self::Assigned,
+            state::TaskStage::Done => Self::Done,
+            state::TaskStage::Failed => Self::Failed,
+            state::TaskStage::Cancelled => Self::Cancelled,
+            state::TaskStage::Lost => Self::Lost,
         }
     }
 }

@@ -6,15 +6,13 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
 use api::pages::PageQuery;
 use api::tasks::schedules::{self, ScheduleQuery};
-use api::types::{
-    Missed, NewSchedule, Overlap, Schedule, Schedules, Schema, StartedTask, TaskOptions, TaskState, millis,
-};
+use api::types::{Missed, NewSchedule, Overlap, Schedule, Schedules, Schema, StartedTask, TaskOptions, millis};
 use axum::http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::UnixTime;
 use protocol::access::ClientRole;
-use protocol::state::{self, Query, ScheduleView, Skips, TaskPlan, TaskSpec, TaskStage, Timing};
+use protocol::state::{self, Query, ScheduleView, Skips, TaskPlan, TaskSpec, Timing};
 use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -100,20 +98,9 @@ async fn add_last_states(
     let found = state.answer(client.describe(&tasks)).await?;
     for (schedule, task) in schedules.iter_mut().filter(|schedule| schedule.last_task.is_some()).zip(found) {
         let visible = task.filter(|task| admission::covers(&task.spec.kind));
-        schedule.last_task_state = visible.map(|task| task_state(task.stage));
+        schedule.last_task_state = visible.map(|task| task.stage.into());
     }
     Ok(())
-}
-
-fn task_state(stage: TaskStage) -> TaskState {
-    match stage {
-        TaskStage::Pending => TaskState::Pending,
-        TaskStage::Assigned => TaskState::Assigned,
-        TaskStage::Done => TaskState::Done,
-        TaskStage::Failed => TaskState::Failed,
-        TaskStage::Cancelled => TaskState::Cancelled,
-        TaskStage::Lost => TaskState::Lost,
-    }
 }
 
 /// Adds the reasons to the schedules that have skipped dates, if the cluster counts them.
