@@ -31,6 +31,7 @@ pub mod routes;
 pub mod secret_files;
 pub mod signpost;
 pub mod tasks;
+pub mod text;
 pub mod trace_context;
 pub mod types;
 pub mod zones;

@@ -44,21 +44,6 @@ pub fn duration_text(duration: Duration) -> String {
     parts.chain((rest_ms > 0).then(|| format!("{}s", rest_ms as f64 / 1000.0))).collect()
 }
 
-/// Returns a word as a shell accepts it, in quotes if necessary.
-pub fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@%+=".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
-}
-
-/// Returns at most this many bytes of a text, followed by `...` if there are more.
-pub fn abridged(text: &str, bytes: usize) -> String {
-    if text.len() > bytes { format!("{}...", &text[..text.floor_char_boundary(bytes)]) } else { text.to_owned() }
-}
-
 /// Parses a date: `2026-12-24 02:00`, `2026-12-24T02:00+01:00`, or a time of day. `02:00` means the next time that a clock
 /// shows it. Without an offset, the date is in the time zone of this machine.
 ///

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::task::NewTask;
 use crate::endpoint::{Body, Name};
 use crate::pages::PageQuery;
-use crate::parse::{abridged, quoted};
+use crate::text::{quoted, truncated};
 use crate::types::{Schema, TaskOptions, TaskState};
 
 endpoints! {
@@ -157,7 +157,7 @@ impl Schedule {
     /// Returns the field `command` for a program and its arguments.
     pub fn command_line(words: impl Iterator<Item = impl AsRef<OsStr>>) -> String {
         let words: Vec<_> = words.map(|word| quoted(&word.as_ref().to_string_lossy())).collect();
-        abridged(&words.join(" "), Self::COMMAND_MAX)
+        truncated(&words.join(" "), Self::COMMAND_MAX)
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::escaping;
-pub use api::parse::quoted;
+pub use api::text::quoted;
 use api::types::{Encoded, Encoding, coded, encoded};
 use protocol::wire::MAX_VALUE;
 
@@ -86,12 +86,6 @@ pub fn cell(value: Option<&str>, encoding: Option<&Encoding>) -> String {
         Some(Encoding::Base64) => format!("base64:{text}"),
         _ => escaping::line(text).into_owned(),
     }))
-}
-
-/// Returns a number with its noun, such as `1 key` or `2 keys`.
-pub fn counted(number: impl ToString, noun: &str) -> String {
-    let number = number.to_string();
-    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
 }
 
 /// Reads all bytes, or fails if there are more than `limit`. To notice that, it reads one byte more.

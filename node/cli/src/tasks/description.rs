@@ -2,8 +2,8 @@
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
-use api::parse;
 use api::tasks::description;
+use api::text::truncated;
 use api::types::{Document, Encoding, Task, TaskInput, TaskOptions, TaskState};
 use protocol::state::encodings::attached_to;
 use sdk::handler::exec;
@@ -42,7 +42,7 @@ pub(super) async fn input_cell(cluster: &Cluster, task: &Task) -> Result<String,
     };
     let command = input.input.as_deref().filter(|_| task.kind == exec::KIND).and_then(command);
     let text = cell(command.or(input.input).as_deref(), input.input_encoding.as_ref());
-    Ok(parse::abridged(&text, CELL_MAX))
+    Ok(truncated(&text, CELL_MAX))
 }
 
 /// Returns the command in the input of an `exec` task, if all its words are text.

@@ -7,6 +7,7 @@ use api::client::Cluster;
 use api::diagnostic::Diagnostic;
 use api::parse;
 use api::tasks::task;
+use api::text::truncated;
 use api::types::{Document, Task, TaskState, TasksQuery};
 use futures_util::future::try_join_all;
 use protocol::TaskId;
@@ -94,7 +95,7 @@ fn row(task: &Task, now: Now, output: &Output) -> Vec<String> {
         task.attempts.to_string(),
         or_dash(now.age_ms(task).map(times::rounded)),
         or_dash(now.duration_ms(task).map(times::rounded)),
-        parse::abridged(detail.lines().next().unwrap_or_default(), DETAIL_MAX),
+        truncated(detail.lines().next().unwrap_or_default(), DETAIL_MAX),
     ]
 }
 

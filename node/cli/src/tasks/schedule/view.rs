@@ -2,8 +2,8 @@
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
-use api::parse;
 use api::tasks::schedules;
+use api::text::truncated;
 use api::types::{Document, PageQuery, Schedule, Task};
 use jiff::Timestamp;
 use serde_json::json;
@@ -77,7 +77,7 @@ fn cells(schedule: &Schedule, output: &Output) -> Vec<String> {
         or_dash(date.map(|date| times::rounded(times::between(Timestamp::now(), date)))),
         or_dash(last_task(schedule, output)),
         skipped(schedule),
-        or_dash(schedule.command.as_ref().map(|command| parse::abridged(command, command_max))),
+        or_dash(schedule.command.as_ref().map(|command| truncated(command, command_max))),
     ]
 }
 

@@ -18,6 +18,7 @@ mod stage;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
+use api::text::counted;
 use api::types::millis;
 use cli::shell::output::{Output, Paint};
 use serde_json::{Value, json};
@@ -123,10 +124,6 @@ impl Story {
             self.attempts.iter().map(|(worker, fence)| json!({ "worker": worker, "fence": fence })).collect();
         json!({ "guard": way.name, "effects": self.effects, "attempts": attempts, "lock_fences": self.locks })
     }
-}
-
-fn counted(number: usize, what: &str) -> String {
-    format!("{number} {what}{}", if number == 1 { "" } else { "s" })
 }
 
 fn failed(why: impl Into<String>) -> Diagnostic {

@@ -8,13 +8,14 @@ use api::cluster::{roster, status};
 use api::coordination::rights;
 use api::diagnostic::Diagnostic;
 use api::tasks::task;
+use api::text::counted;
 use api::types::{Member, NewTask, Role, TaskEventKind, TaskState, TransferTarget};
 use cli::shell::output::{Output, Paint};
 use sdk::handler::exec;
 use sdk::handler::exec::Exec;
 
 use super::journal::{BEGINS, ENDS, LOCKS, Line, SCRIPT, UNDER_LOCK, UNLOCKS};
-use super::{Story, Way, counted, failed};
+use super::{Story, Way, failed};
 use crate::demo::job::{self, TIMEOUT};
 use crate::demo::screen::Screen;
 use crate::processes::Processes;

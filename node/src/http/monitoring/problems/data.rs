@@ -1,12 +1,13 @@
 //! Checks of the stored data: the quota, the backlog, and the mailboxes of actors.
 
+use api::text::counted;
 use api::types::ProblemCode;
 use protocol::state::ActorKindView;
 use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use super::report::{Report, counted, critical_if, warning};
+use super::report::{Report, critical_if, warning};
 
 /// The thresholds are those of the rules for Prometheus in `packaging/monitoring`.
 pub(super) async fn room(client: &Client, report: &Report) -> Result<(), Error> {

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use api::diagnostic::Diagnostic;
+use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::NodeId;
 use protocol::effects::Part;
@@ -11,7 +12,7 @@ use protocol::state::{Query, RosterView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use super::report::{Report, counted, critical_if, warning};
+use super::report::{Report, critical_if, warning};
 use crate::cluster::node_access::{NodeAccess, Presence, name_of};
 use crate::http::cluster::masters;
 
@@ -76,7 +77,7 @@ fn disk(name: &str, percent: u8) -> ClusterProblem {
 fn certificate(name: &str, days: u8) -> ClusterProblem {
     let end = match days {
         0 => "has expired, or is not valid".to_owned(),
-        days => format!("expires within {}", counted(days.into(), "day")),
+        days => format!("expires within {}", counted(days, "day")),
     };
     let message = format!("the certificate of {} {end}", name.escape_debug());
     let hint = "renew it, or that of its authority if that ends first; then send the node SIGHUP";

@@ -67,10 +67,5 @@ pub(super) fn critical_if(is_critical: bool, problem: ClusterProblem) -> Cluster
     if is_critical { ClusterProblem { severity: Severity::Critical, ..problem } } else { problem }
 }
 
-/// Returns a number with its noun, such as `1 task` or `2 tasks`.
-pub(super) fn counted(number: u64, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 /// The greatest number of problems with the same code and severity. More would hide the other ones.
 const ALIKE_MAX: usize = 10;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::TaskId;
 use protocol::state::{Demand, KindPause, KindView, Need, Offer, Query, SkipReason, SkippingSchedule, Survey};
@@ -13,7 +14,7 @@ use sdk::handler::exec;
 use sdk::tasks::dead_tasks::{DeadTasks, find};
 use sdk::tasks::outside;
 
-use super::report::{Report, counted, critical_if, warning};
+use super::report::{Report, critical_if, warning};
 
 /// Reports the tasks that wait in vain, and the schedules that skip.
 pub(super) async fn stuck(client: &Client, report: &Report) -> Result<(), Error> {
