@@ -48,8 +48,11 @@ impl Version {
     /// The first version in which schedules remember their last skip, and clients can list counters and read a survey.
     pub const V7: Self = Self(7);
 
+    /// The first version in which a restore or a recovery holds back the tasks that run at most once.
+    pub const V8: Self = Self(8);
+
     /// The newest version that this build speaks.
-    pub const NEWEST: Self = Self::V7;
+    pub const NEWEST: Self = Self::V8;
 
     /// Returns the next version.
     #[must_use]
