@@ -229,6 +229,10 @@ deliberate_bugs! {
     HearsFormerNode,
     /// Starts an attempt at the new node of an outside worker, although the worker may have had it before (D18).
     ForgetsLastFence,
+    /// Compares the offer of a `Hello` only once and only with the log, although another one is in flight (D21).
+    OverlooksPendingOffer,
+    /// Takes the answer to an earlier request as proof that the master knows the worker's new offer (D21).
+    TrustsOldWelcome,
     /// Stores the checkpoint of an attempt that was replaced (D15).
     ReportsWithoutFence,
     /// Leaves the date out of the entries, so that decisions use an old one or none (D16).

@@ -336,7 +336,11 @@ impl Master {
                     self.forget_if_nothing(node);
                 }
             }
-            ClusterChange::NodeOpened(session) => self.on_node_opened(*session, effects),
+            ClusterChange::NodeOpened(session) => {
+                let node = session.node;
+                self.on_node_opened(*session, effects);
+                self.correct_offer(now, node);
+            }
             ClusterChange::NotOpened { node, why } => {
                 self.say(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
                 if self.openings.get(&node).is_some_and(|opening| opening.outside.is_some()) {
@@ -345,7 +349,7 @@ impl Master {
             }
             ClusterChange::Renewed(renewed) => {
                 for (session, deadline) in renewed {
-                    self.on_renewed(session, deadline, effects);
+                    self.on_renewed(now, session, deadline, effects);
                 }
             }
             ClusterChange::NodeEnded { session, .. } => self.on_node_ended(now, session),

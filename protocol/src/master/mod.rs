@@ -23,6 +23,7 @@ mod faults;
 mod live_tasks;
 mod machine;
 mod message;
+mod offers;
 mod order;
 mod outside;
 mod placement;

@@ -1,4 +1,4 @@
-//! The master's handling of nodes: their links, their workers' sessions, and what is recorded about them.
+//! The master's handling of nodes: their links and their workers' sessions.
 //!
 //! # Invariants
 //!
@@ -13,7 +13,7 @@ use super::worker_state::{Asked, Opening, Report, Route};
 use crate::effects::Effects;
 use crate::message::Body;
 use crate::state::bounds::check_offer;
-use crate::state::{Begun, Command, Failing, NodeSession, Offer};
+use crate::state::{Begun, Command, NodeSession, Offer};
 use crate::types::{ClusterTime, Fence, Nanos, NodeId, SessionId};
 use crate::worker::Address;
 
@@ -60,19 +60,16 @@ impl Master {
         }
         let worker = self.workers.entry(node).or_default();
         worker.greeted = Some(incarnation);
+        worker.offer = offer;
         worker.is_welcome = false;
         worker.is_dead = false;
         worker.is_full = false;
         self.has_news = true;
-        let session = worker.session_of(incarnation);
-        let is_known = session.is_some_and(|session| without_mark(&session.offer) == offer);
-        if session.is_some() {
+        if worker.session_of(incarnation).is_some() {
             worker.asked = Some(Asked { sent, at });
             self.renew_at = Some(now);
         }
-        if !is_known {
-            self.decide_opening(node, Opening { incarnation, offer, outside, sent: Some(sent), at });
-        }
+        self.record_offer(now, node, Some(sent));
         self.reconcile(report, None, effects);
     }
 
@@ -96,6 +93,7 @@ impl Master {
         self.renew_at.get_or_insert(now + self.profile.heartbeat);
         if worker.greeted == Some(incarnation) {
             self.has_news |= std::mem::take(&mut worker.is_full);
+            self.correct_offer(now, node);
             self.reconcile(report, Some(seen), effects);
         }
     }
@@ -135,10 +133,12 @@ impl Master {
     }
 
     /// Handles an applied renewal. If the worker asked after this entry was stamped, a later entry answers it.
-    pub(super) fn on_renewed(&mut self, session: SessionId, deadline: ClusterTime, effects: &mut Effects) {
+    pub(super) fn on_renewed(&mut self, now: Nanos, session: SessionId, deadline: ClusterTime, effects: &mut Effects) {
         let Some(&node) = self.sessions.get(&session) else { return };
         let Some(worker) = self.workers.get_mut(&node) else { return };
         let Some(own) = worker.session.as_mut() else { return };
+        // Placements have left the worker out if the log was so slow that its session seemed to have ended.
+        self.has_news |= own.deadline <= self.clock.time(now);
         own.deadline = deadline;
         let (ttl, incarnation) = (own.ttl, own.incarnation);
         if let Some(asked) = worker.proposed.take_if(|asked| deadline >= asked.at + ttl) {
@@ -215,67 +215,6 @@ impl Master {
         }
     }
 
-    /// Records in the log which nodes fail at a kind of task that succeeds elsewhere, and which nodes no longer do.
-    pub(super) fn note_failing(&mut self, now: Nanos, effects: &mut Effects) {
-        self.has_faults_to_note |= self.faults.take_news();
-        if !self.has_faults_to_note || now < self.note_faults_at {
-            return;
-        }
-        self.has_faults_to_note = false;
-        self.note_faults_at = now + self.profile.renewal;
-        let failing = self.faults.failing();
-        let mut changed = Vec::new();
-        for (&node, worker) in &self.workers {
-            let Some(session) = worker.session.as_ref().filter(|_| worker.route.is_none()) else { continue };
-            let (before, after) = (Failing::of(&session.offer), failing.get(&node));
-            if before.as_ref().map(|before| before.since) == after.map(|(_, fault)| fault.since) {
-                continue;
-            }
-            let mut offer = without_mark(&session.offer);
-            let name = format!("{node} ({})", offer.label);
-            let line = match (after, before) {
-                (Some((kind, fault)), _) => {
-                    let mark = Failing { kind: (*kind).to_owned(), since: fault.since, why: fault.why.clone() };
-                    offer.labels.insert(Failing::LABEL.to_owned(), mark.to_label());
-                    let seconds = self.clock.time(now).since(fault.since).as_secs();
-                    format!(
-                        "tasks of kind `{kind}` have failed on {name} for {seconds} s and succeed elsewhere, so the node gets only one from time to time; the last failure: {}",
-                        fault.why
-                    )
-                }
-                (None, Some(before)) => {
-                    format!("{name} gets tasks of kind `{}` without restriction again", before.kind)
-                }
-                (None, None) => continue,
-            };
-            if check_offer(&offer).is_ok() && self.openings.get(&node).is_none() {
-                let at = self.clock.time(now);
-                changed.push((
-                    node,
-                    Opening { incarnation: session.incarnation, offer, outside: None, sent: None, at },
-                    line,
-                ));
-            }
-        }
-        for (node, opening, line) in changed {
-            effects.note(line);
-            self.decide_opening(node, opening);
-        }
-    }
-
-    fn decide_opening(&mut self, node: NodeId, opening: Opening) {
-        if let Some(known) = self.openings.get(&node) {
-            let is_same = known.incarnation == opening.incarnation && known.offer == opening.offer;
-            let is_recent = opening.at < known.at + self.profile.session;
-            if known.incarnation > opening.incarnation || (is_same && is_recent) {
-                return;
-            }
-            self.openings.remove(&node);
-        }
-        let bytes = opening.offer.size();
-        self.openings.insert_sized(node, opening, bytes);
-    }
-
     /// Tells a worker that its session is valid. Then dispatches the grants under this session that were not sent on
     /// this link.
     fn welcome(&mut self, node: NodeId, welcome: ToWorker, effects: &mut Effects) {
@@ -312,11 +251,4 @@ impl Master {
             self.workers.remove(&node);
         }
     }
-}
-
-/// Returns the offer of a worker without the master's mark for failing nodes.
-fn without_mark(offer: &Offer) -> Offer {
-    let mut offer = offer.clone();
-    offer.labels.remove(Failing::LABEL);
-    offer
 }

@@ -25,6 +25,8 @@ pub(super) struct WorkerState {
     pub(super) is_linked: bool,
     /// The incarnation that sent `Hello` on the present link, in this epoch.
     pub(super) greeted: Option<Incarnation>,
+    /// The offer of that `Hello`. Placements use the one in the session, which follows it.
+    pub(super) offer: Offer,
     /// True if it was told on this link, since its `Hello`, that its session is valid.
     pub(super) is_welcome: bool,
     /// True if there is evidence that the process of its session is dead, and no `Hello` has come since.

@@ -8,11 +8,12 @@
 //! * A worker that is told to stop holds each attempt until its handler has returned, so that no other node starts it
 //!   before. `Goodbye` waits for the handlers, but only for a limited time.
 //! * A session is renewed only with the master that welcomed the worker in the current epoch and on the current link.
-//!   Any other master gets a `Hello`.
+//!   Any other master gets a `Hello`. So does one that may not know the present offer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::announcement::Announcement;
 use super::attempts::{Attempts, Ended, Running, Stopping};
 use super::message::{AbortCause, Config, Input, Run, ToMaster};
 use super::outside::Moved;
@@ -38,6 +39,7 @@ pub struct Worker {
     session: Option<Session>,
     /// True if this master has welcomed the worker on the current link.
     is_welcome: bool,
+    announcement: Announcement,
     /// The reason why the cluster refuses this worker. Cleared by the next welcome.
     refused: Option<Refused>,
     attempts: Attempts,
@@ -84,6 +86,7 @@ impl Worker {
             master: None,
             session: None,
             is_welcome: false,
+            announcement: Announcement::default(),
             refused: None,
             attempts: Attempts::default(),
             seen: Fence(0),
@@ -175,7 +178,7 @@ impl Worker {
 
     pub(super) fn set_slots(&mut self, now: Nanos, slots: u32) {
         if std::mem::replace(&mut self.config.offer.slots, slots) != slots {
-            self.meet_again(now);
+            self.announce_offer(now);
         }
     }
 
@@ -268,6 +271,7 @@ impl Worker {
             ToWorker::Welcome { session, ttl, sent, .. } => {
                 // The answer to a request of this process, which cannot have been sent later than now.
                 let sent = sent.min(now);
+                self.announcement.on_answer(sent);
                 let span = shortened(ttl).saturating_sub(GRACE);
                 self.on_welcome(now, Session { id: session, end: sent + span }, effects);
             }
@@ -293,6 +297,13 @@ impl Worker {
     fn meet_again(&mut self, now: Nanos) {
         self.is_welcome = false;
         self.speak_at = now;
+    }
+
+    /// Schedules a `Hello` for this time at the latest, because the offer has changed.
+    fn announce_offer(&mut self, by: Nanos) {
+        self.announcement.on_change();
+        self.is_welcome = false;
+        self.speak_at = self.speak_at.min(by);
     }
 
     fn on_welcome(&mut self, now: Nanos, offered: Session, effects: &mut Effects) {
@@ -409,7 +420,7 @@ impl Worker {
     fn on_shares(&mut self, now: Nanos, shares: Vec<Share>) {
         if self.shares.as_ref() != Some(&shares) {
             self.shares = Some(shares);
-            self.meet_again(now); // The `Hello` has the new offer.
+            self.announce_offer(now);
         }
     }
 
@@ -418,9 +429,8 @@ impl Worker {
         let lent = u32::try_from(self.attempts.waiting()).map_or(LENT_MAX, |waiting| waiting.min(LENT_MAX));
         if std::mem::replace(&mut self.lent, lent) != lent {
             self.most_lent = self.most_lent.max(lent);
-            self.is_welcome = false;
             // A `Hello` names all attempts, so a worker with many of them collects its changes for longer.
-            self.speak_at = self.speak_at.min(now + HELLO_PAUSE * lent);
+            self.announce_offer(now + HELLO_PAUSE * lent);
         }
     }
 
@@ -448,7 +458,7 @@ impl Worker {
             // `Goodbye` is sent after the answer to a `Hello`. The known master may have lost its role without any sign
             // here, above all if it is this node. The next master answers the `Hello`, and so it receives the
             // `Goodbye`.
-            self.meet_again(now);
+            self.announce_offer(now);
         }
     }
 
@@ -504,7 +514,8 @@ impl Worker {
         }
         self.speak_at = now + self.config.profile.renewal;
         let (epoch, held, sent) = (self.epoch, self.attempts.held(), now);
-        match self.session.filter(|_| self.is_welcome) {
+        self.announcement.on_request(now);
+        match self.session.filter(|_| self.is_welcome && !self.announcement.is_pending()) {
             Some(Session { id: session, .. }) => {
                 self.say(ToMaster::Renew { epoch, session, held, seen: self.seen, sent }, effects);
             }

@@ -17,6 +17,7 @@
 //! * Neither a failure nor a stop is reported before the handler has returned (D14).
 //! * A result is reported until it is judged, or until the worker leaves.
 
+mod announcement;
 mod attempts;
 mod machine;
 mod message;

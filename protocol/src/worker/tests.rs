@@ -665,3 +665,19 @@ fn a_handler_that_waits_for_another_task_lends_its_slot_until_it_goes_on_or_ends
     );
     assert_eq!(offered(Input::Finished { fence: Fence(2), outcome: Outcome::done("") }), Some(2));
 }
+
+#[test]
+fn a_lent_slot_is_offered_until_a_request_with_it_is_answered() {
+    let mut bench = Bench::welcome();
+    bench.dispatch(1);
+    bench.step(Input::Lend { fence: Fence(1), is_waiting: true });
+    // This answers a request from before the change.
+    bench.greet(1);
+    for _ in 0..2 {
+        bench.after(LAN.renewal);
+        assert!(matches!(&bench.said()[..], [ToMaster::Hello { offer, .. }] if offer.slots == 3));
+    }
+    bench.greet(1);
+    bench.after(LAN.renewal);
+    assert!(matches!(bench.said()[..], [ToMaster::Renew { .. }]));
+}

@@ -2,6 +2,7 @@
 //! applied when the test says so.
 
 mod loss;
+mod offers;
 mod placement;
 mod reconciliation;
 mod results;

@@ -1,0 +1,116 @@
+//! The offers of workers in the log: the master keeps them equal to the latest ones that it has heard.
+//!
+//! A change may find no room among the decisions, be refused, or be followed by an older one that was still in flight.
+//! So the master compares again at each report of a worker, and whenever the log has changed its session.
+//!
+//! # Invariants
+//!
+//! * While a worker reports, the log comes to hold the offer of its latest `Hello` (D21).
+
+use super::machine::Master;
+use super::worker_state::Opening;
+use crate::effects::Effects;
+use crate::mutants::{Bug, is_on};
+use crate::state::bounds::check_offer;
+use crate::state::{Failing, Offer};
+use crate::types::{Nanos, NodeId};
+
+impl Master {
+    /// Decides to record the latest offer of a worker, unless its session has it and no other one is pending.
+    ///
+    /// `sent` is the time of the `Hello` that the record answers, if it answers one.
+    pub(super) fn record_offer(&mut self, now: Nanos, node: NodeId, sent: Option<Nanos>) {
+        let Some(worker) = self.workers.get(&node) else { return };
+        let Some(incarnation) = worker.greeted else { return };
+        let is_latest = |offer: &Offer| is_same_offer(offer, &worker.offer);
+        let is_recorded = worker.session_of(incarnation).is_some_and(|session| is_latest(&session.offer));
+        let stays = self.openings.get(&node).is_none_or(|opening| is_latest(&opening.offer));
+        if is_recorded && (stays || is_on(Bug::OverlooksPendingOffer)) {
+            return;
+        }
+        let (offer, outside, at) = (worker.offer.clone(), worker.outside(), self.clock.time(now));
+        self.decide_opening(node, Opening { incarnation, offer, outside, sent, at });
+    }
+
+    /// Corrects the offer in the session of a worker. It opens no session, and revives none that is about to end.
+    pub(super) fn correct_offer(&mut self, now: Nanos, node: NodeId) {
+        let session = self.workers.get(&node).and_then(|worker| worker.present(self.clock.time(now)));
+        let is_staying = session.is_some_and(|session| self.endings.get(&session.session).is_none());
+        if is_staying && !is_on(Bug::OverlooksPendingOffer) {
+            self.record_offer(now, node, None);
+        }
+    }
+
+    /// Records in the log which nodes fail at a kind of task that succeeds elsewhere, and which nodes no longer do.
+    pub(super) fn note_failing(&mut self, now: Nanos, effects: &mut Effects) {
+        self.has_faults_to_note |= self.faults.take_news();
+        if !self.has_faults_to_note || now < self.note_faults_at {
+            return;
+        }
+        self.has_faults_to_note = false;
+        self.note_faults_at = now + self.profile.renewal;
+        let failing = self.faults.failing();
+        let mut changed = Vec::new();
+        for (&node, worker) in &self.workers {
+            let Some(session) = worker.session.as_ref().filter(|_| worker.route.is_none()) else { continue };
+            let (before, after) = (Failing::of(&session.offer), failing.get(&node));
+            if before.as_ref().map(|before| before.since) == after.map(|(_, fault)| fault.since) {
+                continue;
+            }
+            let mut offer = without_mark(&session.offer);
+            let name = format!("{node} ({})", offer.label);
+            let line = match (after, before) {
+                (Some((kind, fault)), _) => {
+                    let mark = Failing { kind: (*kind).to_owned(), since: fault.since, why: fault.why.clone() };
+                    offer.labels.insert(Failing::LABEL.to_owned(), mark.to_label());
+                    let seconds = self.clock.time(now).since(fault.since).as_secs();
+                    format!(
+                        "tasks of kind `{kind}` have failed on {name} for {seconds} s and succeed elsewhere, so the node gets only one from time to time; the last failure: {}",
+                        fault.why
+                    )
+                }
+                (None, Some(before)) => {
+                    format!("{name} gets tasks of kind `{}` without restriction again", before.kind)
+                }
+                (None, None) => continue,
+            };
+            if check_offer(&offer).is_ok() && self.openings.get(&node).is_none() {
+                let at = self.clock.time(now);
+                changed.push((
+                    node,
+                    Opening { incarnation: session.incarnation, offer, outside: None, sent: None, at },
+                    line,
+                ));
+            }
+        }
+        for (node, opening, line) in changed {
+            effects.note(line);
+            self.decide_opening(node, opening);
+        }
+    }
+
+    fn decide_opening(&mut self, node: NodeId, opening: Opening) {
+        if let Some(known) = self.openings.get(&node) {
+            let is_same = known.incarnation == opening.incarnation && known.offer == opening.offer;
+            let is_recent = opening.at < known.at + self.profile.session;
+            if known.incarnation > opening.incarnation || (is_same && is_recent) {
+                return;
+            }
+            self.openings.remove(&node);
+        }
+        let bytes = opening.offer.size();
+        self.openings.insert_sized(node, opening, bytes);
+    }
+}
+
+/// Returns true if two offers differ at most in the master's mark for failing nodes.
+fn is_same_offer(left: &Offer, right: &Offer) -> bool {
+    left == right || without_mark(left) == without_mark(right)
+}
+
+/// Returns the offer of a worker without the master's mark for failing nodes.
+fn without_mark(offer: &Offer) -> Offer {
+    let mut offer = offer.clone();
+    offer.labels.remove(Failing::LABEL);
+    offer
+}
