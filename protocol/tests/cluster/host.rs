@@ -25,6 +25,7 @@ use protocol::{
 
 use crate::calls::backlog::PARKED;
 use crate::calls::guards::Guards;
+use crate::checks::progress::LiveWorker;
 use crate::gateway::Server;
 use crate::options::MS;
 use crate::travel::place;
@@ -78,6 +79,8 @@ pub struct Host {
     pub handlers: BTreeMap<Fence, TaskId>,
     /// The attempts that it holds for outside workers.
     pub relayed: BTreeMap<Fence, Relayed>,
+    /// The attempts, also relayed ones, that wait for other tasks and lend their slots.
+    pub lenders: BTreeSet<Fence>,
     /// The error of its wall clock in milliseconds, and the global time at which it is corrected.
     pub wrong_clock: Option<(i64, u64)>,
     /// The sessions on which its application relies, each with its end in global time.
@@ -261,6 +264,7 @@ impl Host {
             running: BTreeMap::new(),
             handlers: BTreeMap::new(),
             relayed: BTreeMap::new(),
+            lenders: BTreeSet::new(),
             wrong_clock: None,
             kept: BTreeMap::new(),
             guards: Guards::default(),
@@ -338,6 +342,7 @@ impl Host {
         self.running.clear();
         self.handlers.clear();
         self.relayed.clear();
+        self.lenders.clear();
         self.kept.clear();
         self.guards = Guards::default();
         self.asleep_since = None;
@@ -446,6 +451,13 @@ impl Host {
     /// Returns the worker, if the host is a node that is up.
     pub fn worker(&self) -> Option<&Workers> {
         self.machines.as_ref().and_then(|machines| machines.worker.as_ref())
+    }
+
+    /// Describes a worker at this node that has these slots of its own, and these attempts.
+    pub fn live_worker(&self, id: NodeId, slots: u32, attempts: impl Iterator<Item = Fence>) -> LiveWorker {
+        let attempts: Vec<Fence> = attempts.collect();
+        let lent = attempts.iter().filter(|fence| self.lenders.contains(fence)).count();
+        LiveWorker { id, slots: slots as usize + lent, attempts }
     }
 
     /// Returns the time on its clock at a global time.

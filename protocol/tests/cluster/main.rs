@@ -5,7 +5,8 @@
 //! default is a quick part of what `.ci/run` asks for.
 //! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster replay -- --nocapture` prints the events of one seed.
 //! With `TENURE_TRACE=1` the output includes every heartbeat.
-//! `TENURE_ZOOKEEPER=1` replays a seed with ZooKeeper's clients, and `TENURE_ACTORS=1` one with shards and actors.
+//! `TENURE_ZOOKEEPER=1` replays a seed with ZooKeeper's clients, `TENURE_ACTORS=1` one with shards and actors, and
+//! `TENURE_OFFERS=1` one with offers that change.
 
 #![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
 #![allow(dead_code)] // Other tests use the rest of the shared module `dice`.
@@ -51,9 +52,10 @@ fn replay() {
     let Some(seed) = number("TENURE_SEED") else { return };
     #[cfg(feature = "mutants")]
     protocol::mutants::set(mutants::asked());
-    let draw = match (number("TENURE_ZOOKEEPER"), number("TENURE_ACTORS")) {
-        (Some(_), _) => Options::draw_with_zookeeper,
-        (_, Some(_)) => Options::draw_with_actors,
+    let draw = match (number("TENURE_ZOOKEEPER"), number("TENURE_ACTORS"), number("TENURE_OFFERS")) {
+        (Some(_), ..) => Options::draw_with_zookeeper,
+        (_, Some(_), _) => Options::draw_with_actors,
+        (.., Some(_)) => Options::draw_with_offers,
         _ => Options::draw,
     };
     let report = run::run(seed, draw(seed), true);
@@ -84,6 +86,13 @@ fn swarm_with_shards_and_actors() {
     let count = swarm_size().div_ceil(10);
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     swarm::run_all(first..first + count, Options::draw_with_actors);
+}
+
+#[test]
+fn swarm_with_changing_offers() {
+    let count = swarm_size().div_ceil(8);
+    let first = number("TENURE_FIRST_SEED").unwrap_or(0);
+    swarm::run_all(first..first + count, Options::draw_with_offers);
 }
 
 fn swarm_size() -> u64 {

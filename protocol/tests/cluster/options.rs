@@ -143,6 +143,9 @@ pub struct Options {
     pub plans: u64,
     /// The number of outside workers. They register as soon as the cluster has version 4.
     pub programs: usize,
+    /// Messages of the master before which a handler begins or ceases to wait, and attempts that a program polls for
+    /// too late.
+    pub offers: u64,
     /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.
     pub zookeeper: Option<usize>,
     /// The load on shards, a singleton and durable actors. Without it, the run has none of them.
@@ -210,6 +213,7 @@ impl Options {
             backlog: None,
             plans: 0,
             programs: 0,
+            offers: 0,
             zookeeper: None,
             actors: None,
             faults: 10 * SECOND,

@@ -99,6 +99,7 @@ fn live(world: &mut World) -> Verdict {
     world.run_while(faults + 6 * SECOND, |world| one_leader_soon_after_the_faults(world).is_ok())?;
     one_leader_soon_after_the_faults(world)?;
     world.is_idle = true;
+    world.check_progress();
     let operator = served(world)[0];
     world.fill_the_cluster(operator)?;
     a_fresh_write_is_served(world)?;
@@ -120,6 +121,7 @@ fn live(world: &mut World) -> Verdict {
     world.sessions_live_with_their_owners()?;
     world.all_work_is_under_rights()?;
     world.zookeeper_clients_are_served()?;
+    world.changed_offers_are_used(operator)?;
     world.history.certainly_not_done_is_not_done(&world.check.oracle)
 }
 

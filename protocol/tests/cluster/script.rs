@@ -187,6 +187,12 @@ impl Stage {
             }
             "outside" => self.world.start_program(self.host(words.plain[0])),
             "silence" => self.world.programs[0].cut_until = self.world.time + span(words.plain[0]),
+            "poll-late" => self.world.programs[0].late_by = Some(span(words.plain[0])),
+            "lend" => {
+                let (at, task) = (self.host(words.plain[0]), self.named(words.plain[1]));
+                let fence = self.world.check.oracle.task(task).and_then(|task| task.live).expect("a running task");
+                self.world.toggle_lending(at, fence);
+            }
             "heal" => self.world.heal(),
             "hold-up" => {
                 let part = match words.plain[1] {
@@ -207,6 +213,9 @@ impl Stage {
             "lose" if words.plain == ["results"] => {
                 self.world.lose =
                     |_, _, body| matches!(body, Body::ToMaster(protocol::worker::ToMaster::Finish { .. }));
+            }
+            "lose" if words.plain == ["hellos"] => {
+                self.world.lose = |_, _, body| matches!(body, Body::ToMaster(worker::ToMaster::Hello { .. }));
             }
             "lose" if words.plain == ["geneses"] => {
                 self.world.lose = |_, _, body| matches!(body, Body::Founding(founding::Message::Genesis(_)));

@@ -30,6 +30,7 @@ pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
                             let more = match draw(seed) {
                                 Options { zookeeper: Some(_), .. } => "TENURE_ZOOKEEPER=1 ",
                                 Options { actors: Some(_), .. } => "TENURE_ACTORS=1 ",
+                                Options { offers: 1.., .. } => "TENURE_OFFERS=1 ",
                                 _ => "",
                             };
                             println!("seed {seed} {why}\n    {more}{}", replay(seed));

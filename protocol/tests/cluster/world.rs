@@ -11,6 +11,7 @@
 
 mod application;
 mod inside;
+mod offers;
 pub mod programs;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use crate::beginning;
 use crate::calls::work::History;
 use crate::checks::check::{Checker, Verdict, mix};
 use crate::checks::oracle::Decided;
+use crate::checks::progress::Stalls;
 use crate::dice::Dice;
 use crate::gateway::{Clients, ToClient, ToServer, TreeRecord};
 use crate::host::{Host, Part, Setup, behaviour, result, target};
@@ -49,6 +51,8 @@ pub struct World {
     pub net: Net,
     /// The checks and the data that they keep.
     pub check: Checker,
+    /// The work that could go on, since the faults have ended.
+    pub stalls: Stalls,
     /// The calls of the clients.
     pub history: History,
     /// For each right, the greatest fence that was shown to an external system.
@@ -155,6 +159,8 @@ pub(crate) enum Happening {
     Starve { at: usize },
     /// Random faults begin.
     Strike,
+    /// The law of progress is checked.
+    Progress,
     /// A client makes a call.
     Idea { at: usize, run: u64 },
     /// An event of the ZooKeeper gateway of a node.
@@ -194,6 +200,7 @@ impl World {
             time: 0,
             net: Net::new(count),
             check,
+            stalls: Stalls::new(),
             history: History::new(),
             sinks: BTreeMap::new(),
             zookeeper: Clients::default(),
@@ -361,6 +368,7 @@ impl World {
             Happening::Resume { at } => self.wake_up(at),
             Happening::Starve { at } => self.starve(at),
             Happening::Strike => self.strike(),
+            Happening::Progress => self.check_progress(),
             Happening::Idea { at, run } => {
                 if self.hosts[at].run == run {
                     self.idea(at);
@@ -438,6 +446,7 @@ impl World {
         if self.steps > STEPS_MAX {
             return self.judge(Err("I10 this run has no end".into()));
         }
+        self.draw_lending(at, &local);
         let now = self.hosts[at].local(self.time);
         let mut effects = std::mem::take(&mut self.spare);
         if let Local::Replica(replica::Input::Persisted { seq }) = local
@@ -626,6 +635,7 @@ impl Happening {
             | Self::Starve { .. }
             | Self::Client { .. }
             | Self::Program { .. }
+            | Self::Progress
             | Self::Strike => None,
         }
     }

@@ -86,6 +86,11 @@ impl Guards {
         self.validity.get(&session).is_some_and(|validity| GuardPolicy::WORK.step(*validity, now).is_ok())
     }
 
+    /// Returns the claims for whose grants the application waits.
+    pub fn awaited(&self) -> impl Iterator<Item = ClaimId> {
+        self.wishes.iter().filter(|(_, wish)| self.lives(wish.session)).map(|(claim, _)| *claim)
+    }
+
     fn of(&self, session: SessionId) -> impl Iterator<Item = (ClaimId, &Guarded)> {
         self.works.iter().filter(move |(_, work)| work.wish.session == session).map(|(claim, work)| (*claim, work))
     }

@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod dates;
 pub(crate) mod locks;
 pub(crate) mod oracle;
+pub(crate) mod progress;
 pub(crate) mod rights;
 pub(crate) mod sessions;
 pub(crate) mod witness;

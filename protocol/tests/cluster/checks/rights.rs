@@ -105,6 +105,25 @@ impl Rights {
         self.claims.contains_key(&claim)
     }
 
+    /// Returns the claims that are first in their lines, and have nothing to wait for.
+    pub fn grantable(&self, state: &State) -> impl Iterator<Item = ClaimId> {
+        let mut lines: BTreeMap<&RightId, Vec<ClaimId>> = BTreeMap::new();
+        for (claim, entry) in self.claims.iter().filter(|(_, entry)| entry.fence.is_none()) {
+            lines.entry(&entry.right).or_default().push(*claim);
+        }
+        let is_grantable = |(right, line): &(&RightId, Vec<ClaimId>)| {
+            let Answer::Right(view) = state.query(&Query::Right { right: (*right).clone(), after: Fence(0) }) else {
+                return false;
+            };
+            match self.claims[&line[0]].mode {
+                Mode::Party { parties } => line.len() >= parties as usize,
+                _ if right.kind == RightKind::Queue => view.items > 0,
+                _ => self.fits(right, line[0]).is_ok(),
+            }
+        };
+        lines.into_iter().filter(is_grantable).map(|(_, line)| line[0])
+    }
+
     /// Returns true if a right was ever settled.
     pub fn was_settled(&self, right: &RightId) -> bool {
         self.settled.contains(right)

@@ -89,6 +89,11 @@ impl Ledger {
         self.actors.iter().find(|(_, it)| !it.letters.is_empty() || it.timer.is_some()).map(|(actor, _)| actor)
     }
 
+    /// Returns the actors that have letters, each with the revision before its last turn.
+    pub(super) fn with_letters(&self) -> impl Iterator<Item = (&ActorId, Revision)> {
+        self.actors.iter().filter(|(_, it)| !it.letters.is_empty()).map(|(actor, it)| (actor, it.outdated))
+    }
+
     fn execute(&mut self, ActorOperation { kind, action }: &ActorOperation, answer: &Answer) -> Verdict {
         let actor = |key: &str| ActorId { kind: kind.clone(), key: key.into() };
         match (action, answer) {

@@ -1,4 +1,4 @@
-//! The checks of shards and actors after the faults have ended (I11).
+//! The checks of shards and actors after the faults have ended (I11, I13).
 
 use protocol::state::SetPurpose;
 use protocol::version::Version;
@@ -9,6 +9,7 @@ use super::ledger::{dead_letters, view};
 use super::mailbox::same;
 use super::singleton;
 use crate::checks::check::Verdict;
+use crate::checks::progress::Stall;
 use crate::options::{MS, SECOND};
 use crate::run::served;
 use crate::world::World;
@@ -16,8 +17,7 @@ use crate::world::World;
 impl World {
     /// Checks that shards and actors come to rest, answer new calls, and have lost no money.
     pub fn actors_recover(&mut self) -> Verdict {
-        // A voter that has lost its disk early may keep the cluster at its first version.
-        if self.options.actors.is_none() || self.check.oracle.version() < Version::V6 {
+        if !self.has_actors() {
             return Ok(());
         }
         let until = self.time + 60 * SECOND;
@@ -36,17 +36,36 @@ impl World {
         for purpose in SetPurpose::ALL {
             let set = shard_set(&self.check.oracle.state, purpose);
             same("I11", "number of members", set.members.len(), served(self).len())?;
-            same("I11", "number of grants", set.grants().count(), set.count as usize)?;
-            for (holder, grant) in set.grants() {
-                let member = self.hosting.members.values().find(|member| member.session == holder.session);
-                let is_served =
-                    member.is_some_and(|it| purpose == SetPurpose::Actors || it.working.contains_key(&grant.fence));
-                if grant.is_revoked || !is_served {
-                    return Err(format!("I11 {} neither serves nor releases {grant:?} of {purpose:?}", holder.session));
-                }
-            }
+            same("I11", "stalled shards", self.stalled_shards(purpose), Vec::new())?;
         }
         Ok(())
+    }
+
+    /// Returns the shards and mailboxes that could be served, and are not.
+    pub fn stalls_of_hosting(&self) -> Vec<Stall> {
+        if !self.has_actors() {
+            return Vec::new();
+        }
+        let mailboxes = self.ledger().with_letters().map(|(actor, since)| Stall::Mailbox(actor.clone(), since));
+        SetPurpose::ALL.into_iter().flat_map(|purpose| self.stalled_shards(purpose)).chain(mailboxes).collect()
+    }
+
+    fn stalled_shards(&self, purpose: SetPurpose) -> Vec<Stall> {
+        let set = shard_set(&self.check.oracle.state, purpose);
+        let idle = set.grants().filter(|(holder, grant)| {
+            let member = self.hosting.members.values().find(|member| member.session == holder.session);
+            let is_served =
+                member.is_some_and(|it| purpose == SetPurpose::Actors || it.working.contains_key(&grant.fence));
+            grant.is_revoked || !is_served
+        });
+        let lacks_grants = !set.members.is_empty() && set.grants().count() != set.count as usize;
+        let fences = idle.map(|(_, grant)| Some(grant.fence)).chain(lacks_grants.then_some(None));
+        fences.map(|fence| Stall::Shard(purpose, fence)).collect()
+    }
+
+    fn has_actors(&self) -> bool {
+        // A voter that has lost its disk early may keep the cluster at its first version.
+        self.options.actors.is_some() && self.check.oracle.version() >= Version::V6
     }
 
     fn all_messages_are_handled(&self) -> Verdict {

@@ -15,6 +15,7 @@ impl World {
             Event::Start(run) => self.begin_attempt(at, run),
             Event::Outside(address, news) => self.hear_news(at, address, news),
             Event::Abort { attempt, fence, why } => {
+                self.stop_lending(at, fence);
                 if self.abort_relayed(at, fence, why) {
                     return;
                 }

@@ -15,6 +15,7 @@ use protocol::worker::{AbortCause, Address, Input, Moved, News, OutsideInput, Re
 use protocol::{Fence, Incarnation, NodeId, TaskId};
 
 use super::{Happening, Seen, World};
+use crate::checks::progress::LiveWorker;
 use crate::host::{KINDS, Part, behaviour};
 use crate::options::{MS, SECOND};
 
@@ -32,6 +33,10 @@ pub struct Program {
     has_arrived: bool,
     /// It reaches no node before this time.
     pub cut_until: u64,
+    /// The time by which its poll for the next attempt is too late, if it is.
+    pub late_by: Option<u64>,
+    /// True if its node offers no slots for it, until it polls again.
+    is_away: bool,
     held: BTreeMap<Fence, Held>,
     last_fence: Fence,
 }
@@ -56,7 +61,15 @@ pub struct Relayed {
 /// An event of a program.
 pub enum ToProgram {
     Beat,
+    Polls,
     Returns(Fence, Outcome),
+}
+
+impl Relayed {
+    /// Returns true if the program has the attempt, and may go on with it.
+    pub(super) fn is_running(&self) -> bool {
+        self.is_fetched && !self.must_stop
+    }
 }
 
 impl Program {
@@ -79,6 +92,8 @@ impl Program {
             patience: 0,
             has_arrived: false,
             cut_until,
+            late_by: None,
+            is_away: false,
             held,
             last_fence: Fence(0),
         }
@@ -94,12 +109,22 @@ impl World {
         self.queue.add(self.time, Happening::Program { program, what: ToProgram::Beat });
     }
 
+    /// Returns the programs that have a lease from their present node, and poll there.
+    pub fn live_programs(&self) -> impl Iterator<Item = LiveWorker> {
+        let is_live = |it: &&Program| it.has_arrived && !it.is_away && (it.cut_until..it.patience).contains(&self.time);
+        self.programs.iter().filter(is_live).map(|&Program { address, at, .. }| {
+            let own = self.hosts[at].relayed.iter().filter(|(_, relayed)| relayed.address == address);
+            self.hosts[at].live_worker(address.worker, SLOTS, own.map(|(fence, _)| *fence))
+        })
+    }
+
     pub(super) fn step_program(&mut self, program: usize, what: ToProgram) {
         match what {
             ToProgram::Beat => {
                 self.queue.add(self.time + BEAT, Happening::Program { program, what: ToProgram::Beat });
                 self.beat(program);
             }
+            ToProgram::Polls => self.set_away(program, false),
             ToProgram::Returns(fence, outcome) => {
                 // A program reports nothing about an attempt that it has stopped.
                 let held = &mut self.programs[program].held;
@@ -213,7 +238,7 @@ impl World {
         (program.patience, program.has_arrived) = (self.time + PATIENCE, false);
         let (address, at) = (program.address, program.at);
         let (kinds, labels) = (KINDS.map(str::to_owned).into(), [("at".to_owned(), "outside".to_owned())].into());
-        let offer = Offer { label: format!("p{index}"), slots: 2, kinds, labels };
+        let offer = Offer { label: format!("p{index}"), slots: SLOTS, kinds, labels };
         let program = state::Program { ttl: TTL, can_move, ..state::Program::default() };
         let registration = Box::new(Registration { program, offer, moved });
         self.tell_worker(at, Input::Outside(address, OutsideInput::Register(registration)));
@@ -231,7 +256,7 @@ impl World {
             own.map(|(&fence, it)| (fence, it.is_fetched, it.must_stop)).collect::<Vec<_>>()
         {
             match self.programs[index].held.get_mut(&fence) {
-                _ if !is_fetched => self.fetch(index, fence),
+                _ if !is_fetched => self.poll_for(index, fence),
                 None => self.end_relayed(at, fence, stopped()),
                 Some(Held { outcome: Some(outcome), .. }) => {
                     let outcome = outcome.clone();
@@ -246,6 +271,24 @@ impl World {
                 Some(_) => {}
             }
         }
+    }
+
+    /// Fetches an attempt, unless the poll comes too late. Then the node withdraws the slots and hands the attempt back.
+    fn poll_for(&mut self, index: usize, fence: Fence) {
+        let Some(late_by) = self.programs[index].late_by.take().or_else(|| self.draw_late_poll()) else {
+            return self.fetch(index, fence);
+        };
+        let at = self.programs[index].at;
+        self.set_away(index, true);
+        self.tell_worker(at, Input::Lost { fence, may_have_started: false });
+        self.end_relayed(at, fence, stopped());
+        self.queue.add(self.time + late_by, Happening::Program { program: index, what: ToProgram::Polls });
+    }
+
+    fn set_away(&mut self, index: usize, is_away: bool) {
+        self.programs[index].is_away = is_away;
+        let Program { address, at, .. } = self.programs[index];
+        self.tell_worker(at, Input::Outside(address, OutsideInput::Slots(if is_away { 0 } else { SLOTS })));
     }
 
     fn fetch(&mut self, index: usize, fence: Fence) {
@@ -271,10 +314,11 @@ impl World {
 
     fn end_relayed(&mut self, at: usize, fence: Fence, outcome: Outcome) {
         self.hosts[at].relayed.remove(&fence);
+        self.hosts[at].lenders.remove(&fence);
         self.tell_worker(at, Input::Finished { fence, outcome });
     }
 
-    fn tell_worker(&mut self, at: usize, input: Input) {
+    pub(super) fn tell_worker(&mut self, at: usize, input: Input) {
         self.hand_on(at, Part::Application, Local::Worker(input));
     }
 }
@@ -291,6 +335,9 @@ const IDS_APART: u64 = 16;
 
 /// The input that marks the attempts which a program has brought to a node.
 const BROUGHT: &str = "brought along";
+
+/// The number of attempts that a program runs at the same time.
+pub(super) const SLOTS: u32 = 2;
 
 /// The lease of a program.
 const TTL: Duration = Duration::from_secs(4);

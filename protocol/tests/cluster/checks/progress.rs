@@ -1,0 +1,139 @@
+//! The law of progress: after the faults have ended, work that can run does run (I13).
+//!
+//! It is not enough that all work ends. Another worker, a new master or the next change of an offer would hide a worker
+//! that was forgotten. So this check looks at the world four times a second, and fails if one stall lasts.
+//!
+//! # Invariants
+//!
+//! * The check changes nothing and draws no random number.
+//! * The slots of a worker come from its simulated handlers, and not from a state machine.
+
+use std::collections::BTreeMap;
+
+use protocol::state::bounds::MAX_DEATHS;
+use protocol::state::{ActorId, MasterView, Need, NodeSession, SetPurpose};
+use protocol::{ClaimId, Epoch, Fence, NodeId, Revision, TaskId};
+
+use crate::host::KINDS;
+use crate::options::{MS, SECOND};
+use crate::run::served;
+use crate::world::{Happening, World};
+
+/// Work that could go on at this moment.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stall {
+    /// The log has no session of a live worker, or one with other slots.
+    Offer { worker: NodeId, slots: usize, recorded: Option<usize> },
+    /// A task is ready, and a worker that it may use has a free slot.
+    Task(TaskId),
+    /// An attempt is granted to a live worker that does not run it.
+    Attempt(TaskId, Fence),
+    /// A claim could be granted, or its owner does not know of the grant.
+    Claim(ClaimId),
+    /// A shard has no grant although its set has members, or its holder neither serves nor releases this grant.
+    Shard(SetPurpose, Option<Fence>),
+    /// An actor has messages, and no turn since this revision.
+    Mailbox(ActorId, Revision),
+}
+
+/// The present stalls, each with the time at which it was first seen.
+pub type Stalls = BTreeMap<Stall, u64>;
+
+/// A node or a program that runs and reaches the cluster.
+pub struct LiveWorker {
+    pub id: NodeId,
+    /// Its slots, including the lent ones.
+    pub slots: usize,
+    /// The attempts whose handlers have not returned.
+    pub attempts: Vec<Fence>,
+}
+
+impl World {
+    /// Checks that no stall has lasted too long, and schedules the next check.
+    pub fn check_progress(&mut self) {
+        self.queue.add(self.time + INTERVAL, Happening::Progress);
+        let earlier = std::mem::take(&mut self.stalls);
+        for stall in self.find_stalls() {
+            let since = earlier.get(&stall).copied().unwrap_or(self.time);
+            if self.time - since > STALL_MAX {
+                self.judge(Err(format!("I13 no progress for {} s: {stall:?}", STALL_MAX / SECOND)));
+            }
+            self.stalls.insert(stall, since);
+        }
+    }
+
+    /// Runs until a check finds no stall.
+    pub fn run_while_stalled(&mut self) -> Result<(), String> {
+        self.run_until(self.time + INTERVAL)?;
+        let is_free = self.run_while(self.time + 4 * STALL_MAX, |world| world.stalls.is_empty())?;
+        if is_free { Ok(()) } else { Err(format!("I13 one stall follows another: {:?}", self.stalls)) }
+    }
+
+    fn find_stalls(&self) -> Vec<Stall> {
+        let oracle = &self.check.oracle;
+        let mut stalls = stalls_of_workers(&self.live_workers(), &oracle.state.master_view(Epoch(0)));
+        let awaited = served(self).into_iter().flat_map(|at| self.hosts[at].guards.awaited());
+        let untold = awaited.filter(|&claim| oracle.rights.grant(claim).flatten().is_some());
+        stalls.extend(oracle.rights.grantable(&oracle.state).chain(untold).map(Stall::Claim));
+        stalls.extend(self.stalls_of_hosting());
+        stalls
+    }
+
+    fn live_workers(&self) -> Vec<LiveWorker> {
+        let nodes = served(self).into_iter().map(|at| &self.hosts[at]).filter(|host| host.worker().is_some());
+        let nodes = nodes.map(|host| host.live_worker(host.id, self.options.slots, host.handlers.keys().copied()));
+        nodes.chain(self.live_programs()).collect()
+    }
+}
+
+fn stalls_of_workers(workers: &[LiveWorker], view: &MasterView) -> Vec<Stall> {
+    let (mut stalls, mut free) = (Vec::new(), Vec::new());
+    for LiveWorker { id, slots, attempts } in workers {
+        let recorded = view.nodes.iter().find(|session| session.node == *id).map(|it| (it.session, it.offer.slots));
+        let (session, recorded) = recorded.map(|(session, slots)| (session, slots as usize)).unzip();
+        if recorded != Some(*slots) {
+            stalls.push(Stall::Offer { worker: *id, slots: *slots, recorded });
+        }
+        let grants = view.tasks.iter().filter_map(|task| Some((task.id, task.assigned?)));
+        let idle = grants.filter(|(_, grant)| Some(grant.session) == session && !attempts.contains(&grant.fence));
+        stalls.extend(idle.map(|(task, grant)| Stall::Attempt(task, grant.fence)));
+        free.extend((attempts.len() < *slots).then_some(*id));
+    }
+    if !has_suspect(view) {
+        let runnable = ready_tasks(view).filter(|(_, need)| could_run(need, view, &free));
+        stalls.extend(runnable.map(|(task, _)| Stall::Task(task)));
+    }
+    stalls
+}
+
+/// Returns the first task of each queue, and the tasks whose next attempt is due.
+fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Need)> {
+    let queues = view.waiting.for_workers(view.nodes.iter().map(|session| &session.offer), "");
+    let fresh = queues.into_iter().filter_map(|(need, queue)| Some((queue.get_min()?.1, need.clone())));
+    let due = view.returned.clone().filter(|task| task.not_before <= view.time);
+    fresh.chain(due.map(|task| (task.id, Need::of(&task.spec))))
+}
+
+/// Returns true if the master has no reason to let a task wait. A kind that fails may wait for the best worker.
+fn could_run(need: &Need, view: &MasterView, free: &[NodeId]) -> bool {
+    let pauses = view.waiting.pauses();
+    let is_drained = |session: &NodeSession| {
+        pauses.is_drained(session.node) || session.outside.as_ref().is_some_and(|it| pauses.is_drained(it.via))
+    };
+    let fit = view.nodes.iter().filter(|session| need.is_met_by(&session.offer) && !is_drained(session));
+    let (with_room, busy): (Vec<_>, Vec<_>) = fit.partition(|session| free.contains(&session.node));
+    let never_fails = need.kind == KINDS[0];
+    !pauses.is_paused(&need.kind) && !with_room.is_empty() && (never_fails || busy.is_empty())
+}
+
+/// Returns true if the master may keep workers idle, to find out whether a task kills them.
+fn has_suspect(view: &MasterView) -> bool {
+    let tasks = view.tasks.iter().cloned().chain(view.returned.clone());
+    tasks.filter_map(|task| task.setbacks).any(|setbacks| setbacks.deaths + 1 >= MAX_DEATHS)
+}
+
+/// The time between two checks.
+const INTERVAL: u64 = 250 * MS;
+
+/// The longest time for which a stall may last. It leaves time for the session of a lost process to expire.
+const STALL_MAX: u64 = 5 * SECOND;
