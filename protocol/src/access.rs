@@ -25,10 +25,10 @@ use crate::client::{RequestBody, Work};
 use crate::state::encodings::schedule_of;
 pub use crate::state::encodings::{ATTACHED, attached_to};
 use crate::state::{
-    ActorAction, ActorOperation, ActorQuery, Add, Caller, ClientEnd, Condition, CounterOperation, HostReport,
-    KeyOperation, Life, OpenSession, Operation, Options, PauseOperation, Put, Query, RightOperation, RosterChange,
-    Schedule, ScheduleOperation, Submission, TaskEffect, TaskLimits, TaskSpec, TokenOperation, Transaction,
-    TreeOperation, TreeStep, TurnEffect,
+    ActorAction, ActorOperation, ActorQuery, Add, Caller, ClientEnd, Condition, CounterOperation, HeldQuery,
+    HostReport, KeyOperation, Life, OpenSession, Operation, Options, PauseOperation, Put, Query, RightOperation,
+    RosterChange, Schedule, ScheduleOperation, Submission, TaskEffect, TaskLimits, TaskSpec, TokenOperation,
+    Transaction, TreeOperation, TreeStep, TurnEffect,
 };
 use crate::types::{SessionId, TaskId};
 
@@ -299,6 +299,7 @@ impl Judge<'_> {
             Operation::Pause(
                 PauseOperation::PauseKind(kind) | PauseOperation::DrainKind(kind) | PauseOperation::ResumeKind(kind),
             ) => self.need(Operator, Scope::Name(kind)),
+            Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
             Operation::ForgetTasks(tasks) => self.tasks(Operator, tasks),
             // Only nodes know the date.
             Operation::Schedule(ScheduleOperation::Tick { .. }) => self.need(Admin, Scope::Everything),
@@ -375,6 +376,9 @@ impl Judge<'_> {
                 self.need(Observer, Scope::Name(query.name()))
             }
             Query::Counters { prefix, .. } | Query::Survey { prefix } => self.need(Observer, Scope::Name(prefix)),
+Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
+// The tasks of others are left out of the answer.
+Query::Held(HeldQuery::Find { .. } | HeldQuery::Among(_)) => self.need(Observer, Scope::Common),
             Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
             Query::Nodes
             | Query::AwaitNodes { .. }

@@ -91,7 +91,7 @@ impl Recovery {
     /// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
     pub fn finish(&self, new: Successor, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
         let Self { folder, remembered, .. } = self;
-        begin_anew(folder, remembered.succeeded_by(new, unix_ms), remembered.state.version(), name, unix_ms)
+        begin_anew(folder, remembered.succeeded_by(new, unix_ms), remembered.state.successor_version(), name, unix_ms)
     }
 }
 

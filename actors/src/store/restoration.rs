@@ -44,7 +44,8 @@ pub fn restore(path: &Path, saved: &SavedState, new: Successor, name: &str, unix
     check_empty(path)?;
     let folder = Folder::claim(path)?;
     check_empty(folder.path())?;
-    let aside = begin_anew(&folder, saved.succeeded_by(new, unix_ms), saved.state().version(), name, unix_ms)?;
+    let aside =
+        begin_anew(&folder, saved.succeeded_by(new, unix_ms), saved.state().successor_version(), name, unix_ms)?;
     // There were no old files. An empty folder that stays does no harm.
     let _ = fs::remove_dir(aside);
     Ok(())

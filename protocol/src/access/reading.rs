@@ -13,7 +13,7 @@
 //! * A wait for a change of the nodes does not end with a change that the client cannot see.
 
 use super::{Access, ClientRole, Forbidden, Request, Unnamed, judge};
-use crate::state::{ActorQuery, Answer, NodeView, Query, RightId, RightKind, ShardQuery};
+use crate::state::{ActorQuery, Answer, HeldQuery, NodeView, Query, RightId, RightKind, ShardQuery};
 
 /// One read of a client. The caller sends [`Reading::query`] to the cluster, and passes the answer to
 /// [`Reading::take`], until that returns the answer for the client.
@@ -115,7 +115,11 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
         {
             range.prefix = prefix.into();
         }
-        Query::Counters { prefix: asked, .. } | Query::Survey { prefix: asked } if prefix.starts_with(&**asked) => {
+        Query::Counters { prefix: asked, .. }
+        | Query::Survey { prefix: asked }
+        | Query::Held(HeldQuery::Count(asked))
+            if prefix.starts_with(&**asked) =>
+        {
             prefix.clone_into(asked);
         }
         Query::FindTasks { filter, limit, .. } if filter.kind.is_none() => return page(limit),

@@ -219,6 +219,7 @@ impl State {
             }
             Operation::Join(join) => self.joins.admit(join, now).map(|since| Answer::Joined { since }),
             Operation::Token(operation) => self.tokens.execute(operation, now),
+            Operation::DecideHeld(verdict, tasks) => self.tasks.decide_held(*verdict, tasks, step),
             Operation::ForgetTasks(tasks) => self.tasks.forget(tasks),
             Operation::Pause(operation) => {
                 let answer = self.pauses.execute(operation, |node| self.nodes.of_node(node).is_some())?;

@@ -511,6 +511,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Events(events) => check_size(events.prefix.len(), MAX_KEY),
         Query::Counters { prefix, after, .. } => check_size(prefix.len().max(after.len()), MAX_KEY),
         Query::Counter(name) => check_size(name.len(), MAX_KEY),
+        Query::Held(query) => query.check(),
         Query::Survey { prefix } => check_size(prefix.len(), MAX_KEY),
         Query::Schedule(name) | Query::Limit(name) => check_size(name.len(), MAX_KIND),
         Query::Schedules { after, .. } | Query::Limits { after, .. } | Query::Kinds { after, .. } => {

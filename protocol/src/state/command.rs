@@ -16,8 +16,8 @@ use super::bounds::{MAX_BEGUN, MAX_KIND, Quota, cut};
 use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, Host, Join, LimitOperation, NewJoinToken,
-    OpenSession, Options, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation,
+    ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, Join, LimitOperation,
+    NewJoinToken, OpenSession, Options, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation,
     ScheduleOperation, ShardOperation, Submission, TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction,
     TreeOperation,
 };
@@ -191,6 +191,9 @@ pub enum Operation {
     Shards(ShardOperation),
     /// Sends messages to an actor, or changes actors for a host or an operator. Since [`Version::V6`].
     Actors(ActorOperation),
+    /// Releases or drops the held ones of these tasks, a limited number at a time. Answered with [`Answer::Purged`]. Since
+    /// [`Version::V8`].
+    DecideHeld(HeldVerdict, BTreeSet<TaskId>),
 }
 
 impl Operation {
@@ -227,6 +230,7 @@ impl Operation {
             Self::CreateJoinToken(_) => 50,
             Self::Token(operation) => operation.size(),
             Self::ForgetTasks(tasks) => 10 * tasks.len(),
+            Self::DecideHeld(_, tasks) => 10 + 10 * tasks.len(),
             Self::SetDate(_) => 10,
             Self::Schedule(operation) => operation.size(),
             Self::Undo { by, .. } => 20 + by.size(),

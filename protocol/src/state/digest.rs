@@ -151,6 +151,10 @@ pub(super) enum Tag {
     DeadLetter,
     /// The last skip of a schedule.
     LastSkip,
+    /// A doubt about a task of a lost cluster.
+    Doubt,
+    /// The time at which a schedule was taken over from a lost cluster.
+    Inherited,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -7,7 +7,7 @@
 //!    calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and outside workers, tasks, stopping attempts, the date, the plans, undo records, unmet needs,
-//!    runners and reports of tasks, limits, the tasks that name limits, the date of the tree, and keys;
+//!    runners, reports and doubts of tasks, limits, the tasks that name limits, the date of the tree, and keys;
 //! 5. rights, each with its items and claims, and then the sets of shards;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
@@ -41,7 +41,7 @@ use super::keys::Attributes;
 use super::nodes::Run;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::schedules::{LastSkip, ScheduleRecord, Tally};
-use super::tasks::{Conditions, LimitedTask, PackedTask, Record, Seat, Totals, Undoing, Unmet, Window};
+use super::tasks::{Conditions, Doubt, LimitedTask, PackedTask, Record, Seat, Totals, Undoing, Unmet, Window};
 use super::tokens::Token;
 use super::tree::Password;
 use crate::image::CHUNK_BYTES;
@@ -248,6 +248,10 @@ pub(super) enum Item {
     Actor(ActorItem),
     /// The last skip of the preceding schedule.
     LastSkip(Arc<str>, LastSkip),
+    /// A doubt about a task of a lost cluster. Plans and undo records come before, and limits after.
+    Doubt(TaskId, Doubt),
+    /// The time at which the preceding schedule was taken over from a lost cluster.
+    Inherited(Arc<str>, ClusterTime),
 }
 
 /// A record on its way into an image.
@@ -409,6 +413,8 @@ impl Restore {
             Item::TokenDate(hash, date) => state.tokens.restore_date(hash, date),
             Item::JoinTokenDate(hash, date) => state.joins.restore_date(hash, date),
             Item::LastSkip(name, skip) => state.schedules.restore_last_skip(&name, skip),
+            Item::Doubt(task, doubt) => state.tasks.add_doubt(task, doubt),
+            Item::Inherited(name, since) => state.schedules.inherit(&name, since),
             Item::Tally(name, tally) => state.schedules.restore_tally(&name, tally),
             Item::Stopping(stopping) => state.tasks.restore_stopping(stopping),
             Item::Unmet(task, unmet) => state.tasks.restore_unmet(task, unmet),

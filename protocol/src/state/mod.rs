@@ -76,6 +76,7 @@ pub use rights::{
 };
 pub use roster::{MAX_EXCLUDED, MAX_VOTERS, Roster};
 pub use stats::StateStats;
+pub use succession::InDoubt;
 pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
 pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
@@ -110,10 +111,10 @@ use self::tasks::Tasks;
 pub use self::tasks::encodings;
 use self::tasks::schedules::Schedules;
 pub use self::tasks::{
-    AttemptReport, Delivery, Description, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation, LimitView,
-    LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Rate, ReleaseCause, ReturnedTasks, Runner,
-    Setbacks, StoppingAttempt, Submitted, TaskFilter, TaskLimits, TaskOption, TaskPlan, TaskRange, TaskSpec, TaskStage,
-    TaskState, TaskView, Ticket, WaitingTasks, When, replay_key, replayed_task,
+    AttemptReport, Delivery, Description, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit,
+    LimitOperation, LimitView, LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Rate, ReleaseCause,
+    ReturnedTasks, Runner, Setbacks, StoppingAttempt, Submitted, TaskFilter, TaskLimits, TaskOption, TaskPlan,
+    TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When, replay_key, replayed_task,
 };
 use self::tokens::Tokens;
 use self::tree::Passwords;
@@ -254,6 +255,7 @@ impl State {
             Query::Actors(query) => Answer::Actors(self.query_actors(query)),
             Query::Counters { prefix, after, limit } => Answer::Counters(self.counters.page(prefix, after, *limit)),
             Query::Survey { prefix } => Answer::Survey(self.survey(prefix)),
+            Query::Held(query) => self.tasks.query_held(query),
             Query::Version => Answer::Version(self.version),
         }
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, NodeView, Refused};
 use crate::events::EventsAfter;
 use crate::state::{
-    ActorQuery, FrozenId, List, ReadPath, RightId, ShardQuery, TaskFilter, TaskRange, TokenHash, Watch,
+    ActorQuery, FrozenId, HeldQuery, List, ReadPath, RightId, ShardQuery, TaskFilter, TaskRange, TokenHash, Watch,
 };
 use crate::types::{ClaimId, Fence, NodeId, Revision, SessionId, TaskId};
 #[cfg(doc)]
@@ -241,6 +241,8 @@ pub enum Query {
         /// Only kinds and schedules whose names begin with this.
         prefix: String,
     },
+    /// The tasks that wait for an operator after a restoration or a recovery. Since [`Version::V8`].
+    Held(HeldQuery),
 }
 
 impl Query {

@@ -11,12 +11,49 @@
 //!   `docs/internals/rules.md`).
 //! * No outside worker can resume its session. Its attempts keep their permits until that has expired.
 //! * A right that was held stays held, under its fence, for the time to live of its session.
+//! * Work that may run at most once, and that the lost cluster may have done, waits for an operator (F34).
 
 use super::joins::Joins;
+use super::tasks::Doubt;
 use super::{OpenSession, Roster, SessionView, State};
 use crate::types::{NodeId, Revision, SessionId, TaskId};
+use crate::version::Version;
+
+/// The amounts of work that may run at most once, and that a cluster may have done after one of its states.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InDoubt {
+    /// Pending tasks. A successor holds them.
+    pub waiting: u64,
+    /// Assigned tasks. They end as lost.
+    pub running: u64,
+    /// Undo records. Their tasks are held.
+    pub undo_records: u64,
+    /// Schedules. The tasks of their missed dates are held.
+    pub schedules: u64,
+}
 
 impl State {
+    /// Counts the work that a successor of this state does not start by itself. Visits all tasks.
+    #[must_use]
+    pub fn in_doubt(&self) -> InDoubt {
+        let mut found = InDoubt { schedules: self.schedules.at_most_once().count() as u64, ..InDoubt::default() };
+        for (_, doubt) in self.tasks.doubts_of_successor() {
+            match doubt {
+                Doubt::Start => found.waiting += 1,
+                Doubt::Attempt => found.running += 1,
+                Doubt::Undo => found.undo_records += 1,
+            }
+        }
+        found
+    }
+
+    /// Returns the version with which a successor begins. An older build would start the work that is in doubt.
+    #[must_use]
+    pub fn successor_version(&self) -> Version {
+        if self.in_doubt() == InDoubt::default() { self.version } else { self.version.max(Version::V8) }
+    }
+
     /// Turns the state of a lost cluster into the first state of its successor.
     ///
     /// The successor has one voter and wants as many as the lost cluster did. The lost cluster may have used more
@@ -29,6 +66,7 @@ impl State {
             self.abandon(session);
         }
         self.abandon_outside();
+        self.record_doubts();
         self.roster = Roster { target: self.roster.target.max(1), ..Roster::default() };
         self.roster.found(&[voter], self.roster.target);
         // Nodes of the lost cluster cannot be in the new one with their old data.
@@ -36,6 +74,22 @@ impl State {
         self.pauses.forget_workers();
         self.review_offers();
         self.next_expiry = self.upcoming();
+    }
+
+    fn record_doubts(&mut self) {
+        let version = self.successor_version();
+        while self.version < version {
+            self.raise(self.version.next()).expect("it is the next version");
+        }
+        for (task, doubt) in self.tasks.doubts_of_successor().collect::<Vec<_>>() {
+            if self.tasks.add_doubt(task, doubt) && doubt == Doubt::Start {
+                // No date waits for a held task.
+                self.schedules.on_end(task);
+            }
+        }
+        for name in self.schedules.at_most_once().cloned().collect::<Vec<_>>() {
+            self.schedules.inherit(&name, self.time);
+        }
     }
 
     fn oldest_session(&self) -> Option<SessionView> {

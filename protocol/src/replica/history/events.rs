@@ -170,6 +170,9 @@ impl Replica {
             TaskState::Failed { message, .. } => {
                 Fact::frequent("task.failed", format!("({}) failed: {}", task.kind, line(message)))
             }
+            _ if node.is_none() => {
+                Fact::frequent("task.lost", format!("({}) may have run before a restore or a recovery", task.kind))
+            }
             _ => Fact::frequent("task.lost", format!("({}) may have run, and its worker is gone", task.kind)),
         };
         Some(fact.subject(id).scope(&task.kind).node(node))

@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Tasks;
 use super::effects::{Metadata, check_result};
 use super::record::{Fate, Record, kept_line, kept_text};
 use super::stopping::Process;
 use super::undo::UNDO_PAUSE;
+use super::{Doubt, Tasks};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_BACKOFF, MAX_DEATHS};
 use crate::state::digest::{Tag, fingerprint};
@@ -65,7 +65,9 @@ impl Tasks {
             TaskState::Pending { .. } | TaskState::Assigned { .. } if is_on(Bug::AssignsBlindly) => {}
             _ => return Err(elsewhere(&record)),
         }
-        let is_held_back = self.plans.holds_back(attempt.task) || self.permits.holds_back(attempt.task);
+        let is_held_back = self.plans.holds_back(attempt.task)
+            || self.permits.holds_back(attempt.task)
+            || self.doubts.holds_back(attempt.task);
         if is_held_back || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline)) {
             return Err(elsewhere(&record));
         }
@@ -243,11 +245,13 @@ impl Tasks {
     }
 
     fn take_back(&mut self, id: TaskId, grant: Assigned, cause: ReleaseCause, process: Process, step: &mut Step<'_>) {
+        let is_in_doubt = self.doubts.has(Doubt::Attempt, id);
         let record = self.live_record_mut(id).expect("the caller has found it");
         record.set_fate(grant.fence, Fate::TakenBack);
         record.note(step.time, grant.number, HistoryEvent::Released(cause));
         let (at, ender) = (step.time, Ender::Cluster(process));
         match (cause, record.spec().delivery) {
+            _ if is_in_doubt => self.end(id, Some(grant), TaskState::Lost { at }, ender, step),
             (ReleaseCause::TimedOut, _) => {
                 let message = format!("attempt {} ran longer than it may", record.attempt(&grant));
                 self.fail(id, grant, true, TaskState::Failed { message, output: Bytes::new(), at }, ender, step);
@@ -322,6 +326,7 @@ impl Tasks {
         }
         if has_result && !is_on(Bug::UndoesResults) {
             self.undo.forget(id);
+            self.doubts.settle_undo(id);
         } else if grant.is_some() {
             let pause = if may_still_run { UNDO_PAUSE } else { Duration::ZERO };
             self.undo_next(id, ClusterTime::NEVER, pause, step);

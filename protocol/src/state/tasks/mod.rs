@@ -14,7 +14,7 @@
 //! come with a result, `undo` the tasks that undo an attempt, `stopping` the attempts that may outlast their grant,
 //! `reports` their checkpoints and progress, `options` the facts beside a description, `runners` their outside workers, `unmet` what dead tasks waited for, `kinds` the
 //! numbers of tasks of each kind, `encodings` the facts that are stored in labels and keys, and `types` the types of
-//! requests and answers.
+//! requests and answers. `doubts` has the tasks that wait for an operator after a restoration or a recovery.
 //!
 //! # Invariants
 //!
@@ -23,6 +23,7 @@
 
 mod attempts;
 mod dead;
+mod doubts;
 pub(super) mod effects;
 pub mod encodings;
 mod kinds;
@@ -57,6 +58,9 @@ use serde::{Deserialize, Serialize};
 #[cfg(test)]
 pub(super) use self::attempts::backoff;
 pub use self::dead::Description;
+pub(super) use self::doubts::Doubt;
+use self::doubts::Doubts;
+pub use self::doubts::{HeldQuery, HeldVerdict};
 pub use self::encodings::{replay_key, replayed_task};
 use self::kinds::KindCounts;
 pub use self::kinds::KindView;
@@ -106,9 +110,9 @@ pub(super) struct Tasks {
     records: OrdMap<TaskId, StoredTask>,
     last_id: TaskId,
     once: OrdMap<Arc<str>, TaskId>,
-    /// Pending tasks without an attempt, except those that their plan or a limit holds back.
+    /// Pending tasks without an attempt, except those that their plan, a limit or a doubt holds back.
     waiting: WaitingTasks,
-    /// Pending tasks that have had an attempt, except those that a limit holds back.
+    /// Pending tasks that have had an attempt, except those that a limit or a doubt holds back.
     returned: OrdSet<TaskId>,
     /// Assigned tasks, by the worker's session.
     held: OrdMap<SessionId, OrdSet<TaskId>>,
@@ -120,6 +124,7 @@ pub(super) struct Tasks {
     unmet: UnmetNeeds,
     runners: Runners,
     reports: Reports,
+    doubts: Doubts,
     permits: Permits,
     counts: Counts,
     kinds: KindCounts,
@@ -269,7 +274,7 @@ impl Tasks {
         });
         let plans = self.stopping.into_items().chain(self.plans.into_items());
         let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
-        let plans = plans.chain(self.reports.into_items());
+        let plans = plans.chain(self.reports.into_items()).chain(self.doubts.into_items());
         tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
 
@@ -432,6 +437,7 @@ impl Tasks {
             self.unmet.digest(),
             self.runners.digest(),
             self.reports.digest(),
+            self.doubts.digest(),
         ];
         parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
     }
@@ -505,6 +511,7 @@ impl Tasks {
         self.counts.change(&old, |count| *count -= 1);
         self.counts.change(record.state(), |count| *count += 1);
         self.kinds.change(&record.spec().kind, Some(old.stage()), record.state().stage());
+        let is_set_aside = self.permits.holds_back(id) || self.doubts.holds_back(id);
         match old {
             TaskState::Assigned { session, .. } => {
                 self.reports.forget_progress(id);
@@ -520,9 +527,9 @@ impl Tasks {
             }
             _ if self.returned.remove(&id).is_some() => {}
             _ if self.plans.holds_back(id) => self.waiting.remove_held_back(record),
-            // After an attempt, a task that a limit holds back is in no index here.
-            _ if self.permits.holds_back(id) && record.attempts > 0 => {}
-            _ if self.permits.holds_back(id) => self.waiting.remove_held_back(record),
+            // After an attempt, a task that a limit or a doubt holds back is in no index here.
+            _ if is_set_aside && record.attempts > 0 => {}
+            _ if is_set_aside => self.waiting.remove_held_back(record),
             _ => self.waiting.remove(record),
         }
         let (is_stopping, end, is_dead) = (self.stopping.has(id), record.end(), record.state().stage().is_dead());
@@ -536,7 +543,9 @@ impl Tasks {
                     self.unmet.keep(id, self.plans.view(id));
                 }
                 self.plans.remove(id);
+                self.doubts.settle(id, &record.spec().kind);
             }
+            (None, None) if self.doubts.holds_back(id) => {}
             (None, None) if !is_stopping && self.permits.on_return(id, record.not_before()) => {}
             (None, None) => drop(self.returned.insert(id)),
         }
@@ -699,12 +708,14 @@ impl Tasks {
         }
         let plans = self.stopping.clone().into_items().chain(self.plans.clone().into_items());
         let plans = plans.chain(self.runners.clone().into_items()).chain(self.reports.clone().into_items());
-        for item in plans.chain(self.undo.clone().into_items()).chain(self.unmet.clone().into_items()) {
+        let plans = plans.chain(self.undo.clone().into_items()).chain(self.unmet.clone().into_items());
+        for item in plans.chain(self.doubts.clone().into_items()) {
             let is_sound = match item {
                 Item::Stopping(stopping) => fresh.restore_stopping(stopping),
                 Item::Checkpoint(task, revision, value) => fresh.restore_checkpoint(task, revision, value),
                 Item::Progress(task, progress) => fresh.restore_progress(task, progress),
                 Item::Runner(attempt, runner) => fresh.restore_runner(attempt, runner),
+                Item::Doubt(task, doubt) => fresh.add_doubt(task, doubt),
                 Item::Unmet(task, unmet) => fresh.restore_unmet(task, unmet),
                 Item::Plan(task, conditions, after) => fresh.restore_plan(task, conditions, &after),
                 Item::Date(ahead_ms) => fresh.restore_date(ahead_ms),

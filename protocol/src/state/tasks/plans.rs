@@ -22,10 +22,10 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::Tasks;
 use super::attempts::Ender;
 use super::record::{Fate, kept_line};
 use super::stopping::Process;
+use super::{Doubt, Tasks};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_AFTER, MAX_BATCH, MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, NEED_BYTES, PLAN_BYTES};
 use crate::state::digest::{Sum, Tag, fingerprint};
@@ -372,6 +372,7 @@ impl Tasks {
             && (may_wait || (conditions.start.is_none() && after.is_empty()))
             && !self.plans.conditions.contains_key(&id)
             && !self.permits.knows(id)
+            && !self.doubts.holds_back(id)
             && after.len() <= MAX_AFTER
             && after.iter().all(|task| *task < id);
         if is_sound {
@@ -467,10 +468,15 @@ impl Tasks {
         }
     }
 
-    /// Adds a task that may start now to the queues of the master. If it names limits, it first waits for its permits.
     fn release_planned(&mut self, id: TaskId, step: &mut Step<'_>) {
         self.plans.release(id);
-        if self.permits.line_up(id) {
+        self.enqueue(id, step);
+    }
+
+    /// Adds a task without an attempt to the queues of the master, unless its plan or a doubt still holds it back. If it
+    /// names limits, it first waits for its permits.
+    pub(super) fn enqueue(&mut self, id: TaskId, step: &mut Step<'_>) {
+        if self.plans.holds_back(id) || self.doubts.holds_back(id) || self.permits.line_up(id) {
             return;
         }
         let stored = self.records.get(&id).expect("a plan belongs to a recorded task");
@@ -486,7 +492,11 @@ impl Tasks {
             record.set_fate(grant.fence, Fate::TakenBack);
         }
         record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Failed(kept_line(&message)));
-        let state = TaskState::Failed { message, output: Bytes::new(), at: step.time };
+        let state = if self.doubts.holds_back(id) || self.doubts.has(Doubt::Attempt, id) {
+            TaskState::Lost { at: step.time }
+        } else {
+            TaskState::Failed { message, output: Bytes::new(), at: step.time }
+        };
         self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
     }
 }

@@ -11,6 +11,7 @@
 //! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`].
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
 
+mod inherited;
 mod last_skip;
 mod ticks;
 
@@ -36,7 +37,7 @@ use crate::state::bounds::{MAX_KIND, MAX_PAGE_BYTES, SCHEDULE_BYTES, Share, chec
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::{Answer, Pauses, Refused, Submitted, TaskLimits, TaskPlan, TaskSpec};
-use crate::types::{Revision, TaskId, UnixTime};
+use crate::types::{ClusterTime, Revision, TaskId, UnixTime};
 
 /// A task and the dates on which it is submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -200,6 +201,9 @@ pub(in crate::state) struct ScheduleRecord {
     /// A record of its own, too.
     #[serde(skip)]
     last_skip: Option<LastSkip>,
+    /// The time at which it was taken over from a lost cluster, while its dates are in doubt. A record of its own, too.
+    #[serde(skip)]
+    inherited: Option<ClusterTime>,
 }
 
 /// The tasks, and the room for more of them.
@@ -340,7 +344,8 @@ impl ScheduleRecord {
     fn digest(&self, name: &str) -> u64 {
         let tally = if self.tally == Tally::default() { 0 } else { fingerprint(Tag::Tally, &(name, self.tally)) };
         let last_skip = self.last_skip.map_or(0, |skip| fingerprint(Tag::LastSkip, &(name, skip)));
-        fingerprint(Tag::Schedule, &(name, self)).wrapping_add(tally).wrapping_add(last_skip)
+        let inherited = self.inherited.map_or(0, |since| fingerprint(Tag::Inherited, &(name, since)));
+        [tally, last_skip, inherited].into_iter().fold(fingerprint(Tag::Schedule, &(name, self)), u64::wrapping_add)
     }
 
     fn view(&self, name: &str) -> ScheduleView {
@@ -348,9 +353,10 @@ impl ScheduleRecord {
         ScheduleView { name: name.to_owned(), schedule, is_paused, next, last_tick, last_task, skipped }
     }
 
-    /// Returns the last task if it has not ended.
+    /// Returns the last task if it has not ended, and does not wait for an operator.
     fn running(&self, tasks: &Tasks) -> Option<TaskId> {
-        self.last_task.filter(|task| tasks.stage(*task).is_some_and(|stage| !stage.is_final()))
+        let live = self.last_task.filter(|task| tasks.stage(*task).is_some_and(|stage| !stage.is_final()));
+        live.filter(|task| !tasks.doubts.holds_back(*task))
     }
 
     /// Submits the task of a tick. Returns `None` if the tick is skipped: an earlier task has not ended, or the kind
@@ -458,6 +464,7 @@ impl Schedules {
                 skipped: 0,
                 tally: Tally::default(),
                 last_skip: None,
+                inherited: None,
             },
         };
         let before = self.records.get(name).map_or(0, |old| old.weight(name));
@@ -552,7 +559,8 @@ impl Schedules {
         self.records.into_iter().flat_map(|(name, record)| {
             let tally = (record.tally != Tally::default()).then(|| Item::Tally(name.clone(), record.tally));
             let last_skip = record.last_skip.map(|skip| Item::LastSkip(name.clone(), skip));
-            [Item::Schedule(name, record)].into_iter().chain(tally).chain(last_skip)
+            let inherited = record.inherited.map(|since| Item::Inherited(name.clone(), since));
+            [Item::Schedule(name, record)].into_iter().chain(tally).chain(last_skip).chain(inherited)
         })
     }
 

@@ -55,9 +55,43 @@ pub struct Purge {
 }
 
 impl TaskFilter {
-    fn check(&self) -> Result<(), Refused> {
+    pub(super) fn check(&self) -> Result<(), Refused> {
         check_size(self.stages.len(), TaskStage::ALL.len())?;
         check_size(self.kind.as_ref().map_or(0, String::len), MAX_KIND)
+    }
+
+    /// Returns the first of these tasks that meet the conditions, in the direction of the range.
+    pub(super) fn search<'a>(
+        &self,
+        mut records: impl DoubleEndedIterator<Item = (TaskId, &'a StoredTask)>,
+        range: TaskRange,
+        limit: u32,
+    ) -> Answer {
+        let (mut tasks, mut next, mut bytes) = (Vec::<TaskView>::new(), None, 0);
+        let mut tenants = BTreeMap::new();
+        for _ in 0..VISITED_MAX {
+            let record = if matches!(range, TaskRange::After(_)) { records.next() } else { records.next_back() };
+            let Some((id, stored)) = record else { return Answer::Found { tasks, tenants, next: None } };
+            if !self.stages.is_empty() && !self.stages.contains(&stored.stage()) {
+                next = Some(id);
+                continue;
+            }
+            let record = stored.record();
+            if self.since.is_some_and(|since| record.submitted() < since) && matches!(range, TaskRange::Before(_)) {
+                // All remaining tasks are older.
+                return Answer::Found { tasks, tenants, next: None };
+            }
+            if self.accepts(record.submitted(), &record.spec().kind) {
+                bytes += record.shown_bytes();
+                if tasks.len() >= page_len(limit) || (!tasks.is_empty() && bytes > MAX_PAGE_BYTES) {
+                    break;
+                }
+                tasks.push(record.view());
+                tenants.extend(record.tenant().map(|tenant| (id, tenant.to_owned())));
+            }
+            next = Some(id);
+        }
+        Answer::Found { tasks, tenants, next }
     }
 
     fn accepts(&self, submitted: ClusterTime, kind: &str) -> bool {
@@ -76,32 +110,7 @@ impl Tasks {
             TaskRange::After(after) => (Bound::Excluded(after), Bound::Unbounded),
             TaskRange::Before(before) => (Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded)),
         };
-        let mut records = self.visited(filter, bounds);
-        let (mut tasks, mut next, mut bytes) = (Vec::<TaskView>::new(), None, 0);
-        let mut tenants = BTreeMap::new();
-        for _ in 0..VISITED_MAX {
-            let record = if matches!(range, TaskRange::After(_)) { records.next() } else { records.next_back() };
-            let Some((id, stored)) = record else { return Answer::Found { tasks, tenants, next: None } };
-            if !filter.stages.is_empty() && !filter.stages.contains(&stored.stage()) {
-                next = Some(id);
-                continue;
-            }
-            let record = stored.record();
-            if filter.since.is_some_and(|since| record.submitted() < since) && matches!(range, TaskRange::Before(_)) {
-                // All remaining tasks are older.
-                return Answer::Found { tasks, tenants, next: None };
-            }
-            if filter.accepts(record.submitted(), &record.spec().kind) {
-                bytes += record.shown_bytes();
-                if tasks.len() >= page_len(limit) || (!tasks.is_empty() && bytes > MAX_PAGE_BYTES) {
-                    break;
-                }
-                tasks.push(record.view());
-                tenants.extend(record.tenant().map(|tenant| (id, tenant.to_owned())));
-            }
-            next = Some(id);
-        }
-        Answer::Found { tasks, tenants, next }
+        filter.search(self.visited(filter, bounds), range, limit)
     }
 
     /// Returns the tasks that a search has to visit. Assigned tasks are known by their workers, so that no search for them

@@ -19,8 +19,8 @@ use std::time::Duration;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::Tasks;
 use super::record::spec_weight;
+use super::{Delivery, Doubt, Tasks};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_UNDO, PLAN_BYTES, check_spec, full};
 use crate::state::digest::{Sum, Tag, fingerprint};
@@ -69,7 +69,16 @@ impl Undo {
 
     /// Returns true if a task has undo records, or is an undo task.
     pub(super) fn concerns(&self, task: TaskId) -> bool {
-        self.of(task).next().is_some() || self.tasks.contains_key(&task)
+        self.has_records(task) || self.tasks.contains_key(&task)
+    }
+
+    pub(super) fn has_records(&self, task: TaskId) -> bool {
+        self.of(task).next().is_some()
+    }
+
+    /// Returns the task of each record with this guarantee.
+    pub(super) fn owners_of(&self, delivery: Delivery) -> impl Iterator<Item = TaskId> {
+        self.records.iter().filter(move |(_, spec)| spec.delivery == delivery).map(|((task, _), _)| *task)
     }
 
     /// Removes the records of a task.
@@ -173,6 +182,12 @@ impl Tasks {
         let plan = (!pause.is_zero()).then(|| TaskPlan { start: Some(When::In(pause)), ..TaskPlan::default() });
         let by = self.record(&spec, plan.as_ref(), None, step).task;
         self.undo.begin(id, Undoing { by, not_before });
+        if self.doubts.has(Doubt::Undo, id) && spec.delivery == Delivery::AtMostOnce {
+            self.add_doubt(by, Doubt::Start);
+        }
+        if !self.undo.has_records(id) {
+            self.doubts.settle_undo(id);
+        }
         true
     }
 
@@ -200,8 +215,8 @@ impl Tasks {
             return;
         }
         self.transit(id, TaskState::Pending { not_before: not_before.max(step.time) });
-        // A limit that holds the task back tells the master of it later.
-        if let Some(stored) = self.records.get(&id).filter(|_| !self.permits.holds_back(id)) {
+        // A limit or a doubt that holds the task back tells the master of it later.
+        if let Some(stored) = self.records.get(&id).filter(|_| self.returned.contains(&id)) {
             step.changes.push(ClusterChange::Undone(Box::new(stored.record().for_master())));
         }
     }

@@ -231,6 +231,7 @@ impl Naive {
             | Operation::SetDate(_)
             | Operation::Schedule(_)
             | Operation::Undo { .. }
+            | Operation::DecideHeld(..)
             | Operation::Limit(_)
             | Operation::Pause(_)
             | Operation::Report { .. }

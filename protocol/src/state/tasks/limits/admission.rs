@@ -106,7 +106,7 @@ impl Tasks {
 
     /// Adds the limits of a task from a snapshot image. Returns false if they are invalid or a duplicate.
     pub(in crate::state) fn restore_limited(&mut self, id: TaskId, task: LimitedTask, seat: Option<Seat>) -> bool {
-        let is_planned = self.plans.holds_back(id);
+        let is_planned = self.plans.holds_back(id) || self.doubts.holds_back(id);
         let fits = match (self.stage(id), task.stage) {
             (_, stage) if self.stopping.has(id) => stage == Stage::Running,
             (Some(TaskStage::Pending), Stage::Planned) => is_planned,
@@ -139,7 +139,7 @@ impl Tasks {
     }
 
     /// Takes a task out of the queues of the master. Returns true if the task has had an attempt.
-    fn leave_queues(&mut self, id: TaskId) -> bool {
+    pub(in crate::state::tasks) fn leave_queues(&mut self, id: TaskId) -> bool {
         let is_returned = self.returned.remove(&id).is_some();
         if !is_returned && let Some(stored) = self.records.get(&id) {
             self.waiting.hold_back(&stored.record());

@@ -64,7 +64,7 @@ pub(in crate::state) struct LimitedTask {
 /// The stage of a task that names limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) enum Stage {
-    /// Its plan holds it back, or it is about to line up for the first time.
+    /// Its plan or a doubt holds it back, or it is about to line up for the first time.
     Planned,
     /// It lines up for its next attempt at this time.
     Later(ClusterTime),
@@ -291,6 +291,13 @@ impl Permits {
         let task = if seat == task.seat { task } else { self.edit(id, |task| task.seat = seat).unwrap_or(task) };
         self.stand(id, &task);
         true
+    }
+
+    /// Takes a pending task out of all lines, and its permits back, until it lines up again.
+    pub(in crate::state::tasks) fn set_aside(&mut self, id: TaskId) {
+        if let Some((before, task)) = self.set_stage(id, Stage::Planned) {
+            self.leave(id, &task, before);
+        }
     }
 
     /// Handles one thing whose time has come: a window ends, a task lines up again, or it leaves the line because its

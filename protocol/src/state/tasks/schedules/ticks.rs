@@ -24,6 +24,7 @@ use super::{
 };
 use crate::mutants::{Bug, is_on};
 use crate::state::calendar::TOLERANCE_MS;
+use crate::state::tasks::Doubt;
 use crate::state::tasks::encodings::schedule_key;
 use crate::state::{Calendar, Refused, TaskSpec};
 use crate::types::{ClusterTime, TaskId, UnixTime};
@@ -71,7 +72,7 @@ pub(in crate::state) struct Tally {
 /// The event for which a schedule waits, although its next date is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Hold {
-    /// The cluster was full, or the leader found no next date. The schedule tries again at this time.
+    /// The cluster was full, many tasks were held, or the leader found no next date. The schedule tries again at this time.
     Until(ClusterTime),
     /// The next date was missed, and has its turn when this task has ended.
     Behind(TaskId),
@@ -283,6 +284,7 @@ impl ScheduleRecord {
             let is_late = now.0.saturating_sub(date.0) > LATE_MS;
             let is_last = due.dates.last() == Some(&date) && due.next > now;
             let earlier = self.running(to.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
+            let is_in_doubt = self.review_doubt(date, now, to.step.time);
             match self.schedule.missed {
                 Missed::Once if (is_missed || is_late) && !is_last => self.skip(1, SkipReason::Missed, to),
                 Missed::Skip if (is_missed && !is_last) || is_late => self.skip(1, SkipReason::Missed, to),
@@ -290,11 +292,16 @@ impl ScheduleRecord {
                     (self.next, self.tally.hold) = (date, earlier.map(Hold::Behind));
                     return;
                 }
+                Missed::All if is_in_doubt && self.has_many_held(to) => {
+                    (self.next, self.tally.hold) = (date, retry);
+                    return;
+                }
                 _ if to.pauses.is_draining(&self.schedule.task.kind) => self.skip(1, SkipReason::Draining, to),
                 _ => {
                     let once_key = Some(schedule_key(&due.name, date)).filter(|_| !is_on(Bug::TicksTwice));
                     let spec = TaskSpec { once_key, ..self.schedule.task.clone() };
                     match self.submit(&due.name, spec, self.schedule.overlap, to) {
+                        Ok(Some(new)) if new.fresh && is_in_doubt => drop(to.tasks.add_doubt(new.task, Doubt::Start)),
                         Ok(Some(_)) => {}
                         Ok(None) => self.skip(1, SkipReason::Overlap, to),
                         Err(_) => {

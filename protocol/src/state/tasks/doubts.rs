@@ -1,0 +1,237 @@
+//! Doubts: the work that may run at most once, and that a lost cluster may have done after its last known write.
+//!
+//! A restoration or a recovery records them. A pending task in doubt is **held**: it is in no queue of the master and in
+//! no line of a limit, until an operator releases or drops it. Its plan goes on meanwhile.
+//!
+//! # Invariants
+//!
+//! * No attempt of a held task is granted (F34 in `docs/internals/rules.md`).
+//! * A held task has no permits, so it delays only the tasks that wait for its end.
+//! * A held task never fails, because failed tasks are replayed without a warning. If its plan ends it, it is lost.
+//! * Only a state of [`Version::V8`](crate::version::Version::V8) or later has doubts.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::{Delivery, TaskFilter, TaskRange, TaskStage, Tasks};
+use crate::state::bounds::{MAX_FORGOTTEN, MAX_KEY, check_size};
+use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::image::Item;
+use crate::state::{Answer, ClusterChange, Refused, Step};
+use crate::types::TaskId;
+
+/// An operator's decision about held tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum HeldVerdict {
+    /// The tasks may run, when their plans and limits allow it.
+    Release,
+    /// The tasks are cancelled.
+    Drop,
+}
+
+/// A query about held tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum HeldQuery {
+    /// The number of those whose kind begins with this. Answered with [`Answer::Count`].
+    Count(String),
+    /// Those that meet conditions. Answered with [`Answer::Found`].
+    Find {
+        /// The conditions.
+        filter: TaskFilter,
+        /// The tasks among which to look, and the order.
+        range: TaskRange,
+        /// The greatest number of tasks in the answer.
+        limit: u32,
+    },
+    /// The held ones of these tasks. Answered with [`Answer::Found`].
+    Among(BTreeSet<TaskId>),
+}
+
+/// The part of a task that is in doubt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(in crate::state) enum Doubt {
+    /// The pending task itself. It is held.
+    Start,
+    /// Its live attempt. Even if that never began, the next one may have run.
+    Attempt,
+    /// Its undo records. Those that run at most once become held tasks.
+    Undo,
+}
+
+/// All doubts about tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Doubts {
+    all: OrdSet<(Doubt, TaskId)>,
+    /// The numbers of held tasks, by kind. No number is zero.
+    held: OrdMap<Arc<str>, u64>,
+    digest: Sum,
+}
+
+impl HeldQuery {
+    /// Refuses a query that is too large.
+    pub(in crate::state) fn check(&self) -> Result<(), Refused> {
+        match self {
+            Self::Count(prefix) => check_size(prefix.len(), MAX_KEY),
+            Self::Find { filter, .. } => filter.check(),
+            Self::Among(tasks) => check_size(tasks.len(), MAX_FORGOTTEN),
+        }
+    }
+}
+
+impl Doubts {
+    pub(super) fn has(&self, doubt: Doubt, task: TaskId) -> bool {
+        self.all.contains(&(doubt, task))
+    }
+
+    /// Returns true if the task waits for an operator.
+    pub(super) fn holds_back(&self, task: TaskId) -> bool {
+        self.has(Doubt::Start, task)
+    }
+
+    /// Returns the number of held tasks of a kind.
+    pub(super) fn held_of(&self, kind: &str) -> u64 {
+        self.held.get(kind).copied().unwrap_or(0)
+    }
+
+    /// Returns the hash of all doubts. It is zero if there are none.
+    pub(super) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns all doubts as records of a snapshot image. They come after plans and undo records, and before limits.
+    pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.all.into_iter().map(|(doubt, task)| Item::Doubt(task, doubt))
+    }
+
+    /// Removes the doubts about a task that has ended or is released. Its undo records stay in doubt.
+    pub(super) fn settle(&mut self, task: TaskId, kind: &str) {
+        self.remove(Doubt::Attempt, task);
+        if self.remove(Doubt::Start, task) {
+            match self.held.get_mut(kind) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(self.held.remove(kind)),
+            }
+        }
+    }
+
+    /// Removes the doubt about the undo records of a task that has none left.
+    pub(super) fn settle_undo(&mut self, task: TaskId) {
+        self.remove(Doubt::Undo, task);
+    }
+
+    fn remove(&mut self, doubt: Doubt, task: TaskId) -> bool {
+        let is_known = self.all.remove(&(doubt, task)).is_some();
+        if is_known {
+            self.digest.remove(fingerprint(Tag::Doubt, &(doubt, task)));
+        }
+        is_known
+    }
+}
+
+impl Tasks {
+    /// Returns the doubts that a successor of this state has.
+    pub(in crate::state) fn doubts_of_successor(&self) -> impl Iterator<Item = (TaskId, Doubt)> {
+        let live = self.records.iter().filter(|(_, stored)| !stored.stage().is_final());
+        let once = live.filter(|(_, stored)| stored.record().spec().delivery == Delivery::AtMostOnce);
+        let doubt = |stage| if stage == TaskStage::Pending { Doubt::Start } else { Doubt::Attempt };
+        let undone = self.undo.owners_of(Delivery::AtMostOnce).map(|id| (id, Doubt::Undo));
+        once.map(move |(&id, stored)| (id, doubt(stored.stage()))).chain(undone)
+    }
+
+    /// Records a doubt. Returns false if it is known, or does not fit the task.
+    ///
+    /// The master is not told. So only a state without a master, or a task without an attempt, may get a doubt.
+    pub(in crate::state) fn add_doubt(&mut self, id: TaskId, doubt: Doubt) -> bool {
+        let fits = match doubt {
+            Doubt::Start => self.stage(id) == Some(TaskStage::Pending) && !self.stopping.has(id),
+            Doubt::Attempt => self.stage(id) == Some(TaskStage::Assigned),
+            Doubt::Undo => self.undo.has_records(id),
+        };
+        if !fits || self.doubts.all.insert((doubt, id)).is_some() {
+            return false;
+        }
+        self.doubts.digest.add(fingerprint(Tag::Doubt, &(doubt, id)));
+        if let (Doubt::Start, Some(kind)) = (doubt, self.kind_of(id)) {
+            *self.doubts.held.entry(kind.into()).or_default() += 1;
+            if !self.plans.holds_back(id) && !self.permits.holds_back(id) {
+                self.leave_queues(id);
+            }
+            self.permits.set_aside(id);
+        }
+        true
+    }
+
+    /// Releases or drops the held ones of these tasks. If that is too much for one step, the answer names the last task
+    /// that was handled.
+    pub(in crate::state) fn decide_held(
+        &mut self,
+        verdict: HeldVerdict,
+        tasks: &BTreeSet<TaskId>,
+        step: &mut Step<'_>,
+    ) -> Result<Answer, Refused> {
+        check_size(tasks.len(), MAX_FORGOTTEN)?;
+        let (needs, mut count) = (self.plans.count_needs(), 0);
+        for &id in tasks {
+            if !self.doubts.holds_back(id) {
+                continue;
+            }
+            match verdict {
+                HeldVerdict::Release => self.release_held(id, step),
+                HeldVerdict::Drop => drop(self.cancel(id, DROPPED, step)?),
+            }
+            count += 1;
+            if self.plans.has_removed_many(needs) {
+                return Ok(Answer::Purged { count, next: Some(id) });
+            }
+        }
+        Ok(Answer::Purged { count, next: None })
+    }
+
+    fn release_held(&mut self, id: TaskId, step: &mut Step<'_>) {
+        let record = self.records.get(&id).expect("a held task has a record").record();
+        self.doubts.settle(id, &record.spec().kind);
+        if record.attempts == 0 {
+            self.enqueue(id, step);
+        } else if !self.permits.on_return(id, record.not_before()) {
+            self.returned.insert(id);
+            step.changes.push(ClusterChange::Readmitted(Box::new(record.for_master())));
+        }
+    }
+
+    pub(in crate::state) fn query_held(&self, query: &HeldQuery) -> Answer {
+        if let Err(refused) = query.check() {
+            return Answer::Refused(refused);
+        }
+        let stored = |id: TaskId| Some((id, self.records.get(&id)?));
+        match query {
+            HeldQuery::Count(prefix) => {
+                let later = self.doubts.held.range::<_, str>((Bound::Included(prefix.as_str()), Bound::Unbounded));
+                Answer::Count(later.take_while(|(kind, _)| kind.starts_with(prefix)).map(|(_, count)| count).sum())
+            }
+            HeldQuery::Find { filter, range, limit } => {
+                let bounds = match *range {
+                    TaskRange::After(after) => (Bound::Excluded((Doubt::Start, after)), Bound::Excluded(END_OF_HELD)),
+                    TaskRange::Before(before) => {
+                        (Bound::Unbounded, Bound::Excluded(before.map_or(END_OF_HELD, |before| (Doubt::Start, before))))
+                    }
+                };
+                filter.search(self.doubts.all.range(bounds).filter_map(|&(_, id)| stored(id)), *range, *limit)
+            }
+            HeldQuery::Among(tasks) => {
+                let held = tasks.iter().copied().filter(|id| self.doubts.holds_back(*id)).filter_map(stored);
+                TaskFilter::default().search(held, TaskRange::After(TaskId(0)), u32::MAX)
+            }
+        }
+    }
+}
+
+/// The first place after the held tasks among all doubts.
+const END_OF_HELD: (Doubt, TaskId) = (Doubt::Attempt, TaskId(0));
+
+const DROPPED: &str = "dropped by an operator, because it may have run before a restore or a recovery";
