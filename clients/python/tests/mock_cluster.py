@@ -175,6 +175,14 @@ class MockCluster:
         return {**given, "attempt": attempt, "payload": task["payload_text"], "payload_encoding": "utf-8"}
 
 
+def _marked(status: int, document: dict[str, Any]) -> dict[str, Any]:
+    """Add the mark of a node, unless the answer stands for the error of a proxy."""
+    if status < 400:
+        return {"schema": "tenure/v1", **document}
+    is_problem = isinstance(document.get("code"), str) and status != 429
+    return {"type": f"about:blank#{document['code']}", **document} if is_problem else document
+
+
 class _Server(ThreadingHTTPServer):
     daemon_threads = True
     request_queue_size = 64
@@ -218,7 +226,7 @@ class _Handler(BaseHTTPRequestHandler):
         if self.server.is_dead or status == 0:
             self.close_connection = True
             return
-        text = json.dumps(document).encode()
+        text = b"ok\n" if (self.path, status) == ("/livez", 200) else json.dumps(_marked(status, document)).encode()
         self.send_response(status)
         self.send_header("content-length", str(len(text)))
         self.end_headers()

@@ -60,7 +60,7 @@ class Actors(unittest.TestCase):
         assert (actors.retry_dead(kind, ids[0]), actors.remove_dead(kind, ids), alice.call("balance")) == (1, 1, 2)
 
     def test_a_refusal_does_not_hide_that_an_earlier_try_may_have_worked(self) -> None:
-        answers = [tenure._http._Unreached("reset", sent=True), tenure._http.Reply(400, {}, b'{"code":"invalid"}', "")]
+        answers = [tenure._proxies.Unreached("reset", sent=True), tenure.Invalid("no", code="invalid")]
         with mock.patch.object(self.client._http, "_ask", side_effect=answers):
             with self.assertRaises(tenure.Invalid) as caught:
                 self.client.actor("demo.counter", "refused").call(1)

@@ -7,9 +7,10 @@ headers with the parser for mails, and sends the head and the body of a request 
 from __future__ import annotations
 
 import re
-import socket
 from collections.abc import Mapping
 from typing import NamedTuple
+
+from ._line import Line
 
 
 class Response(NamedTuple):
@@ -21,7 +22,7 @@ class Response(NamedTuple):
     is_reusable: bool
 
 
-def exchange(connection: socket.socket, method: str, path: str, headers: Mapping[str, str], body: bytes) -> Response:
+def exchange(connection: Line, method: str, path: str, headers: Mapping[str, str], body: bytes) -> Response:
     """Send a request and read its answer. Raises :class:`OSError` if that is missing or is no HTTP."""
     try:
         connection.sendall(_head(method, path, headers, len(body)) + body)
@@ -33,6 +34,8 @@ def exchange(connection: socket.socket, method: str, path: str, headers: Mapping
 
 def _head(method: str, path: str, headers: Mapping[str, str], length: int) -> bytes:
     lines = [f"{method} {path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
+    # Without this header, a proxy may use any compression (RFC 9110, 12.5.3).
+    lines.append("Accept-Encoding: identity")
     if length or method in ("POST", "PUT"):
         lines.append(f"Content-Length: {length}")
     if " " in path or _CONTROL.search("".join(lines)):
@@ -42,7 +45,7 @@ def _head(method: str, path: str, headers: Mapping[str, str], length: int) -> by
 
 
 class _Reader:
-    def __init__(self, connection: socket.socket) -> None:
+    def __init__(self, connection: Line) -> None:
         self._connection = connection
         self._buffer = bytearray()
 

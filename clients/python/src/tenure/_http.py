@@ -20,15 +20,19 @@ from functools import lru_cache
 from typing import Any, ClassVar, NamedTuple
 from urllib.parse import quote
 
+from . import _proxies
+from ._clock import now
 from ._exchange import exchange
 from ._find import Place
 from ._fork import PerProcess
-from ._tokens import Hidden, masked
+from ._line import Line
+from ._proxies import Unreached
+from ._tokens import Hidden
 from .errors import TenureError, Unavailable, of_problem
 
 
 class Reply(NamedTuple):
-    """An answer with a status below 400."""
+    """A successful answer of a node."""
 
     status: int
     #: The names are in lower case.
@@ -36,6 +40,8 @@ class Reply(NamedTuple):
     body: bytes
     #: The address of the node that answered.
     node: str
+    #: The beginning of the try that got this answer. A lease counts from then, however long earlier tries have taken.
+    asked: float
 
     def json(self) -> Any:
         try:
@@ -45,16 +51,7 @@ class Reply(NamedTuple):
 
 
 class _NoJson(TenureError, ValueError):
-    """An answer is no JSON. It is usually a page of a proxy."""
-
-
-class _Unreached(Exception):
-    """A node gave no answer."""
-
-    def __init__(self, why: str, *, sent: bool, hint: str | None = None) -> None:
-        super().__init__(why)
-        self.sent = sent
-        self.hint = hint
+    """An answer is no JSON."""
 
 
 class HungUp(Exception):
@@ -102,7 +99,8 @@ class _Connections:
 
     def __init__(self, place: Place) -> None:
         self.lock = threading.Lock()
-        self.idle: dict[str, list[http.client.HTTPConnection]] = {}
+        #: The connections to each node, each with the time of its last answer.
+        self.idle: dict[str, list[tuple[http.client.HTTPConnection, float]]] = {}
         self.tls = ssl.create_default_context(cadata=place.authority) if place.authority else None
         self._authority, self._file = place.authority, place.authority_file
 
@@ -129,6 +127,9 @@ class Transport:
         self._first = 0
         #: The node that has answered the last request.
         self._answering: str | None = None
+        #: True if any node has ever answered. Only then is it worth waiting for a cluster that refuses connections.
+        self.has_answered = False
+        self._connect_timeout = CONNECT_TIMEOUT
         self._connections = PerProcess(lambda: _Connections(place))
         self._is_closed = False
 
@@ -142,7 +143,7 @@ class Transport:
         with own.lock:
             self._is_closed = True
             idle, own.idle = own.idle, {}
-        for connection in (one for all_ in idle.values() for one in all_):
+        for connection in (one for all_ in idle.values() for one, _ in all_):
             connection.close()
 
     def send(
@@ -158,12 +159,16 @@ class Transport:
         timeout: float | None = None,
         first: int | None = None,
         once: bool = False,
+        patient: bool = False,
         hangup: Hangup | None = None,
     ) -> Reply:
         """Send a request to one node after the other until one answers.
 
         ``wait`` is the time that a good answer may take because the node waits for something. With ``node``, only that
-        node is asked. ``first`` is the place of the node to begin with. With ``once``, no node is asked again.
+        node is asked. ``first`` is the place of the node to begin with. With ``once``, no node is asked again. With
+        ``patient``, a cluster that has answered before is asked until the timeout, even if all addresses refuse.
+
+        The timeout does not count the time of a transfer that makes progress.
         """
         repeatable = method == "GET" if repeatable is None else repeatable
         nodes = (node,) if node else self.place.nodes
@@ -171,28 +176,31 @@ class Transport:
         failure: TenureError | None = None
         # The refusal of a later try must not hide that an earlier one may have worked.
         is_write, maybe_applied = method != "GET", False
-        pause = 0.02
+        pause, is_first_round = 0.02, True
+        hangup = hangup or Hangup()
         while True:
-            reached = False
+            reached = patient and self.has_answered
             begin = 0 if node else self._first if first is None else first
             for step in range(len(nodes)):
                 place = (begin + step) % len(nodes)
                 left = end - time.monotonic()
                 if left <= 0:
                     break
-                # A repeatable request does not stay with one node for long, because that node may be frozen.
-                span = min(left, 4.0 + wait) if repeatable else left
+                span = _share(left, wait, len(nodes)) if repeatable else left
                 try:
                     if not repeatable and len(nodes) > 1 and self._answering != nodes[place]:
-                        self._probe(nodes[place], min(left / 2, 4.0), hangup or Hangup())
+                        self._probe(nodes[place], min(left / 2, SHARE_MAX), hangup)
                         span = max(end - time.monotonic(), 0.001)
-                    reply = self._ask(nodes[place], method, path, body, headers or {}, span, wait, hangup or Hangup())
-                except _Unreached as why:
-                    reached = reached or why.sent
+                    reply = self._ask(nodes[place], method, path, body, headers or {}, span, wait, hangup)
+                except Unreached as why:
+                    # Only in the first round, so that a line that breaks again and again ends the request.
+                    end += why.gained if is_first_round else 0.0
+                    reached = reached or (why.sent and not why.hint)
                     maybe_applied |= is_write and why.sent
                     failure = failure if failure and failure.code != "unreachable" else _silence(nodes, why)
                     if not node:
-                        self._first, self._answering = (place + 1) % len(nodes), None
+                        # A node is not at fault if it had less time than it was asked to wait.
+                        self._first, self._answering = (place + (span > wait)) % len(nodes), None
                     if why.sent and not repeatable:
                         raise Unavailable(
                             f"no answer from {nodes[place]}: {why}",
@@ -200,25 +208,25 @@ class Transport:
                             hint="check if it was done before you repeat it",
                             maybe_applied=True,
                         ) from None
-                    continue
-                if reply.status < 400:
+                except TenureError as error:
+                    reached, failure = True, error
+                    error.maybe_applied |= maybe_applied
+                    maybe_applied = is_write and error.maybe_applied
+                    if not isinstance(error, Unavailable) or (error.maybe_applied and not repeatable):
+                        raise
+                else:
                     if not node:
                         self._first, self._answering = place, nodes[place]
+                    self.has_answered = True
                     return reply
-                reached = True
-                if not node and _is_from_proxy(reply):
-                    self._first, self._answering = (place + 1) % len(nodes), None
-                failure = _problem(reply)
-                failure.maybe_applied |= maybe_applied
-                maybe_applied = is_write and failure.maybe_applied
-                if not isinstance(failure, Unavailable) or (failure.maybe_applied and not repeatable):
-                    raise failure
             if once or time.monotonic() + pause >= end or (not reached and pause > 1.0):
-                failure = failure or _silence(nodes, _Unreached("no answer in time", sent=False))
+                failure = failure or _silence(nodes, Unreached("no answer in time", sent=False))
                 failure.maybe_applied |= maybe_applied
                 raise failure
+            if not reached:
+                self._connect_timeout = FAR_CONNECT_TIMEOUT
             time.sleep(pause * random.uniform(0.5, 1.0))
-            pause = min(pause * 2, 0.5) if reached else pause * 2
+            pause, is_first_round = min(pause * 2, 0.5) if reached else pause * 2, False
 
     def rows(self, path: str, field: str) -> Iterator[Any]:
         """Yield the rows of all pages of a list."""
@@ -229,17 +237,27 @@ class Transport:
             after = page.get("next")
 
     def _probe(self, node: str, span: float, hangup: Hangup) -> None:
-        """Raise ``_Unreached`` unless a node shows a sign of life, before it gets a request that cannot be repeated.
+        """Raise ``Unreached`` unless a node shows a sign of life, before it gets a request that cannot be repeated.
 
         A frozen node and the proxy of a dead one accept connections, and the outcome would be unknown.
         """
+        # A proxy may pass on only the paths of the API.
+        for path in ("/livez", "/v1/status"):
+            try:
+                with suppress(TenureError):
+                    self._ask(node, "GET", path, None, {}, span, 0.0, hangup)
+                return
+            except Unreached as why:
+                why.sent = False
+                if path != "/livez" or why.hint != _proxies.REMEDY:
+                    raise
+
+    def _is_alive(self, node: str, span: float) -> bool:
         try:
-            reply = self._ask(node, "GET", "/livez", None, {}, span, 0.0, hangup)
-        except _Unreached as why:
-            why.sent = False
-            raise
-        if _is_from_proxy(reply):
-            raise _Unreached(f"a proxy answered {reply.status}", sent=False)
+            self._probe(node, span, Hangup())
+        except Unreached:
+            return False
+        return True
 
     def _ask(
         self,
@@ -252,6 +270,8 @@ class Transport:
         wait: float,
         hangup: Hangup,
     ) -> Reply:
+        """Ask one node once. Raises ``Unreached``, or the error that it has answered."""
+        asked = now()
         sent = {"Host": _host(node), "X-Timeout-Ms": str(max(1, int((span - wait) * 750))), **headers}
         if isinstance(body, dict):
             body = json.dumps(body).encode()
@@ -261,32 +281,38 @@ class Transport:
             sent["Authorization"] = Hidden(f"Bearer {self.place.token}")
         try:
             if connection.sock is None:
-                connection.timeout = min(span, 1.0)
+                connection.timeout = min(span, self._connect_timeout)
                 connection.connect()
         except (OSError, http.client.HTTPException) as error:
             connection.close()
-            raise _Unreached(str(error) or type(error).__name__, sent=False, hint=_remedy(error)) from None
+            raise Unreached(str(error) or type(error).__name__, sent=False, hint=_remedy(error)) from None
+        line = Line(connection.sock, span, lambda left: self._is_alive(node, left))
         try:
-            connection.sock.settimeout(span)
             try:
                 hangup.use(connection.sock)
-                response = exchange(connection.sock, method, path, sent, body or b"")
+                response = exchange(line, method, path, sent, body or b"")
             finally:
                 hangup.use(None)
         except OSError as error:
             connection.close()
-            raise _Unreached(str(error) or type(error).__name__, sent=True) from None
+            raise Unreached(str(error) or type(error).__name__, sent=True, gained=line.gained) from None
         except BaseException:
             connection.close()  # Its answer would be taken for that of another request.
             raise
-        own = self._connections.get()
+        own, is_from_node = self._connections.get(), _proxies.is_from_node(path, response)
         with own.lock:
-            keeps = response.is_reusable and not self._is_closed
+            keeps = response.is_reusable and is_from_node and not self._is_closed
             if keeps:
-                own.idle.setdefault(node, []).append(connection)
+                own.idle.setdefault(node, []).append((connection, now()))
         if not keeps:
             connection.close()
-        return Reply(response.status, response.headers, response.body, node)
+        if not is_from_node:
+            raise _proxies.failure(node, response)
+        reply = Reply(response.status, response.headers, response.body, node, asked)
+        if reply.status >= 400:
+            problem = reply.json()
+            raise of_problem(reply.status, problem if isinstance(problem, dict) else {})
+        return reply
 
     def _connection(self, node: str, span: float) -> tuple[http.client.HTTPConnection, bool]:
         """Return a connection, and true if no other machine can read what is sent through it."""
@@ -296,10 +322,10 @@ class Transport:
         while True:
             with own.lock:
                 idle = own.idle.get(node)
-                connection = idle.pop() if idle else None
-            if connection is None:
-                break
-            if not _is_closed(connection):
+                if not idle:
+                    break
+                connection, since = idle.pop()
+            if now() - since < IDLE_MAX and not _is_closed(connection):
                 return connection, is_local or is_encrypted
             connection.close()
         if node.startswith("unix:"):
@@ -343,25 +369,10 @@ def _is_local(node: str) -> bool:
         return False
 
 
-def _is_from_proxy(reply: Reply) -> bool:
-    """Return true if a proxy says that it has no answer of the node."""
-    return reply.status in _GATEWAY_ERRORS and reply.headers.get("content-type") != "application/problem+json"
-
-
-def _problem(reply: Reply) -> TenureError:
-    try:
-        problem = reply.json()
-    except ValueError:
-        problem = None
-    # A proxy may answer in JSON, too, and with a `code` of its own.
-    if isinstance(problem, dict) and isinstance(problem.get("code"), str) and reply.status not in _PROXY_ONLY:
-        return of_problem(reply.status, problem)
-    why = f"{reply.node} answered {reply.status}: {masked(reply.body[:1000].decode('utf-8', 'replace'))[:200]}"
-    if reply.status == 429:
-        return Unavailable(why, code="busy")
-    if reply.status in _GATEWAY_ERRORS:
-        return Unavailable(why, code="deadline", maybe_applied=True)
-    return TenureError(why)
+def _share(left: float, wait: float, nodes: int) -> float:
+    """Return the time of a repeatable request at one node. That may be frozen, so half is left for the others."""
+    share = max((left - wait) / 2, SHARE_MIN) if nodes > 1 else left
+    return min(left, wait + min(share, SHARE_MAX))
 
 
 def may_pass(error: Exception) -> bool:
@@ -369,7 +380,7 @@ def may_pass(error: Exception) -> bool:
     return isinstance(error, Unavailable) or (isinstance(error, TenureError) and error.code == "internal")
 
 
-def _silence(nodes: tuple[str, ...], why: _Unreached) -> Unavailable:
+def _silence(nodes: tuple[str, ...], why: Unreached) -> Unavailable:
     hint = why.hint or "is it running? `tenure dev` starts a cluster, and TENURE_NODES names one"
     return Unavailable(f"no node was reached at {', '.join(nodes)}: {why}", code="unreachable", hint=hint)
 
@@ -392,11 +403,18 @@ def escape(text: str) -> str:
     return quote(text, safe="")
 
 
-#: The statuses with which a proxy says that it has no answer of the node.
-_GATEWAY_ERRORS = (408, 502, 503, 504)
+#: The least and the most time in seconds that a repeatable request stays with a silent node.
+SHARE_MIN = 0.1
+SHARE_MAX = 4.0
 
-#: The statuses that no node sends.
-_PROXY_ONLY = (408, 429)
+#: Time in seconds for a connection. It is short, because another node may answer at once. After a round without any
+#: node, it is enough for a crowded line, and for the kernel to repeat a lost packet.
+CONNECT_TIMEOUT = 1.0
+FAR_CONNECT_TIMEOUT = 3.0
+
+#: Time in seconds after which an idle connection is not used again. A node closes it after a minute, and a write that
+#: crosses this would have an unknown outcome.
+IDLE_MAX = 30.0
 
 #: OpenSSL's codes for a certificate that is not yet valid or has expired, and for one of an unknown authority.
 _WRONG_TIME = (9, 10)

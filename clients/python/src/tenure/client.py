@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import os
 import socket
-import time
 import uuid
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta, tzinfo
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 from urllib.parse import quote, urlencode
 
+from ._claims import acquire
 from ._ends import Ends
 from ._find import find
 from ._forms.fields import decoded, record
 from ._http import Transport, escape
 from ._tokens import Hidden
 from .actors import Actor, Actors
-from .errors import Held, Unavailable
 from .kv import Kv
 from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule
 from .sessions import Guard, Session
@@ -269,22 +268,7 @@ class Client:
         return decoded(holders[0], "value").decode() if holders else None
 
     def _claim(self, path: str, claim: dict[str, Any], wait: float, ttl: float) -> Guard:
-        end = time.monotonic() + wait
-        while True:
-            # Each guard has its own session. So a claim whose answer was lost ends with it, and blocks nobody.
-            session = self.session(ttl)
-            left = max(0.0, min(end - time.monotonic(), 100.0))
-            body = {**claim, "session": session.id, "wait_ms": int(left * 1000)}
-            try:
-                reply = self._http.send("POST", path, body, wait=left)
-                return Guard(self._http, session, path, reply.json())
-            except (Held, Unavailable):
-                session.close()
-                if time.monotonic() >= end:
-                    raise
-            except BaseException:
-                session.close()
-                raise
+        return acquire(self._http, lambda: self.session(ttl), path, claim, wait)
 
     def counter(self, name: str) -> Counter:
         """Return a counter."""

@@ -28,12 +28,12 @@ class Session:
         self._http = http
         self._on_end = on_end
         self._process = process()
-        asked = now()
         # A session that nobody knows, because the answer was lost, expires.
-        opened = http.send("POST", "/v1/sessions", {"ttl_ms": int(ttl * 1000), "label": label}, repeatable=True).json()
+        reply = http.send("POST", "/v1/sessions", {"ttl_ms": int(ttl * 1000), "label": label}, repeatable=True)
+        opened = reply.json()
         #: The id of the session, such as ``s42``.
         self.id: str = opened["session"]
-        self._until = asked + opened["valid_for_ms"] / 1000
+        self._until = reply.asked + opened["valid_for_ms"] / 1000
         # The cluster may have shortened the time to live.
         self._interval = min(ttl, opened["valid_for_ms"] / 1000) / 4
         self._closed = threading.Event()
@@ -71,12 +71,14 @@ class Session:
                 self._http.send("DELETE", f"/v1/sessions/{self.id}", repeatable=True)
 
     def _renew(self) -> None:
-        while not self._closed.wait(self._interval) and now() < self._until:
-            asked = now()
+        pause = self._interval
+        while not self._closed.wait(pause) and (left := self._until - now()) > 0:
+            pause = min(self._interval / 4, RETRY_PAUSE)
             try:
-                path, left = f"/v1/sessions/{self.id}", self._until - asked
-                renewed = self._http.send("PUT", path, repeatable=True, timeout=left).json()
-                self._until = asked + renewed["valid_for_ms"] / 1000
+                # Time is left for another connection, because a single address may stand for several nodes.
+                reply = self._http.send("PUT", f"/v1/sessions/{self.id}", repeatable=True, timeout=left * 2 / 3)
+                self._until = reply.asked + reply.json()["valid_for_ms"] / 1000
+                pause = self._interval
             except TenureError as error:
                 if not may_pass(error):
                     self._until = 0.0
@@ -150,3 +152,6 @@ LOSS_HINT = "another program may have held it meanwhile; for code that keeps the
 
 #: Time in seconds for which the end of a block waits for the word of the cluster.
 CHECK_TIMEOUT = 2.0
+
+#: Time in seconds before a failed renewal is repeated.
+RETRY_PAUSE = 0.2

@@ -72,7 +72,7 @@ class Task(Generic[R_co]):
 
     def _result(self, timeout: float | None) -> Any:
         end = None if timeout is None else time.monotonic() + timeout
-        heard: float | None = None
+        failing: float | None = None
         while True:
             left = 10.0 if end is None else max(0.0, min(10.0, end - time.monotonic()))
             path = f"/v1/tasks/{escape(self.id)}?wait={int(left * 1000)}ms"
@@ -83,14 +83,15 @@ class Task(Generic[R_co]):
             except Unavailable:
                 # A node that restarts comes back, and the task goes on without it.
                 now = time.monotonic()
-                if heard is None or now - heard > PATIENCE or (end is not None and now >= end):
+                failing = failing or now
+                if not self._http.has_answered or now - failing > PATIENCE or (end is not None and now >= end):
                     raise
                 time.sleep(0.2)
                 continue
-            heard = time.monotonic()
+            failing = None
             if view["is_final"]:
                 return result_of(view)
-            if end is not None and heard >= end:
+            if end is not None and time.monotonic() >= end:
                 state = "running" if view["state"] == "assigned" else "waiting"
                 raise TimeoutError(f"task {self.id} is still {state}")
 

@@ -21,8 +21,6 @@ class Link:
         self._description = description
         # Workers spread over the nodes. A registration that nobody knows, because the answer was lost, expires.
         first = random.SystemRandom().randrange(len(http.place.nodes))
-        #: A time before the registration.
-        self.registered_at = now()
         try:
             reply = http.send("POST", "/v1/workers", description, repeatable=True, first=first)
         except TenureError as error:
@@ -31,6 +29,8 @@ class Link:
             # A node of release 0.3.0 knows only these fields.
             plain = {name: description[name] for name in ("kinds", "slots", "ttl_ms")}
             reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first)
+        #: A time before the registration.
+        self.registered_at = reply.asked
         registered = reply.json()
         self._worker: str = registered["worker"]
         self.ttl: float = registered["ttl_ms"] / 1000

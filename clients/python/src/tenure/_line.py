@@ -1,0 +1,110 @@
+"""The time limit of one exchange, which tells a slow line from a frozen node.
+
+The limit counts from the last progress. Progress is a byte that arrives at either end. A proxy or a tunnel may accept a
+large request at once, and pass it on slowly. So for such a request, a sign of life on another connection counts, too.
+The command line has the same rules.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TypeVar
+
+if sys.platform == "linux":
+    import fcntl
+    import termios
+
+A = TypeVar("A")
+R = TypeVar("R")
+
+
+class Line:
+    """A socket whose calls fail after ``limit`` seconds without progress.
+
+    ``is_alive`` asks the node for a sign of life, for at most so many seconds.
+    """
+
+    def __init__(self, connection: socket.socket, limit: float, is_alive: Callable[[float], bool]) -> None:
+        self._connection = connection
+        self._limit = limit
+        self._is_alive = is_alive
+        self._begin = time.monotonic()
+        self._size = self._received = 0
+        self._queued: int | None = None
+        #: The times of the last byte and of the last sign of life, since the beginning.
+        self._moved_at = self._alive_at = 0.0
+
+    @property
+    def gained(self) -> float:
+        """The time that the transfer has taken, and that no time limit counts."""
+        return min(max(self._moved_at, self._alive_at), (self._size + self._received) // RATE_MIN)
+
+    def sendall(self, data: bytes) -> None:
+        self._size += len(data)
+        rest = memoryview(data)
+        del data  # Error trackers show the variables of a frame, and the head may have the token.
+        while rest:
+            rest = rest[self._call(self._connection.send, rest[:WRITE_MAX]) :]
+
+    def recv(self, size: int) -> bytes:
+        data = self._call(self._connection.recv, size)
+        self._received += len(data)
+        return data
+
+    def _call(self, function: Callable[[A], R], argument: A) -> R:
+        # The last call is short. It finds an answer that has arrived while this thread did not run.
+        while True:
+            left = self._left()
+            self._connection.settimeout(max(0.001, min(left, self._limit / LOOKS, LOOK_MAX)))
+            try:
+                result = function(argument)
+            except socket.timeout as error:
+                if left <= 0 or error.errno:  # With a number, the kernel has given the connection up.
+                    raise
+                self._look()
+            else:
+                self._moved_at = self._age()
+                return result
+
+    def _look(self) -> None:
+        """Look for progress that no call of the socket shows."""
+        before, self._queued = self._queued, _unacknowledged(self._connection)
+        if before not in (None, self._queued):
+            self._moved_at = self._age()
+        left = self._left()
+        may_be_buffered = self._age() < min(self._size // BUFFERED_RATE_MIN, self._moved_at + BUFFERED_MAX)
+        if may_be_buffered and 0 < left <= 0.75 * self._limit and self._is_alive(left):
+            self._alive_at = self._age()
+
+    def _age(self) -> float:
+        return time.monotonic() - self._begin
+
+    def _left(self) -> float:
+        return self._limit + self.gained - self._age()
+
+
+def _unacknowledged(connection: socket.socket) -> int:
+    """Return the bytes in the send queue, if they are known. The kernel accepts megabytes before it sends them."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+    return 0
+
+
+#: The slowest transfer that counts as progress, in bytes per second. Many transfers may share one line.
+RATE_MIN = 1024
+
+#: The slowest line behind a buffer, in bytes per second, and the longest stay in the buffer in seconds.
+BUFFERED_RATE_MIN = 8 * 1024
+BUFFERED_MAX = 60.0
+
+#: Number of looks within a time limit, and the longest time between two in seconds.
+LOOKS = 8
+LOOK_MAX = 1.0
+
+#: Size of one write in bytes. With TLS, a write returns only when it is complete.
+WRITE_MAX = 64 * 1024

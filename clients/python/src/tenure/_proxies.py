@@ -1,0 +1,73 @@
+"""Answers that do not come from a node: redirects, login pages and errors of proxies.
+
+A status says nothing about its sender. So the client looks for marks that the nodes of all releases send: the schema
+of a document, the type of a problem, or the header of a raw value. The command line does the same.
+"""
+
+from __future__ import annotations
+
+from ._exchange import Response
+from ._forms.text import printable
+from ._tokens import masked
+from .errors import TenureError, Unavailable
+
+
+class Unreached(Exception):
+    """A node gave no answer."""
+
+    def __init__(self, why: str, *, sent: bool, hint: str | None = None, gained: float = 0.0) -> None:
+        super().__init__(why)
+        #: True if the request may have arrived.
+        self.sent = sent
+        #: The remedy, if a server answers that this client does not accept as a node.
+        self.hint = hint
+        #: The time in seconds in which the transfer made progress.
+        self.gained = gained
+
+
+def is_from_node(path: str, answer: Response) -> bool:
+    """Return true if an answer is that of a node, in the encoding in which the node has sent it."""
+    if _coding(answer) or 300 <= answer.status < 400:
+        return False
+    if answer.status >= 400:
+        return b'"about:blank#' in answer.body
+    if path == "/livez":
+        return answer.body == b"ok\n"
+    is_raw = "x-revision" in answer.headers or "x-offset" in answer.headers
+    return is_raw or (answer.body.startswith(b"{") and b'"tenure/v1"' in answer.body)
+
+
+def failure(node: str, answer: Response) -> Unreached | TenureError:
+    """Return the meaning of an answer that is not from a node."""
+    status = answer.status
+    if status in (401, 403, 407, 511):
+        return Unreached(_in_words(answer), sent=False, hint=REMEDY)
+    if status == 408 or status >= 500:
+        return Unreached(_in_words(answer), sent=True)
+    if status < 400 or status in (404, 405):
+        # A proxy may also answer like this after it has passed the request on, and lost the node.
+        return Unreached(_in_words(answer), sent=True, hint=REMEDY)
+    why = f"{node} answered {status}: {_quoted(answer.body[:1000].decode('utf-8', 'replace'))}"
+    return Unavailable(why, code="busy") if status == 429 else TenureError(why)
+
+
+def _in_words(answer: Response) -> str:
+    words = f"a proxy answered {answer.status}"
+    if 300 <= answer.status < 400 and "location" in answer.headers:
+        # The query of a login page may hold secrets.
+        return f"{words}, with a redirect to {_quoted(answer.headers['location'].partition('?')[0])}"
+    if coding := _coding(answer):
+        return f"{words}, compressed with {_quoted(coding)} in spite of `Accept-Encoding: identity`"
+    return f"{words}, with a page of its own" if answer.status < 300 else words
+
+
+def _coding(answer: Response) -> str:
+    coding = answer.headers.get("content-encoding", "").lower()
+    return "" if coding == "identity" else coding
+
+
+def _quoted(text: str) -> str:
+    return printable(masked(text)[:200])
+
+
+REMEDY = "use the HTTP address of a node, or of a proxy that passes requests on; write https://HOST:PORT for HTTPS"

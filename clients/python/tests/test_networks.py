@@ -1,0 +1,174 @@
+"""Proxies that answer by themselves, silent nodes and slow lines."""
+
+from __future__ import annotations
+
+import json
+import socket
+import threading
+import time
+import unittest
+from collections.abc import Callable
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+from unittest import mock
+
+import tenure
+from tenure import _clock, _http
+from tenure._worker.link import Link
+
+
+class Call(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    server: Any
+
+    def respond(self) -> None:
+        self.unread = int(self.headers.get("content-length", 0))
+        with suppress(ConnectionError):
+            self.server.script(self)
+
+    do_GET = do_POST = do_PUT = do_DELETE = respond
+
+    def begin(self, status: int, length: int, **headers: str) -> None:
+        self.rfile.read(self.unread)
+        self.send_response(status)
+        for name, value in {"content_length": str(length), **headers}.items():
+            self.send_header(name.replace("_", "-"), value)
+        self.end_headers()
+
+    def answer(self, status: int, body: bytes, **headers: str) -> None:
+        self.begin(status, len(body), **headers)
+        self.wfile.write(body)
+
+    def as_node(self, **fields: Any) -> None:
+        self.answer(200, b"ok\n" if self.path == "/livez" else json.dumps({**DOCUMENT, **fields}).encode())
+
+    def log_message(self, format: str, *args: Any) -> None:
+        pass
+
+
+class Networks(unittest.TestCase):
+    def serve(self, script: Callable[[Call], object]) -> str:
+        server: Any = ThreadingHTTPServer(("127.0.0.1", 0), Call)
+        server.script = script
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        return f"127.0.0.1:{server.server_port}"
+
+    def frozen(self) -> str:
+        listener = socket.create_server(("127.0.0.1", 0))
+        self.addCleanup(listener.close)
+        return f"127.0.0.1:{listener.getsockname()[1]}"
+
+    def client(self, *nodes: str, timeout: float = 10.0) -> tenure.Client:
+        client = tenure.Client(nodes, timeout=timeout)
+        self.addCleanup(client.close)
+        return client
+
+    def test_the_page_of_a_proxy_is_no_answer_with_any_status(self) -> None:
+        proxy = self.serve(lambda call: call.answer(status, page, location="/login?state=secret"))
+        node, alone = self.serve(Call.as_node), self.client(proxy)
+        for status in (200, 301, 302, 307, 401, 403, 404):
+            for page in (b"<html>log in</html>", b"", b"{}", b'{"code": "not-found"}'):
+                with self.subTest(status=status, page=page), mock.patch("random.uniform", return_value=0):
+                    for call in (alone.kv.get, alone.kv.delete, alone.schedules.remove):
+                        self.assertRaisesRegex(tenure.Unavailable, f"a proxy answered {status}(?!.*secret)", call, "a")
+                    assert self.client(proxy, node).kv.put("a", "1") == 7
+
+    def test_a_proxy_may_pass_on_only_the_api(self) -> None:
+        proxy = self.serve(lambda call: call.as_node() if call.path.startswith("/v1/") else call.answer(404, b""))
+        assert self.client(proxy, self.frozen()).kv.put("a", "1") == 7
+
+    def test_compression_is_declined_and_a_compressed_value_is_refused(self) -> None:
+        def compress(call: Call) -> None:
+            assert call.headers["accept-encoding"] == "identity"
+            call.answer(200, b"packed", x_revision="7", content_encoding="gzip")
+
+        with self.assertRaisesRegex(tenure.Unavailable, "compressed with gzip"):
+            self.client(self.serve(compress)).kv.get("a")
+
+    def test_a_connection_is_given_up_before_the_node_closes_it(self) -> None:
+        client = self.client(self.serve(lambda call: call.as_node(revision=call.client_address[1])))
+        port = client.kv.put("a", "1")
+        assert client.kv.put("a", "1") == port
+        with mock.patch.object(_http, "now", lambda: _clock.now() + 31):
+            assert client.kv.put("a", "1") != port
+
+    def test_a_renewal_passes_by_a_silent_node(self) -> None:
+        renewed = threading.Event()
+
+        def renew(call: Call) -> None:
+            call.as_node()
+            renewed.set()
+
+        first = self.serve(lambda call: call.as_node() if call.command == "POST" else None)
+        session = self.client(first, self.serve(renew)).session(4)
+        assert renewed.wait(20) and session.valid_for > 0
+
+    def test_the_time_at_a_silent_node_shortens_no_lease(self) -> None:
+        nodes, begin = (self.frozen(), self.serve(Call.as_node)), _clock.now()
+        assert self.client(*nodes, timeout=3).session(4)._until > begin + 5
+        with mock.patch("random.SystemRandom.randrange", return_value=0):
+            begin = _clock.now()
+            assert Link(self.client(*nodes, timeout=3)._http, {}).registered_at > begin + 1
+
+    def test_a_claim_keeps_its_place_if_its_node_falls_silent(self) -> None:
+        first = self.serve(lambda call: call.as_node(state="waiting") if call.command == "POST" else None)
+        second = self.serve(lambda call: call.as_node(state="held", fence=9 if call.command == "GET" else 10))
+        with mock.patch("tenure._claims.TURN", 0.1):
+            assert self.client(first, second, timeout=3).lock("a", wait=60).fence == 9
+
+    def test_a_first_wait_for_a_result_outlasts_a_login_page(self) -> None:
+        pages = [b"log in"] * 20
+
+        def portal(call: Call) -> None:
+            if call.command == "GET" and pages:
+                return call.answer(200, pages.pop())
+            return call.as_node(fresh=True, is_final=True, state="done", output="5", output_encoding="utf-8")
+
+        with mock.patch("random.uniform", return_value=0):
+            assert self.client(self.serve(portal)).submit("job").result() == 5
+
+    def test_a_slow_answer_outlasts_the_timeout_but_a_trickle_does_not(self) -> None:
+        def drip(call: Call) -> None:
+            size = int(call.path.rpartition("/")[2])
+            call.begin(200, 30 * size, x_revision="7")
+            for _ in range(30):
+                time.sleep(0.1)
+                call.wfile.write(bytes(size))
+
+        node = self.serve(drip)
+        assert self.client(node, timeout=2).kv.get("10000") == tenure.kv.Value("10000", bytes(300_000), 7)
+        self.assertRaises(tenure.Unavailable, self.client(node, timeout=0.5).kv.get, "1")
+
+    def test_a_slow_request_outlasts_the_timeout(self) -> None:
+        def sip(call: Call) -> None:
+            while call.unread and (part := call.rfile.read(1_000_000)):
+                call.unread -= len(part)
+                time.sleep(0.06)
+            return call.as_node() if call.command == "PUT" else call.answer(502, b"")
+
+        # The body is much larger than the buffers of loopback, and the server gives no other sign of life.
+        assert self.client(self.serve(sip), timeout=2).kv.put("a", bytes(50_000_000)) == 7
+
+    def test_a_large_request_leaves_a_frozen_node_but_waits_in_the_buffer_of_a_live_one(self) -> None:
+        def buffer(call: Call) -> None:
+            time.sleep(3 if call.unread else 0)
+            call.as_node(fresh=True)
+
+        assert self.client(self.frozen(), self.serve(buffer), timeout=5).submit("job", "a" * 700_000).id == "t1"
+
+
+#: An answer that fits most requests.
+DOCUMENT = {
+    "schema": "tenure/v1",
+    "revision": 7,
+    "id": "t1",
+    "session": "s1",
+    "valid_for_ms": 4000,
+    "worker": "w",
+    "ttl_ms": 4000,
+    "right": "lock a",
+    "claim": "c1",
+}
