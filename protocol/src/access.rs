@@ -300,6 +300,7 @@ impl Judge<'_> {
                 PauseOperation::PauseKind(kind) | PauseOperation::DrainKind(kind) | PauseOperation::ResumeKind(kind),
             ) => self.need(Operator, Scope::Name(kind)),
             Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
+            Operation::Acknowledge(tasks) => self.tasks(Submitter, tasks),
             Operation::ForgetTasks(tasks) => self.tasks(Operator, tasks),
             // Only nodes know the date.
             Operation::Schedule(ScheduleOperation::Tick { .. }) => self.need(Admin, Scope::Everything),

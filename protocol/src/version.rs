@@ -86,7 +86,7 @@ impl Command {
     pub fn since(&self) -> Version {
         match self {
             Self::Raise { version } => *version,
-            Self::Client { operation: Operation::DecideHeld(..), .. } => Version::V8,
+            Self::Client { operation: Operation::DecideHeld(..) | Operation::Acknowledge(_), .. } => Version::V8,
             Self::Client { operation: Operation::Shards(_) | Operation::Actors(_), .. } => Version::V6,
             Self::Client { operation: Operation::SubmitWith { options, .. }, .. }
                 if options.values().any(|options| options.trace_state().is_some()) =>

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 97] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 102] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -49,6 +49,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 97] = [
     ("RequestBody::Write::Right", Submitter, Refused),
     ("RequestBody::Write::Counter", Submitter, Refused),
     ("RequestBody::Write::Roster", Operator, Refused),
+    ("RequestBody::Write::Acknowledge", Submitter, LookedUp),
     ("RequestBody::Write::DecideHeld", Operator, LookedUp),
     ("RequestBody::Write::Purge", Operator, Refused),
     ("RequestBody::Write::RemoveEnded", Operator, Refused),

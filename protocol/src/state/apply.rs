@@ -163,6 +163,8 @@ impl State {
     fn execute(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         let (room, now) = (self.quota.left(self.bytes()), self.now());
         let shares = Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes());
+        let room_beside_tasks = self.room_beside_tasks();
+        let marks = Shares::of(self.quota, self.version, self.charge_of_tasks(), self.counters.mark_bytes()).marks;
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match operation {
             Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
@@ -199,11 +201,11 @@ impl State {
                 if let RightOperation::Claim(claim) = operation {
                     self.clients.require(claim.session)?;
                 }
-                self.rights.execute(operation, room, step)
+                self.rights.execute(operation, room_beside_tasks, step)
             }
             Operation::Shards(operation) => self.change_shards(operation, changes),
             Operation::Actors(operation) => self.change_actors(operation, changes),
-            Operation::Counter(operation) => self.counters.execute(operation, room, shares.marks, step),
+            Operation::Counter(operation) => self.counters.execute(operation, room_beside_tasks, marks, step),
             Operation::Roster(change) => {
                 self.change_roster(*change, changes)?;
                 Ok(Answer::Ok)
@@ -220,6 +222,7 @@ impl State {
             Operation::Join(join) => self.joins.admit(join, now).map(|since| Answer::Joined { since }),
             Operation::Token(operation) => self.tokens.execute(operation, now),
             Operation::DecideHeld(verdict, tasks) => self.tasks.decide_held(*verdict, tasks, step),
+            Operation::Acknowledge(tasks) => self.tasks.acknowledge(tasks),
             Operation::ForgetTasks(tasks) => self.tasks.forget(tasks),
             Operation::Pause(operation) => {
                 let answer = self.pauses.execute(operation, |node| self.nodes.of_node(node).is_some())?;
@@ -270,7 +273,7 @@ impl State {
 
     /// Returns the greatest total size of all keys, in bytes.
     pub(super) fn room_for_keys(&self) -> u64 {
-        self.quota.left(self.bytes() - self.keys.bytes())
+        self.quota.left(self.charged_bytes() - self.keys.bytes())
     }
 
     fn change_keys(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
@@ -300,7 +303,7 @@ impl State {
     ) -> Result<Answer, Refused> {
         self.clients.require(operation.session)?;
         let room = match operation.set.purpose {
-            SetPurpose::Application => self.quota.left(self.bytes()),
+            SetPurpose::Application => self.room_beside_tasks(),
             SetPurpose::Singleton | SetPurpose::Actors => self.room_for_hosts(),
         };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
@@ -332,6 +335,8 @@ impl State {
         self.tasks.follow_plans(time, step);
         // Old records are removed first. A task that ends with its session below is therefore visible after this step.
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
+        self.tasks.give_way(self.quota, self.bytes_beside_tasks(), self.time);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.counters.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.joins.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.schedules.retry_one(time)).for_each(drop);
@@ -394,8 +399,8 @@ impl State {
     }
 
     fn finish(&mut self, task: TaskId, fence: Fence, outcome: &Outcome, changes: &mut Vec<ClusterChange>) -> Answer {
-        let Self { time, revision, clients, tasks, schedules, keys, rights, counters, quota, actors, .. } = self;
-        let others = tasks.bytes() + schedules.bytes() + rights.bytes() + actors.bytes();
+        let others = self.charged_bytes() - self.keys.bytes() - self.counters.bytes();
+        let Self { time, revision, clients, tasks, keys, rights, counters, quota, .. } = self;
         let metadata = &mut Metadata { keys, counters, clients, rights, quota: *quota, others };
         tasks.finish((task, fence), outcome, metadata, &mut Step { time: *time, revision, changes })
     }
@@ -525,6 +530,9 @@ impl State {
     }
 
     pub(super) fn upcoming(&self) -> Option<ClusterTime> {
+        if self.tasks.next_to_give_way(self.quota, self.bytes_beside_tasks()).is_some() {
+            return Some(ClusterTime(0));
+        }
         let sessions = [self.clients.sessions().next_expiry(), self.nodes.sessions().next_expiry()];
         let records = [self.tasks.next_expiry(), self.keys.next_expiry(), self.counters.next_expiry()];
         sessions

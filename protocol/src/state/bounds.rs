@@ -250,6 +250,12 @@ impl Quota {
         self.0.saturating_mul(2)
     }
 
+    /// Returns the size for which tasks count against all other data, in bytes: at most seven eighths of what that data
+    /// leaves. So tasks never take its last room, although the size of a result is unknown when its task is accepted (D22).
+    pub(super) fn charge(self, version: Version, tasks: u64, others: u64) -> u64 {
+        if version < Version::V8 { tasks } else { tasks.min(Self(self.left(others)).for_backlog()) }
+    }
+
     /// Returns the same quota, or refuses one that is too small or too large.
     pub(super) fn checked(self) -> Result<Self, Refused> {
         if QUOTAS.contains(&self.0) {
@@ -331,6 +337,9 @@ impl Share {
         format!("{} of {} MiB", mib(self.taken), mib(self.limit))
     }
 }
+
+/// The message of a task whose result found no room. It is a part of the replicated state, so it never changes.
+pub const NO_ROOM_FOR_RESULT: &str = "the cluster is full: there is no room for the result";
 
 /// The longest life of a session without a renewal.
 pub const MAX_TTL: Duration = Duration::from_secs(24 * 3600);

@@ -194,6 +194,9 @@ pub enum Operation {
     /// Releases or drops the held ones of these tasks, a limited number at a time. Answered with [`Answer::Purged`]. Since
     /// [`Version::V8`].
     DecideHeld(HeldVerdict, BTreeSet<TaskId>),
+    /// Lets the records of these ended tasks give way when room is short. Answered with [`Answer::Count`]. Since
+    /// [`Version::V8`].
+    Acknowledge(Vec<TaskId>),
 }
 
 impl Operation {
@@ -229,7 +232,7 @@ impl Operation {
             Self::Join(join) => 100 + join.name.len(),
             Self::CreateJoinToken(_) => 50,
             Self::Token(operation) => operation.size(),
-            Self::ForgetTasks(tasks) => 10 * tasks.len(),
+            Self::ForgetTasks(tasks) | Self::Acknowledge(tasks) => 10 * tasks.len(),
             Self::DecideHeld(_, tasks) => 10 + 10 * tasks.len(),
             Self::SetDate(_) => 10,
             Self::Schedule(operation) => operation.size(),

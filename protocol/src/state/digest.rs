@@ -155,6 +155,10 @@ pub(super) enum Tag {
     Doubt,
     /// The time at which a schedule was taken over from a lost cluster.
     Inherited,
+    /// An acknowledged task.
+    Acknowledged,
+    /// The once key of a record that has given way.
+    SpentKey,
 }
 
 /// Returns the hash of the canonical encoding of a value.

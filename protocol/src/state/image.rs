@@ -7,7 +7,8 @@
 //!    calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and outside workers, tasks, stopping attempts, the date, the plans, undo records, unmet needs,
-//!    runners, reports and doubts of tasks, limits, the tasks that name limits, the date of the tree, and keys;
+//!    runners, reports, doubts and acknowledgements of tasks, spent keys, limits, the tasks that name limits,
+//!    the date of the tree, and keys;
 //! 5. rights, each with its items and claims, and then the sets of shards;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
@@ -252,6 +253,10 @@ pub(super) enum Item {
     Doubt(TaskId, Doubt),
     /// The time at which the preceding schedule was taken over from a lost cluster.
     Inherited(Arc<str>, ClusterTime),
+    /// An ended task whose record gives way when room is short.
+    Acknowledged(TaskId),
+    /// The once key of a record that has given way, and the time at which it expires.
+    SpentKey(TaskId, Arc<str>, ClusterTime),
 }
 
 /// A record on its way into an image.
@@ -413,6 +418,8 @@ impl Restore {
             Item::TokenDate(hash, date) => state.tokens.restore_date(hash, date),
             Item::JoinTokenDate(hash, date) => state.joins.restore_date(hash, date),
             Item::LastSkip(name, skip) => state.schedules.restore_last_skip(&name, skip),
+            Item::Acknowledged(task) => state.tasks.add_acknowledged(task),
+            Item::SpentKey(task, key, end) => state.tasks.add_spent_key(task, key, end),
             Item::Doubt(task, doubt) => state.tasks.add_doubt(task, doubt),
             Item::Inherited(name, since) => state.schedules.inherit(&name, since),
             Item::Tally(name, tally) => state.schedules.restore_tally(&name, tally),

@@ -368,8 +368,26 @@ impl State {
     /// Returns the approximate size of all tasks, schedules, keys, rights, counters and actors in memory, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        let lasting = self.schedules.bytes() + self.keys.bytes() + self.rights.bytes() + self.counters.bytes();
-        self.tasks.bytes() + self.actors.bytes() + lasting
+        self.tasks.bytes() + self.bytes_beside_tasks()
+    }
+
+    /// Returns the bytes that keys, rights, counters and actors may add.
+    #[must_use]
+    pub fn room_beside_tasks(&self) -> u64 {
+        self.quota.left(self.charged_bytes())
+    }
+
+    /// Returns the size of all data as it counts against keys, rights, counters and actors, in bytes.
+    fn charged_bytes(&self) -> u64 {
+        self.charge_of_tasks() + self.bytes_beside_tasks()
+    }
+
+    fn charge_of_tasks(&self) -> u64 {
+        self.quota.charge(self.version, self.tasks.bytes(), self.bytes_beside_tasks())
+    }
+
+    fn bytes_beside_tasks(&self) -> u64 {
+        self.schedules.bytes() + self.keys.bytes() + self.rights.bytes() + self.counters.bytes() + self.actors.bytes()
     }
 
     /// Returns the approximate size of a snapshot image of them, in bytes.

@@ -102,7 +102,7 @@ impl State {
     /// Refuses messages if they and the replies would take more than half of what all other data leaves free. So
     /// callers alone cannot fill the cluster.
     fn check_room_for_messages(&self, bytes: u64) -> Result<(), Refused> {
-        let (taken, room) = (self.actors.transient_bytes(), self.quota.left(self.bytes()));
+        let (taken, room) = (self.actors.transient_bytes(), self.room_beside_tasks());
         if taken + 2 * bytes <= room {
             return Ok(());
         }
@@ -118,7 +118,7 @@ impl State {
     /// Returns the bytes that hosts may add. They may exceed the quota by an eighth, so that a full cluster still
     /// handles the messages that it has accepted.
     pub(super) fn room_for_hosts(&self) -> u64 {
-        (self.quota.0 + self.quota.0 / 8).saturating_sub(self.bytes())
+        (self.quota.0 + self.quota.0 / 8).saturating_sub(self.charged_bytes())
     }
 }
 

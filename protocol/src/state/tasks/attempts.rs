@@ -21,7 +21,7 @@ use super::stopping::Process;
 use super::undo::UNDO_PAUSE;
 use super::{Doubt, Tasks};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_BACKOFF, MAX_DEATHS};
+use crate::state::bounds::{MAX_BACKOFF, MAX_DEATHS, NO_ROOM_FOR_RESULT};
 use crate::state::digest::{Tag, fingerprint};
 use crate::state::{
     Answer, Assigned, ClusterChange, Delivery, HistoryEvent, Outcome, Refused, ReleaseCause, Step, TaskState,
@@ -201,7 +201,7 @@ impl Tasks {
         let (message, retry, output) = match outcome {
             _ if is_overdue => ("its deadline has passed".into(), false, Bytes::new()),
             Outcome::Done { output, .. } if full && !output.is_empty() => {
-                ("the cluster is full: there is no room for the result".into(), false, Bytes::new())
+                (NO_ROOM_FOR_RESULT.into(), false, Bytes::new())
             }
             Outcome::Done { output, effects } => {
                 let performed = check_result(output, effects).and_then(|()| {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
-use super::encodings::replay_key;
+use super::encodings::{replay_key, replayed_task};
 use super::record::Record;
 use crate::state::bounds::{MAX_FORGOTTEN, MAX_PAGE, MAX_PAGE_BYTES, check_size};
 use crate::state::{Answer, Refused, TaskLimits, TaskSpec, TaskStage};
@@ -77,6 +77,13 @@ impl Tasks {
             count += 1;
         }
         Ok(Answer::Count(count))
+    }
+
+    /// Returns true if the once key of this record is the only sign that a stored dead task was replayed.
+    pub(super) fn marks_replay(&self, record: &Record) -> bool {
+        let spec = record.spec();
+        let origin = record.options.replay_of().or_else(|| replayed_task(&spec.kind, spec.once_key.as_deref()));
+        origin.is_some_and(|origin| origin < record.id() && self.records.contains_key(&origin))
     }
 
     fn description(&self, record: &Record, with_input: bool) -> Description {

@@ -15,12 +15,14 @@
 //! `reports` their checkpoints and progress, `options` the facts beside a description, `runners` their outside workers, `unmet` what dead tasks waited for, `kinds` the
 //! numbers of tasks of each kind, `encodings` the facts that are stored in labels and keys, and `types` the types of
 //! requests and answers. `doubts` has the tasks that wait for an operator after a restoration or a recovery.
+//! `acknowledged` has the records that give way when room is short.
 //!
 //! # Invariants
 //!
 //! * Every change of a task's state goes through `transit`, so counts and indexes always agree with the records.
-//! * A once key exists as long as the record of its task. The record of a task that has not ended is never removed.
+//! * A once key exists at least as long as the record of its task. The record of a task that has not ended is never removed.
 
+mod acknowledged;
 mod attempts;
 mod dead;
 mod doubts;
@@ -55,6 +57,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use self::acknowledged::Acknowledged;
 #[cfg(test)]
 pub(super) use self::attempts::backoff;
 pub use self::dead::Description;
@@ -125,6 +128,7 @@ pub(super) struct Tasks {
     runners: Runners,
     reports: Reports,
     doubts: Doubts,
+    acknowledged: Acknowledged,
     permits: Permits,
     counts: Counts,
     kinds: KindCounts,
@@ -274,7 +278,10 @@ impl Tasks {
         });
         let plans = self.stopping.into_items().chain(self.plans.into_items());
         let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
-        let plans = plans.chain(self.reports.into_items()).chain(self.doubts.into_items());
+        let plans = plans
+            .chain(self.reports.into_items())
+            .chain(self.doubts.into_items())
+            .chain(self.acknowledged.into_items());
         tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
 
@@ -340,7 +347,12 @@ impl Tasks {
     /// Returns the time at which the first record expires, or the first plan or limit has something to do.
     pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
         let expiry = self.ended.get_min().map(|&(end, _)| end);
-        expiry.into_iter().chain(self.plans.next_time()).chain(self.permits.next_time()).min()
+        expiry
+            .into_iter()
+            .chain(self.plans.next_time())
+            .chain(self.permits.next_time())
+            .chain(self.acknowledged.next_time())
+            .min()
     }
 
     /// Writes the counts of tasks into a summary.
@@ -405,7 +417,7 @@ impl Tasks {
     pub(super) fn bytes(&self) -> u64 {
         let plans =
             self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
-        self.bytes + self.master_bytes() + plans + self.permits.bytes()
+        self.bytes + self.master_bytes() + plans + self.permits.bytes() + self.acknowledged.bytes()
     }
 
     /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
@@ -438,6 +450,7 @@ impl Tasks {
             self.runners.digest(),
             self.reports.digest(),
             self.doubts.digest(),
+            self.acknowledged.digest(),
         ];
         parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
     }
@@ -591,6 +604,7 @@ impl Tasks {
             self.once.remove(key.as_str());
         }
         self.permits.forget(id);
+        self.acknowledged.forget(id, record.state().stage());
         self.unmet.forget(id);
         self.runners.forget(id);
         self.reports.forget_checkpoint(id);
@@ -709,12 +723,14 @@ impl Tasks {
         let plans = self.stopping.clone().into_items().chain(self.plans.clone().into_items());
         let plans = plans.chain(self.runners.clone().into_items()).chain(self.reports.clone().into_items());
         let plans = plans.chain(self.undo.clone().into_items()).chain(self.unmet.clone().into_items());
-        for item in plans.chain(self.doubts.clone().into_items()) {
+        for item in plans.chain(self.doubts.clone().into_items()).chain(self.acknowledged.clone().into_items()) {
             let is_sound = match item {
                 Item::Stopping(stopping) => fresh.restore_stopping(stopping),
                 Item::Checkpoint(task, revision, value) => fresh.restore_checkpoint(task, revision, value),
                 Item::Progress(task, progress) => fresh.restore_progress(task, progress),
                 Item::Runner(attempt, runner) => fresh.restore_runner(attempt, runner),
+                Item::Acknowledged(task) => fresh.add_acknowledged(task),
+                Item::SpentKey(task, key, end) => fresh.add_spent_key(task, key, end),
                 Item::Doubt(task, doubt) => fresh.add_doubt(task, doubt),
                 Item::Unmet(task, unmet) => fresh.restore_unmet(task, unmet),
                 Item::Plan(task, conditions, after) => fresh.restore_plan(task, conditions, &after),

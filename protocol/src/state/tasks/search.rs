@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Tasks;
 use super::attempts::Ender;
-use super::encodings::replayed_task;
 use super::record::kept_text;
 use super::stopping::Process;
 use super::stored_task::StoredTask;
@@ -184,12 +183,7 @@ impl Tasks {
         let meant = ended.filter_map(|&(&id, stored)| {
             let record = stored.record();
             let spec = record.spec();
-            // The once key of a replay is the only sign that its dead task was replayed.
-            let origin = record.options.replay_of().or_else(|| replayed_task(&spec.kind, spec.once_key.as_deref()));
-            let origin = origin.filter(|origin| *origin < id);
-            let is_needed = self.stopping.has(id)
-                || self.plans.has_followers(id)
-                || origin.is_some_and(|origin| self.records.contains_key(&origin));
+            let is_needed = self.stopping.has(id) || self.plans.has_followers(id) || self.marks_replay(&record);
             Some((record.end()?, id)).filter(|_| !is_needed && purge.filter.accepts(record.submitted(), &spec.kind))
         });
         let meant: Vec<_> = meant.collect();

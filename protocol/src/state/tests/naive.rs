@@ -232,6 +232,7 @@ impl Naive {
             | Operation::Schedule(_)
             | Operation::Undo { .. }
             | Operation::DecideHeld(..)
+            | Operation::Acknowledge(_)
             | Operation::Limit(_)
             | Operation::Pause(_)
             | Operation::Report { .. }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::state::bounds::{MAX_KEY, PLAN_BYTES, QUOTAS};
 use crate::types::UnixTime;
+use crate::version::Build;
 
 /// The date on which the tests of schedules begin.
 const BEGIN: UnixTime = UnixTime(1_780_000_000_000);
@@ -116,6 +117,35 @@ impl Small {
         self.ask(Operation::Schedule(due.expect("ticks are due")))
     }
 
+    /// Submits all tasks, and then ends each with a result of the greatest size.
+    fn run(&mut self, specs: impl IntoIterator<Item = TaskSpec>, session: SessionId) -> Vec<TaskId> {
+        let submitted: Vec<Submitted> = self.ask(Operation::Submit(specs.into_iter().collect())).try_into().unwrap();
+        let outcome = Outcome::Done { output: vec![0; MAX_VALUE].into(), effects: Vec::new() };
+        submitted.iter().for_each(|submitted| self.finish(submitted.task, session, outcome.clone()));
+        submitted.iter().map(|submitted| submitted.task).collect()
+    }
+
+    fn finish(&mut self, task: TaskId, session: SessionId, outcome: Outcome) {
+        let fence = self.assign(task, session);
+        self.apply(&Command::Master(MasterCommand::Finish { task, fence, outcome }));
+    }
+
+    /// Proposes the expiries that a master would propose after this time.
+    fn pass(&mut self, time: Duration) {
+        self.now = self.now + time;
+        while self.state.next_expiry() <= self.now {
+            self.apply(&Command::Expire { before: self.now });
+        }
+    }
+
+    fn submit(&mut self, spec: TaskSpec) -> Submitted {
+        Vec::<Submitted>::try_from(self.ask(Operation::Submit(vec![spec]))).unwrap()[0]
+    }
+
+    fn has(&self, task: TaskId) -> bool {
+        self.state.task_stage(task).is_some()
+    }
+
     fn put_large(&mut self) -> Answer {
         self.ask(Operation::Put(Put::new("k", vec![0; MAX_VALUE])))
     }
@@ -124,6 +154,20 @@ impl Small {
 fn submission(number: usize) -> Operation {
     let once_key = Some(format!("report-{number}"));
     Operation::Submit(vec![TaskSpec { once_key, ..TaskSpec::new("report", vec![0; MAX_VALUE]) }])
+}
+
+fn line(number: usize) -> TaskSpec {
+    TaskSpec { once_key: Some(format!("line-{number}")), ..TaskSpec::new("line", "") }
+}
+
+/// Returns a state of this version, and the session of a node.
+fn with_worker_in(version: Version) -> (Small, SessionId) {
+    let mut small = Small::in_version(version.0);
+    let build = Build { speaks: Version::NEWEST, release: "1".into() };
+    let offer = Offer { labels: [(Build::LABEL.to_owned(), build.to_label())].into(), ..Offer::default() };
+    let open = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer, ttl: MARK_KEEP };
+    let session = small.apply(&Command::Master(open)).try_into().unwrap();
+    (small, session)
 }
 
 fn until_refused(mut ask: impl FnMut(usize) -> Option<String>) -> (usize, String) {
@@ -336,4 +380,58 @@ fn a_task_that_waits_for_another_attempt_counts_with_the_copy_of_the_master() {
     assert!(matches!(small.state.task_state(task), Some(TaskState::Pending { .. })));
     let more = small.state.bytes() - before;
     assert!((800..1_200).contains(&more), "{more}");
+}
+
+#[test]
+fn only_acknowledged_records_give_way_and_those_of_dead_tasks_last() {
+    let (mut small, session) = with_worker_in(Version::V8);
+    let [dead, waiting] = [100, 101].map(|number| small.submit(line(number)).task);
+    small.finish(dead, session, Outcome::Failed { message: "no".into(), retry: false, output: Bytes::new() });
+    let done = small.run((0..10).map(line), session);
+    let named = [&done[1..], &[dead, dead, waiting, TaskId(999)]].concat();
+    assert_eq!(small.ask(Operation::Acknowledge(named)), Answer::Count(10));
+    small.pass(Duration::ZERO);
+    assert!(done.iter().all(|task| small.has(*task)), "there is room");
+
+    small.run((10..35).map(line), session);
+    small.pass(Duration::ZERO);
+    assert_eq!([done[0], done[1], done[9], dead].map(|task| small.has(task)), [true, false, true, true]);
+    small.state.tasks.assert_coherent();
+    assert!(small.state == restored(&small.state));
+
+    small.run((35..60).map(line), session);
+    small.pass(Duration::ZERO);
+    assert_eq!([done[0], waiting, done[9], dead].map(|task| small.has(task)), [true, true, false, false]);
+}
+
+#[test]
+fn a_once_key_outlasts_a_record_that_has_given_way() {
+    let (mut small, session) = with_worker_in(Version::V8);
+    let specs = [line(0), TaskSpec { delivery: Delivery::AtMostOnce, retries: 0, ..line(1) }];
+    let tasks = small.run(specs.clone(), session);
+    small.ask(Operation::Acknowledge(tasks.clone()));
+    small.run((2..35).map(line), session);
+    for (minutes, fresh) in [(0, [false, false]), (1, [false, false]), (1, [true, false]), (58, [true, true])] {
+        small.pass(Duration::from_secs(60 * minutes));
+        assert!(!tasks.iter().any(|task| small.has(*task)));
+        assert_eq!(specs.clone().map(|spec| small.clone().submit(spec).fresh), fresh);
+    }
+    assert_eq!(small.state.bytes(), 0);
+}
+
+#[test]
+fn results_of_accepted_tasks_block_no_other_data_since_version_8() {
+    let (mut small, session) = with_worker_in(Version::V7);
+    let put = |small: &mut Small| small.ask(Operation::Put(Put::new(small.seq.0.to_string(), vec![0; MAX_VALUE])));
+    for _ in 0..16 {
+        written(put(&mut small));
+    }
+    small.run((0..50).map(line), session);
+    why(put(&mut small));
+    small.raise(Version::V8.0);
+    written(put(&mut small));
+    assert!(matches!(small.add(Some(0)), Answer::Counted(_)));
+    why(small.ask(submission(0)));
+    let more = (0..64).take_while(|_| matches!(put(&mut small), Answer::Written(_))).count();
+    assert!(17 + more < 64, "the keys alone stay within the quota");
 }
