@@ -74,7 +74,7 @@ impl Limited {
         let (holder, begun) = (if is_release { self.holder()? } else { self.valid_holder()? }, Instant::now());
         for object in judge(&holder.access, Request::from(&work)).map_err(denied)? {
             match (self.check(object, timeout).await, &mut work) {
-                (Err(Error::NotFound), Work::Write(Operation::ForgetTasks(tasks))) => {
+                (Err(Error::NotFound), Work::Write(Operation::ForgetTasks(tasks) | Operation::Acknowledge(tasks))) => {
                     tasks.retain(|task| Unnamed::Task(*task) != object);
                 }
                 (checked, _) => checked?,

@@ -1,0 +1,29 @@
+//! `POST /v1/tasks:acknowledge`: lets the records of ended tasks give way when room is short.
+
+use api::endpoint::Body;
+use api::tasks::acknowledgements;
+use api::types::{AcknowledgeTasks, AcknowledgedTasks};
+use axum::http::HeaderMap;
+
+use super::task::{parsed, task_id};
+use crate::http::HttpState;
+use crate::http::server::body::{self, shapes};
+use crate::http::server::routes::{Answer, Routes};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(acknowledgements::ACKNOWLEDGE, acknowledge);
+}
+
+async fn acknowledge(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: Body<AcknowledgeTasks>,
+) -> Answer<AcknowledgedTasks> {
+    let AcknowledgeTasks { tasks, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)
+        .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}"#))?;
+    let ids = tasks.iter().map(|id| task_id(id)).collect::<Result<Vec<_>, _>>()?;
+    let mut answer = AcknowledgedTasks::default();
+    answer.count = state.answer(state.client(&headers).acknowledge_tasks(&ids)).await?;
+    Ok(answer)
+}
