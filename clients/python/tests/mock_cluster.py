@@ -62,7 +62,7 @@ class MockCluster:
         query = {name: values[0] for name, values in parse_qs(url.query, keep_blank_values=True).items()}
         parts = url.path.strip("/").split("/")[1:]
         with self.changed:
-            if parts[0] == "tasks:withdraw":
+            if parts[0] in ("tasks:withdraw", "tasks:acknowledge"):
                 return 404, {"code": "not-found", "detail": "no such route"}
             if parts[0] == "tasks:batch":
                 return 201, {"tasks": [self.submit(task) for task in body["tasks"]]}

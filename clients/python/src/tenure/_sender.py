@@ -1,10 +1,12 @@
-"""The futures of an executor, and the thread that submits their tasks."""
+"""The futures of an executor, and the thread that submits their tasks and acknowledges their results."""
 
 from __future__ import annotations
 
 import atexit
+import logging
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Iterable, Sequence
 from concurrent.futures._base import CANCELLED, PENDING, RUNNING
@@ -44,6 +46,11 @@ class TaskFuture(OwnFuture[T]):
                 self._state = RUNNING if self._state == PENDING else self._state
         return super().running()
 
+    def set_result(self, result: T) -> None:
+        if self._id is not None:
+            self._sender.acknowledge(self._id)
+        super().set_result(result)
+
     def set_exception(self, exception: BaseException | None) -> None:
         if self._is_unwanted and isinstance(exception, TaskFailed) and exception.state == "cancelled":
             self._drop()
@@ -78,6 +85,10 @@ class Sender:
         self._open: dict[TaskFuture[Any], None] = {}
         #: Those of them that are being submitted.
         self._batch: dict[TaskFuture[Any], dict[str, Any]] = {}
+        #: The tasks whose results this process has, and has not acknowledged yet.
+        self._received: list[str] = []
+        self._acknowledge_at = 0.0
+        self._warn_at = 0.0
         self._is_closed = False
         self._thread = threading.Thread(target=self._send, name="tenure-send", daemon=True)
 
@@ -132,6 +143,14 @@ class Sender:
         with self._changed:
             self._open.pop(future, None)
             if not self._open and self._is_closed:
+                self._changed.notify_all()
+
+    def acknowledge(self, id: str) -> None:
+        """Let the record of a task give way when the cluster is short of room."""
+        with self._changed:
+            self._received.append(id)
+            if len(self._received) == 1:
+                self._acknowledge_at = time.monotonic() + GATHERING
                 self._changed.notify_all()
 
     def has_begun(self, id: str) -> bool:
@@ -190,22 +209,47 @@ class Sender:
             self._is_closed = True
             self._changed.notify_all()
             self._changed.wait_for(lambda: not self._new and not self._batch, PATIENCE)
+            self._changed.wait_for(lambda: not self._received, LAST_ACKNOWLEDGEMENTS)
 
     def _send(self) -> None:
-        """Submit new tasks in batches. After the shutdown, wait until all have ended."""
+        """Submit new tasks and acknowledge results in batches, until all tasks have ended after the shutdown."""
         while True:
             with self._changed:
                 self._batch = {}
                 self._changed.notify_all()
-                self._changed.wait_for(lambda: self._new or self._is_closed)
-                if not self._new:
+                self._changed.wait_for(lambda: self._new or self._received or (self._is_closed and not self._open))
+                if not self._new and not self._received:
                     break
+                self._changed.wait_for(lambda: self._new, self._acknowledge_at - time.monotonic())
                 self._batch = self._take()
             self._submit(self._batch)
-        self.join()
+            self._send_acknowledgements()
         atexit.unregister(self._flush)
         if self._own_client:
             self._client.close()
+
+    def _send_acknowledgements(self) -> None:
+        with self._changed:
+            ids = self._received[:] if time.monotonic() >= self._acknowledge_at else []
+        if not ids:
+            return
+        # After an error, as from a cluster of an earlier release, the records stay until they expire.
+        with suppress(TenureError):
+            for first in range(0, len(ids), GROUP_MAX):
+                body = {"tasks": ids[first : first + GROUP_MAX]}
+                self._client._http.send("POST", "/v1/tasks:acknowledge", body, repeatable=True, timeout=PATIENCE)
+        with self._changed:
+            del self._received[: len(ids)]
+            self._acknowledge_at = time.monotonic() + GATHERING
+
+    def _wait_for_room(self, refusal: Exception, begin: float) -> None:
+        """Pause before the next try of a submission that has been refused since ``begin``."""
+        now = time.monotonic()
+        if now >= max(begin + PAUSE_MAX, self._warn_at):
+            self._warn_at = now + WARNINGS_EVERY
+            logging.getLogger("tenure").warning("waiting for room: %s", refusal)
+        self._send_acknowledgements()
+        time.sleep(min(max(now - begin, GATHERING), PAUSE_MAX))
 
     def _take(self) -> dict[TaskFuture[Any], dict[str, Any]]:
         batch: dict[TaskFuture[Any], dict[str, Any]] = {}
@@ -221,29 +265,29 @@ class Sender:
         return batch
 
     def _submit(self, batch: dict[TaskFuture[Any], dict[str, Any]]) -> None:
-        http = self._client._http
+        http, begin = self._client._http, time.monotonic()
         while batch:
             try:
                 reply = http.send(
                     "POST", "/v1/tasks:batch", {"tasks": [*batch.values()]}, repeatable=True, timeout=PATIENCE
                 )
                 return self._watch({recorded["id"]: future for recorded, future in zip(reply.json()["tasks"], batch)})
-            except Unavailable as error:
-                if error.code != "busy":
-                    return _fail(batch, error)
-                # The cluster is full until some of its tasks have ended.
+            except Exception as error:
+                if not _is_full(error):
+                    return self._refuse(batch, error)
+                self._wait_for_room(error, begin)
                 unwanted = {future for future in batch if future._is_unwanted}
                 batch = {future: new for future, new in batch.items() if future not in unwanted}
                 for future in unwanted:
                     future._drop()
-            except Exception as error:
-                if len(batch) == 1:
-                    return _fail(batch, error)
-                # The error may concern a single task.
-                for future, new in batch.items():
-                    self._submit({future: new})
-                break
         return None
+
+    def _refuse(self, batch: dict[TaskFuture[Any], dict[str, Any]], error: Exception) -> None:
+        if isinstance(error, Unavailable) or len(batch) == 1:
+            _fail(batch, error)
+        else:  # The error may concern a single task.
+            for future, new in batch.items():
+                self._submit({future: new})
 
     def _watch(self, futures: dict[str, TaskFuture[Any]]) -> None:
         with self._changed:
@@ -255,6 +299,12 @@ class Sender:
         except RuntimeError as error:  # The program ends, so it can start no thread. The tasks are submitted.
             _fail(futures.values(), error)
         self._withdraw(unwanted)
+
+
+def _is_full(error: Exception) -> bool:
+    code = error.code if isinstance(error, TenureError) else None
+    # A draining kind has the same code. The text is a part of the replicated state, so all releases have it.
+    return code == "busy" or (code == "quota" and "the cluster is full" in str(error))
 
 
 def _fail(futures: Iterable[TaskFuture[Any]], error: Exception) -> None:
@@ -270,3 +320,15 @@ REASON = "its future was cancelled"
 
 #: Size of the inputs in one request above which no further task is added.
 BATCH_BYTES = 512 * 1024
+
+#: Seconds in which acknowledgements are gathered. Each request is an entry of the log.
+GATHERING = 0.05
+
+#: Seconds for which the end of the program waits for them.
+LAST_ACKNOWLEDGEMENTS = 2.0
+
+#: The longest pause between two submissions to a full cluster, in seconds. A shorter wait gets no warning.
+PAUSE_MAX = 1.0
+
+#: Seconds between two warnings about a full cluster.
+WARNINGS_EVERY = 60.0
