@@ -1,5 +1,7 @@
 //! Tests of `tenure map` with real lines, while nodes die.
 
+mod room;
+
 use std::fs::File;
 use std::io::Write as _;
 use std::process::{Output, Stdio};
@@ -188,4 +190,25 @@ fn a_command_lends_the_only_slot_while_it_waits_for_a_task() {
     let parent = cluster.submit_script(&format!("echo inner | '{BINARY}' map -- echo"));
     let ended = cluster.ended(&parent);
     assert_eq!((ended.state, ended.attempts), (TaskState::Done, 1));
+}
+
+#[test]
+fn an_interrupted_log_has_the_lines_that_ended_behind_a_slow_one() {
+    let mut cluster = TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 4));
+    let gate = cluster.ledger("gate");
+    let script = format!("case \"$0\" in *1) exec sleep 600;; *8) {};; esac", gate.until_open());
+    let output = map(&mut cluster, &["-o", "jsonl", "--", "sh", "-c", &script, "{}"], &numbers(10), |cluster, pid| {
+        let done = || cluster.status(0).and_then(|status| Some(status.tasks?.results_recorded));
+        cluster.until("the quick lines are done", || done() == Some(8));
+        // The last result is still in flight when the signal arrives.
+        kill(pid, Signal::SIGSTOP).expect("it runs");
+        gate.open();
+        cluster.until("one more is done", || done() == Some(9));
+        kill(pid, Signal::SIGTERM).and_then(|()| kill(pid, Signal::SIGCONT)).expect("it runs");
+    });
+    let number = |row: &str| serde_json::from_str::<serde_json::Value>(row).unwrap()["line"].as_u64().unwrap();
+    let mut logged: Vec<u64> = text(&output.stdout).lines().map(number).collect();
+    logged.sort_unstable();
+    assert_eq!(logged, [1, 3, 4, 5, 6, 7, 8, 9, 10], "{}", text(&output.stderr));
+    assert_eq!(output.status.code(), Some(143));
 }

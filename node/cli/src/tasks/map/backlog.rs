@@ -1,51 +1,125 @@
-//! The results that wait in memory until all earlier lines have ended.
+//! The lines that have begun and are not printed: those in flight, and the results that wait for an earlier line.
+//!
+//! Their outputs take room in the cluster that cannot give way. So a run adapts its pace to the quota.
 //!
 //! # Invariants
 //!
-//! * A slow line does not stop the lines after it, until their results take [`BYTES_MAX`]. Then no further line begins.
-//!   The lines in flight still add their results.
-//! * The first unfinished line is in flight, so its result comes, and the others no longer wait.
+//! * A slow line does not stop the lines after it, until their results take [`BYTES_MAX`] or a quarter of the quota.
+//!   Then no further line begins. The lines in flight still add their results.
+//! * No line begins if the expected outputs of the lines in flight would take more than half of the quota.
+//! * The first unfinished line never waits for these limits.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+
+use protocol::wire::MAX_VALUE;
 use tokio::sync::watch;
 
-use super::Ended;
+use super::work::Ended;
 
-/// The size of the waiting results. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Backlog(watch::Sender<Size>);
+/// The unprinted lines of a run, by their numbers.
+#[derive(Debug)]
+pub(super) struct Backlog {
+    lines: watch::Sender<Lines>,
+    /// Maximum number of lines in flight.
+    window: usize,
+    /// The quota of the cluster, in bytes.
+    quota: usize,
+}
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Size {
-    results: usize,
+#[derive(Debug, Default)]
+struct Lines {
+    in_flight: BTreeSet<u64>,
+    results: BTreeMap<u64, Ended>,
+    /// Size of the results, in bytes.
     bytes: usize,
+    /// Expected size of a result, in bytes. It rises at once with a large result, and falls slowly.
+    expected: usize,
 }
 
 impl Backlog {
-    /// Counts a result that has arrived.
-    pub(super) fn add(&self, result: &Ended) {
-        self.0.send_modify(|size| {
-            size.results += 1;
-            size.bytes += bytes(result);
-        });
-    }
-
-    /// Counts a result that is printed.
-    pub(super) fn remove(&self, result: &Ended) {
-        self.0.send_modify(|size| {
-            size.results -= 1;
-            size.bytes -= bytes(result);
-        });
-    }
-
-    /// Returns the number of waiting results.
-    pub(super) fn results(&self) -> usize {
-        self.0.borrow().results
+    /// Creates a backlog for the value of `--jobs`. Without one, the first outputs are expected to have the greatest size.
+    pub(super) fn new(jobs: Option<NonZeroU32>, quota_bytes: u64) -> Self {
+        let window = jobs.map_or(WINDOW, |jobs| usize::try_from(jobs.get()).unwrap_or(usize::MAX).min(WINDOW_MAX));
+        let lines = Lines { expected: if jobs.is_some() { 0 } else { MAX_VALUE }, ..Lines::default() };
+        Self { lines: watch::Sender::new(lines), window, quota: usize::try_from(quota_bytes).unwrap_or(usize::MAX) }
     }
 
     /// Waits until another line may begin.
     pub(super) async fn room(&self) {
-        let is_open = self.0.subscribe().wait_for(|size| size.bytes < BYTES_MAX).await.is_ok();
+        let is_open = self.lines.subscribe().wait_for(|lines| self.allows(lines, lines.in_flight.len())).await.is_ok();
         assert!(is_open, "`self` keeps the channel open");
+    }
+
+    /// Returns true if another line may begin.
+    pub(super) fn has_room(&self) -> bool {
+        let lines = self.lines.borrow();
+        self.allows(&lines, lines.in_flight.len())
+    }
+
+    /// Returns true if a line in flight may be submitted again. Earlier lines go first.
+    pub(super) fn may_repeat(&self, number: u64) -> bool {
+        let lines = self.lines.borrow();
+        let earlier = lines.in_flight.range(..number).count();
+        earlier == 0 || self.allows(&lines, earlier)
+    }
+
+    /// Returns true if large results wait only for this line. They may take the room that it needs.
+    pub(super) fn is_held_up_by(&self, number: u64) -> bool {
+        let lines = self.lines.borrow();
+        lines.in_flight.first() == Some(&number) && !lines.has_next() && lines.bytes >= MAX_VALUE
+    }
+
+    /// Counts a line as in flight.
+    pub(super) fn begin(&self, number: u64) {
+        self.lines.send_modify(|lines| lines.in_flight.extend([number]));
+    }
+
+    /// Stores a result that has arrived.
+    pub(super) fn add(&self, result: Ended) {
+        self.lines.send_modify(|lines| {
+            lines.bytes += bytes(&result);
+            lines.expected = bytes(&result).max(lines.expected / 16 * 15);
+            lines.in_flight.remove(&result.task.line.number);
+            lines.results.insert(result.task.line.number, result);
+        });
+    }
+
+    /// Returns true if the first result waits for no earlier line.
+    pub(super) fn has_next(&self) -> bool {
+        self.lines.borrow().has_next()
+    }
+
+    /// Takes the first result, even if an earlier line is in flight.
+    pub(super) fn pop(&self) -> Option<Ended> {
+        let mut first = None;
+        self.lines.send_modify(|lines| {
+            first = lines.results.pop_first().map(|(_, result)| result);
+            lines.bytes -= first.as_ref().map_or(0, bytes);
+        });
+        first
+    }
+
+    /// Returns the number of lines in flight.
+    pub(super) fn in_flight(&self) -> usize {
+        self.lines.borrow().in_flight.len()
+    }
+
+    /// Returns the number of waiting results.
+    pub(super) fn results(&self) -> usize {
+        self.lines.borrow().results.len()
+    }
+
+    /// Returns true if a line may run beside so many others.
+    fn allows(&self, lines: &Lines, others: usize) -> bool {
+        let fitting = self.quota / 2 / lines.expected.max(1);
+        others < fitting.clamp(1, self.window) && lines.bytes <= BYTES_MAX.min(self.quota / 4)
+    }
+}
+
+impl Lines {
+    fn has_next(&self) -> bool {
+        self.results.keys().next().is_some_and(|ended| self.in_flight.first().is_none_or(|open| ended < open))
     }
 }
 
@@ -56,8 +130,56 @@ fn bytes(result: &Ended) -> usize {
     RESULT_BYTES + result.task.line.text.len() + output + failure
 }
 
-/// Size of the waiting results from which no further line begins: enough for 100,000 lines with short outputs.
-pub(super) const BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Size of the waiting results above which no further line begins: enough for 100,000 lines with short outputs.
+const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Memory of a result without its texts.
 const RESULT_BYTES: usize = 512;
+
+/// Default number of tasks in flight: enough for any number of slots, and cheap to wait for.
+const WINDOW: usize = 256;
+
+/// Maximum number of tasks in flight. More would not be faster.
+const WINDOW_MAX: usize = 4096;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tasks::map::lines::Line;
+    use crate::tasks::map::work::Task;
+
+    fn result(number: u64, len: usize) -> Ended {
+        let task = Task { line: Line { number, text: Vec::new(), refusal: None }, id: String::new() };
+        Ended { task, attempts: 1, output: Some(vec![0; len]), failure: None }
+    }
+
+    fn fill(backlog: &Backlog, first: u64) -> usize {
+        (first..).take_while(|_| backlog.has_room()).for_each(|number| backlog.begin(number));
+        backlog.in_flight()
+    }
+
+    #[test]
+    fn the_lines_in_flight_follow_the_quota_and_the_sizes_of_outputs() {
+        assert_eq!([64, 512].map(|mib| fill(&Backlog::new(None, mib << 20), 1)), [32, 256]);
+        for (len, in_flight) in [(10, 1_000), (500_000, 67)] {
+            let backlog = Backlog::new(NonZeroU32::new(1_000), 64 << 20);
+            backlog.add(result(1, len));
+            assert_eq!(fill(&backlog, 2), in_flight);
+        }
+    }
+
+    #[test]
+    fn only_the_first_line_goes_on_while_the_waiting_results_are_too_large() {
+        for (quota, len) in [(64 << 20, 16 << 20), (u64::MAX, BYTES_MAX)] {
+            let backlog = Backlog::new(None, quota);
+            (1..=3).for_each(|number| backlog.begin(number));
+            backlog.add(result(3, len));
+            assert!(!backlog.has_room() && !backlog.has_next());
+            assert_eq!([1, 2].map(|number| backlog.may_repeat(number)), [true, false]);
+            assert_eq!([1, 2].map(|number| backlog.is_held_up_by(number)), [true, false]);
+            (1..=2).for_each(|number| backlog.add(result(number, 0)));
+            assert!(std::iter::from_fn(|| backlog.pop()).map(|result| result.task.line.number).eq(1..=3));
+            assert!(backlog.has_room());
+        }
+    }
+}

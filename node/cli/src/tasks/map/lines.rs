@@ -4,10 +4,15 @@
 //! lines, with names that are not UTF-8. An entry that cannot be used is passed on with the reason, and the others
 //! follow.
 //!
+//! Lines end with CR alone if the beginning of the input has CR and no LF. In other lists, a CR within a line belongs to
+//! the name: a split would run the command for two names that the list does not have.
+//!
 //! With `--null`, entries are taken unchanged.
 
+use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufReader, Cursor, Read};
+use std::iter::Fuse;
 use std::path::Path;
 
 use api::diagnostic::{Code, Diagnostic};
@@ -35,14 +40,29 @@ pub(super) fn open(path: Option<&Path>) -> Result<Box<dyn Read + Send>, Diagnost
     }
 }
 
-/// Sends entry after entry, until the input ends, cannot be read, or the receiver is closed.
-pub(super) fn read(source: impl Read, is_null: bool, lines: &mpsc::Sender<Result<Line, Diagnostic>>) {
+/// Sends entry after entry, until the input ends, cannot be read, or the receiver is closed. Calls `warn` for the first
+/// line whose end is ambiguous.
+pub(super) fn read(
+    source: impl Read,
+    is_null: bool,
+    lines: &mpsc::Sender<Result<Line, Diagnostic>>,
+    warn: impl FnOnce(&str),
+) {
+    let mut warn = (!is_null).then_some(warn);
     let failed = |error| Diagnostic::new(Code::Usage, format!("the input cannot be read: {error}"));
     let mut entries = match Entries::new(source, is_null) {
         Ok(entries) => entries,
         Err(error) => return drop(lines.blocking_send(Err(failed(error)))),
     };
     while let Some(line) = entries.next().map_err(failed).transpose() {
+        if let Ok(Line { number, text, .. }) = &line
+            && let Some(warn) = warn.take_if(|_| text.contains(&b'\r'))
+        {
+            warn(&format!(
+                "line {number} contains a carriage return (CR), which stays in the argument because lines end with LF; \
+                 if it is a line end, pass the input through `tr '\\r' '\\n'`"
+            ));
+        }
         let is_last = line.is_err();
         if lines.blocking_send(line).is_err() || is_last {
             return;
@@ -51,11 +71,18 @@ pub(super) fn read(source: impl Read, is_null: bool, lines: &mpsc::Sender<Result
 }
 
 struct Entries<R> {
-    source: BufReader<io::Chain<Cursor<Vec<u8>>, R>>,
+    source: Fuse<io::Bytes<BufReader<Rejoined<R>>>>,
+    /// Units that were read to find the kind of line end.
+    ahead: VecDeque<u16>,
+    /// The characters that end an entry.
+    endings: &'static [u8],
     encoding: Encoding,
     is_null: bool,
     number: u64,
 }
+
+/// The input, after its first bytes were read and put back.
+type Rejoined<R> = io::Chain<Cursor<Vec<u8>>, R>;
 
 /// The encoding of the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,8 +118,25 @@ impl<R: Read> Entries<R> {
             [0xfe, 0xff, ..] => (2, Encoding::Utf16 { is_little: false }),
             _ => (0, Encoding::Bytes),
         };
-        let source = BufReader::new(Cursor::new(first.split_off(skipped)).chain(source));
-        Ok(Self { source, encoding, is_null, number: 0 })
+        let source = BufReader::new(Cursor::new(first.split_off(skipped)).chain(source)).bytes().fuse();
+        let mut entries = Self { source, ahead: VecDeque::new(), endings: b"\0", encoding, is_null, number: 0 };
+        if !is_null {
+            entries.endings = entries.find_endings()?;
+        }
+        Ok(entries)
+    }
+
+    /// Reads ahead to the first LF, but no further than a line may be long.
+    fn find_endings(&mut self) -> io::Result<&'static [u8]> {
+        while self.ahead.len() < LINE_MAX + "\r\n".len()
+            && let Some(unit) = self.read_unit()?
+        {
+            self.ahead.push_back(unit);
+            if unit == u16::from(b'\n') {
+                return Ok(b"\n");
+            }
+        }
+        Ok(if self.ahead.contains(&u16::from(b'\r')) { b"\r\n" } else { b"\n" })
     }
 
     fn next(&mut self) -> io::Result<Option<Line>> {
@@ -120,49 +164,34 @@ impl<R: Read> Entries<R> {
 
     /// Returns the next entry, and true if it is complete. The rest of an entry that is too long is skipped.
     fn entry(&mut self) -> io::Result<Option<(Vec<u8>, bool)>> {
-        match self.encoding {
-            Encoding::Bytes => {
-                let ending = if self.is_null { 0 } else { b'\n' };
-                let mut text = Vec::new();
-                if self.source.by_ref().take(LINE_MAX + 1).read_until(ending, &mut text)? == 0 {
-                    return Ok(None);
-                }
-                let has_end = text.last() == Some(&ending);
-                if has_end {
-                    text.pop();
-                } else if text.len() as u64 > LINE_MAX {
-                    self.source.skip_until(ending)?;
-                    return Ok(Some((text, false)));
-                }
-                Ok(Some((text, true)))
+        let (mut units, mut has_begun) = (Vec::new(), false);
+        while let Some(unit) = self.next_unit()? {
+            has_begun = true;
+            if u8::try_from(unit).is_ok_and(|byte| self.endings.contains(&byte)) {
+                break;
             }
-            Encoding::Utf16 { is_little } => {
-                let (mut units, mut has_begun) = (Vec::new(), false);
-                let mut pair = [0; 2];
-                while read_pair(&mut self.source, &mut pair)? {
-                    has_begun = true;
-                    let unit = if is_little { u16::from_le_bytes(pair) } else { u16::from_be_bytes(pair) };
-                    if unit == u16::from(b'\n') {
-                        break;
-                    }
-                    if units.len() as u64 <= LINE_MAX {
-                        units.push(unit);
-                    }
-                }
-                let text = String::from_utf16_lossy(&units).into_bytes();
-                let is_whole = text.len() as u64 <= LINE_MAX;
-                Ok(has_begun.then_some((text, is_whole)))
+            if units.len() <= LINE_MAX {
+                units.push(unit);
             }
         }
+        let text: Vec<u8> = match self.encoding {
+            Encoding::Bytes => units.iter().map(|unit| unit.to_le_bytes()[0]).collect(),
+            Encoding::Utf16 { .. } => String::from_utf16_lossy(&units).into_bytes(),
+        };
+        let is_whole = text.len() <= LINE_MAX;
+        Ok(has_begun.then_some((text, is_whole)))
     }
-}
 
-/// Reads two bytes. Returns false if the input ends before.
-fn read_pair(source: &mut impl Read, pair: &mut [u8; 2]) -> io::Result<bool> {
-    match source.read_exact(pair) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-        Err(error) => Err(error),
+    fn next_unit(&mut self) -> io::Result<Option<u16>> {
+        self.ahead.pop_front().map_or_else(|| self.read_unit(), |unit| Ok(Some(unit)))
+    }
+
+    /// Reads a byte, or a unit of UTF-16.
+    fn read_unit(&mut self) -> io::Result<Option<u16>> {
+        let Some(first) = self.source.next().transpose()? else { return Ok(None) };
+        let Encoding::Utf16 { is_little } = self.encoding else { return Ok(Some(first.into())) };
+        let decode = if is_little { u16::from_le_bytes } else { u16::from_be_bytes };
+        Ok(self.source.next().transpose()?.map(|second| decode([first, second])))
     }
 }
 
@@ -173,7 +202,7 @@ const MARKS: [&[u8]; 3] = [&[0xef, 0xbb, 0xbf], &[0xff, 0xfe], &[0xfe, 0xff]];
 const MARK: usize = 3;
 
 /// Maximum length of an entry, because it becomes one argument of a program.
-const LINE_MAX: u64 = WORD_MAX as u64;
+const LINE_MAX: usize = WORD_MAX;
 
 #[cfg(test)]
 mod tests {
@@ -181,7 +210,7 @@ mod tests {
 
     fn all(input: &[u8], is_null: bool) -> Vec<Line> {
         let (sender, mut receiver) = mpsc::channel(16);
-        read(input, is_null, &sender);
+        read(input, is_null, &sender, |_| {});
         drop(sender);
         std::iter::from_fn(|| receiver.try_recv().ok()).map(|line| line.expect("it can be read")).collect()
     }
@@ -210,6 +239,42 @@ mod tests {
     }
 
     #[test]
+    fn a_list_is_the_same_with_each_line_end_and_encoding() {
+        let mut seed = 1_u32;
+        let mut below = |limit: usize| {
+            seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            (seed >> 16) as usize % limit
+        };
+        // In UTF-16, the last two have the bytes of LF and CR.
+        let letters = ['a', ' ', '\u{e9}', '\u{10a}', '\u{d0d}'];
+        for _ in 0..200 {
+            let names: Vec<String> =
+                (0..below(9)).map(|_| (0..below(4)).map(|_| letters[below(5)]).collect()).collect();
+            let filled = (1..).zip(&names).filter(|(_, name)| !name.is_empty());
+            let expected: Vec<_> =
+                filled.map(|(number, name)| Line { number, text: name.clone().into(), refusal: None }).collect();
+            for ending in ["\n", "\r\n", "\r"] {
+                let text = names.join(ending);
+                let wide =
+                    |encode: fn(u16) -> [u8; 2]| format!("\u{feff}{text}").encode_utf16().flat_map(encode).collect();
+                for input in [wide(u16::to_le_bytes), wide(u16::to_be_bytes), text.clone().into_bytes()] {
+                    assert_eq!(all(&input, false), expected, "{input:?}");
+                }
+            }
+        }
+        assert_eq!(texts(&[&b"a"[..], &vec![b'\r'; 2 * LINE_MAX], b"b\n"].concat(), false), [b"a", b"b"]);
+    }
+
+    #[test]
+    fn a_carriage_return_within_a_line_is_kept_and_named() {
+        let (input, mut warning) = (&b"a\r\nb\rc\n"[..], String::new());
+        assert_eq!(texts(input, false), [&b"a"[..], b"b\rc"]);
+        let (sender, _receiver) = mpsc::channel(2);
+        read(input, false, &sender, |text| warning.push_str(text));
+        assert!(warning.starts_with("line 2 contains a carriage return"), "{warning}");
+    }
+
+    #[test]
     fn names_are_bytes_and_with_null_they_may_hold_anything_else() {
         assert_eq!(texts(b"\xff\xe9\nb\n", false), [&b"\xff\xe9"[..], b"b"]);
         assert_eq!(texts(b"\xef\xbb\xbfa\nb\r\0c\0", true), [&b"\xef\xbb\xbfa\nb\r"[..], b"c"]);
@@ -217,7 +282,7 @@ mod tests {
 
     #[test]
     fn an_entry_that_no_program_takes_does_not_end_the_others() {
-        let mut input = vec![b'x'; LINE_MAX as usize + 10];
+        let mut input = vec![b'x'; LINE_MAX + 10];
         input.extend(b"\na\0b\0\nnext\n");
         let lines = all(&input, false);
         let refused: Vec<&str> = lines.iter().filter_map(|line| line.refusal.as_deref()).collect();

@@ -1,23 +1,23 @@
-//! The tasks of a run: records one task per line, and waits until it has ended.
+//! The tasks of a run: records one task per line, and waits for room if the cluster is full.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::task;
-use api::types;
-use api::types::{CancelTask, NewTask, NewTasks, TaskState};
-use futures_util::stream::{self, StreamExt as _};
+use api::types::{NewTask, NewTasks};
 use sdk::handler::word::Word;
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use super::backlog::Backlog;
-use super::ends::Ends;
-use super::{Line, Template};
-use crate::tasks::attached::{Presence, is_given_up};
+use super::lines::Line;
+use super::shortage::{Shortage, is_full};
+use super::template::Template;
+use crate::tasks::attached::Presence;
 use crate::tasks::options::command_task;
 
 /// The part of a run that records tasks.
@@ -31,19 +31,21 @@ pub(super) struct Submitter {
     pub(super) presence: Presence,
     pub(super) open: Open,
     pub(super) backlog: Backlog,
+    pub(super) shortage: Shortage,
+    /// Cancelled when the run stops early.
+    pub(super) stopping: CancellationToken,
 }
 
 /// The recorded tasks that have not ended, as far as this process knows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Open(Arc<Mutex<BTreeSet<String>>>);
 
-/// A line that was recorded or refused. It counts as in flight until its permit is dropped.
+/// A line that was recorded or refused.
 #[derive(Debug)]
 pub(super) struct Task {
     pub(super) line: Line,
     /// The id of the task. Empty if the line was refused.
     pub(super) id: String,
-    permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A line whose task has ended.
@@ -57,60 +59,73 @@ pub(super) struct Ended {
 }
 
 impl Submitter {
-    /// Records a task for every line, in batches, as long as there are permits and room for results. When the receiver
-    /// of `tasks` is closed, it returns as soon as the last submission has an answer.
+    /// Records a task for every line, in batches, as the backlog has room. When the run stops, it returns as soon as the
+    /// last submission has an answer.
     pub(super) async fn submit_all(
         &self,
         lines: &mut mpsc::Receiver<Result<Line, Diagnostic>>,
-        permits: &Arc<Semaphore>,
-        tasks: mpsc::Sender<Task>,
+        tasks: mpsc::UnboundedSender<Task>,
     ) -> Result<(), Diagnostic> {
         loop {
-            let next = async {
-                match lines.recv().await? {
-                    Ok(line) => {
-                        self.backlog.room().await;
-                        Some(Ok((line, acquire(permits).await)))
-                    }
-                    Err(error) => Some(Err(error)),
-                }
+            let first = async {
+                let line = lines.recv().await?;
+                self.backlog.room().await;
+                Some(line)
             };
-            let first = tokio::select! {
-                biased;
-                () = tasks.closed() => None,
-                next = next => next,
-            };
-            let Some(first) = first else { return Ok(()) };
-            let mut batch = vec![first?];
-            let mut size = 0;
-            // Adds further lines if they are there already and have a permit. A batch never waits for more lines.
-            while batch.len() < BATCH_MAX && size < BATCH_BYTES {
-                let Ok(permit) = permits.clone().try_acquire_owned() else { break };
-                let Ok(line) = lines.try_recv() else { break };
-                let line = match line {
-                    Ok(line) => line,
-                    Err(error) => {
-                        self.submit(batch, &tasks).await?;
-                        return Err(error);
-                    }
-                };
+            let mut next = self.stopping.run_until_cancelled(first).await.flatten();
+            if next.is_none() {
+                return Ok(());
+            }
+            let (mut batch, mut size) = (Vec::new(), 0);
+            // A batch takes the lines that are there already, and never waits for more.
+            while let Some(line) = next.transpose()? {
                 size += line.text.len() + self.template_size();
-                batch.push((line, permit));
+                self.backlog.begin(line.number);
+                batch.push(line);
+                let has_room = batch.len() < BATCH_MAX && size < BATCH_BYTES && self.backlog.has_room();
+                next = if has_room { lines.try_recv().ok() } else { None };
             }
             self.submit(batch, &tasks).await?;
         }
     }
 
-    async fn submit(
-        &self,
-        batch: Vec<(Line, OwnedSemaphorePermit)>,
-        tasks: &mpsc::Sender<Task>,
-    ) -> Result<(), Diagnostic> {
+    /// Records another task for a line, and returns its id.
+    ///
+    /// Returns the refusal of a full cluster only if later results wait for this line. They cannot give way before they
+    /// are printed, so the run would wait for itself.
+    pub(super) async fn repeat(&self, task: &Task) -> Result<String, Diagnostic> {
+        while !self.backlog.may_repeat(task.line.number) {
+            self.check_running()?;
+            tokio::time::sleep(TURN_INTERVAL).await;
+        }
+        self.check_running()?;
+        let mut spec = self.spec(&task.line, &self.presence.prefix().await?);
+        spec.once_key = spec.once_key.map(|key| format!("{key}-{}", task.id));
+        let mut hopeful_at = Instant::now();
+        let is_stuck = || {
+            if !self.backlog.is_held_up_by(task.line.number) {
+                hopeful_at = Instant::now();
+            }
+            hopeful_at.elapsed() >= STUCK_TIMEOUT
+        };
+        Ok(self.record_unless(&NewTasks { tasks: vec![spec] }, is_stuck).await?.remove(0))
+    }
+
+    /// Returns an error if the run stops.
+    pub(super) fn check_running(&self) -> Result<(), Diagnostic> {
+        if self.stopping.is_cancelled() {
+            Err(Diagnostic::new(Code::Interrupted, "the run has stopped"))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn submit(&self, batch: Vec<Line>, tasks: &mpsc::UnboundedSender<Task>) -> Result<(), Diagnostic> {
         let prefix = self.presence.prefix().await?;
-        let good = batch.iter().map(|(line, _)| line).filter(|line| line.refusal.is_none());
+        let good = batch.iter().filter(|line| line.refusal.is_none());
         let specs = good.map(|line| self.spec(line, &prefix)).collect();
         let mut recorded = self.record_each(specs).await?.into_iter();
-        for (mut line, permit) in batch {
+        for mut line in batch {
             let id = if line.refusal.is_some() {
                 String::new()
             } else {
@@ -120,7 +135,7 @@ impl Submitter {
                 })
             };
             // The receiver is closed only if the run has ended for another reason, which is reported there.
-            let _ = tasks.send(Task { line, id, permit: Some(permit) }).await;
+            let _ = tasks.send(Task { line, id });
         }
         Ok(())
     }
@@ -145,6 +160,26 @@ impl Submitter {
     }
 
     async fn record(&self, batch: &NewTasks) -> Result<Vec<String>, Diagnostic> {
+        self.record_unless(batch, || false).await
+    }
+
+    /// Records tasks. While the cluster is full, retries until `is_stuck` returns true.
+    async fn record_unless(
+        &self,
+        batch: &NewTasks,
+        mut is_stuck: impl FnMut() -> bool,
+    ) -> Result<Vec<String>, Diagnostic> {
+        let begin = Instant::now();
+        loop {
+            self.check_running()?;
+            match self.try_record(batch).await {
+                Err(error) if is_full(&error) && !is_stuck() => self.shortage.pause(begin, &error).await,
+                recorded => return recorded,
+            }
+        }
+    }
+
+    async fn try_record(&self, batch: &NewTasks) -> Result<Vec<String>, Diagnostic> {
         if batch.tasks.is_empty() {
             return Ok(Vec::new());
         }
@@ -175,82 +210,14 @@ fn is_about_one(error: &Diagnostic) -> bool {
     matches!(error.code, Code::TooLarge | Code::Invalid)
 }
 
-async fn acquire(permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {
-    permits.clone().acquire_owned().await.expect("it is never closed")
-}
-
 impl Open {
     /// Returns the task that was recorded first.
     pub(super) fn oldest(&self) -> Option<String> {
         self.lock().iter().min_by(|one, other| (one.len(), one).cmp(&(other.len(), other))).cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.0.lock().expect("nothing panics while it is held")
-    }
-}
-
-/// The part of a run that waits for tasks.
-pub(super) struct Waiter<'a> {
-    pub(super) submitter: &'a Submitter,
-    pub(super) ends: Ends,
-}
-
-impl Waiter<'_> {
-    /// Cancels the tasks that have not ended, as far as that is possible within a few seconds. Returns the number of
-    /// tasks that have ended, and the number of those that are left.
-    pub(super) async fn cancel_all(&self) -> (usize, usize) {
-        let open = std::mem::take(&mut *self.submitter.open.lock());
-        let count = open.len();
-        let reason = CancelTask { reason: "`tenure map` stopped waiting for it".to_owned() };
-        let mut cancelled = 0;
-        let all = async {
-            let mut answers = stream::iter(open)
-                .map(|task| self.submitter.cluster.fetch(task::CANCEL.request(&task, &reason)))
-                .buffer_unordered(CANCELS_AT_ONCE);
-            while let Some(answer) = answers.next().await {
-                cancelled += usize::from(answer.err().is_none_or(|error| error.code == Code::Ended));
-            }
-        };
-        // A user who interrupts the run does not want to wait.
-        let _ = tokio::time::timeout(CANCEL_TIMEOUT, all).await;
-        (cancelled, count - cancelled)
-    }
-
-    /// Waits until the task has ended, for as long as it takes. The task then no longer counts as in flight, and its
-    /// result is part of the backlog.
-    pub(super) async fn wait(&self, task: Task) -> Result<Ended, Diagnostic> {
-        let ended = self.end_of(task).await?;
-        self.submitter.backlog.add(&ended);
-        Ok(ended)
-    }
-
-    async fn end_of(&self, mut task: Task) -> Result<Ended, Diagnostic> {
-        if let Some(why) = task.line.refusal.take() {
-            task.permit = None;
-            return Ok(Ended { attempts: 0, output: None, failure: Some(format!("cannot run: {why}")), task });
-        }
-        let view = loop {
-            let view = match self.ends.of(&task.id).await {
-                Err(error) if error.code == Code::NotFound => {
-                    types::Task { state: TaskState::Lost, message: Some(error.message), ..types::Task::default() }
-                }
-                view => view?,
-            };
-            self.submitter.open.lock().remove(&task.id);
-            if !is_given_up(&view) {
-                break view;
-            }
-            self.submitter.presence.was_missed(view.once_key.as_deref().unwrap_or_default()).await;
-            let spec = self.submitter.spec(&task.line, &self.submitter.presence.prefix().await?);
-            task.id = self.submitter.record(&NewTasks { tasks: vec![spec] }).await?.remove(0);
-        };
-        task.permit = None;
-        let failure = (view.state != TaskState::Done).then(|| match &view.message {
-            Some(message) => format!("{}: {message}", view.state),
-            None => view.state.to_string(),
-        });
-        Ok(Ended { attempts: view.attempts, output: view.output(), failure, task })
     }
 }
 
@@ -262,20 +229,20 @@ const BATCH_BYTES: usize = 512 * 1024;
 /// Bytes around the arguments of a command in a payload, estimated generously.
 const FRAME_BYTES: usize = 128;
 
-const CANCELS_AT_ONCE: usize = 32;
+/// Pause between two checks if a line may be submitted again.
+const TURN_INTERVAL: Duration = Duration::from_millis(250);
 
-const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which a line waits for room while later results wait for the line.
+const STUCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
-    use std::pin::pin;
-
-    use futures_util::FutureExt as _;
+    use std::num::NonZeroU32;
 
     use super::*;
-    use crate::tasks::map::backlog::BYTES_MAX;
+    use crate::shell::output::{Color, Format, Output};
 
     fn submitter(node: &TcpListener) -> Submitter {
         let cluster = Cluster::new([node.local_addr().unwrap().to_string()]);
@@ -286,7 +253,9 @@ mod tests {
             folder: Word("/".into()),
             settings: NewTask::default(),
             open: Open::default(),
-            backlog: Backlog::default(),
+            backlog: Backlog::new(NonZeroU32::new(1), u64::MAX),
+            shortage: Shortage::new(Output::new(Format::Table, Color::Never, true, false)),
+            stopping: CancellationToken::new(),
         }
     }
 
@@ -295,28 +264,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_line_begins_while_the_waiting_results_take_too_much_memory() {
-        // This node answers nothing, so a submitted line stays in flight.
-        let node = TcpListener::bind("127.0.0.1:0").unwrap();
-        let submitter = submitter(&node);
-        let task = Task { line: line(2), id: "t2".to_owned(), permit: None };
-        let large = Ended { task, attempts: 1, output: Some(vec![0; BYTES_MAX]), failure: None };
-        submitter.backlog.add(&large);
-        let (lines, mut read) = mpsc::channel(1);
-        lines.try_send(Ok(line(3))).unwrap();
-        let (permits, (tasks, _recorded)) = (Arc::new(Semaphore::new(1)), mpsc::channel(1));
-        let mut submit = pin!(submitter.submit_all(&mut read, &permits, tasks));
-        assert!(submit.as_mut().now_or_never().is_none());
-        assert_eq!(permits.available_permits(), 1, "the line waits");
-        submitter.backlog.remove(&large);
-        assert!(submit.as_mut().now_or_never().is_none());
-        assert_eq!(permits.available_permits(), 0, "the line is in flight");
-    }
-
-    #[tokio::test]
     async fn what_was_on_its_way_when_nobody_wanted_more_is_known_by_its_name() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (submitter, (tasks, nobody)) = (submitter(&listener), mpsc::channel(1));
+        let (submitter, (tasks, _recorded)) = (submitter(&listener), mpsc::unbounded_channel());
+        let stopping = submitter.stopping.clone();
         let node = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             let (mut request, mut part) = (Vec::new(), [0; 4096]);
@@ -324,9 +275,13 @@ mod tests {
                 let read = stream.read(&mut part).unwrap();
                 request.extend_from_slice(&part[..read]);
             }
-            drop(nobody);
+            stopping.cancel();
             let body = r#"{"tasks":[{"id":"t7"}]}"#;
-            let head = format!("HTTP/1.1 201 Created\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", body.len());
+            let kind = "content-type: application/json";
+            let head = format!(
+                "HTTP/1.1 201 Created\r\n{kind}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
+                body.len()
+            );
             stream.write_all((head + body).as_bytes()).unwrap();
         });
         let (lines, mut read) = mpsc::channel(2);
@@ -334,7 +289,7 @@ mod tests {
             lines.send(Ok(line(number))).await.unwrap();
         }
         // One task may be in flight, and more lines wait. The submitter ends nevertheless.
-        submitter.submit_all(&mut read, &Arc::new(Semaphore::new(1)), tasks).await.unwrap();
+        submitter.submit_all(&mut read, tasks).await.unwrap();
         assert_eq!(*submitter.open.lock(), BTreeSet::from(["t7".to_owned()]));
         node.join().unwrap();
         drop(lines);

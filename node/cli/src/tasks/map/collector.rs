@@ -1,0 +1,128 @@
+//! The part of a run that collects the results, prints them in order, and saves them if the run stops early.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use futures_util::FutureExt as _;
+use futures_util::future::{FusedFuture, LocalBoxFuture};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::mpsc;
+use tokio::task::coop::{consume_budget, unconstrained};
+
+use super::counts::Counts;
+use super::waiter::Waiter;
+use super::work::{Ended, Task};
+use crate::shell::output::{Format, Output};
+
+/// The results of a run, from the submission of their tasks until they are printed.
+pub(super) struct Collector<'a> {
+    pub(super) waiter: &'a Waiter<'a>,
+    /// The backlog limits the tasks in this channel.
+    pub(super) recorded: mpsc::UnboundedReceiver<Task>,
+    pub(super) waits: FuturesUnordered<LocalBoxFuture<'a, Result<Ended, Diagnostic>>>,
+    pub(super) counts: &'a mut Counts,
+    pub(super) output: &'a Output,
+}
+
+impl Collector<'_> {
+    /// Prints the results in the order of the lines, until all are printed. `progress` is that of the first open line.
+    pub(super) async fn print_all(&mut self, progress: &RefCell<Option<String>>) -> Result<(), Diagnostic> {
+        let (waiter, backlog) = (self.waiter, &self.waiter.submitter.backlog);
+        let (mut looks, mut has_input) = (tokio::time::interval(LOOK), true);
+        while has_input || !self.waits.is_empty() || backlog.has_next() {
+            tokio::select! {
+                task = self.recorded.recv(), if has_input => match task {
+                    Some(task) => self.waits.push(waiter.wait(task).boxed_local()),
+                    None => has_input = false,
+                },
+                Some(ended) = self.waits.next() => backlog.add(ended?),
+                // Thousands of results may follow a slow line. Meanwhile, new lines begin, and signals are noticed.
+                () = consume_budget(), if backlog.has_next() => self.print_first(),
+                _ = looks.tick() => {
+                    let first = progress.borrow();
+                    self.counts.progress(backlog.in_flight(), backlog.results(), first.as_deref(), self.output);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Cancels the tasks that have not ended. As JSON, prints all lines that have, because each object names its line.
+    /// `is_read` is false if the reader of stdout has closed it.
+    pub(super) async fn stop(&mut self, submit: impl FusedFuture, is_read: bool) {
+        let is_logged = is_read && self.output.is_json();
+        self.waiter.submitter.stopping.cancel();
+        if is_logged {
+            // These come first, because the cluster may not answer, and a second signal may follow.
+            self.print_arrived();
+        }
+        let is_known = submit.is_terminated() || tokio::time::timeout(ANSWER_TIMEOUT, submit).await.is_ok();
+        let cancellation = self.waiter.cancel_all().await;
+        let unprinted = if is_logged {
+            self.print_late(cancellation.ended).await
+        } else {
+            self.waiter.submitter.backlog.results() + cancellation.ended.len()
+        };
+        let note = |is_so: bool, text: &str| {
+            if is_so && is_read {
+                self.output.note(text);
+            }
+        };
+        let (cancelled, left) = (cancellation.cancelled, cancellation.left);
+        note(cancelled > 0, &format!("stopped: {cancelled} unfinished tasks were cancelled"));
+        note(unprinted > 0, &format!("{unprinted} more lines have ended, but are not printed; see `tenure task ls`"));
+        let later = "the cluster cancels them when it notices that this program has ended";
+        note(left > 0, &format!("not cancelled in time: {left}; {later}"));
+        note(
+            !is_known,
+            "there was no answer to the last submission; `tenure task ls` shows if its tasks were recorded",
+        );
+    }
+
+    /// Prints the results that this process has, also those behind a line that has not ended.
+    fn print_arrived(&mut self) {
+        let backlog = &self.waiter.submitter.backlog;
+        while let Some(Some(ended)) = unconstrained(self.waits.next()).now_or_never() {
+            ended.into_iter().for_each(|ended| backlog.add(ended));
+        }
+        (0..backlog.results()).for_each(|_| self.print_first());
+    }
+
+    /// Fetches and prints the results of tasks that ended before their cancellation. Returns the number of missing ones.
+    async fn print_late(&mut self, mut tasks: BTreeSet<String>) -> usize {
+        while let Ok(task) = self.recorded.try_recv() {
+            self.waits.push(self.waiter.wait(task).boxed_local());
+        }
+        while !tasks.is_empty()
+            && let Ok(Some(ended)) = tokio::time::timeout(ANSWER_TIMEOUT, self.waits.next()).await
+        {
+            if let Ok(ended) = ended {
+                tasks.remove(&ended.task.id);
+                self.print(&ended);
+            }
+        }
+        tasks.len()
+    }
+
+    fn print_first(&mut self) {
+        if let Some(ended) = self.waiter.submitter.backlog.pop() {
+            self.print(&ended);
+        }
+    }
+
+    fn print(&mut self, ended: &Ended) {
+        self.counts.show(ended, self.output);
+        // The reader of an id still needs the record.
+        if self.output.format() != Format::Name {
+            self.waiter.acknowledgements.add(&ended.task.id);
+        }
+    }
+}
+
+/// Pause between two updates of the progress.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Time that a stopping run waits for the answer to its last submission, and for each further result.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

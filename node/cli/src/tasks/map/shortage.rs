@@ -1,0 +1,51 @@
+//! A shortage of room in the cluster: how a run recognises it, and when it tells the user.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+
+use crate::shell::output::Output;
+
+/// The notes of a run about a full cluster.
+pub(super) struct Shortage {
+    output: Output,
+    noted: Cell<Option<Instant>>,
+}
+
+impl Shortage {
+    pub(super) fn new(output: Output) -> Self {
+        Self { output, noted: Cell::new(None) }
+    }
+
+    /// Tells the user why the run waits, unless that was done a short time ago.
+    pub(super) fn note(&self, why: &str) {
+        if self.noted.get().is_none_or(|noted| noted.elapsed() >= NOTES_EVERY) {
+            self.noted.set(Some(Instant::now()));
+            self.output.note(format!("waiting for room: {why}"));
+        }
+    }
+
+    /// Pauses before the next try of a submission that has been refused since `begin`.
+    pub(super) async fn pause(&self, begin: Instant, refusal: &Diagnostic) {
+        if begin.elapsed() >= QUIET {
+            self.note(&refusal.message);
+        }
+        tokio::time::sleep(begin.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+/// Returns true if a submission was refused for lack of room.
+pub(super) fn is_full(error: &Diagnostic) -> bool {
+    // A draining kind has the same code. The text is a part of the replicated state, so all releases have it.
+    error.code == Code::Busy || (error.code == Code::Quota && error.message.contains("the cluster is full"))
+}
+
+/// A shorter wait gets no note, because printed outputs give way within this time.
+const QUIET: Duration = Duration::from_secs(1);
+
+const NOTES_EVERY: Duration = Duration::from_secs(60);
+
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+const PAUSE_MAX: Duration = Duration::from_secs(1);
