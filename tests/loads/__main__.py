@@ -11,6 +11,7 @@ from pathlib import Path
 
 import busy_machine
 import group
+import map_job
 import overwrites
 import quiet_watches
 import schedules
@@ -20,6 +21,7 @@ LOADS = {
     "overwrites": overwrites,
     "quiet-watches": quiet_watches,
     "group": group,
+    "map": map_job,
     "schedules": schedules,
 }
 
