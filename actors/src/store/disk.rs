@@ -340,13 +340,16 @@ impl Drop for DiskStore {
     /// take later damage for an unfinished write.
     fn drop(&mut self) {
         let (path, run) = (self.path.clone(), self.incarnation);
-        if self.failed.is_none()
-            && let Err(error) = guarded(&path, || {
-                self.catch_up()?;
-                self.write(|rows| rows.put(tables::CLOSED, &run))
-            })
-        {
-            tracing::warn!(%error, "the journal could not be emptied: the next start reads it");
+        if self.failed.is_some() {
+            return;
+        }
+        let closed = guarded(&path, || {
+            self.catch_up()?;
+            self.write(|rows| rows.put(tables::CLOSED, &run))
+        });
+        match closed {
+            Ok(()) => self.folder.iter_mut().for_each(Folder::close),
+            Err(error) => tracing::warn!(%error, "the journal could not be emptied: the next start reads it"),
         }
     }
 }
@@ -474,7 +477,10 @@ fn mend_journal(folder: &Folder, node: NodeId) -> Result<(), StoreError> {
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
         Err(cause) => return Err(StoreError::io("look at", &path, cause)),
     }
-    Journal::create(&JournalFile(create_file(&path)?), &path, node)?;
+    // A file of the right length whose content did not reach the disk would look damaged.
+    let draft = folder.file(JOURNAL_DRAFT);
+    Journal::create(&JournalFile(create_file(&draft)?), &draft, node)?;
+    fs::rename(&draft, &path).map_err(|cause| StoreError::io("create", &path, cause))?;
     folder.sync()?;
     tracing::warn!(
         "{} was missing or incomplete and was created again: it was empty when the node stopped",
@@ -562,8 +568,9 @@ pub(super) fn guarded<T>(path: &Path, run: impl FnOnce() -> Result<T, StoreError
 pub(super) const FILE: &str = "tenure.redb";
 const DRAFT: &str = "tenure.redb.new";
 
-/// The name of the journal.
+/// The name of the journal, and the name of its replacement until that is complete.
 pub(super) const JOURNAL: &str = "tenure.journal";
+const JOURNAL_DRAFT: &str = "tenure.journal.new";
 
 /// The first bytes of a redb file, the places where its two headers have their format, and the length of all that.
 const ENGINE_MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";

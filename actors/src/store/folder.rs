@@ -5,28 +5,43 @@
 //! * While a [`Folder`] exists, no other process has one for the same path. The kernel releases the lock when a process
 //!   ends, for any reason. So a free lock proves that the earlier process has ended.
 //! * After [`Folder::sync`], the names in the folder are durable, and so is the folder itself.
+//! * After [`Folder::claim`], the log and the names in the folder are durable as this process reads them.
+//! * The lock file says [`SYNCED`] only if the last process has closed the log, and no write of the log has failed.
 //! * The path is absolute, so it stays valid if the process changes its working directory.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use super::{StoreError, recovery, spare};
+use super::disk::{FILE, JOURNAL};
+use super::{StoreError, page_cache, recovery, spare};
 
 /// A data folder that this process has locked.
 #[derive(Debug)]
 pub(super) struct Folder {
     path: PathBuf,
-    /// The files that must not be moved or replaced, with device and inode.
-    watched: Vec<(PathBuf, (u64, u64))>,
+    /// The files that must not be moved or replaced.
+    watched: Vec<Watched>,
+    /// True if the store has made its last commit, and has met no error.
+    is_closed: bool,
     /// Holds the lock while it is open. It is closed on exec, so child processes do not inherit the lock.
-    _lock: File,
+    lock: File,
+}
+
+/// A file of the log.
+#[derive(Debug)]
+struct Watched {
+    path: PathBuf,
+    /// The device and the inode.
+    identity: (u64, u64),
+    /// Linux reports a failed write to each open file. So this one learns of the errors that redb ignores as it closes.
+    file: File,
 }
 
 impl Folder {
-    /// Locks the folder, and creates it if it does not exist. Frees the space that the log needs, and completes an
-    /// interrupted recovery.
+    /// Locks the folder, and creates it if it does not exist. Frees the space that the log needs, completes an
+    /// interrupted recovery, and makes durable what earlier processes have left.
     pub(super) fn claim(path: &Path) -> Result<Self, StoreError> {
         let path = &std::path::absolute(path).map_err(|cause| StoreError::io("find", path, cause))?;
         create(path)?;
@@ -44,12 +59,24 @@ impl Folder {
             }
             Err(TryLockError::Error(cause)) => return Err(StoreError::io("lock", path, cause)),
         }
+        let is_synced = read_lock(&mut lock).lines().nth(1) == Some(SYNCED);
         // On a full disk, even the next line needs their space.
         spare::clear(path);
         sign(&mut lock).map_err(|cause| StoreError::io("write the lock file in", path, cause))?;
-        let folder = Self { path: path.to_path_buf(), watched: Vec::new(), _lock: lock };
-        recovery::complete(&folder)?;
+        let folder = Self { path: path.to_path_buf(), watched: Vec::new(), is_closed: false, lock };
+        if !is_synced {
+            // An earlier process may have ended between a rename and its sync.
+            folder.sync()?;
+        }
+        if recovery::complete(&folder)?.is_some() || !is_synced {
+            [FILE, JOURNAL].into_iter().try_for_each(|name| page_cache::reconcile(path, name))?;
+        }
         Ok(folder)
+    }
+
+    /// Notes that the store has made its last commit, and has met no error.
+    pub(super) fn close(&mut self) {
+        self.is_closed = true;
     }
 
     /// Makes the names in the folder durable.
@@ -60,8 +87,9 @@ impl Folder {
     /// Notes the device and inode of these files, for [`Folder::check`].
     pub(super) fn watch(&mut self, names: [&str; 2]) -> Result<(), StoreError> {
         for path in names.map(|name| self.file(name)) {
-            let file = identity(&path).map_err(|cause| StoreError::io("look at", &path, cause))?;
-            self.watched.push((path, file));
+            let identity = identity(&path).map_err(|cause| StoreError::io("look at", &path, cause))?;
+            let file = File::open(&path).map_err(|cause| StoreError::io("open", &path, cause))?;
+            self.watched.push(Watched { path, identity, file });
         }
         Ok(())
     }
@@ -69,9 +97,9 @@ impl Folder {
     /// Returns an error if the next start would not find the watched files, because the folder or a file was removed,
     /// moved or replaced. Writing to the open files gives no error in these cases.
     pub(super) fn check(&self) -> Result<(), StoreError> {
-        for (path, file) in &self.watched {
+        for Watched { path, identity: expected, .. } in &self.watched {
             let is_gone = match identity(path) {
-                Ok(found) => found != *file,
+                Ok(found) => found != *expected,
                 // Other errors prove nothing. For example, the process may have lost the permission to read a folder
                 // above.
                 Err(cause) => matches!(cause.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
@@ -108,6 +136,16 @@ impl Folder {
     /// Returns the path of a file in the folder.
     pub(super) fn file(&self, name: &str) -> PathBuf {
         self.path.join(name)
+    }
+}
+
+impl Drop for Folder {
+    /// Spares the next process the comparison of the log with the disk, if all is durable.
+    fn drop(&mut self) {
+        if self.is_closed && self.watched.iter().all(|log| log.file.sync_all().is_ok()) && self.sync().is_ok() {
+            // The word speaks of the page cache, so neither it nor its removal needs to survive a reboot.
+            let _ = writeln!(self.lock, "{SYNCED}");
+        }
     }
 }
 
@@ -175,15 +213,45 @@ pub(super) fn check_unused(path: &Path) -> Result<(), StoreError> {
 /// Writes the process id into the lock file. The next process shows it in its error.
 fn sign(lock: &mut File) -> io::Result<()> {
     lock.set_len(0)?;
+    lock.rewind()?;
     writeln!(lock, "{}", std::process::id())
 }
 
 /// Reads the process id from the lock file. It may not be there yet.
 fn owner(lock: &mut File) -> Option<u32> {
-    let mut text = String::new();
-    lock.take(32).read_to_string(&mut text).ok()?;
-    text.trim().parse().ok()
+    read_lock(lock).lines().next()?.parse().ok()
 }
+
+/// Returns the text of the lock file. It is empty if the file cannot be read.
+fn read_lock(lock: &mut File) -> String {
+    io::read_to_string(lock.take(32)).unwrap_or_default()
+}
+
+/// The second line of the lock file after an orderly end.
+const SYNCED: &str = "synced";
 
 /// The lock file's name.
 pub(super) const LOCK: &str = "tenure.lock";
+
+#[cfg(test)]
+mod tests {
+    use protocol::NodeId;
+
+    use super::super::{DiskStore, LogStore as _};
+    use super::*;
+
+    #[test]
+    fn only_a_store_that_closes_without_an_error_says_that_all_is_synced() {
+        let data = tempfile::tempdir().unwrap();
+        let open = || DiskStore::open(data.path(), 1, NodeId(7)).unwrap();
+        let is_synced = || fs::read_to_string(data.path().join(LOCK)).unwrap().contains(SYNCED);
+        drop(open());
+        assert!(is_synced());
+        let mut store = open();
+        assert!(!is_synced(), "the process could be killed");
+        fs::remove_file(data.path().join(JOURNAL)).unwrap();
+        store.commit(&[]).unwrap_err();
+        drop(store);
+        assert!(!is_synced());
+    }
+}

@@ -10,6 +10,7 @@
 //! * A batch is acknowledged only after it is durable. After a crash it exists as a whole or not at all.
 //! * The first error is final. After it, nothing is written and nothing is acknowledged. A failed fsync is never
 //!   repeated, because the kernel may have dropped the pages that it could not write.
+//! * A process builds only on data that is on the disk, whatever an earlier one has left in the page cache.
 //! * One process at a time uses a folder. The identity in the folder is durable before another node learns of it.
 
 use bytes::Bytes;
@@ -27,6 +28,7 @@ mod journal_file;
 mod memory;
 mod mutants;
 mod note;
+mod page_cache;
 mod record;
 mod recovery;
 mod repair;

@@ -3,6 +3,7 @@
 //! # Invariants
 //!
 //! * After a crash, a note has its old text or its new one. After a write, its text and its name are durable.
+//! * A file gets the name of a note only after its sync has succeeded. So a note never has text that the disk lacks.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

@@ -3,6 +3,7 @@
 //! Any other node ends then, and the rest of its cluster goes on. This one has the only data, and its data is the newest
 //! that there is. So it serves reads until there is room, and then starts again, because a failed store stays failed.
 
+use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -38,8 +39,15 @@ pub(crate) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
 fn try_to_write(folder: &Path) -> io::Result<()> {
     let sizes = fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()));
     let size = sizes.max().unwrap_or(ROOM).min(ROOM);
-    platform::system().allocate(&tempfile::tempfile_in(folder)?, size)
+    let mut file = tempfile::tempfile_in(folder)?;
+    platform::system().allocate(&file, size)?;
+    // On a full thin volume, the file system has room, and only a real write fails.
+    io::copy(&mut io::repeat(1).take(size.min(WRITTEN)), &mut file)?;
+    file.sync_all()
 }
+
+/// The bytes that are written as a test. They are few, because a thin volume may never get their space back.
+const WRITTEN: u64 = 4 << 20;
 
 /// The room that is enough for data of any size, in bytes.
 const ROOM: u64 = 64 << 20;

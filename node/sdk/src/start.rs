@@ -38,6 +38,10 @@ fn store(error: &StoreError) -> Diagnostic {
         StoreError::Io { cause, .. } if cause.kind() == io::ErrorKind::PermissionDenied => {
             diagnostic.hint("check the owner and the mode of the folder, then start again with the same folder")
         }
+        StoreError::Io { cause, .. } if cause.raw_os_error() == Some(nix::libc::EIO) => diagnostic.hint(
+            "look for errors of the disk with `dmesg`; when it works, mount it again or reboot, then start again with \
+             the same folder: it may hold data",
+        ),
         StoreError::Io { .. } => diagnostic.hint(
             "check that the path is right and the disk is mounted, then start again with the same folder: it may \
              hold data",
