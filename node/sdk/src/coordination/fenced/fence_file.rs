@@ -19,6 +19,8 @@ pub(super) struct FenceFile {
     file: fs::File,
     /// `None` if the file is new.
     fence: Option<Fence>,
+    /// True if the fence was written and synced under this lock.
+    is_durable: bool,
 }
 
 /// Locks the fence files of a name and of the file behind it. All writers lock in this order.
@@ -48,7 +50,7 @@ pub(super) fn read(name: &Path) -> Result<Option<Fence>, Error> {
 impl FenceFile {
     fn lock(path: PathBuf, file: fs::File) -> Result<Self, Error> {
         file.lock().map_err(failed("lock", &path))?;
-        Ok(Self { fence: parse(&file, &path)?, path, file })
+        Ok(Self { fence: parse(&file, &path)?, is_durable: false, path, file })
     }
 
     /// Returns the stored fence, if there is one.
@@ -58,15 +60,23 @@ impl FenceFile {
 
     /// Stores a fence durably, unless the stored one is as high.
     pub(super) fn raise(&mut self, fence: Fence) -> Result<(), Error> {
-        if self.fence >= Some(fence) {
-            return Ok(());
-        }
+        if self.fence >= Some(fence) { Ok(()) } else { self.store(fence) }
+    }
+
+    /// Makes a fence durable that was only read. Its writer may have been killed before the sync. Or the sync has failed,
+    /// and then the kernel keeps the text in its cache, but does not try to write it again.
+    pub(super) fn confirm(&mut self) -> Result<(), Error> {
+        self.fence.filter(|_| !self.is_durable).map_or(Ok(()), |fence| self.store(fence))
+    }
+
+    fn store(&mut self, fence: Fence) -> Result<(), Error> {
         // The text has a fixed length and fits into one sector. So after a crash, the file contains the old fence or
         // the new one.
         let written = self.file.write_all_at(format!("{:020}\n", fence.0).as_bytes(), 0);
         written.and_then(|()| self.file.sync_all()).map_err(failed("write", &self.path))?;
-        let is_new = self.fence.replace(fence).is_none();
-        if is_new { sync_folder(&self.path) } else { Ok(()) }
+        sync_folder(&self.path)?;
+        (self.fence, self.is_durable) = (Some(fence), true);
+        Ok(())
     }
 }
 

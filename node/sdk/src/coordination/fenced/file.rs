@@ -50,7 +50,8 @@ impl File {
         // The process may change its working folder later.
         let path = std::path::absolute(&path).map_err(failed("find", &path))?;
         let file = Self { path, fence: fence.into() };
-        file.admit()?;
+        let (_, mut locks) = file.admit()?;
+        locks.iter_mut().try_for_each(FenceFile::confirm)?;
         Ok(file)
     }
 
