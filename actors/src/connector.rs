@@ -291,11 +291,11 @@ impl State {
         let answering = self.answering();
         for (place, name) in self.names.due(Instant::now(), pause, &answering) {
             let myself = myself.clone();
-            tokio::spawn(async move {
+            tokio::spawn(self.fatal.guard("the lookup of a name", async move {
                 // A message is refused only if the node is stopping.
                 let answer = join_names::look_up(name, || drop(myself.cast(Message::LookupIsLate(place)))).await;
                 let _ = myself.cast(Message::LookedUp { place, answer });
-            });
+            }));
         }
     }
 

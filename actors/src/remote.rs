@@ -11,7 +11,6 @@ use tokio::sync::watch;
 
 use crate::actor_thread::{ActorThread, Built};
 use crate::client::ClientHandle;
-use crate::fatal::Fatal;
 use crate::links::{self, Links, Target, cluster};
 use crate::machine_driver::MachineDriver;
 use crate::node_runtime::{StartError, client_config};
@@ -119,14 +118,20 @@ async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
         insecure: settings.insecure,
     };
     let (links, inbox) = cluster::start(config).await?;
+    let fatal = links.fatal();
     let links: Arc<dyn Links> = links;
     let outbound = Outbound::new(node, incarnation, clock::Clock::default(), Arc::clone(&links), None);
-    let (supervisor, _) = Supervisor::spawn(None, Supervisor, Fatal::default()).await.expect("it cannot fail to begin");
+    let (supervisor, _) = Supervisor::spawn(None, Supervisor, fatal.clone()).await.expect("it cannot fail to begin");
     let machine = client::Client::new(client_config(node, false, settings.profile, clock::now()));
     let client = ClientHandle::spawn(MachineDriver::new(machine, outbound.clone())?, supervisor.get_cell()).await;
     let refusal = watch::Sender::new(None);
     outbound.connect(Routes { replica: None, master: None, worker: None, client: client.mailbox.clone() });
-    tokio::spawn(inbound::run(node, inbox, outbound.clone(), None, inbound::ProcessKind::Outside(refusal.clone())));
+    let inbound = inbound::run(node, inbox, outbound.clone(), None, inbound::ProcessKind::Outside(refusal.clone()));
+    tokio::spawn(fatal.guard("the task that receives messages", inbound));
+    // The process belongs to the application, so only the client stops. Its calls then fail instead of waiting, and it
+    // renews no sessions whose answers it cannot hear.
+    let parent = supervisor.clone();
+    tokio::spawn(async move { parent.stop(Some(fatal.raised().await)) });
     links.set_targets(settings.nodes.into_iter().map(|addr| Target { addr, node: None }).collect());
     Ok(Inside { parts: Parts { outbound, client, refusal }, links, supervisor })
 }

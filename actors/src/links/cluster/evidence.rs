@@ -84,8 +84,7 @@ pub(super) fn ask_for_a_while(shared: Arc<Shared>, peer: Peer) {
     if !shared.may_dial(peer.addr) {
         return;
     }
-    let stop = shared.stop.clone();
-    tokio::spawn(stop.run_until_cancelled_owned(async move {
+    shared.clone().spawn(async move {
         // The kernel closes the sockets of a killed process one by one, so the first attempt may come too early.
         for pause_ms in PAUSES_MS {
             if shared.table.link(peer.node).is_some() || shared.suspects().of(peer.node) != Some(peer) {
@@ -96,7 +95,7 @@ pub(super) fn ask_for_a_while(shared: Arc<Shared>, peer: Peer) {
             }
             sleep(Duration::from_millis(pause_ms)).await;
         }
-    }));
+    });
 }
 
 fn conclude(shared: &Shared, peer: Peer) {

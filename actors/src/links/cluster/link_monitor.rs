@@ -50,6 +50,7 @@ impl LinkMonitor {
         let opening = Opening {
             link: &self.link,
             guard: &self.guard,
+            fatal: self.shared.fatal.clone(),
             our_gateway: self.shared.gateway_name(),
             peers_gateway: std::mem::take(&mut self.peers_gateway),
             cookie: &self.shared.cookie,

@@ -35,10 +35,11 @@ use self::hello::Hello;
 use self::hello_stream::{HelloStream, LinkStream};
 use self::link_monitor::LinkMonitor;
 pub use self::output::{Output, OutputPart, OutputQuestion};
-use self::session::{Frame, Gateway, GatewayWire, gateway_name};
+use self::session::{Gateway, GatewayWire, gateway_name};
 use super::table::{Newcomer, Table, next_generation};
 use super::{Class, Closed, Counts, Identity, Inbox, Links, Peer, Refusal, Role, SendError, Target};
 use crate::fatal::Fatal;
+use crate::supervisor::{Stopping, Supervisor};
 
 mod accept;
 mod copies;
@@ -101,7 +102,8 @@ pub enum StartError {
 /// Links to other processes.
 pub struct ClusterLinks {
     shared: Arc<Shared>,
-    gateway: ActorRef<Frame>,
+    /// The parent of the gateway. Without the gateway, the links would stay up and deliver nothing.
+    supervisor: ActorRef<Stopping>,
 }
 
 /// The data that the tasks of the links share.
@@ -191,19 +193,20 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         stop: CancellationToken::new(),
         fatal: Fatal::default(),
     });
-    let gateway = Gateway::spawn(shared.table.clone(), shared.gateway_name());
-    let gateway = gateway.await.map_err(|error| StartError::Gateway(error.to_string()))?;
+    let failed = |error: ractor::SpawnErr| StartError::Gateway(error.to_string());
+    let (supervisor, _) = ractor::Actor::spawn(None, Supervisor, shared.fatal.clone()).await.map_err(failed)?;
+    Gateway::spawn(shared.table.clone(), shared.gateway_name(), supervisor.get_cell()).await.map_err(failed)?;
     if let Some(listener) = listener {
         shared.spawn(accept::run(shared.clone(), listener));
     }
     if insecure && shared.tls.is_none() {
         shared.spawn(warn_for_ever());
     }
-    Ok((Arc::new(ClusterLinks { shared, gateway }), inbox))
+    Ok((Arc::new(ClusterLinks { shared, supervisor }), inbox))
 }
 
 impl ClusterLinks {
-    /// Returns the handle that is raised if a task of the links panics.
+    /// Returns the handle that is raised if a task of the links panics, or the gateway ends.
     pub(crate) fn fatal(&self) -> Fatal {
         self.shared.fatal.clone()
     }
@@ -282,7 +285,7 @@ impl Links for ClusterLinks {
         Box::pin(async {
             self.shared.stop.cancel();
             self.shared.table.leave(TIMEOUT).await;
-            self.gateway.stop(None);
+            self.supervisor.stop(None);
         })
     }
 }
@@ -291,7 +294,7 @@ impl Drop for ClusterLinks {
     fn drop(&mut self) {
         self.shared.stop.cancel();
         self.shared.table.end();
-        self.gateway.stop(None);
+        self.supervisor.stop(None);
     }
 }
 

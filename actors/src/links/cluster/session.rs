@@ -24,6 +24,7 @@ use ractor_cluster::node::{NodeConnectionMode, SessionCheckReply};
 use ractor_cluster::{NetworkStream, NodeServerMessage, NodeSession, NodeSessionMessage};
 
 use super::stream::{Ending, Guard};
+use crate::fatal::Fatal;
 use crate::links::link::{Link, Wire};
 use crate::links::table::Table;
 
@@ -37,6 +38,7 @@ pub(super) struct Gateway {
 
 /// Takes the place of a `NodeServer` for one session: answers its questions and notices its end.
 struct Registrar {
+    fatal: Fatal,
     link: Arc<Link>,
     guard: Arc<Guard>,
     peers_gateway: String,
@@ -62,6 +64,7 @@ pub(super) struct Session {
 pub(super) struct Opening<'a> {
     pub link: &'a Arc<Link>,
     pub guard: &'a Arc<Guard>,
+    pub fatal: Fatal,
     pub our_gateway: String,
     pub peers_gateway: String,
     pub cookie: &'a str,
@@ -69,19 +72,19 @@ pub(super) struct Opening<'a> {
 }
 
 impl Gateway {
-    /// Starts the gateway. Peers find it under `name`.
-    pub(super) async fn spawn(table: Arc<Table>, name: String) -> Result<ActorRef<Frame>, SpawnErr> {
-        let (gateway, _) = Actor::spawn(None, Self { table }, ()).await?;
+    /// Starts the gateway, which ends with its supervisor. Peers find it under `name`.
+    pub(super) async fn spawn(table: Arc<Table>, name: String, supervisor: ActorCell) -> Result<(), SpawnErr> {
+        let (gateway, _) = Actor::spawn_linked(None, Self { table }, (), supervisor).await?;
         pg::join(bundles_group(&name), vec![gateway.get_cell()]);
         pg::join(name, vec![gateway.get_cell()]);
-        Ok(gateway)
+        Ok(())
     }
 }
 
 impl Session {
     pub(super) async fn open(opening: Opening<'_>, stream: NetworkStream) -> Result<Self, SpawnErr> {
-        let Opening { link, guard, our_gateway, peers_gateway, cookie, is_dialled_by_us } = opening;
-        let registrar = Registrar { link: link.clone(), guard: guard.clone(), peers_gateway };
+        let Opening { link, guard, fatal, our_gateway, peers_gateway, cookie, is_dialled_by_us } = opening;
+        let registrar = Registrar { fatal, link: link.clone(), guard: guard.clone(), peers_gateway };
         let (registrar, _) = Actor::spawn(None, registrar, ()).await?;
         let session = node_session(link.peer.generation, !is_dialled_by_us, cookie, &registrar, our_gateway);
         match Actor::spawn_linked(None, session, stream, registrar.get_cell()).await {
@@ -194,7 +197,9 @@ impl Actor for Registrar {
             NodeServerMessage::UpdateSession { name, .. } if name.name != self.peers_gateway => {
                 self.guard.end(Ending::Session);
             }
-            NodeServerMessage::ConnectionReady(_) => self.link.raise(),
+            NodeServerMessage::ConnectionReady(_) => {
+                self.fatal.catch("the start of a link", || self.link.raise());
+            }
             NodeServerMessage::GetSessions(reply) => {
                 let _ = reply.send(std::collections::HashMap::new());
             }

@@ -51,6 +51,22 @@ async fn both_ends_of_a_link_learn_that_the_other_reads_bundles() {
     }
 }
 
+#[tokio::test]
+async fn the_end_of_the_gateway_stops_the_node_unless_the_links_were_shut_down() {
+    let [(a, _inbox_a), (b, _inbox_b)] = two().await;
+    let [of_a, of_b] = [&a, &b].map(|links| ractor::pg::get_local_members(&links.shared.gateway_name()).remove(0));
+    let limit = Duration::from_secs(30);
+    of_a.kill();
+    let why = tokio::time::timeout(limit, a.fatal().raised()).await.expect("the node is told");
+    assert!(why.starts_with(&format!("actor {} ended", of_a.get_id())), "{why}");
+
+    b.shutdown().await;
+    for actor in [of_b, b.supervisor.get_cell()] {
+        actor.wait(Some(limit)).await.expect("it ends with the links");
+    }
+    assert!(tokio::time::timeout(Duration::ZERO, b.fatal().raised()).await.is_err());
+}
+
 /// A second process that makes a link to this one and sends back every message. Killed when dropped.
 struct Other(Child);
 
