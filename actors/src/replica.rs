@@ -117,6 +117,9 @@ impl ReplicaActor {
         let views = &self.views;
         let tell = |replica: &mut Replica, now| self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
         self.driver.step_and_look(input, tell, |event| views.show(event));
+        for line in self.driver.machine.take_warnings() {
+            tracing::warn!(target: "actors::election", "{line}");
+        }
         self.note_voters();
     }
 
@@ -191,7 +194,7 @@ impl Views {
                     is_news
                 });
             }
-            Event::Note(line) => tracing::warn!(target: "actors::election", "{line}"),
+            Event::Note(line) => tracing::info!(target: "actors::election", "{line}"),
             Event::Fatal(why) => self.fatal.raise(why),
             Event::Violation(violation) => self.violations.report(*violation),
             Event::Start(_)

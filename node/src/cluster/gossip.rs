@@ -269,7 +269,8 @@ fn log(event: &Event) {
         Event::Left(member) => tracing::info!(node = %member.node, "{} left", name(member)),
         Event::Restarted { new, .. } => tracing::info!(node = %new.node, "{} has restarted", name(new)),
         Event::Rejoined(member) => tracing::info!(node = %member.node, "{} answers again", name(member)),
-        Event::Isolated => tracing::warn!("no other member answers"),
+        // The others may have left in order. Each one that has failed gets a warning of its own.
+        Event::Isolated => tracing::info!("no other member answers"),
         other => tracing::debug!(?other, "membership"),
     }
 }

@@ -157,7 +157,7 @@ impl Replica {
             let (known, before) = (changes.len(), (self.state.revision(), self.state.version()));
             let answer = self.state.apply(entry.time, command, changes);
             self.note_command(entry, command, &answer, &changes[known..], before);
-            self.note_dates(entry.id.epoch, command, &answer, effects);
+            self.note_dates(entry.id.epoch, command, &answer);
             if matches!(command, Command::Client { operation: Operation::Roster(_), .. }) {
                 self.known_nodes.stir();
             }

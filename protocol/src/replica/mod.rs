@@ -32,6 +32,7 @@ mod task_times;
 mod upgrade;
 mod voters;
 mod wall_clock;
+mod warnings;
 
 pub use self::batch::WAITING_MAX;
 pub use history::tree_news::TreeNews;
@@ -170,6 +171,8 @@ pub struct Replica {
     gathering: Gathering,
     /// Submitted tasks among them that the master may grant in the same entry.
     early_grants: EarlyGrants,
+    /// The warnings that the caller has not taken yet.
+    warnings: Vec<String>,
     /// Entries that were handed to consensus, by context, until it names their index.
     proposed: BTreeMap<u64, Proposed>,
     /// The clients that wait for the entry at an index, and the epoch that this entry must have.
@@ -282,6 +285,7 @@ impl Replica {
             batch: Batch::default(),
             gathering: Gathering::default(),
             early_grants: EarlyGrants::default(),
+            warnings: Vec::new(),
             proposed: BTreeMap::new(),
             placed: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -605,7 +609,11 @@ impl Replica {
                 consensus::Effect::Role { role, epoch, leader } => self.on_role(role, epoch, leader, effects),
                 consensus::Effect::Authority(authority) => effects.publish.push(Event::Authority(authority)),
                 consensus::Effect::Surrender { epoch, transfer_target, why } => {
-                    effects.note(format!("this node transfers leadership to {transfer_target}: {why}"));
+                    let line = format!("this node transfers leadership to {transfer_target}: {why}");
+                    match why {
+                        consensus::HandOverCause::Told => effects.note(line),
+                        consensus::HandOverCause::Slow(..) => self.warn(line),
+                    }
                     self.surrender(epoch, effects);
                 }
                 consensus::Effect::Resume { epoch } => {

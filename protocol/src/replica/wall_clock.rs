@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Replica;
-use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Answer, Command, NextDate, TokenHash};
 use crate::types::{Epoch, Nanos, UnixTime};
@@ -108,14 +107,14 @@ impl Replica {
     }
 
     /// Follows an applied command of an entry from this epoch.
-    pub(super) fn note_dates(&mut self, epoch: Epoch, command: &Command, answer: &Answer, effects: &mut Effects) {
+    pub(super) fn note_dates(&mut self, epoch: Epoch, command: &Command, answer: &Answer) {
         match (command, answer) {
             (Command::Date(_), _) => self.wall_clock.dated = epoch,
             (Command::Ticks(_), &Answer::Count(stuck)) => {
                 self.wall_clock.busy_until = Nanos(0);
                 if stuck > 0 && self.mastering.is_some() {
                     let why = "the cluster is full, or this node finds no next date for them";
-                    effects.note(format!("{stuck} schedules submit no task and try again later: {why}"));
+                    self.warn(format!("{stuck} schedules submit no task and try again later: {why}"));
                 }
             }
             _ => {}

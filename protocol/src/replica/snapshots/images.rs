@@ -33,7 +33,7 @@ impl Replica {
             return self.snapshot_sender.wanted(from, last, place, effects);
         }
         if let Err(why) = self.local_snapshots.chunk(now, from, message, effects) {
-            effects.note(why);
+            self.warn(why);
         }
     }
 
@@ -49,7 +49,7 @@ impl Replica {
             }
             image::Done::Staged { turn, .. } => {
                 if let Err(why) = self.local_snapshots.staged(now, turn, effects) {
-                    effects.note(why);
+                    self.warn(why);
                 }
             }
         }

@@ -155,6 +155,10 @@ async fn testify(process: i32, sessions: &BTreeSet<SessionId>, client: &Client) 
             match client.write(Operation::EndSession { session, cause: ClientEnd::Proven }).await {
                 Ok(_) => metrics::counter!("tenure_sessions_proven_dead_total").increment(1),
                 Err(Error::NoSession(_)) => {}
+                // This is normal while the whole cluster stops.
+                Err(Error::NoQuorum { .. }) => {
+                    tracing::info!(%session, "the session will expire, because no master has ended it")
+                }
                 Err(error) => tracing::warn!(%session, %error, "the session was not ended; it will expire"),
             }
         });

@@ -87,7 +87,7 @@ fn an_image_that_is_none_is_given_up_and_the_next_one_taken() {
             bench.work();
         }
         assert_eq!(bench.applied(), Index(1));
-        assert!(bench.notes().iter().any(|note| note.contains("cannot be used")));
+        assert!(bench.replica.take_warnings().iter().any(|note| note.contains("cannot be used")));
         bench.named(1, 2, meta(2, 50));
         for place in 0..chunks.len() {
             bench.chunk(1, &meta(2, 50), place, &chunks);
