@@ -1,6 +1,9 @@
 //! Tests with failing processes, disks and networks.
 
 mod disk;
+mod failed_syncs;
 pub mod netns;
 mod power;
 mod processes;
+mod thin_disk;
+mod warnings;
