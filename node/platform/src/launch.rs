@@ -5,6 +5,8 @@ use std::ffi::{OsStr, OsString};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 
+use crate::Abort;
+
 /// A program with its arguments, environment and folder.
 ///
 /// The type of the standard library cannot describe it: its getters replace a text with a NUL byte by another text.
@@ -48,13 +50,15 @@ pub struct Launch<'a> {
     /// A pipe that gets the id of the child as an `i32` in this machine's byte order. On Linux, it does so before the
     /// program runs. If the program cannot be started after that, the negative id follows.
     pub announce_to: Option<BorrowedFd<'a>>,
+    /// The handle that aborts this start.
+    pub abort: Abort,
 }
 
 impl Launch<'_> {
     /// Describes a child with the limits of this process, which is not announced.
     #[must_use]
     pub fn new(command: Command, stdio: [OwnedFd; 3]) -> Self {
-        Self { command, stdio, open_files: None, announce_to: None }
+        Self { command, stdio, open_files: None, announce_to: None, abort: Abort::default() }
     }
 }
 
@@ -148,6 +152,23 @@ mod tests {
             let ((mut launch, output), (_, unread)) = (piped(shell("echo runs; kill -PIPE $$")), io::pipe().unwrap());
             launch.announce_to = Some(unread.as_fd());
             assert_eq!(run(*system, (launch, output)), ("runs\n".into(), Some(Signal::SIGPIPE)));
+        }
+    }
+
+    #[test]
+    fn a_child_leads_a_session_and_starts_only_if_it_was_not_aborted() {
+        for system in SYSTEMS {
+            let (launch, _output) = piped(shell("exec sleep 600"));
+            let abort = launch.abort.clone();
+            let id = system.spawn(launch).unwrap();
+            assert_eq!(nix::unistd::getsid(Some(id)), Ok(id));
+            abort.abort();
+            crate::ProcessSession::led_by(id).signal(Signal::SIGTERM);
+            assert_eq!(waitpid(id, None), Ok(WaitStatus::Signaled(id, Signal::SIGTERM, false)));
+
+            let (launch, _output) = piped(shell("true"));
+            launch.abort.abort();
+            assert_eq!(system.spawn(launch).unwrap_err().raw_os_error(), Some(nix::libc::ECANCELED));
         }
     }
 

@@ -12,10 +12,12 @@
 //! * The fallback never guesses. If it cannot know a fact, it returns nothing or [`io::ErrorKind::Unsupported`].
 //! * All processes of a machine read the same clock, with either implementation. It runs while the machine sleeps.
 
+mod abort;
 mod launch;
 #[cfg(target_os = "linux")]
 mod linux;
 mod portable;
+mod session;
 
 use std::fs::File;
 use std::io;
@@ -33,7 +35,9 @@ use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{AccessFlags, Pid};
 use tokio::net::TcpStream;
 
+pub use self::abort::Abort;
 pub use self::launch::{Command, Launch};
+pub use self::session::ProcessSession;
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("Tenure needs Linux or macOS: leases need a clock that is known to run while the machine sleeps");
@@ -67,6 +71,11 @@ pub trait System: Sync {
 
     /// Makes the kernel send lost data again soon, and close the connection if data stays unacknowledged for `limit`.
     fn tune_retransmission(&self, stream: &TcpStream, limit: Duration) -> io::Result<()>;
+
+    /// Returns the number of written bytes that the other end has not acknowledged yet.
+    fn unacknowledged(&self, _stream: &TcpStream) -> Option<u64> {
+        None
+    }
 
     /// Returns the address of a Unix socket that has a name and no file. Every user can take a free name.
     fn abstract_address(&self, name: &[u8]) -> io::Result<net::SocketAddr>;
@@ -114,8 +123,8 @@ pub trait System: Sync {
 
     // Other processes
 
-    /// Starts a child as the leader of a new process group. On Linux, the kernel kills it when the calling thread ends.
-    /// The caller must collect it.
+    /// Starts a child as the leader of a new [`ProcessSession`]. On Linux, the kernel kills it when the calling thread
+    /// ends. The caller must collect it. This blocks while the folder or the program of the child is unreachable.
     fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid>;
 
     /// Returns a descriptor that becomes readable when a process has ended, or `None` if the system has none.
@@ -130,6 +139,16 @@ pub trait System: Sync {
     /// Returns true if a visible process of a group still runs. The fallback may also count one that has ended and is
     /// not collected yet.
     fn group_runs(&self, group: Pid) -> bool;
+
+    /// Returns the running processes of the session that has this leader, or `None` if the system cannot list them.
+    fn session_members(&self, _leader: Pid) -> Option<Vec<Pid>> {
+        None
+    }
+
+    /// Returns the inode of the pipe that is the stdin of a process, if that is known to be a pipe.
+    fn input_pipe(&self, _id: Pid) -> Option<u64> {
+        None
+    }
 
     /// Returns the processor time that a process has used.
     fn processor_time(&self, id: Pid) -> Option<Duration>;

@@ -1,5 +1,6 @@
 //! The fallback. It uses only calls that both macOS and Linux have.
 
+use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal, killpg};
-use nix::unistd::{AccessFlags, Pid, faccessat};
+use nix::unistd::{AccessFlags, Pid, faccessat, setsid};
 use rustix::fs::{FallocateFlags, fallocate};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -122,24 +123,25 @@ impl System for Portable {
     fn trim_memory(&self) {}
 
     fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid> {
-        let Launch { command: wanted, stdio: [stdin, stdout, stderr], open_files, announce_to } = launch;
+        let Launch { command: wanted, stdio: [stdin, stdout, stderr], open_files, announce_to, abort } = launch;
         let mut command = Command::new(wanted.program);
-        command.args(wanted.arguments).env_clear().envs(wanted.variables);
-        if let Some(folder) = wanted.folder {
-            command.current_dir(folder);
-        }
-        if let Some(limit) = open_files {
-            let lower = move || {
-                lower_open_files(limit);
-                Ok(())
+        command.args(wanted.arguments).env_clear().envs(wanted.variables).stdin(stdin).stdout(stdout).stderr(stderr);
+        let folder = wanted.folder.map(|folder| CString::new(folder.as_os_str().as_encoded_bytes())).transpose()?;
+        let id = abort.guard(move |pipe| {
+            let pipe = pipe.try_clone_to_owned()?;
+            let prepare = move || {
+                rustix::io::write(&pipe, &setsid()?.as_raw().to_ne_bytes())?;
+                open_files.into_iter().for_each(lower_open_files);
+                // The standard library would do this first, while the start cannot be aborted.
+                Ok(folder.as_deref().map_or(Ok(()), rustix::process::chdir)?)
             };
-            #[expect(unsafe_code, reason = "no safe interface sets a limit of a child")]
+            #[expect(unsafe_code, reason = "no safe interface gives a child a session or a limit")]
             // SAFETY: The function only makes system calls.
             unsafe {
-                command.pre_exec(lower)
+                command.pre_exec(prepare)
             };
-        }
-        let id = command.stdin(stdin).stdout(stdout).stderr(stderr).process_group(0).spawn()?.id().cast_signed();
+            Ok(command.spawn()?.id().cast_signed())
+        })?;
         // The child also runs if the reader has ended.
         let _ = announce_to.map(|pipe| rustix::io::write(pipe, &id.to_ne_bytes()));
         Ok(Pid::from_raw(id))

@@ -1,5 +1,7 @@
 //! The calls of Linux.
 
+mod census;
+mod descriptors;
 mod machine;
 mod proc;
 mod sockets;
@@ -73,6 +75,10 @@ impl System for Linux {
 
     fn tune_retransmission(&self, stream: &TcpStream, limit: Duration) -> io::Result<()> {
         sockets::tune_retransmission(stream, limit)
+    }
+
+    fn unacknowledged(&self, stream: &TcpStream) -> Option<u64> {
+        sockets::unacknowledged(stream)
     }
 
     fn abstract_address(&self, name: &[u8]) -> io::Result<SocketAddr> {
@@ -173,6 +179,15 @@ impl System for Linux {
         proc::all().any(|process| process.group == group && !process.has_ended)
     }
 
+    fn session_members(&self, leader: Pid) -> Option<Vec<Pid>> {
+        Some(census::members(leader))
+    }
+
+    fn input_pipe(&self, id: Pid) -> Option<u64> {
+        let target = fs::read_link(format!("/proc/{id}/fd/0")).ok()?;
+        target.to_str()?.strip_prefix("pipe:[")?.strip_suffix(']')?.parse().ok()
+    }
+
     fn processor_time(&self, id: Pid) -> Option<Duration> {
         clock_getcpuclockid(id).and_then(ClockId::now).ok().map(Duration::from)
     }
@@ -188,7 +203,8 @@ impl System for Linux {
 
 /// Returns the text of a file of the kernel, which is empty if the file is missing or hidden.
 fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default()
+    // The names of processes, mounts and control groups are any bytes.
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
 /// Returns the first word after a name at the beginning of a line.

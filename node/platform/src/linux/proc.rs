@@ -11,13 +11,18 @@ use crate::Process;
 
 /// Returns all visible processes.
 pub(super) fn all() -> impl Iterator<Item = Process> {
+    ids().filter_map(numbered)
+}
+
+/// Returns the ids of all visible processes.
+pub(super) fn ids() -> impl Iterator<Item = Pid> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| pid(entry.file_name().to_str()?)).filter_map(numbered)
+    entries.filter_map(|entry| pid(entry.file_name().to_str()?))
 }
 
 /// Returns the process with this id, if it is visible.
 pub(super) fn numbered(id: Pid) -> Option<Process> {
-    parse(id, &fs::read_to_string(format!("/proc/{id}/stat")).ok()?)
+    parse(id, &super::read(&format!("/proc/{id}/stat")))
 }
 
 /// Returns the children of this process.
@@ -37,7 +42,9 @@ fn parse(id: Pid, stat: &str) -> Option<Process> {
     // The process name comes first in brackets. It may contain any character, also brackets.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let [state, parent, group, ..] = fields[..] else { return None };
-    let (begun, has_ended) = (fields.get(19)?.parse().ok()?, matches!(state, "Z" | "X" | "x"));
+    let (threads, begun) = (*fields.get(17)?, fields.get(19)?.parse().ok()?);
+    // The state is that of the first thread, which may end before the others.
+    let has_ended = matches!(state, "Z" | "X" | "x") && matches!(threads, "0" | "1");
     Some(Process { id, parent: pid(parent)?, group: pid(group)?, begun, has_ended })
 }
 

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use nix::sys::socket::setsockopt;
@@ -20,6 +21,15 @@ pub(super) fn tune_retransmission(stream: &TcpStream, limit: Duration) -> io::Re
     // While little data is in flight, the timeout is not doubled each time.
     let _ = socket.set_tcp_thin_linear_timeouts(true);
     socket.set_tcp_user_timeout(Some(limit))
+}
+
+/// Returns the number of bytes in the send queue: `SIOCOUTQ` in tcp(7).
+#[expect(unsafe_code, reason = "no crate in use has a safe interface for this")]
+pub(super) fn unacknowledged(stream: &TcpStream) -> Option<u64> {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: The descriptor is open, and the call writes one `int` to the pointer.
+    let result = unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    u64::try_from(bytes).ok().filter(|_| result == 0)
 }
 
 /// Returns the listeners of this machine that have this port.

@@ -10,9 +10,11 @@
 //! * Until its program runs, the child only makes system calls. It does not allocate, lock or panic, because the other
 //!   threads of the parent go on in the same memory.
 //! * No signal handler of the parent runs in the child. All signals are blocked until the handlers are reset.
+//! * Only the child touches the folder and the program, so a start that hangs ends when the child is killed.
 
 use std::convert::Infallible;
 use std::ffi::{CString, OsStr, c_char, c_int};
+use std::os::fd::{BorrowedFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::{env, io, mem, ptr};
@@ -23,20 +25,30 @@ use nix::sched::{CloneFlags, clone};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::wait::waitpid;
-use nix::unistd::{AccessFlags, Pid, access, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setpgid};
+use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setsid};
 
+use super::descriptors;
 use crate::{Command, Launch, lower_open_files};
 
 /// Starts the child, and returns when its program runs.
 pub(super) fn spawn(launch: &Launch<'_>) -> io::Result<Pid> {
     let child = Child::prepare(launch)?;
+    let (id, failure) = launch.abort.guard(|pipe| create(&child, pipe))?;
+    let Some(error) = failure else { return Ok(id) };
+    // The reader may have ended.
+    let _ = launch.announce_to.map(|pipe| rustix::io::write(pipe, &(-id.as_raw()).to_ne_bytes()));
+    while waitpid(id, None) == Err(Errno::EINTR) {}
+    Err(error.into())
+}
+
+/// Creates the process, and waits until it runs its program or has ended. Returns its id, and its error if it has one.
+fn create(child: &Child<'_>, abort: BorrowedFd<'_>) -> io::Result<(Pid, Option<Errno>)> {
     // For a script without `#!`, the C library copies the list of arguments to the stack.
     let mut stack = vec![0; STACK + size_of_val(&child.arguments.pointers[..])];
     let mut failure = None;
     let in_child = Box::new(|| {
-        let Err(error) = child.run();
+        let Err(error) = child.run(abort);
         failure = Some(error);
-        child.announce(-Pid::this().as_raw());
         1
     });
     let blocked = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
@@ -46,17 +58,16 @@ pub(super) fn spawn(launch: &Launch<'_>) -> io::Result<Pid> {
     let cloned =
         unsafe { clone(in_child, &mut stack, CloneFlags::CLONE_VM | CloneFlags::CLONE_VFORK, Some(libc::SIGCHLD)) };
     blocked.thread_set_mask().expect("the mask was valid before");
-    let id = cloned?;
-    let Some(error) = failure else { return Ok(id) };
-    while waitpid(id, None) == Err(Errno::EINTR) {}
-    Err(error.into())
+    Ok((cloned?, failure))
 }
 
 /// All that the child needs, in the form of the system calls.
 struct Child<'a> {
     launch: &'a Launch<'a>,
     parent: Pid,
-    program: CString,
+    /// The files that may be the program, in the order of the search.
+    files: Vec<CString>,
+    inherited: &'static [RawFd],
     arguments: Strings,
     environment: Strings,
     folder: Option<CString>,
@@ -71,24 +82,28 @@ impl<'a> Child<'a> {
             command.variables.iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat());
         let environment = Strings::new(variables)?;
         let folder = command.folder.as_ref().map(|folder| CString::new(folder.as_os_str().as_bytes())).transpose()?;
-        let program = CString::new(find(command)?.as_os_str().as_bytes())?;
-        Ok(Self { launch, parent: Pid::this(), program, arguments, environment, folder })
+        let files = candidates(command).into_iter().map(|file| CString::new(file.as_os_str().as_bytes()));
+        let (files, inherited) = (files.collect::<Result<_, _>>()?, descriptors::inherited());
+        Ok(Self { launch, parent: Pid::this(), files, inherited, arguments, environment, folder })
     }
 
     /// Becomes the program. Runs in the child.
     #[expect(unsafe_code, reason = "the safe forms of these calls allocate")]
-    fn run(&self) -> nix::Result<Infallible> {
-        setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
+    fn run(&self, abort: BorrowedFd<'_>) -> nix::Result<Infallible> {
+        setsid()?;
+        announce(abort);
         set_pdeathsig(Signal::SIGKILL)?;
         // The parent may have ended before the request was made.
         if getppid() != self.parent {
             return Err(Errno::ESRCH);
         }
-        self.announce(Pid::this().as_raw());
+        self.launch.announce_to.into_iter().for_each(announce);
         let [stdin, stdout, stderr] = &self.launch.stdio;
         dup2_stdin(stdin)?;
         dup2_stdout(stdout)?;
         dup2_stderr(stderr)?;
+        // SAFETY: The child has its own table of descriptors, and uses none of them after this.
+        unsafe { descriptors::close_except(self.inherited) };
         self.launch.open_files.into_iter().for_each(lower_open_files);
         if let Some(folder) = &self.folder {
             // SAFETY: The pointer is that of a C string.
@@ -98,19 +113,36 @@ impl<'a> Child<'a> {
         // Rust programs ignore this signal, but their children expect it.
         set(libc::SIGPIPE, libc::SIG_DFL);
         SigSet::empty().thread_set_mask()?;
-        let (arguments, environment) = (self.arguments.pointers.as_ptr(), self.environment.pointers.as_ptr());
-        // SAFETY: Both lists hold C strings, and end with a null pointer.
-        unsafe { libc::execvpe(self.program.as_ptr(), arguments, environment) };
-        Err(Errno::last())
+        Err(self.execute())
     }
 
-    /// Writes a number to the pipe of [`Launch::announce_to`]. Runs in the child.
-    fn announce(&self, number: i32) {
-        let Some(pipe) = self.launch.announce_to else { return };
-        if rustix::io::write(pipe, &number.to_ne_bytes()).is_err() {
-            // A reader that has ended must not end the child. This drops the signal, which is still blocked.
-            set(libc::SIGPIPE, libc::SIG_IGN);
+    /// Runs the first of the files that can be run, or returns the reason why none can. Runs in the child.
+    #[expect(unsafe_code, reason = "the safe form of this call allocates")]
+    fn execute(&self) -> Errno {
+        let (arguments, environment) = (self.arguments.pointers.as_ptr(), self.environment.pointers.as_ptr());
+        let mut error = Errno::ENOENT;
+        for file in &self.files {
+            // SAFETY: Both lists hold C strings, and end with a null pointer.
+            unsafe { libc::execvpe(file.as_ptr(), arguments, environment) };
+            match Errno::last() {
+                Errno::ENOENT | Errno::ENOTDIR if self.files.len() > 1 => {}
+                // A later folder of the `PATH` may have a file that is reachable.
+                other @ (Errno::EACCES | Errno::ELOOP | Errno::ENAMETOOLONG) => error = other,
+                other @ (Errno::ESTALE | Errno::ENODEV | Errno::ETIMEDOUT | Errno::ENOTCONN | Errno::EIO) => {
+                    error = other
+                }
+                other => return other,
+            }
         }
+        error
+    }
+}
+
+/// Writes the id of this process to a pipe. Runs in the child.
+fn announce(pipe: BorrowedFd<'_>) {
+    if rustix::io::write(pipe, &Pid::this().as_raw().to_ne_bytes()).is_err() {
+        // A reader that has ended must not end the child. This drops the signal, which is still blocked.
+        set(libc::SIGPIPE, libc::SIG_IGN);
     }
 }
 
@@ -129,24 +161,17 @@ impl Strings {
     }
 }
 
-/// Returns the file of a command's program, as a path with a slash. The C library would search the `PATH` of the parent.
-fn find(command: &Command) -> io::Result<PathBuf> {
+/// Returns the files that may be a command's program, as paths with a slash. The C library would search the `PATH` of the
+/// parent.
+fn candidates(command: &Command) -> Vec<PathBuf> {
     if command.program.as_bytes().contains(&b'/') {
-        return Ok(command.program.clone().into());
+        return vec![command.program.clone().into()];
     }
     let path = command.variables.get(OsStr::new("PATH")).map_or(OsStr::new(USUAL_PATH), |path| path);
-    let mut error = Errno::ENOENT;
-    for folder in env::split_paths(path).filter(|_| !command.program.is_empty()) {
-        let file = if folder.as_os_str().is_empty() { Path::new(".") } else { &folder }.join(&command.program);
-        let seen_from_here = command.folder.as_deref().unwrap_or(Path::new(".")).join(&file);
-        match access(&seen_from_here, AccessFlags::X_OK) {
-            Ok(()) if seen_from_here.is_file() => return Ok(file),
-            Ok(()) => error = Errno::EACCES,
-            Err(Errno::ENOENT | Errno::ENOTDIR) => {}
-            Err(other) => error = other,
-        }
-    }
-    Err(error.into())
+    let folders = env::split_paths(path).filter(|_| !command.program.is_empty());
+    folders
+        .map(|folder| if folder.as_os_str().is_empty() { Path::new(".") } else { &folder }.join(&command.program))
+        .collect()
 }
 
 /// Returns true if this process has a handler for a signal.

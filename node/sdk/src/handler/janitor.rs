@@ -3,7 +3,8 @@
 //! The kernel kills a child whose parent has ended, if the child has asked for it. That does not reach the processes
 //! that the child has started. It also does not reach a program that runs as another user (set-user-id), because the
 //! kernel then forgets the request. So the node tells a separate process, the janitor, which process groups run. When
-//! the node ends, the pipe to the janitor closes, and the janitor kills the groups that are left.
+//! the node ends, the pipe to the janitor closes, and the janitor kills the groups that are left. If the leader of
+//! a group also leads a session, as a command does, the janitor kills the whole session.
 //! Without Linux, the janitor also ends the children themselves.
 //!
 //! A message is the number of a group that runs, or the negative number of one that has ended: an `i32` in this machine's
@@ -22,8 +23,9 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use nix::sys::signal::{SigSet, Signal, killpg};
+use nix::sys::signal::SigSet;
 use nix::unistd::Pid;
+use platform::ProcessSession;
 
 /// The hidden verb of the janitor.
 pub const VERB: &str = "janitor";
@@ -68,8 +70,10 @@ pub fn run() {
     // A program that stops a service may tell all of its processes to end. The janitor must be the last one, so it
     // blocks all signals.
     let _ = SigSet::all().thread_block();
+    // The node may be a command itself, whose session is killed as a whole.
+    ProcessSession::detach();
     for group in left(io::stdin().lock()) {
-        let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
+        ProcessSession::led_by(Pid::from_raw(group)).kill();
     }
 }
 

@@ -1,53 +1,151 @@
-//! The process group of a command: its input, its output with the limits, and its end. The invariants are in the
-//! comment of the module `exec`.
+//! The processes of a command that runs: their input, their output and their end. The invariants are in the comment of
+//! the module `exec`.
 
 use std::future::Future;
-use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
-use futures_util::future::FusedFuture as _;
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future};
 use nix::sys::signal::Signal;
-use protocol::wire::MAX_VALUE;
 use protocol::worker::LAST_WORDS;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
 
-use super::Report;
 use super::leader::{Leader, Outputs};
 use super::place::Place;
+use super::written::{self, Written};
+use super::{Cut, Report};
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 
 /// A child and all processes that it started.
 pub(super) struct Group {
     pub(super) leader: Leader,
-    /// True while the rest of the group is to go on after the child has ended by itself.
+    /// True if the rest of the group is to go on after the child has ended by itself.
     pub(super) keeps_background: bool,
     /// Its temporary folder lasts as long as the group.
-    pub(super) _place: Place,
+    pub(super) place: Place,
 }
 
 impl Group {
     /// Waits until the child has ended, and kills or keeps the rest of its group. Its output goes to `log` as it comes.
     /// The report contains what it has printed, whatever ended it.
     pub(super) async fn work(
-        mut self,
+        self,
         (stdin, mut outputs): (pipe::Sender, Outputs),
         input: Vec<u8>,
         log: &AttemptLog,
         stop: impl Future<Output = Stop>,
-    ) -> Result<(Report, Cause), TaskError> {
-        let (written, cause) = self.talk(stdin, &mut outputs, &input, log, stop).await?;
-        let report = written.report(self.leader.status()?);
-        if self.keeps_background {
+    ) -> Result<End, TaskError> {
+        let mut written = Written::default();
+        let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
+        let stdout = written::read(&mut outputs.stdout, &mut written.stdout, log);
+        let stderr = written::read(&mut outputs.stderr, &mut written.stderr, log);
+        let read = future::try_join(
+            stdout.inspect(|_| open.send_modify(|open| open.stdout_open = false)),
+            stderr.inspect(|_| open.send_modify(|open| open.stderr_open = false)),
+        );
+        let mut end = tokio::select! {
+            Err(error) = read => return Err(error.into()),
+            end = self.supervise(stdin, &input, &open, stop) => end,
+        };
+        if !end.cut.is_empty() {
+            log.write(format!("[tenure: {}]\n", end.cut).as_bytes()).await;
+        }
+        end.report = written.report(self.leader.status()?, &mut end.cut);
+        if self.keeps_background && end.cause == Cause::Itself {
             tokio::spawn(self.keep(outputs));
         } else {
-            self.leader.collect();
+            self.finish().await;
         }
-        Ok((report, cause))
+        Ok(end)
+    }
+
+    /// Writes the input of the child, and waits for its end or stops it. Then ends the other processes, unless they are
+    /// kept. The result has no report yet.
+    async fn supervise(
+        &self,
+        mut stdin: pipe::Sender,
+        input: &[u8],
+        open: &Open,
+        stop: impl Future<Output = Stop>,
+    ) -> End {
+        let mut stop = pin!(stop);
+        let feed = async move {
+            // A program may end without reading its input. That is no error.
+            let _ = stdin.write_all(input).await;
+            drop(stdin);
+            future::pending().await
+        };
+        let end = async {
+            tokio::select! {
+                biased;
+                () = self.leader.ended() => self.linger(open, stop).await,
+                (cause, grace) = &mut stop => {
+                    self.terminate(grace).await;
+                    self.kill(open).await;
+                    End { cause, cut: *open.borrow(), ..End::default() }
+                }
+            }
+        };
+        tokio::select! {
+            end = end => end,
+            never = feed => never,
+        }
+    }
+
+    /// Gives the processes that hold the output of an ended child time to finish. Then kills all, unless they are kept.
+    async fn linger(&self, open: &Open, stop: impl Future<Output = Stop>) -> End {
+        let filters = async {
+            sleep(DRAIN / 2).await;
+            while !self.keeps_background && self.leader.has_filter() {
+                sleep(DRAIN / 2).await;
+            }
+            // The last output of a filter may still be in the pipe.
+            sleep(DRAIN / 2).await;
+        };
+        tokio::select! {
+            biased;
+            () = closed(open) => {}
+            _ = timeout(FILTER_MAX, filters) => {}
+            () = stop.then(|(_, grace)| sleep(grace)) => {}
+        }
+        let mut end = End { cut: *open.borrow(), ..End::default() };
+        if !self.keeps_background {
+            end.has_killed_filter = end.cut.stdout_open && self.leader.has_filter();
+            if self.leader.session().kill() {
+                self.kill(open).await;
+            }
+        }
+        end
+    }
+
+    /// Sends SIGTERM to all processes, and waits until they have ended or the grace has passed.
+    async fn terminate(&self, grace: Duration) {
+        let ended = async {
+            self.leader.session().signal(Signal::SIGTERM);
+            self.leader.ended().await;
+            while self.leader.session().runs() {
+                sleep(LOOK).await;
+            }
+        };
+        let _ = timeout(grace, ended).await;
+    }
+
+    /// Kills all processes, and waits until they have ended and their output is read.
+    async fn kill(&self, open: &Open) {
+        let ended = async {
+            while self.leader.session().kill() {
+                sleep(LOOK).await;
+            }
+            closed(open).await;
+        };
+        // A daemon may keep a pipe open for ever, and a killed process may hang in the kernel.
+        let _ = timeout(DRAIN, ended).await;
+        self.leader.ended().await;
     }
 
     /// Waits until the rest of the group has ended. Its output is read and dropped, because a write to a closed pipe
@@ -60,7 +158,7 @@ impl Group {
             std::future::pending().await
         };
         let ended = async {
-            while self.leader.has_others() {
+            while self.leader.session().runs() {
                 tokio::time::sleep(LOOK_AT_KEPT).await;
             }
         };
@@ -68,82 +166,45 @@ impl Group {
             () = listen => {}
             () = ended => {}
         }
-        self.leader.collect();
+        self.finish().await;
     }
 
-    /// Writes the input of the child and reads its output, until the child has ended. Then ends the rest of the
-    /// group, unless it is kept.
-    ///
-    /// After a request to stop, the whole group gets SIGTERM. The processes that are left when the grace is over get
-    /// SIGKILL.
-    async fn talk(
-        &mut self,
-        mut stdin: pipe::Sender,
-        Outputs { stdout, stderr }: &mut Outputs,
-        input: &[u8],
-        log: &AttemptLog,
-        stop: impl Future<Output = Stop>,
-    ) -> Result<(Written, Cause), TaskError> {
-        let mut written = Written::default();
-        let mut cause = Cause::Itself;
-        {
-            let mut feed = pin!(
-                async move {
-                    // A program may end without reading its input. That is no error.
-                    let _ = stdin.write_all(input).await;
-                }
-                .fuse()
-            );
-            let hear = async {
-                tokio::try_join!(end(stdout, &mut written.stdout, log), end(stderr, &mut written.stderr, log)).map(drop)
-            };
-            let mut hear = pin!(hear.fuse());
-            let mut stop = pin!(stop.fuse());
-            let mut kill = pin!(tokio::time::sleep(FOREVER));
-            let mut has_ended = false;
-            while !has_ended {
-                tokio::select! {
-                    biased;
-                    () = self.leader.ended() => has_ended = true,
-                    (why, grace) = &mut stop, if cause == Cause::Itself => {
-                        cause = why;
-                        self.leader.signal_group(Signal::SIGTERM);
-                        kill.set(tokio::time::sleep(grace));
-                    }
-                    () = &mut kill, if !kill.is_elapsed() => self.leader.signal_group(Signal::SIGKILL),
-                    heard = &mut hear => heard?,
-                    () = &mut feed => {}
-                }
-            }
-            // The processes that the child started got the same signal, and have as much time as the child.
-            while matches!(cause, Cause::Stopped | Cause::TimedOut(_)) && !kill.is_elapsed() && self.leader.has_others()
-            {
-                tokio::select! {
-                    () = &mut kill => {}
-                    () = tokio::time::sleep(LOOK) => {}
-                    heard = &mut hear, if !hear.is_terminated() => heard?,
-                }
-            }
-            self.keeps_background &= cause == Cause::Itself;
-            if !self.keeps_background {
-                self.leader.signal_group(Signal::SIGKILL);
-            }
-            // The kill closes the group's ends of the pipes. A process that has left the group may keep a pipe open
-            // for ever, so this wait has a limit.
-            if !hear.is_terminated()
-                && let Ok(heard) = tokio::time::timeout(DRAIN, hear).await
-            {
-                heard?;
-            }
-        }
-        Ok((written, cause))
+    async fn finish(self) {
+        self.leader.collect();
+        self.place.remove().await;
+    }
+}
+
+/// The streams that are not read to their end yet, as the cut that a result would have at this time.
+type Open = watch::Sender<Cut>;
+
+/// Waits until both streams are read to their end.
+async fn closed(open: &Open) {
+    let _ = open.subscribe().wait_for(Cut::is_empty).await;
+}
+
+/// The end of a command.
+#[derive(Debug, Default)]
+pub(super) struct End {
+    pub(super) cause: Cause,
+    pub(super) report: Report,
+    pub(super) cut: Cut,
+    /// True if a filter was killed while stdout was open.
+    pub(super) has_killed_filter: bool,
+}
+
+impl End {
+    /// Returns the output of the task.
+    pub(super) fn to_output(&self) -> Bytes {
+        self.report.to_output(self.cut)
     }
 }
 
 /// The reason why a command ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Cause {
     /// The command ended by itself.
+    #[default]
     Itself,
     /// The right of the attempt has ended.
     Stopped,
@@ -152,7 +213,7 @@ pub(super) enum Cause {
 }
 
 /// A request to end a command: SIGTERM now, and SIGKILL after this long.
-type Stop = (Cause, Duration);
+pub(super) type Stop = (Cause, Duration);
 
 /// Waits until a command must end: when its time is up, or when `stopped` gives it a grace.
 pub(super) async fn stop(timeout: Duration, stopped: oneshot::Receiver<Duration>) -> Stop {
@@ -163,95 +224,17 @@ pub(super) async fn stop(timeout: Duration, stopped: oneshot::Receiver<Duration>
     }
 }
 
-/// The output of a command so far.
-#[derive(Default)]
-struct Written {
-    stdout: Tail,
-    stderr: Tail,
-}
-
-/// The end of a stream.
-#[derive(Default)]
-struct Tail {
-    bytes: Vec<u8>,
-    /// Number of bytes that came before these and were dropped.
-    dropped: usize,
-}
-
-impl Written {
-    /// Returns the report of a command that has ended with this exit code or signal. If stdout is too long, or stderr does not fit
-    /// beside it, the first line of the stream says so.
-    fn report(self, (exit_code, signal): (Option<i32>, Option<i32>)) -> Report {
-        let stdout = self.stdout.within(STDOUT_MAX, "stdout");
-        let stderr = self.stderr.within(OUTPUT_MAX.saturating_sub(stdout.len()), "stderr");
-        Report { exit_code, signal, stdout, stderr }
-    }
-}
-
-impl Tail {
-    fn keep(&mut self, most: usize) {
-        let surplus = self.bytes.len().saturating_sub(most);
-        self.bytes.drain(..surplus);
-        self.dropped += surplus;
-    }
-
-    /// Returns the end of the stream that fits into `room`. If that is not all, the first line says so.
-    fn within(mut self, room: usize, name: &str) -> Vec<u8> {
-        if self.dropped + self.bytes.len() <= room {
-            return self.bytes;
-        }
-        self.keep(room.saturating_sub(NOTE_MAX));
-        // Removes a partial line at the beginning, unless the line is very long.
-        let half = self.bytes.iter().take(LINE_MAX).position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        self.keep(self.bytes.len() - half);
-        let (dropped, kept) = (self.dropped, self.bytes.len());
-        let mut bytes =
-            format!("[tenure: the first {dropped} bytes of {name} are missing here, the last {kept} follow]\n")
-                .into_bytes();
-        bytes.append(&mut self.bytes);
-        bytes
-    }
-}
-
-/// Reads a whole stream, keeps its end, and passes all of it to `log`. If the future is dropped, `tail` holds what was
-/// read.
-async fn end(mut from: impl AsyncRead + Unpin, tail: &mut Tail, log: &AttemptLog) -> io::Result<()> {
-    loop {
-        tail.bytes.reserve(READ);
-        let known = tail.bytes.len();
-        if from.read_buf(&mut tail.bytes).await? == 0 {
-            return Ok(());
-        }
-        log.write(&tail.bytes[known..]).await;
-        if tail.bytes.len() > 2 * OUTPUT_MAX {
-            tail.keep(OUTPUT_MAX);
-        }
-    }
-}
-
-/// Maximum for both streams together, in bytes. Written as base64, they fit into the largest value.
-const OUTPUT_MAX: usize = MAX_VALUE / 4 * 3 - 4 * 1024;
-
-/// Maximum for stdout, in bytes.
-pub(super) const STDOUT_MAX: usize = 700 * 1024;
-
-/// Room for the line that says how much of stderr is missing.
-const NOTE_MAX: usize = 128;
-
-/// Maximum length of a partial line that is removed, in bytes.
-const LINE_MAX: usize = 4 * 1024;
-
 /// Pause between two checks of a group that was told to end.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// Pause between two checks of a group that goes on after its command. Each check lists all processes.
+/// Pause between two checks of a group that goes on after its command.
 const LOOK_AT_KEPT: Duration = Duration::from_secs(5);
 
-/// Number of bytes that are reserved for the next read.
-const READ: usize = 4 * 1024;
-
-/// Time limit for reading what an ended command has left in its pipes.
+/// Time for which the output is still read after a command has ended.
 const DRAIN: Duration = Duration::from_secs(1);
+
+/// Time for which the output is still read while a filter runs. A filter ends by itself when it has passed on its input.
+const FILTER_MAX: Duration = Duration::from_secs(10);
 
 /// A duration that stands for "no timeout".
 pub(super) const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
@@ -265,31 +248,6 @@ mod tests {
     use crate::handler::exec::tests::{cx, run, shell};
     use crate::handler::exec::{Exec, ExecHandler};
     use crate::handler::task::RawHandler as _;
-
-    #[tokio::test]
-    async fn a_stdout_that_is_too_long_is_cut_and_says_what_is_missing() {
-        let output = run(&shell("echo trouble >&2; seq 1000000")).await.unwrap();
-        let report = Report::parse(&output).unwrap();
-        assert_eq!((report.exit_code, &report.stderr[..]), (Some(0), &b"trouble\n"[..]));
-        let stdout = String::from_utf8(report.stdout).unwrap();
-        assert!(stdout.starts_with("[tenure: the first ") && stdout.ends_with("\n999999\n1000000\n"));
-        assert!(stdout.len() <= STDOUT_MAX && stdout.len() > STDOUT_MAX - LINE_MAX, "{}", stdout.len());
-    }
-
-    #[tokio::test]
-    async fn a_long_stderr_is_whole_and_one_that_is_too_long_says_what_is_missing() {
-        let lines = |count: usize| (1..=count).map(|number| format!("{number}\n")).collect::<String>().into_bytes();
-        let complain = async |count: usize| {
-            let output = run(&shell(&format!("seq {count} >&2"))).await.unwrap();
-            Report::parse(&output).unwrap().stderr
-        };
-        assert!(complain(60_000).await == lines(60_000));
-        let (cut, all) = (complain(200_000).await, lines(200_000));
-        let end = cut.iter().position(|byte| *byte == b'\n').unwrap() + 1;
-        let note = format!("[tenure: the first {} bytes of stderr are missing here", all.len() - (cut.len() - end));
-        assert!(cut.starts_with(note.as_bytes()), "{}", String::from_utf8_lossy(&cut[..end]));
-        assert!(all.ends_with(&cut[end..]) && all[all.len() - (cut.len() - end) - 1] == b'\n', "whole lines follow");
-    }
 
     #[tokio::test]
     async fn a_command_that_takes_too_long_is_stopped_and_shows_what_it_wrote() {

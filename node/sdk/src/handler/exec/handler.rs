@@ -7,56 +7,38 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actors::store::spare;
-use api::escaping;
 use api::trace_context::Span;
 use api::types::{Encoding, PreviousAttempt, TaskProgress, given};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use platform::Command;
 use serde::Deserialize;
 use tempfile::TempDir;
-use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
-use super::group::{self, Cause, FOREVER, Group};
-use super::leader::Leader;
-use super::place::{Grounds, obstacle};
-use super::{Order, Report, waiting};
+use super::runner::Runner;
+use super::{Order, waiting};
 use crate::handler::effects::Effects;
-use crate::handler::janitor::Janitor;
 use crate::handler::slot::Slot;
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::TaskError;
-use crate::handler::task_logs::AttemptLog;
-use crate::handler::word::Word;
-use crate::os::child_signal;
 
 /// The handler of `exec` tasks.
 #[doc(hidden)]
 pub struct ExecHandler {
-    /// The thread that starts and serves all children. It lives as long as the process, because the kernel sends the
-    /// signal for a dead parent when the thread that started the child ends.
-    thread: Handle,
-    /// True if this process is the binary, which has a janitor, and reports a missing program as a shell does.
-    is_binary: bool,
+    pub(super) runner: Arc<Runner>,
     /// The address at which this node serves HTTP, or its Unix socket. By default, `tenure` in a command asks the node
     /// that runs the command.
     http: Option<OsString>,
     /// The data folder of the node, which also has the [`Files`] of commands. `None` if the node keeps no data; the files
     /// are then in the system's folder for temporary files.
     data: Option<PathBuf>,
-    /// Found with the first command, because the data folder exists by then.
-    grounds: OnceLock<Grounds>,
-    /// Ends the commands if the node is killed. It is started with the first command, and only by the binary.
-    janitor: Mutex<Option<Arc<Janitor>>>,
 }
 
 /// The files into which a command writes what it reports.
@@ -72,16 +54,7 @@ impl ExecHandler {
     /// Starts the thread that serves the children.
     pub fn new(is_binary: bool, http: Option<OsString>, data: Option<PathBuf>) -> io::Result<Self> {
         let data = data.map(std::path::absolute).transpose()?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let thread = runtime.handle().clone();
-        {
-            let _entered = runtime.enter();
-            child_signal::heed()?;
-        }
-        std::thread::Builder::new()
-            .name("tenure-exec".into())
-            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-        Ok(Self { thread, is_binary, http, data, grounds: OnceLock::new(), janitor: Mutex::default() })
+        Ok(Self { runner: Arc::new(Runner::new(is_binary, data.clone())?), http, data })
     }
 
     /// Creates the files for one command. If the node is killed, they are left, and the node removes them after its
@@ -101,27 +74,6 @@ impl ExecHandler {
         let waiting = folder.path().join(spare::INTACT);
         File::create(&waiting)?;
         Ok(Files { effects, progress, waiting, folder })
-    }
-
-    /// Returns the janitor. Starts one if there is none yet, or if the last one was killed.
-    fn janitor(&self) -> Option<Arc<Janitor>> {
-        let start = || match platform::system().own_program().and_then(|program| Janitor::start(&program)) {
-            Ok(janitor) => Some(Arc::new(janitor)),
-            Err(error) => {
-                tracing::warn!(%error, "if this node is killed, processes started by its commands may keep running");
-                None
-            }
-        };
-        let mut janitor = self.janitor.lock().unwrap_or_else(PoisonError::into_inner);
-        if janitor.take_if(|janitor| janitor.has_ended()).is_some() {
-            tracing::warn!(
-                "the janitor process was killed: children of the commands that run now may outlive this node"
-            );
-        }
-        if janitor.is_none() && self.is_binary {
-            *janitor = start();
-        }
-        janitor.clone()
     }
 
     /// Returns the command with its environment. `about` has the variables that describe the attempt.
@@ -148,66 +100,6 @@ impl ExecHandler {
             .set([(waiting::VARIABLE, &files.waiting)]);
         Ok(command)
     }
-
-    /// Runs a command and returns its report if it has succeeded. Otherwise, the error has the report as its output.
-    /// Its output also goes to `log`, as it comes. `stop` resolves when the command must end, with the time that it has
-    /// for that.
-    pub(super) async fn execute(
-        &self,
-        order: &Order,
-        mut command: Command,
-        stdin: Vec<u8>,
-        log: AttemptLog,
-        stop: impl Future<Output = Duration> + Send,
-    ) -> Result<Report, TaskError> {
-        let place = self.grounds.get_or_init(|| Grounds::around(self.data.as_deref())).place(order)?;
-        place.apply(&mut command);
-        if let Some(note) = &place.note {
-            log.write(note.as_bytes()).await;
-        }
-        let timeout = if order.timeout_ms == 0 { FOREVER } else { Duration::from_millis(order.timeout_ms) };
-        let (sender, mut receiver) = oneshot::channel();
-        let (stopping, stopped) = oneshot::channel();
-        let (program, folder) = (order.command[0].0.to_string_lossy().into_owned(), order.folder.clone());
-        let (janitor, keeps_background, is_binary) = (self.janitor(), order.keep_background, self.is_binary);
-        let work = self.thread.spawn(async move {
-            let ended = match Leader::start(command, janitor) {
-                Ok((leader, input, outputs)) => {
-                    let group = Group { leader, keeps_background, _place: place };
-                    group.work((input, outputs), stdin, &log, group::stop(timeout, stopped)).await
-                }
-                Err(error) => match (folder.as_ref().and_then(unusable), exit_code_of(&error)) {
-                    (Some(error), _) => Err(error),
-                    (None, Some(code)) if is_binary => {
-                        let stderr = format!("{}: {error}\n", escaping::line(&program)).into_bytes();
-                        log.write(&stderr).await;
-                        Ok((Report { exit_code: Some(code), signal: None, stdout: Vec::new(), stderr }, Cause::Itself))
-                    }
-                    (None, _) => Err(TaskError::retry(format!("cannot start `{program}`: {error}"))),
-                },
-            };
-            let _ = sender.send(ended);
-        });
-        // If this future is dropped, the work on the thread is aborted, and the group is killed.
-        let _abort = AbortOnDrop(work);
-        let ended = tokio::select! {
-            ended = &mut receiver => ended,
-            grace = stop => {
-                let _ = stopping.send(grace);
-                // If the command ended well before that, the cluster decides if its result counts.
-                receiver.await
-            }
-        };
-        let (report, cause) = ended.map_err(|_| TaskError::retry("the thread that runs commands has stopped"))??;
-        let error = match cause {
-            Cause::TimedOut(limit) => TaskError::retry(format!("timed out after {limit:?}")),
-            // Many programs exit with 0 when they were asked to end.
-            Cause::Stopped => TaskError::retry("stopped"),
-            Cause::Itself if report.exit_code != Some(0) => TaskError::retry(report.failure()),
-            Cause::Itself => return Ok(report),
-        };
-        Err(error.with_output(report.to_output()))
-    }
 }
 
 impl RawHandler for ExecHandler {
@@ -232,16 +124,16 @@ impl RawHandler for ExecHandler {
                 cx.cancelled().await;
                 cx.grace() / 5 * 4
             };
-            let work = self.execute(&order, command, stdin, cx.reports().log().clone(), stop);
-            let report = tokio::select! {
-                report = reporting(work, &files, cx) => report?,
+            let work = self.runner.execute(order, command, stdin, cx.reports().log().clone(), stop);
+            let end = tokio::select! {
+                end = reporting(work, &files, cx) => end?,
                 never = lend_slot(&files) => match never {},
             };
             let gathered = gather(&files.effects, cx.effects());
             // Checked afterwards, because the files may give way while they are read.
             files.check_intact()?;
             gathered?;
-            Ok(report.to_output())
+            Ok(end.to_output())
         }
         .boxed()
     }
@@ -320,31 +212,6 @@ async fn lend_slot(files: &Files) -> Infallible {
         until(true).await;
         Slot::default().lend_during(until(false)).await;
     }
-}
-
-struct AbortOnDrop(tokio::task::JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-/// Returns the exit code with which a shell reports that a program cannot be started. Returns `None` if the program is
-/// not the cause.
-fn exit_code_of(error: &io::Error) -> Option<i32> {
-    match Errno::from_raw(error.raw_os_error()?) {
-        Errno::ENOENT => Some(127),
-        Errno::EAGAIN | Errno::ENOMEM | Errno::EMFILE | Errno::ENFILE | Errno::E2BIG => None,
-        _ => Some(126),
-    }
-}
-
-/// Returns an error if this folder is the reason why a command could not be started. The system's own error is the
-/// same as for a missing program.
-fn unusable(Word(folder): &Word) -> Option<TaskError> {
-    let why = obstacle(Path::new(folder))?;
-    Some(TaskError::retry(format!("the folder `{}` cannot be used on this node: {why}", folder.display())))
 }
 
 /// Reads the effects that a command wrote into its file: one JSON object per line, `{"put":"key","value":"text"}`,

@@ -1,18 +1,17 @@
-//! The process of a command, which leads the command's process group.
+//! The process of a command, which leads the command's session.
 //!
 //! # Invariants
 //!
-//! * The group gets signals only while its leader is not collected. Until then, its number cannot belong to another one.
-//! * The janitor knows the group for the same time.
-//! * When a [`Leader`] is dropped, its group is killed, and the process is collected.
+//! * The session gets signals only while its leader is not collected. Until then, its number cannot belong to another one.
+//! * The janitor knows the session for the same time.
+//! * When a [`Leader`] is dropped, its session is killed, and the process is collected.
 
 use std::io;
 use std::sync::Arc;
 
-use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
-use platform::{Command, Launch};
+use platform::{Abort, Command, Launch, ProcessSession};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::net::unix::pipe::{Receiver, Sender};
 
@@ -26,6 +25,8 @@ pub(super) struct Leader {
     /// The kernel's handle for the child. It reports the end of the child without collecting it.
     process: Arc<Process>,
     janitor: Option<Arc<Janitor>>,
+    /// The inode of the pipe that is its stdin.
+    input_pipe: u64,
     is_collected: bool,
 }
 
@@ -37,8 +38,13 @@ pub(super) struct Outputs {
 
 impl Leader {
     /// Starts a command, and returns it with its pipes. On Linux, it is killed when the calling thread ends.
-    pub(super) fn start(command: Command, janitor: Option<Arc<Janitor>>) -> io::Result<(Self, Sender, Outputs)> {
+    pub(super) fn start(
+        command: Command,
+        janitor: Option<Arc<Janitor>>,
+        abort: Abort,
+    ) -> io::Result<(Self, Sender, Outputs)> {
         let (stdin, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
+        let input_pipe = rustix::fs::fstat(&stdin.0)?.st_ino;
         let input = Sender::from_owned_fd(stdin.1.into())?;
         let outputs = Outputs {
             stdout: Receiver::from_owned_fd(stdout.0.into())?,
@@ -47,11 +53,14 @@ impl Leader {
         let mut launch = Launch::new(command, [stdin.0.into(), stdout.1.into(), stderr.1.into()]);
         launch.open_files = open_files::before();
         launch.announce_to = janitor.as_deref().map(Janitor::pipe);
+        launch.abort = abort;
         let id = platform::system().spawn(launch)?;
         match Process::numbered(id.as_raw()) {
-            Ok(process) => Ok((Self { id, process: Arc::new(process), janitor, is_collected: false }, input, outputs)),
+            Ok(process) => {
+                Ok((Self { id, process: Arc::new(process), janitor, input_pipe, is_collected: false }, input, outputs))
+            }
             Err(error) => {
-                let _ = killpg(id, Signal::SIGKILL);
+                ProcessSession::led_by(id).kill();
                 collect(id, janitor.as_deref());
                 Err(io::Error::other(format!("its process cannot be monitored: {error}")))
             }
@@ -70,14 +79,16 @@ impl Leader {
         Ok(status.map(|status| (status.exit_status(), status.terminating_signal())).unwrap_or_default())
     }
 
-    /// Sends a signal to the whole group.
-    pub(super) fn signal_group(&self, signal: Signal) {
-        let _ = killpg(self.id, signal);
+    /// Returns the session, which has all processes of the command except for daemons.
+    pub(super) fn session(&self) -> ProcessSession {
+        ProcessSession::led_by(self.id)
     }
 
-    /// Returns true if a process of the group still runs beside its leader, as far as the system shows.
-    pub(super) fn has_others(&self) -> bool {
-        platform::system().group_runs(self.id)
+    /// Returns true if the session has a filter, like `tee` or `sort`: a process whose stdin is a pipe other than the
+    /// input of the command.
+    pub(super) fn has_filter(&self) -> bool {
+        let mut pipes = self.session().members().into_iter().filter_map(|id| platform::system().input_pipe(id));
+        pipes.any(|pipe| pipe != self.input_pipe)
     }
 
     /// Collects a child that has ended.
@@ -92,7 +103,7 @@ impl Drop for Leader {
         if self.is_collected {
             return;
         }
-        self.signal_group(Signal::SIGKILL);
+        self.session().kill();
         let (id, process, janitor) = (self.id, self.process.clone(), self.janitor.take());
         tokio::spawn(async move {
             process.ended().await;
@@ -101,7 +112,7 @@ impl Drop for Leader {
     }
 }
 
-/// Collects a child that has ended or was killed. After that, its number may belong to another group.
+/// Collects a child that has ended or was killed. After that, its number may belong to another process.
 fn collect(id: Pid, janitor: Option<&Janitor>) {
     janitor.iter().for_each(|janitor| janitor.note(id, false));
     // This fails only if the application has collected the child.

@@ -2,19 +2,22 @@
 //!
 //! # Invariants
 //!
-//! * A command runs in a process group of its own, and the whole group is killed when the command itself has ended.
-//!   With `keep_background`, the rest of the group runs until it ends by itself, or the node does.
-//! * When the attempt's right ends or its time is up, the group gets SIGTERM, time to end, and then SIGKILL. When the
-//!   handler is dropped for any other reason, the group is killed at once.
-//! * An attempt ends shortly after its command, even if another process still holds the pipes. Only a process that
-//!   has left the group, or was kept, outlives the attempt.
+//! * A command runs in a session of its own (`setsid`), so it has no terminal. Signals go to all process groups of the
+//!   session.
+//! * When the command itself has ended, processes that hold its output have a limited time to finish. Then the session
+//!   is killed. With `keep_background`, it runs until it ends by itself, or the node does.
+//! * When the attempt's right ends or its time is up, the session gets SIGTERM, time to end, and then SIGKILL. When the
+//!   handler is dropped for any other reason, the session is killed at once.
+//! * Only a process that has left the session, or was kept, outlives the attempt.
 //! * On Linux, a command is also killed when the process of its node is killed. In the binary, so are all processes in
-//!   its group (see `janitor`).
+//!   its session (see `janitor`).
+//! * An output that may lack its beginning or its end has a [`Cut`].
 //! * The output of the task contains what the command has printed, even if the command failed or was stopped. Both
 //!   streams together have a limit. A stream that is too long loses its beginning, and its first line says so. This does
 //!   not fail the attempt, and the log of the attempt has more (`task_logs`).
 //! * Effects that the command writes to the file `TENURE_EFFECTS` happen together with its result, or not at all.
 
+mod cut;
 mod group;
 mod handler;
 mod leader;
@@ -22,12 +25,15 @@ mod order;
 mod place;
 mod program;
 mod report;
+mod runner;
 mod waiting;
+mod written;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+pub use cut::Cut;
 #[doc(hidden)]
 pub use handler::{EffectLine, ExecHandler};
 #[doc(hidden)]

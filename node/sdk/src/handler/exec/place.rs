@@ -107,6 +107,13 @@ impl Place {
         }
         command.set(self.home.iter().map(|home| ("HOME", home)));
     }
+
+    /// Removes the temporary folder on another thread, because the command may have left many files in it.
+    pub(super) async fn remove(self) {
+        if let Some(folder) = self.substitute {
+            let _ = tokio::task::spawn_blocking(move || drop(folder)).await;
+        }
+    }
 }
 
 /// Returns the reason why no command can start in a folder, if there is one.

@@ -148,12 +148,16 @@ impl Program {
         let about = about.into_iter().chain(span.iter().flat_map(Span::variables));
         let command = self.handler.command(&order, about, task.previous.as_ref(), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
-        let report = self.handler.execute(&order, command, input, log.clone(), stop).await?;
+        let end = self.handler.runner.execute(order, command, input, log.clone(), stop).await?;
+        // The result is stdout alone, so it has no place for the fact that it is cut.
+        if end.cut.stdout_bytes > 0 || end.has_killed_filter {
+            return Err(TaskError::fatal(format!("the result is not whole: {}", end.cut)).with_output(end.to_output()));
+        }
         let wrong = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
         let effects = files.effects().map_err(|error| wrong(error.to_string()))?;
         let lines = effects.lines().filter(|line| !line.trim().is_empty()).map(serde_json::from_str);
         let effects: Vec<Value> = lines.collect::<Result<_, _>>().map_err(|error| wrong(error.to_string()))?;
-        let (output, output_encoding) = encoded(&report.stdout);
+        let (output, output_encoding) = encoded(&end.report.stdout);
         let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
         Ok(CompleteAttempt { attempt, fence, output, output_encoding, effects })
     }

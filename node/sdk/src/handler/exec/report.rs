@@ -5,7 +5,9 @@ use bytes::Bytes;
 use protocol::wire::MAX_VALUE;
 use serde::{Deserialize, Serialize};
 
-/// The output of an `exec` task, also of one that failed.
+use super::Cut;
+
+/// The output of an `exec` task, also of one that failed. [`Cut`] tells if it is whole.
 ///
 /// ```
 /// use tenure::builtin::exec::Report;
@@ -45,12 +47,12 @@ impl Report {
         })
     }
 
-    pub(super) fn to_output(&self) -> Bytes {
+    pub(super) fn to_output(&self, cut: Cut) -> Bytes {
         let output = |encode: fn(&[u8]) -> Encoded| {
             let (stderr, stderr_encoding) = encode(&self.stderr);
             let (stdout, stdout_encoding) = encode(&self.stdout);
             let (exit_code, signal) = (self.exit_code, self.signal);
-            let report = ReportText { exit_code, signal, stderr, stderr_encoding, stdout, stdout_encoding };
+            let report = ReportText { cut, exit_code, signal, stderr, stderr_encoding, stdout, stdout_encoding };
             serde_json::to_vec(&report).expect("a report is plain data")
         };
         let text = output(encoded);
@@ -74,6 +76,8 @@ impl Report {
 /// A [`Report`] as JSON, which is the output of the task.
 #[derive(Serialize, Deserialize)]
 struct ReportText {
+    #[serde(skip_deserializing, skip_serializing_if = "Cut::is_empty")]
+    cut: Cut,
     exit_code: Option<i32>,
     signal: Option<i32>,
     stderr: Option<String>,
@@ -85,8 +89,8 @@ struct ReportText {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::handler::exec::group::STDOUT_MAX;
     use crate::handler::exec::tests::{run, shell};
+    use crate::handler::exec::written::STDOUT_MAX;
 
     #[tokio::test]
     async fn output_that_is_longer_as_text_than_as_base64_fits() {

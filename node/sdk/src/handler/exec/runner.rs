@@ -1,0 +1,228 @@
+//! The threads that start and supervise commands.
+//!
+//! # Invariants
+//!
+//! * One thread supervises all commands. It starts none, because a start may wait for a file server without end.
+//! * A thread that has started a command lives as long as the process. The kernel kills the command when it ends.
+//! * A start that is abandoned is aborted, so its program does not run later.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use api::escaping;
+use nix::errno::Errno;
+use platform::{Abort, Command};
+use tokio::net::unix::pipe;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::timeout;
+
+use super::group::{self, Cause, End, FOREVER, Group, Stop};
+use super::leader::{Leader, Outputs};
+use super::place::{Grounds, obstacle};
+use super::{Order, Report};
+use crate::handler::janitor::Janitor;
+use crate::handler::task_error::TaskError;
+use crate::handler::task_logs::AttemptLog;
+use crate::handler::word::Word;
+use crate::os::child_signal;
+
+/// The threads and the janitor that the commands of a node or worker share.
+pub(super) struct Runner {
+    /// The runtime that supervises the commands. Its threads for blocking work start them.
+    runtime: Handle,
+    starts: Semaphore,
+    /// True if this process is the binary, which has a janitor, and reports a missing program as a shell does.
+    is_binary: bool,
+    /// The data folder of the node.
+    data: Option<PathBuf>,
+    /// Found with the first command, because the data folder exists by then.
+    grounds: OnceLock<Grounds>,
+    /// Ends the commands if the node is killed. It is started with the first command, and only by the binary.
+    janitor: Mutex<Option<Arc<Janitor>>>,
+}
+
+/// A command that has started, with its pipes.
+type Started = (Group, (pipe::Sender, Outputs));
+
+impl Runner {
+    /// Starts the thread that supervises the commands.
+    pub(super) fn new(is_binary: bool, data: Option<PathBuf>) -> io::Result<Self> {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.thread_name("tenure-start").thread_keep_alive(FOREVER).max_blocking_threads(HANGING_MAX);
+        let owned = builder.enable_all().build()?;
+        let runtime = owned.handle().clone();
+        {
+            let _entered = runtime.enter();
+            child_signal::heed()?;
+        }
+        std::thread::Builder::new()
+            .name("tenure-exec".into())
+            .spawn(move || owned.block_on(std::future::pending::<()>()))?;
+        let starts = Semaphore::new(STARTS_AT_ONCE);
+        Ok(Self { runtime, starts, is_binary, data, grounds: OnceLock::new(), janitor: Mutex::default() })
+    }
+
+    /// Runs a command and returns its end if it has succeeded. Otherwise, the error has the report as its output.
+    /// Its output also goes to `log`, as it comes. `stop` resolves when the command must end, with the time that it has
+    /// for that. If the future is dropped, the command is killed.
+    pub(super) async fn execute(
+        self: &Arc<Self>,
+        order: Order,
+        command: Command,
+        stdin: Vec<u8>,
+        log: AttemptLog,
+        stop: impl Future<Output = Duration> + Send,
+    ) -> Result<End, TaskError> {
+        let limit = if order.timeout_ms == 0 { FOREVER } else { Duration::from_millis(order.timeout_ms) };
+        let (stopping, stopped) = oneshot::channel();
+        let mut work = self.runtime.spawn(self.clone().run(order, command, stdin, log, group::stop(limit, stopped)));
+        let handle = work.abort_handle();
+        let _abort = OnDrop(move || handle.abort());
+        let ended = tokio::select! {
+            ended = &mut work => ended,
+            grace = stop => {
+                let _ = stopping.send(grace);
+                // If the command ended well before that, the cluster decides if its result counts.
+                work.await
+            }
+        };
+        let end = ended.map_err(|_| TaskError::retry("the thread that runs commands has stopped"))??;
+        // Many programs exit with 0 when they were asked to end.
+        if end.cause == Cause::Itself && end.report.exit_code == Some(0) { Ok(end) } else { Err(failure(&end)) }
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        order: Order,
+        command: Command,
+        stdin: Vec<u8>,
+        log: AttemptLog,
+        stop: impl Future<Output = Stop>,
+    ) -> Result<End, TaskError> {
+        let mut stop = pin!(stop);
+        let (group, pipes) = tokio::select! {
+            biased;
+            started = self.start(order, command, log.clone()) => started?,
+            (cause, _) = &mut stop => {
+                let stderr = b"[tenure: the command was still starting; its program or folder may be unreachable]\n".to_vec();
+                log.write_now(&stderr);
+                return Ok(End { cause, report: Report { stderr, ..Report::default() }, ..End::default() });
+            }
+        };
+        group.work(pipes, stdin, &log, stop).await
+    }
+
+    /// Starts a command on another thread. If the future is dropped, the start is aborted.
+    async fn start(self: &Arc<Self>, order: Order, command: Command, log: AttemptLog) -> Result<Started, TaskError> {
+        let permit = self.starts.acquire().await;
+        let (runner, abort) = (self.clone(), Abort::default());
+        let handle = abort.clone();
+        let _abort = OnDrop(move || handle.abort());
+        let mut start = self.runtime.spawn_blocking(move || runner.launch(&order, command, &log, abort));
+        if let Ok(started) = timeout(SLOW_START, &mut start).await {
+            return started?;
+        }
+        drop(permit);
+        start.await?
+    }
+
+    /// Does all steps of a start that may block.
+    fn launch(
+        &self,
+        order: &Order,
+        mut command: Command,
+        log: &AttemptLog,
+        abort: Abort,
+    ) -> Result<Started, TaskError> {
+        let place = self.grounds.get_or_init(|| Grounds::around(self.data.as_deref())).place(order)?;
+        place.apply(&mut command);
+        place.note.iter().for_each(|note| log.write_now(note.as_bytes()));
+        let (leader, input, outputs) =
+            Leader::start(command, self.janitor(), abort).map_err(|error| self.refusal(order, &error, log))?;
+        Ok((Group { leader, keeps_background: order.keep_background, place }, (input, outputs)))
+    }
+
+    /// Returns the failure of a command that could not be started.
+    fn refusal(&self, order: &Order, error: &io::Error, log: &AttemptLog) -> TaskError {
+        let program = order.command[0].0.to_string_lossy();
+        match (order.folder.as_ref().and_then(unusable), exit_code_of(error)) {
+            (Some(error), _) => error,
+            (None, exit_code @ Some(_)) if self.is_binary => {
+                let stderr = format!("{}: {error}\n", escaping::line(&program)).into_bytes();
+                log.write_now(&stderr);
+                failure(&End { report: Report { exit_code, stderr, ..Report::default() }, ..End::default() })
+            }
+            (None, _) => TaskError::retry(format!("cannot start `{program}`: {error}")),
+        }
+    }
+
+    /// Returns the janitor. Starts one if there is none yet, or if the last one was killed.
+    fn janitor(&self) -> Option<Arc<Janitor>> {
+        let start = || match platform::system().own_program().and_then(|program| Janitor::start(&program)) {
+            Ok(janitor) => Some(Arc::new(janitor)),
+            Err(error) => {
+                tracing::warn!(%error, "if this node is killed, processes started by its commands may keep running");
+                None
+            }
+        };
+        let mut janitor = self.janitor.lock().unwrap_or_else(PoisonError::into_inner);
+        if janitor.take_if(|janitor| janitor.has_ended()).is_some() {
+            tracing::warn!(
+                "the janitor process was killed: children of the commands that run now may outlive this node"
+            );
+        }
+        if janitor.is_none() && self.is_binary {
+            *janitor = start();
+        }
+        janitor.clone()
+    }
+}
+
+/// Returns the error for a command that has not succeeded.
+fn failure(end: &End) -> TaskError {
+    let message = match end.cause {
+        Cause::TimedOut(limit) => format!("timed out after {limit:?}"),
+        Cause::Stopped => "stopped".to_owned(),
+        Cause::Itself => end.report.failure(),
+    };
+    TaskError::retry(message).with_output(end.to_output())
+}
+
+/// Returns the exit code with which a shell reports that a program cannot be started. Returns `None` if the program is
+/// not the cause.
+fn exit_code_of(error: &io::Error) -> Option<i32> {
+    match Errno::from_raw(error.raw_os_error()?) {
+        Errno::ENOENT => Some(127),
+        Errno::EAGAIN | Errno::ENOMEM | Errno::EMFILE | Errno::ENFILE | Errno::E2BIG | Errno::ECANCELED => None,
+        _ => Some(126),
+    }
+}
+
+/// Returns an error if this folder is the reason why a command could not be started. The system's own error is the
+/// same as for a missing program.
+fn unusable(Word(folder): &Word) -> Option<TaskError> {
+    let why = obstacle(Path::new(folder))?;
+    Some(TaskError::retry(format!("the folder `{}` cannot be used on this node: {why}", folder.display())))
+}
+
+/// A function that is called when this value is dropped.
+struct OnDrop<F: Fn()>(F);
+
+impl<F: Fn()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        self.0();
+    }
+}
+
+/// Number of commands that start at the same time, without the slow ones. It keeps the number of threads small.
+const STARTS_AT_ONCE: usize = 4;
+
+/// Time after which a start lets the next one begin.
+const SLOW_START: Duration = Duration::from_millis(50);
+
+/// Maximum number of threads that start commands. If so many starts hang, further ones wait.
+const HANGING_MAX: usize = 4096;
