@@ -37,6 +37,12 @@ impl Adoption {
 }
 
 impl Descendants {
+    /// Waits until all have ended, for at most `limit`. Returns true if they have.
+    pub(super) fn end_within(self, limit: Duration) -> bool {
+        self.ask_to_end(limit, Duration::MAX);
+        !self.are_running()
+    }
+
     /// Waits until all have ended, or until `grace` has passed. After `silence`, sends SIGTERM to those that are left.
     pub(super) fn ask_to_end(self, grace: Duration, silence: Duration) {
         let begin = Instant::now();

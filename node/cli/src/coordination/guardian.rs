@@ -19,6 +19,7 @@
 //! * The remaining processes are killed before the right ends, by the margin of `GuardPolicy::COMMAND`. The end is the
 //!   latest that the guardian was told, by a clock that also runs while the machine sleeps. The command gets SIGTERM
 //!   its grace before that.
+//! * The guardian leads a session of processes, unless its command may use a terminal. The commands of shards never do.
 //!
 //! If both processes are killed at once, the kernel kills the command itself, but the processes that it has started
 //! continue. The guardian cannot kill a process of another user, or one that a service has started on behalf of the
@@ -28,7 +29,7 @@
 //! nothing kills the command if both processes are killed at once.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
@@ -45,6 +46,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
+use platform::ProcessSession;
 use protocol::Nanos;
 use protocol::client::{GuardPolicy, Loss, Validity};
 use sdk::os::open_files;
@@ -54,6 +56,7 @@ use tempfile::TempDir;
 use super::descendants::{Adoption, Descendants};
 use super::sentinel::Sentinel;
 use crate::shell::exit::Exit;
+use crate::shell::output::{Color, Format, Output};
 use crate::shell::parent;
 
 /// The hidden verb that starts a guardian.
@@ -180,6 +183,13 @@ impl Guarded {
         let _ = killpg(self.command, signal); // It may have ended already.
     }
 
+    /// Asks the command to end, with the programs that it runs in other process groups.
+    pub(crate) fn terminate(&self) {
+        if let Some(guardian) = self.guardian.id() {
+            terminate(Pid::from_raw(guardian.cast_signed()), self.command);
+        }
+    }
+
     /// Waits until all processes of the command have ended. If the guardian was killed, kills the processes that are
     /// left. Cancellation safe.
     pub(crate) async fn ended(&mut self) -> Result<Ended, Diagnostic> {
@@ -229,6 +239,10 @@ async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Resul
 /// Runs the guardian: starts the command, and waits until all of its processes have ended.
 pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     let failed = |error: std::io::Error| wrong(&format!("cannot supervise the command: {error}"));
+    // In its own session, the guardian also outlives a parent that is killed as the command of a task.
+    if args.keep_stdin || File::open("/dev/tty").is_err() {
+        ProcessSession::detach();
+    }
     let adoption = Adoption::request().map_err(failed)?;
     let mut link = UnixStream::connect_addr(&address(&args.socket).map_err(failed)?).map_err(failed)?;
     let mut until = [0; 8];
@@ -260,6 +274,12 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     // Processes that the command left behind must not outlive the right. If a signal interrupted a shell, the shell
     // ends before the programs that it has started. They got the same signal, and have time to react to it.
     let was_interrupted = code != 0;
+    let are_left = !was_interrupted && !descendants.end_within(LINGER);
+    // Only the guardian of a shard warns. Another one may have a terminal, which can stop it for writing.
+    if are_left && args.keep_stdin {
+        let text = "the command has left processes in the background; they are stopped, so their output may be cut";
+        Output::new(Format::Table, Color::Never, false, false).warning(text);
+    }
     descendants.ask_to_end(args.grace, if was_interrupted { args.grace / 2 } else { Duration::ZERO });
     descendants.kill();
     Ok(if is_told.load(Ordering::SeqCst) { Exit::LOST } else { Exit(code) })
@@ -288,7 +308,7 @@ impl Right {
             GuardPolicy { margin: self.grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
         loop {
             if self.step(untold).is_err() && !self.is_told.swap(true, Ordering::SeqCst) {
-                let _ = killpg(command, Signal::SIGTERM); // It may have ended already.
+                terminate(getpid(), command);
             }
             let Ok(look) = self.step(GuardPolicy::COMMAND) else { return };
             if link.set_read_timeout(Some(look)).is_err() {
@@ -301,6 +321,15 @@ impl Right {
                 _ => return,
             }
         }
+    }
+}
+
+/// Sends SIGTERM to the process group of a command, and to the other groups in the session that its guardian leads.
+fn terminate(guardian: Pid, command: Pid) {
+    let mut groups = ProcessSession::led_by(guardian).other_groups();
+    groups.insert(command);
+    for group in groups {
+        let _ = killpg(group, Signal::SIGTERM); // It may have ended already.
     }
 }
 
@@ -340,6 +369,9 @@ fn address(name: &OsStr) -> std::io::Result<SocketAddr> {
 fn wrong(why: &str) -> Diagnostic {
     Diagnostic::new(Code::Internal, why)
 }
+
+/// Time in which processes like `tee` can finish after their command has succeeded.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// Time limit for the start of a guardian.
 const DEADLINE: Duration = Duration::from_secs(10);

@@ -43,5 +43,7 @@ impl Sentinel {
 
 /// Runs the sentinel.
 pub fn run() -> Exit {
+    // It must outlive its parent, also if that is the command of a task, whose processes are killed together.
+    platform::ProcessSession::detach();
     io::copy(&mut io::stdin(), &mut io::sink()).map_or(Exit::FAILED, |_| Exit::OK)
 }

@@ -128,7 +128,7 @@ impl<'a> Runner<'a> {
                     if *orders.borrow() == Order::Kill {
                         break guarded.kill().await?;
                     }
-                    guarded.signal(Signal::SIGTERM);
+                    guarded.terminate();
                     grace.set(sleep(self.grace));
                     is_stopping = true;
                 }
