@@ -45,20 +45,24 @@ pub(super) async fn run(
         link.last_words()
     };
     let node = link.node();
-    let mut run = pin!(program.run(task, &node, file.path(), &reports, stopped));
+    let has_ended = CancellationToken::new();
+    let run = program.run(task, &node, file.path(), &reports, stopped).inspect(|_| has_ended.cancel());
     let mut output = pin!(send_output(link, task.fence, &reports).fuse());
-    let ended = loop {
-        tokio::select! {
-            ended = &mut run => break ended,
-            () = &mut output => {}
-            () = tokio::time::sleep(CHECKPOINT_EVERY) => {
-                let progress = reports.progress();
-                running.set_progress(task.fence, progress);
-                running.set_waiting(task.fence, link.can_move() && reports.is_waiting());
-                save(link, task.fence, file.path(), &mut known).await;
+    let watch = async {
+        loop {
+            tokio::select! {
+                () = has_ended.cancelled() => break,
+                () = &mut output => {}
+                () = tokio::time::sleep(CHECKPOINT_EVERY) => {
+                    running.set_progress(task.fence, reports.progress());
+                    running.set_waiting(task.fence, link.can_move() && reports.is_waiting());
+                    save(link, task.fence, file.path(), &mut known).await;
+                }
             }
         }
     };
+    // A checkpoint that waits for an unreachable node must not delay the stop of the program.
+    let (ended, ()) = tokio::join!(run, watch);
     // The next attempt may follow a stop soon, so the checkpoint goes before the rest of the log.
     if ended.is_err() {
         let saved = save(link, task.fence, file.path(), &mut known);
