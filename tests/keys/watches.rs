@@ -287,7 +287,7 @@ fn a_browser_that_comes_back_misses_nothing_of_a_transaction() {
 async fn serve_two_pages(listener: TcpListener, is_shown: watch::Receiver<bool>) {
     let row = |id: &str| json!({ "key": id, "session": id, "right": id, "name": id, "id": id });
     let page = |rows: Vec<Value>, next: Option<&str>| {
-        let mut page = json!({ "more": next.is_some(), "next": next });
+        let mut page = json!({ "schema": "tenure/v1", "more": next.is_some(), "next": next });
         for list in ["keys", "sessions", "rights", "tasks"] {
             page[list] = json!(rows);
         }

@@ -75,13 +75,17 @@ async fn refuse_reports(
 ) -> (StatusCode, Json<Value>) {
     if verb == "complete" || verb == "fail" {
         reports.lock().expect("no thread has panicked").push((verb, body));
-        return (StatusCode::PAYLOAD_TOO_LARGE, Json(json!({ "code": "too-large", "detail": "it is too large" })));
+        let problem = json!({ "type": "about:blank#too-large", "code": "too-large", "detail": "it is too large" });
+        return (StatusCode::PAYLOAD_TOO_LARGE, Json(problem));
     }
     if verb == "poll" && body["held"] == json!([]) {
-        return (StatusCode::OK, Json(json!({ "tasks": [{ "id": "t1", "attempt": "t1#1", "fence": 7 }] })));
+        return (
+            StatusCode::OK,
+            Json(json!({ "schema": "tenure/v1", "tasks": [{ "id": "t1", "attempt": "t1#1", "fence": 7 }] })),
+        );
     }
     tokio::time::sleep(std::time::Duration::from_millis(body["wait_ms"].as_u64().unwrap_or_default())).await;
-    (StatusCode::OK, Json(json!({})))
+    (StatusCode::OK, Json(json!({ "schema": "tenure/v1" })))
 }
 
 #[test]
@@ -94,7 +98,7 @@ fn a_program_runs_once_although_no_report_gets_through_and_the_node_sends_its_at
         std::future::pending::<()>()
     };
     let node = Router::new()
-        .route("/v1/workers", post(async || Json(json!({ "worker": "w", "ttl_ms": 60_000 }))))
+        .route("/v1/workers", post(async || Json(json!({ "schema": "tenure/v1", "worker": "w", "ttl_ms": 60_000 }))))
         .route("/v1/workers/w", delete(leave))
         .route("/v1/workers/w/{verb}", post(refuse_reports))
         .with_state(reports.clone());

@@ -20,7 +20,7 @@ pub struct Request<A = Raw> {
     pub(crate) method: Method,
     pub(crate) path: String,
     headers: Vec<(&'static str, String)>,
-    body: Bytes,
+    pub(crate) body: Bytes,
     pub(crate) is_repeatable: bool,
     /// Time that a good answer may take because the node waits for something.
     pub(crate) wait: Duration,
@@ -120,6 +120,8 @@ impl<A> Request<A> {
             .method(self.method.clone())
             .uri(format!("{origin}{}", self.path))
             .header("x-timeout-ms", share.as_millis().to_string())
+            // Without this header, a proxy may use any compression (RFC 9110, 12.5.3).
+            .header(http::header::ACCEPT_ENCODING, HeaderValue::from_static("identity"))
             .body(Full::new(self.body.clone()))
             .map_err(|error| Diagnostic::new(Code::Usage, format!("`{origin}` is not an address: {error}")))?;
         for (name, value) in &self.headers {

@@ -1,6 +1,10 @@
 //! Connections of the HTTP client: over TCP, with and without encryption, and to Unix sockets.
 
 use std::error::Error;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -9,10 +13,11 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 use tower_service::Service;
 
+use super::meter::{Meter, Metered};
 use super::trust::Trust;
 use crate::address::{UNIX, is_local};
 use crate::{address, paths};
@@ -22,10 +27,16 @@ use crate::{address, paths};
 pub(super) struct Connector {
     tcp: HttpConnector,
     trust: Option<Trust>,
+    is_far: Arc<AtomicBool>,
 }
 
 /// A connection of any kind.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(super) struct Line {
+    stream: Box<dyn Stream>,
+    meter: Meter,
+}
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
@@ -33,32 +44,36 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 impl Connector {
     /// Creates a connector that accepts only the certificates of these authorities.
-    pub(super) fn new(trust: Option<Trust>) -> Self {
+    pub(super) fn new(trust: Option<Trust>, is_far: Arc<AtomicBool>) -> Self {
         let mut tcp = HttpConnector::new();
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tcp.set_nodelay(true);
         tcp.enforce_http(false);
-        Self { tcp, trust }
+        Self { tcp, trust, is_far }
     }
 
-    async fn open(mut self, uri: Uri) -> Result<Box<dyn Stream>, BoxError> {
+    async fn open(mut self, uri: Uri) -> Result<Line, BoxError> {
         let host = uri.host().unwrap_or_default().to_owned();
-        match uri.scheme_str() {
-            Some("unix") => Ok(Box::new(UnixStream::connect(paths::meant(decoded(&host)?)?).await?)),
-            Some("https") => {
-                let https = self.trust.as_ref().ok_or(super::trust::NO_AUTHORITY)?.client()?;
-                let stream = self.tcp.call(uri).await?.into_inner();
-                let handshake = https.connect(host.trim_start_matches('[').trim_end_matches(']'), stream);
-                let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
-                Ok(Box::new(stream.map_err(|_| "it did not answer the TLS handshake in time")??))
+        let https = match uri.scheme_str() {
+            Some("unix") => {
+                let stream = UnixStream::connect(paths::meant(decoded(&host)?)?).await?;
+                return Ok(Line { stream: Box::new(stream), meter: Meter::default() });
             }
-            _ => Ok(Box::new(self.tcp.call(uri).await?.into_inner())),
-        }
+            Some("https") => Some(self.trust.as_ref().ok_or(super::trust::NO_AUTHORITY)?.client()?),
+            _ => None,
+        };
+        let timeout = if self.is_far.load(Ordering::Relaxed) { FAR_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
+        self.tcp.set_connect_timeout(Some(timeout));
+        let stream = Metered::new(self.tcp.call(uri).await?.into_inner());
+        let meter = stream.meter();
+        let Some(https) = https else { return Ok(Line { stream: Box::new(stream), meter }) };
+        let handshake = https.connect(host.trim_start_matches('[').trim_end_matches(']'), stream);
+        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
+        Ok(Line { stream: Box::new(stream.map_err(|_| "it did not answer the TLS handshake in time")??), meter })
     }
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Box<dyn Stream>>;
+    type Response = TokioIo<Line>;
     type Error = BoxError;
     type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
 
@@ -72,9 +87,45 @@ impl Service<Uri> for Connector {
     }
 }
 
-impl Connection for Box<dyn Stream> {
+impl Connection for Line {
     fn connected(&self) -> Connected {
-        Connected::new()
+        Connected::new().extra(self.meter.clone())
+    }
+}
+
+impl AsyncRead for Line {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Line {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
@@ -117,7 +168,11 @@ fn decoded(digits: &str) -> Result<String, BoxError> {
 /// The beginning of an address that is reached with HTTPS.
 pub(super) const HTTPS: &str = "https://";
 
+/// Short, because another node may answer at once.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Enough for a crowded line, and for the kernel to repeat a lost packet, which it does after one second.
+const FAR_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 
 use super::exchange::{BODY_MAX, MARGIN_MAX, root_cause};
-use super::{Cluster, Request};
+use super::{Cluster, Request, proxies};
 use crate::cluster::status;
 use crate::diagnostic::{Code, Diagnostic};
 
@@ -38,19 +38,27 @@ impl Cluster {
         // The node gives up first, because its error says more than a missing answer.
         let share = timeout - MARGIN_MAX.min(timeout / 4);
         let way = self.local_way(&node).await;
-        let message = self.message(&Request::get(path), way.as_deref().unwrap_or(&node), share)?;
+        let request = Request::get(path);
+        let message = self.message(&request, way.as_deref().unwrap_or(&node), share)?;
         let response = match tokio::time::timeout(timeout, self.http.request(message)).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(broken(&node, &root_cause(&error))),
             Err(_) => return Err(silent(&node, timeout)),
         };
         let (head, body) = response.into_parts();
-        if head.status.is_success() {
+        if head.status.is_success() && proxies::is_from_node(&request, &head, &[]) {
             return Ok(Download { node, body: Body::new(body), timeout });
         }
-        let problem = tokio::time::timeout(timeout, Limited::new(body, BODY_MAX).collect()).await;
-        let problem = problem.ok().and_then(Result::ok).map(|problem| problem.to_bytes()).unwrap_or_default();
-        Err(Diagnostic::from_problem(head.status.as_u16(), &problem))
+        let whole = tokio::time::timeout(timeout, Limited::new(body, BODY_MAX).collect()).await;
+        let whole = whole.ok().and_then(Result::ok).map(|whole| whole.to_bytes()).unwrap_or_default();
+        if !proxies::is_from_node(&request, &head, &whole) {
+            let why = format!("no node was reached at {node}: {}", proxies::in_words(&head));
+            return Err(Diagnostic::new(Code::Unreachable, why).hint(proxies::REMEDY));
+        }
+        if head.status.is_success() {
+            return Ok(Download { node, body: Body::from(whole), timeout });
+        }
+        Err(Diagnostic::from_problem(head.status.as_u16(), &whole))
     }
 }
 

@@ -3,14 +3,16 @@
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
-use axum::http::{self, Method, StatusCode, header};
+use axum::http::{self, Method, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::client::legacy::connect::capture_connection;
 
-use super::{Cluster, Reply, Request, bare, trust};
+use super::progress::Progress;
+use super::{Cluster, Reply, Request, bare, proxies, trust};
 use crate::cluster::monitoring;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::problem::{ONLY_HTTPS, PROBLEM};
+use crate::problem::ONLY_HTTPS;
 use crate::trace_context::Span;
 
 /// The reason why one node gave no usable answer.
@@ -34,14 +36,37 @@ impl Failure {
 }
 
 /// The reason for a missing answer.
+#[derive(Default)]
 pub(super) struct Unreached {
     pub(super) why: String,
     /// True if the request may have arrived.
     pub(super) sent: bool,
     /// True if the time ran out.
     pub(super) is_late: bool,
-    /// The remedy, if the node runs and this client did not accept its certificate.
+    /// True if the connection was neither accepted nor refused in time.
+    pub(super) is_far: bool,
+    /// The remedy, if only the user can help: with a certificate, the address of a proxy, or a timeout.
     pub(super) remedy: Option<&'static str>,
+    /// The time in which the transfer made progress.
+    pub(super) gained: Duration,
+}
+
+impl Unreached {
+    pub(super) fn new(why: String, sent: bool) -> Self {
+        Self { why, sent, ..Self::default() }
+    }
+
+    fn broken(error: &(dyn std::error::Error + 'static), sent: bool) -> Self {
+        let mut causes = std::iter::successors(Some(error), |error| error.source());
+        let is_timeout = |error: &std::io::Error| error.kind() == std::io::ErrorKind::TimedOut;
+        let is_far = !sent && causes.any(|cause| cause.downcast_ref().is_some_and(is_timeout));
+        Self { is_far, remedy: trust::remedy(error), ..Self::new(root_cause(error), sent) }
+    }
+
+    /// Returns true if another try would most likely end in the same way.
+    pub(super) fn is_lasting(&self) -> bool {
+        self.remedy.is_some() || (!self.sent && !self.is_late)
+    }
 }
 
 impl Cluster {
@@ -91,29 +116,31 @@ impl Cluster {
         let margin = MARGIN_MAX.min(left / 4);
         let share = if request.is_repeatable { (left / 2).min(SHARE_MAX) } else { left - margin };
         let timeout = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
-        let message = self.message(request, at, share).map_err(Failure::Final)?;
+        let mut message = self.message(request, at, share).map_err(Failure::Final)?;
         let is_anonymous = !message.headers().contains_key(header::AUTHORIZATION);
-        let broken = |error: &(dyn std::error::Error + 'static), sent| {
-            Failure::Unreached(Unreached { why: root_cause(error), sent, is_late: false, remedy: trust::remedy(error) })
+        let (asked, connection) = (platform::uptime(), capture_connection(&mut message));
+        let mut progress = Progress::new(request.body.len());
+        let late = |limit: Duration| {
+            let sent = connection.connection_metadata().is_some();
+            Unreached { is_late: true, ..Unreached::new(format!("no answer within {limit:.1?}"), sent) }
         };
-        let exchange = async {
-            let response = self.http.request(message).await.map_err(|error| broken(&error, !error.is_connect()))?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, BODY_MAX).collect().await.map_err(|error| broken(error.as_ref(), true))?;
-            Ok((head, body.to_bytes()))
+        let answer = tokio::select! {
+            biased;
+            answer = self.transfer(message) => answer,
+            () = progress.stalled(timeout, &connection, || Box::pin(self.is_alive(at))) => Err(late(timeout)),
+            () = tokio::time::sleep(left), if self.is_strict => Err(if progress.gained().is_zero() {
+                late(left)
+            } else {
+                let why = format!("the transfer was not complete after {left:.1?}");
+                Unreached { why, remedy: Some("on a slow line, raise --timeout or leave it out"), ..late(left) }
+            }),
         };
-        let (head, body) = tokio::time::timeout(timeout, exchange).await.map_err(|_| {
-            let why = format!("no answer within {timeout:.1?}");
-            Failure::Unreached(Unreached { why, sent: true, is_late: true, remedy: None })
-        })??;
-        if head.status.as_u16() < 400 {
-            return Ok(Reply::new(head.status, head.headers, body, node.to_owned()));
+        let (head, body) = answer.map_err(|why| Failure::Unreached(Unreached { gained: progress.gained(), ..why }))?;
+        if !proxies::is_from_node(request, &head, &body) {
+            return Err(proxies::failure(node, &head, &body));
         }
-        // Only for this route, a node itself answers 503 with plain text.
-        if is_from_proxy(head.status, &head.headers) && !request.path.starts_with(monitoring::READY.route.path) {
-            let (why, is_late) =
-                (format!("a proxy answered {}", head.status), head.status == StatusCode::GATEWAY_TIMEOUT);
-            return Err(Failure::Unreached(Unreached { why, sent: true, is_late, remedy: None }));
+        if head.status.as_u16() < 400 {
+            return Ok(Reply::new(head.status, head.headers, body, node.to_owned(), asked));
         }
         let mut diagnostic = Diagnostic::from_problem(head.status.as_u16(), &body);
         if diagnostic.code == Code::Unauthorized && is_anonymous && self.credentials.has_token() {
@@ -124,6 +151,20 @@ impl Cluster {
             return Err(Failure::Later(diagnostic));
         }
         Err(Failure::Final(diagnostic))
+    }
+
+    /// Sends a message and reads the whole answer, without a time limit.
+    async fn transfer(&self, message: http::Request<Full<Bytes>>) -> Result<(http::response::Parts, Bytes), Unreached> {
+        let response = self.http.request(message).await;
+        let (head, body) = response.map_err(|error| Unreached::broken(&error, !error.is_connect()))?.into_parts();
+        let body = Limited::new(body, BODY_MAX).collect().await;
+        Ok((head, body.map_err(|error| Unreached::broken(error.as_ref(), true))?.to_bytes()))
+    }
+
+    /// Returns true if the node at this address answers a short request.
+    async fn is_alive(&self, at: &str) -> bool {
+        let Ok(probe) = self.message(&Request::get(monitoring::LIVE.path(())), at, SHARE_MAX) else { return false };
+        self.transfer(probe).await.is_ok_and(|(head, _)| head.status.is_success())
     }
 
     /// Returns the message for a node, with the credentials of this client.
@@ -156,12 +197,6 @@ impl Cluster {
         }
         Ok(Cow::Owned(request.clone().parameter("stale", "")))
     }
-}
-
-/// Returns true if a proxy says that it has no answer of the node. The node may have received the request.
-fn is_from_proxy(status: StatusCode, headers: &http::HeaderMap) -> bool {
-    let is_problem = headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == PROBLEM);
-    matches!(status.as_u16(), 502..=504) && !is_problem
 }
 
 /// Returns true if a node has refused a request because it wants HTTPS or a token.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::exchange::{Failure, Unreached};
 use super::silence::Silence;
 use super::{Cluster, Reply, Request};
-use crate::cluster::monitoring;
+use crate::cluster::{monitoring, status};
 use crate::diagnostic::{Code, Diagnostic};
 
 impl Cluster {
@@ -30,7 +30,7 @@ impl Cluster {
     /// Does the work of [`Cluster::send`]. It has no type parameter, so it is compiled once. Sets `maybe_applied` if a
     /// failed try may have been carried out.
     async fn send_raw(&self, request: Request, maybe_applied: &mut bool) -> Result<Reply, Diagnostic> {
-        let begin = Instant::now();
+        let mut begin = Instant::now();
         let mut answered: Option<Diagnostic> = None;
         let mut failing_since = None;
         for round in 0u32.. {
@@ -55,8 +55,14 @@ impl Cluster {
                     // Another node may be on the side of a network partition that has a quorum.
                     Err(Failure::Later(diagnostic)) => answered = Some(diagnostic),
                     Err(Failure::Unreached(why)) => {
-                        // The next request begins with another node, because it may have less time than this one.
-                        self.preferred.store((place + 1) % self.nodes.len(), Ordering::Relaxed);
+                        // Only in the first round, so that a line that breaks again and again ends the request.
+                        if round == 0 && !self.is_strict {
+                            begin += why.gained;
+                        }
+                        // The next request begins with another node, because it may have less time than this one. But
+                        // a node is not at fault if it had less time than it was asked to wait.
+                        let is_at_fault = !(why.is_late && left <= request.wait);
+                        self.preferred.store((place + usize::from(is_at_fault)) % self.nodes.len(), Ordering::Relaxed);
                         self.is_preferred_up.store(false, Ordering::Relaxed);
                         let is_final = why.sent && !request.is_repeatable;
                         unreached.push((&*self.nodes[place], why));
@@ -72,7 +78,10 @@ impl Cluster {
                     silence.lasts(silent, &why, self.timeout.saturating_sub(begin.elapsed()));
                 }
             }
-            let is_hopeless = unreached.iter().filter(|(_, why)| !why.sent && !why.is_late).count() == self.nodes.len();
+            let gets_more_time =
+                unreached.iter().any(|(_, why)| why.is_far) && !self.is_far.swap(true, Ordering::Relaxed);
+            let is_hopeless =
+                !gets_more_time && unreached.iter().filter(|(_, why)| why.is_lasting()).count() == self.nodes.len();
             let pause = backoff(round);
             let is_over = (is_hopeless && !self.is_patient) || begin.elapsed() + pause >= self.timeout;
             if !is_over {
@@ -92,8 +101,12 @@ impl Cluster {
         let (node, begin) = (&self.nodes[place], Instant::now());
         let is_up = self.is_preferred_up.load(Ordering::Relaxed) && self.preferred.load(Ordering::Relaxed) == place;
         if !request.is_repeatable && !is_up && self.nodes.len() > 1 {
-            let probe = Request::get(monitoring::LIVE.path(()));
-            if let Err(Failure::Unreached(why)) = self.ask(node, &probe, left).await {
+            let mut probed = self.ask(node, &Request::get(monitoring::LIVE.path(())), left).await;
+            // A proxy may pass on only the paths of the API.
+            if matches!(&probed, Err(Failure::Unreached(why)) if why.remedy.is_some()) {
+                probed = self.ask(node, &Request::get(status::STATUS.path(())), left).await;
+            }
+            if let Err(Failure::Unreached(why)) = probed {
                 return Err(Failure::Unreached(Unreached { sent: false, ..why }));
             }
         }
@@ -118,8 +131,11 @@ impl Cluster {
 
     /// Returns the error for a request that the last node received but did not answer.
     fn unanswered(&self, unreached: &[(&str, Unreached)]) -> Diagnostic {
-        let is_late = unreached.last().is_some_and(|(_, why)| why.is_late);
-        let what = if is_late { "no answer in time" } else { "the connection broke before the answer came" };
+        let what = match unreached.last() {
+            Some((_, why)) if why.is_late => "no answer in time",
+            Some((_, why)) if why.remedy.is_some() => "the answer did not come from a node",
+            _ => "the connection broke before the answer came",
+        };
         let diagnostic = Diagnostic::new(Code::Deadline, what).hint("check if it was done before you repeat it");
         with_causes(diagnostic, unreached).maybe_applied(true)
     }
@@ -163,6 +179,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::client::tests::{DOCUMENT, serve};
 
     #[tokio::test]
     async fn refused_connections_name_every_address_and_exit_with_3() {
@@ -211,13 +228,7 @@ mod tests {
 
     #[tokio::test]
     async fn reads_and_writes_pass_by_the_proxy_of_a_dead_node() {
-        let serve = async |router: axum::Router| {
-            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = listener.local_addr().unwrap().to_string();
-            tokio::spawn(async move { axum::serve(listener, router).await });
-            address
-        };
-        let node = serve(axum::Router::new().fallback(async || "{}")).await;
+        let node = serve(axum::Router::new().fallback(async || DOCUMENT)).await;
         for status in [502, 503, 504].map(|status| axum::http::StatusCode::from_u16(status).unwrap()) {
             let proxy = serve(axum::Router::new().fallback(async move || (status, r#"{"code": "busy"}"#))).await;
             for request in [Request::get("/v1/status"), Request::post("/v1/tasks")] {
@@ -234,7 +245,7 @@ mod tests {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let well = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let nodes = [&silent, &well].map(|node| node.local_addr().unwrap().to_string());
-        let router = axum::Router::new().route("/v1/status", axum::routing::get(async || "{}"));
+        let router = axum::Router::new().route("/v1/status", axum::routing::get(async || DOCUMENT));
         let served = tokio::spawn(async move { axum::serve(well, router).await });
         let cluster = Cluster::new(nodes).timeout(Duration::from_secs(20));
         cluster.get::<Value>("/v1/status").await.unwrap();

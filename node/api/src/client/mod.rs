@@ -4,7 +4,8 @@
 //!
 //! * A request that may have been carried out is sent again only if it is safe to repeat: a read, or a write with a
 //!   once key.
-//! * A node behind a proxy counts as not reached if the proxy answers 502, 503 or 504 in its place.
+//! * A node counts as not reached if a proxy answers in its place (see `proxies`). Redirects are not followed.
+//! * A transfer that makes progress uses up no timeout (see `progress`), except that of [`Cluster::within`].
 //! * If every node refuses the connection, the request fails at once (but see [`Cluster::patient`]). The error names
 //!   every address that was tried, with the reason.
 //! * A request that is safe to repeat leaves a frozen node after seconds, and continues at another one.
@@ -17,8 +18,13 @@ mod download;
 mod exchange;
 mod failover;
 mod local;
+mod meter;
+mod progress;
+mod proxies;
 mod reply;
 mod silence;
+#[cfg(test)]
+mod tests;
 mod trust;
 
 use std::sync::Arc;
@@ -34,6 +40,7 @@ use http_body_util::Full;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use local::LocalNodes;
+pub use progress::RATE_MIN;
 pub use reply::Reply;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -52,9 +59,13 @@ pub struct Cluster {
     /// True if that node has answered the last request.
     is_preferred_up: Arc<AtomicBool>,
     http: Client<Connector, Full<Bytes>>,
+    /// True once a request has failed because connections took too long. Later connections get more time.
+    is_far: Arc<AtomicBool>,
     credentials: Credentials,
     local: Option<Arc<LocalNodes>>,
     timeout: Duration,
+    /// True if the timeout also ends a transfer that makes progress.
+    is_strict: bool,
     is_patient: bool,
     is_stale: bool,
     silence: Option<Silence>,
@@ -81,14 +92,17 @@ impl Cluster {
     /// Creates a client for exactly these addresses: `host:port`, `https://host:port`, or `unix:PATH` for a socket.
     #[must_use]
     pub fn new(nodes: impl IntoIterator<Item = String>) -> Self {
+        let is_far = Arc::default();
         Self {
             nodes: nodes.into_iter().map(|node| bare(&node).to_owned()).collect(),
             preferred: Arc::default(),
             is_preferred_up: Arc::default(),
-            http: client(&Credentials::default()),
+            http: client(&Credentials::default(), &is_far),
+            is_far,
             credentials: Credentials::default(),
             local: None,
             timeout: Duration::from_secs(10),
+            is_strict: false,
             is_patient: false,
             is_stale: false,
             silence: None,
@@ -120,16 +134,21 @@ impl Cluster {
     /// Sends these credentials. If they have an authority, nodes on other machines are asked with HTTPS.
     #[must_use]
     pub fn with(mut self, credentials: Credentials) -> Self {
-        self.http = client(&credentials);
+        self.http = client(&credentials, &self.is_far);
         self.credentials = credentials;
         self
     }
 
-    /// Sets the time after which a request gives up.
+    /// Sets the time after which a request gives up. The time of a transfer that makes progress does not count.
     #[must_use]
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
-        self
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, is_strict: false, ..self }
+    }
+
+    /// Sets the time after which a request gives up, even in the middle of a transfer.
+    #[must_use]
+    pub fn within(self, timeout: Duration) -> Self {
+        Self { timeout, is_strict: true, ..self }
     }
 
     /// Lets requests read the data of a single node, even without a quorum. Requests that change anything are then
@@ -150,7 +169,7 @@ impl Cluster {
     /// see [`Request::waits`].
     #[must_use]
     pub fn waiting(&self, wait: Duration) -> Self {
-        self.clone().timeout(self.timeout.saturating_add(wait))
+        Self { timeout: self.timeout.saturating_add(wait), ..self.clone() }
     }
 
     /// Keeps trying until the timeout, even if every address refuses. For clusters that are expected to come back.
@@ -216,8 +235,8 @@ impl Cluster {
 }
 
 /// Creates the client for the connections with these credentials.
-fn client(credentials: &Credentials) -> Client<Connector, Full<Bytes>> {
-    let connector = Connector::new(credentials.trust().cloned());
+fn client(credentials: &Credentials, is_far: &Arc<AtomicBool>) -> Client<Connector, Full<Bytes>> {
+    let connector = Connector::new(credentials.trust().cloned(), is_far.clone());
     Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(30)).build(connector)
 }
 
@@ -228,14 +247,3 @@ fn bare(node: &str) -> &str {
 
 /// The address at which `tenure node` serves HTTP by default.
 pub const DEFAULT_NODE: &str = "127.0.0.1:7480";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn further_addresses_follow_the_first_ones_and_none_is_asked_twice() {
-        let cluster = Cluster::new(["a:1".to_owned()]).also(["http://b:1/".to_owned(), "a:1".to_owned()]);
-        assert_eq!(cluster.also(["b:1".to_owned()]).nodes(), ["a:1", "b:1"]);
-    }
-}

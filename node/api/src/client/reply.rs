@@ -1,6 +1,7 @@
 //! The answer of a node.
 
 use std::marker::PhantomData;
+use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::request::Raw;
 
-/// An answer with a status below 400.
+/// A successful answer of a node.
 #[derive(Clone, Debug)]
 pub struct Reply<A = Raw> {
     /// The status.
@@ -20,16 +21,25 @@ pub struct Reply<A = Raw> {
     pub body: Bytes,
     /// The address of the node that answered.
     pub node: String,
+    /// The uptime of this machine before the request was sent to that node.
+    asked: Duration,
     answer: PhantomData<fn() -> A>,
 }
 
 impl<A> Reply<A> {
-    pub(super) fn new(status: StatusCode, headers: HeaderMap, body: Bytes, node: String) -> Self {
-        Self { status, headers, body, node, answer: PhantomData }
+    pub(super) fn new(status: StatusCode, headers: HeaderMap, body: Bytes, node: String, asked: Duration) -> Self {
+        Self { status, headers, body, node, asked, answer: PhantomData }
     }
 
     pub(super) fn answering<B>(self) -> Reply<B> {
-        Reply::new(self.status, self.headers, self.body, self.node)
+        Reply::new(self.status, self.headers, self.body, self.node, self.asked)
+    }
+
+    /// Returns the time since the try that got this answer began. A lease counts from then, however long earlier tries
+    /// have taken.
+    #[must_use]
+    pub fn age(&self) -> Duration {
+        platform::uptime().saturating_sub(self.asked)
     }
 
     /// Parses the body as the answer of the endpoint.

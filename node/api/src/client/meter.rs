@@ -1,0 +1,84 @@
+//! A TCP connection that counts the bytes that have crossed it.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+/// The connection.
+pub(super) struct Metered(Arc<Mutex<Counted>>);
+
+/// The counter of a connection. It does not keep the connection open.
+#[derive(Clone, Default)]
+pub(super) struct Meter(Weak<Mutex<Counted>>);
+
+struct Counted {
+    stream: TcpStream,
+    /// Bytes that were read or written.
+    bytes: u64,
+}
+
+impl Meter {
+    /// Returns the bytes that have arrived at either end, or `None` if the connection is closed.
+    pub(super) fn bytes(&self) -> Option<u64> {
+        let counted = self.0.upgrade()?;
+        let counted = counted.lock().ok()?;
+        // The kernel accepts megabytes before it has sent them.
+        Some(counted.bytes.saturating_sub(platform::system().unacknowledged(&counted.stream).unwrap_or(0)))
+    }
+}
+
+impl Metered {
+    pub(super) fn new(stream: TcpStream) -> Self {
+        Self(Arc::new(Mutex::new(Counted { stream, bytes: 0 })))
+    }
+
+    pub(super) fn meter(&self) -> Meter {
+        Meter(Arc::downgrade(&self.0))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Counted> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl AsyncRead for Metered {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let (mut counted, before) = (self.lock(), buffer.filled().len());
+        ready!(Pin::new(&mut counted.stream).poll_read(context, buffer))?;
+        counted.bytes += (buffer.filled().len() - before) as u64;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Metered {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut counted = self.lock();
+        let written = ready!(Pin::new(&mut counted.stream).poll_write_vectored(context, parts))?;
+        counted.bytes += written as u64;
+        Poll::Ready(Ok(written))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.lock().stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.lock().stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,117 @@
+//! The progress of one exchange, which tells a slow line from a frozen node.
+//!
+//! The time limit of an exchange counts from its last progress. Progress is a byte that arrives at either end. A proxy
+//! or a tunnel may accept a large request at once, and pass it on slowly. So for such a request, a sign of life on
+//! another connection counts, too. `_line.py` in the Python package has the same rules.
+//!
+//! # Invariants
+//!
+//! * An exchange gains at most one second for each KiB.
+//! * Signs of life count for at most [`BUFFERED_MAX`] after the last byte.
+
+use std::time::{Duration, Instant};
+
+use axum::http::Extensions;
+use hyper_util::client::legacy::connect::CaptureConnection;
+
+use super::meter::Meter;
+
+/// The progress of one exchange. Its times count from the beginning of the exchange.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The size of the request's body in bytes.
+    size: u64,
+    /// The first and the latest reading of the meter.
+    readings: Option<(u64, u64)>,
+    moved_at: Duration,
+    alive_at: Duration,
+}
+
+impl Progress {
+    pub(super) fn new(size: usize) -> Self {
+        Self { size: size as u64, ..Self::default() }
+    }
+
+    /// Waits until the exchange has made no progress for `limit`. `is_alive` asks the node for a sign of life.
+    pub(super) async fn stalled<F: Future<Output = bool>>(
+        &mut self,
+        limit: Duration,
+        connection: &CaptureConnection,
+        is_alive: impl Fn() -> F,
+    ) {
+        let begin = Instant::now();
+        loop {
+            let left = limit.saturating_add(self.gained()).saturating_sub(begin.elapsed());
+            if left.is_zero() {
+                return;
+            }
+            let next = tokio::time::Instant::now() + left.min(limit / LOOKS).min(LOOK_MAX);
+            if left <= limit / 4 * 3
+                && self.may_be_buffered(begin.elapsed())
+                && tokio::time::timeout(left, is_alive()).await == Ok(true)
+            {
+                self.alive_at = begin.elapsed();
+            }
+            tokio::time::sleep_until(next).await;
+            if let Some(bytes) = reading(connection) {
+                self.note(begin.elapsed(), bytes);
+            }
+        }
+    }
+
+    /// Returns the time that the transfer has taken, and that no time limit counts.
+    pub(super) fn gained(&self) -> Duration {
+        let moved = self.readings.map_or(0, |(first, last)| last.saturating_sub(first));
+        self.moved_at.max(self.alive_at).min(Duration::from_secs(moved.max(self.size) / RATE_MIN))
+    }
+
+    fn note(&mut self, now: Duration, bytes: u64) {
+        let (_, last) = self.readings.get_or_insert((bytes, bytes));
+        if std::mem::replace(last, bytes) != bytes {
+            self.moved_at = now;
+        }
+    }
+
+    /// Returns true if the request may still be in a buffer between this client and the node.
+    fn may_be_buffered(&self, now: Duration) -> bool {
+        now < Duration::from_secs(self.size / BUFFERED_RATE_MIN).min(self.moved_at + BUFFERED_MAX)
+    }
+}
+
+fn reading(connection: &CaptureConnection) -> Option<u64> {
+    let mut extras = Extensions::new();
+    connection.connection_metadata().as_ref()?.get_extras(&mut extras);
+    extras.get::<Meter>()?.bytes()
+}
+
+/// The slowest transfer that counts as progress, in bytes per second. Many transfers may share one line.
+pub const RATE_MIN: u64 = 1024;
+
+/// The slowest line behind a buffer, in bytes per second, and the longest stay in the buffer.
+const BUFFERED_RATE_MIN: u64 = 8 * 1024;
+const BUFFERED_MAX: Duration = Duration::from_secs(60);
+
+/// Number of readings within a time limit, and the longest time between two.
+const LOOKS: u32 = 8;
+const LOOK_MAX: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_gains_its_time_but_a_trickle_does_not() {
+        for (rate, gained) in [(100_000, 100), (100, 9), (0, 0)] {
+            let mut progress = Progress::new(200);
+            (0..=100).for_each(|second| progress.note(Duration::from_secs(second), 5_000_000 + second * rate));
+            assert_eq!(progress.gained().as_secs(), gained, "{rate} bytes per second");
+        }
+    }
+
+    #[test]
+    fn signs_of_life_count_only_for_a_large_request_and_not_for_ever() {
+        assert!(!Progress::new(2_000).may_be_buffered(Duration::ZERO));
+        assert!(Progress::new(8 << 20).may_be_buffered(BUFFERED_MAX / 2));
+        assert!(!Progress::new(8 << 20).may_be_buffered(BUFFERED_MAX));
+    }
+}

@@ -1,0 +1,88 @@
+//! Answers that do not come from a node: redirects, login pages and errors of proxies.
+//!
+//! A status says nothing about its sender. So the client looks for marks that the nodes of all releases send: the schema
+//! of a document, the type of a problem, or the header of a raw value. `_proxies.py` in the Python package does the same.
+
+use axum::http::response::Parts;
+use axum::http::{Method, StatusCode, header};
+
+use super::Request;
+use super::exchange::{Failure, Unreached};
+use crate::cluster::{monitoring, status};
+use crate::diagnostic::{Code, Diagnostic};
+use crate::document::SCHEMA;
+
+/// Returns true if an answer is that of a node, in the encoding in which the node has sent it.
+pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool {
+    let path = request.path.split('?').next().unwrap_or_default();
+    let has = |mark: &str| body.windows(mark.len()).any(|part| part == mark.as_bytes());
+    let kind = text(head, header::CONTENT_TYPE).unwrap_or_default();
+    match head.status.as_u16() {
+        _ if coding(head).is_some() => false,
+        // Only for this route, a node itself answers 503 with plain text.
+        503 if path == monitoring::READY.route.path && has("[-]") => true,
+        400.. => has("\"about:blank#"),
+        300..=303 | 305.. => false,
+        _ if path == monitoring::LIVE.route.path || path == monitoring::READY.route.path => {
+            body == b"ok\n" || body.starts_with(b"[+]")
+        }
+        _ if path == status::BACKUP.route.path => kind.starts_with("application/octet-stream"),
+        // The page, the metrics and answers without a body have no mark.
+        _ if path.split('/').nth(1) != Some("v1") || [Method::HEAD, Method::OPTIONS].contains(&request.method) => true,
+        _ => {
+            RAW_MARKS.iter().any(|name| head.headers.contains_key(*name))
+                || kind.starts_with("text/event-stream")
+                || (body.trim_ascii_start().starts_with(b"{") && has(&format!("\"{SCHEMA}\"")))
+        }
+    }
+}
+
+/// Returns the meaning of an answer that is not from a node.
+pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> Failure {
+    let unreached = |sent| Unreached::new(in_words(head), sent);
+    let refused = |code| {
+        let quote = String::from_utf8_lossy(&body[..body.len().min(QUOTE_MAX)]);
+        Diagnostic::new(code, format!("{node} answered {}: {quote}", head.status.as_u16()))
+    };
+    match head.status.as_u16() {
+        429 => Failure::Later(refused(Code::Busy)),
+        401 | 403 | 407 | 511 => Failure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(false) }),
+        408 | 500.. => {
+            Failure::Unreached(Unreached { is_late: head.status == StatusCode::GATEWAY_TIMEOUT, ..unreached(true) })
+        }
+        // A proxy may also answer like this after it has passed the request on, and lost the node.
+        ..=399 | 404 | 405 => Failure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(true) }),
+        _ => Failure::Final(refused(Code::Internal)),
+    }
+}
+
+/// Describes an answer that is not from a node.
+pub(super) fn in_words(head: &Parts) -> String {
+    let target = text(head, header::LOCATION).filter(|_| head.status.is_redirection());
+    let detail = match (target, coding(head)) {
+        // The query of a login page may hold secrets.
+        (Some(target), _) => format!(", with a redirect to {:.200}", target.split('?').next().unwrap_or_default()),
+        (None, Some(coding)) => format!(", compressed with {coding:.20} in spite of `Accept-Encoding: identity`"),
+        (None, None) if head.status.is_success() => ", with a page of its own".to_owned(),
+        (None, None) => String::new(),
+    };
+    format!("a proxy answered {}{detail}", head.status)
+}
+
+fn coding(head: &Parts) -> Option<&str> {
+    text(head, header::CONTENT_ENCODING).filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("identity"))
+}
+
+fn text(head: &Parts, name: header::HeaderName) -> Option<&str> {
+    head.headers.get(name)?.to_str().ok()
+}
+
+/// The hint for an address at which another server answers.
+pub(super) const REMEDY: &str =
+    "use the HTTP address of a node, or of a proxy that passes requests on; write https://HOST:PORT for HTTPS";
+
+/// The headers that come with the value of a key, and with the output of a task.
+const RAW_MARKS: [&str; 2] = ["x-revision", "x-offset"];
+
+/// Maximum length of a quoted body in bytes.
+const QUOTE_MAX: usize = 200;
