@@ -4,7 +4,6 @@
 //! than most handlers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::is_text;
@@ -13,7 +12,7 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 
-use super::{app, panics, stale, streams};
+use super::{app, panics, stale, streams, time_limit};
 use crate::http::HttpState;
 use crate::http::access::admission::{self, Admission};
 use crate::http::access::{guard, origins};
@@ -34,7 +33,7 @@ impl Entrance {
         let next = |request| app::route(router, request);
         let next = |request| stale::answer(state.node.read_only_since().is_some(), request, next);
         let next = |request| readable(request, next);
-        let next = |request| bounded(request, next);
+        let next = |request| time_limit::bounded(time_limit::REQUEST_MAX, request, next);
         let next = |request| admission::admit(state, admission, request, next);
         let next = |request| origins::share(state, *is_guarded, request, next);
         let next = |request| guard::check(*is_guarded, request, next);
@@ -53,17 +52,6 @@ pub(crate) trait Next: Send {
 impl<F: Future<Output = Response> + Send, N: FnOnce(Request) -> F + Send> Next for N {
     fn run(self, request: Request) -> impl Future<Output = Response> + Send {
         self(request)
-    }
-}
-
-/// Returns an error if the body of a request or its answer takes too long.
-async fn bounded(request: Request, next: impl Next) -> Response {
-    let is_read = request.method().is_safe();
-    match tokio::time::timeout(REQUEST_MAX, next.run(request)).await {
-        Ok(response) => response,
-        Err(_) => Diagnostic::new(Code::Deadline, format!("the request took longer than {REQUEST_MAX:?}"))
-            .maybe_applied(!is_read)
-            .into_response(),
     }
 }
 
@@ -86,6 +74,3 @@ async fn fresh(request: Request, next: impl Next) -> Response {
     response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
 }
-
-/// Time limit of a request. It is longer than every wait that a request can ask for.
-const REQUEST_MAX: Duration = Duration::from_secs(150);

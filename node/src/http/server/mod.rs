@@ -13,3 +13,4 @@ pub(crate) mod routes;
 pub(crate) mod socket;
 pub(crate) mod stale;
 pub(crate) mod streams;
+mod time_limit;

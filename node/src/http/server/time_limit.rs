@@ -1,0 +1,75 @@
+//! The time limit of a request. It counts from the last part of the body, so a slow line does not use it up.
+//!
+//! # Invariants
+//!
+//! * A request gains at most one second for each [`RATE_MIN`] bytes. So a trickle does not keep a connection.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use api::client::RATE_MIN;
+use api::diagnostic::{Code, Diagnostic};
+use api::types::millis;
+use axum::body::{Body, HttpBody as _};
+use axum::extract::Request;
+use axum::response::{IntoResponse as _, Response};
+use futures_util::TryStreamExt as _;
+
+use super::entrance::Next;
+
+/// Returns an error if the body of a request stalls for `limit`, or if its answer takes that long.
+pub(super) async fn bounded(limit: Duration, mut request: Request, next: impl Next) -> Response {
+    let (begin, is_read) = (Instant::now(), request.method().is_safe());
+    let is_large = request.body().size_hint().upper().is_none_or(|size| size > RATE_MIN);
+    let gained_ms = is_large.then(|| measure(request.body_mut(), begin));
+    let mut answer = std::pin::pin!(next.run(request));
+    let mut left = limit;
+    while !left.is_zero() {
+        if let Ok(response) = tokio::time::timeout(left, &mut answer).await {
+            return response;
+        }
+        let gained = Duration::from_millis(gained_ms.as_ref().map_or(0, |gained| gained.load(Ordering::Relaxed)));
+        left = (limit + gained).saturating_sub(begin.elapsed());
+    }
+    Diagnostic::new(Code::Deadline, format!("the request took longer than {limit:?}"))
+        .maybe_applied(!is_read)
+        .into_response()
+}
+
+/// Returns the time in milliseconds that the body has gained. It grows while the body is read.
+fn measure(body: &mut Body, begin: Instant) -> Arc<AtomicU64> {
+    let gained_ms = Arc::new(AtomicU64::new(0));
+    let (shared, mut bytes) = (gained_ms.clone(), 0);
+    *body = Body::from_stream(std::mem::take(body).into_data_stream().inspect_ok(move |part| {
+        bytes += part.len() as u64;
+        shared.store(millis(begin.elapsed().min(Duration::from_secs(bytes / RATE_MIN))), Ordering::Relaxed);
+    }));
+    gained_ms
+}
+
+/// Time limit of a request. It is longer than every wait that a request can ask for.
+pub(super) const REQUEST_MAX: Duration = Duration::from_secs(150);
+
+#[cfg(test)]
+mod tests {
+    use futures_util::StreamExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slow_body_outlasts_the_limit_but_a_trickle_does_not() {
+        let limit = Duration::from_millis(200);
+        for (size, is_read) in [(10_000, true), (1, false)] {
+            let parts = futures_util::stream::iter(0..30).then(move |_| async move {
+                tokio::time::sleep(limit / 10).await;
+                std::io::Result::Ok(vec![0_u8; size])
+            });
+            let read = |request: Request| async move {
+                axum::body::to_bytes(request.into_body(), usize::MAX).await.unwrap().into_response()
+            };
+            let answer = bounded(limit, Request::new(Body::from_stream(parts)), read).await;
+            assert_eq!(answer.status().is_success(), is_read, "parts of {size} bytes");
+        }
+    }
+}
