@@ -7,6 +7,7 @@ mod doctor;
 mod escapes;
 mod lists;
 mod live_views;
+mod networks;
 mod outputs;
 mod refusals;
 

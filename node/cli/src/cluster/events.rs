@@ -17,6 +17,7 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output};
+use crate::shell::retry::reconnecting;
 use crate::shell::signals::{interrupted, unread};
 
 /// Flags of `events`.
@@ -32,7 +33,7 @@ pub struct Args {
 
 pub async fn run(Args { follow, after }: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let mut reader = Reader { cluster, output, after, gap: None };
+    let mut reader = Reader { cluster, output, timeout: frame.timeout, after, gap: None };
     if !follow {
         return reader.list().await.map(|()| Exit::OK);
     }
@@ -46,6 +47,8 @@ pub async fn run(Args { follow, after }: Args, frame: &Frame) -> Result<Exit, Di
 struct Reader<'a> {
     cluster: Cluster,
     output: &'a Output,
+    /// The time without an answer after which `--follow` gives up.
+    timeout: Option<Duration>,
     /// The id of the last event that was printed.
     after: String,
     /// The gap that was noted last.
@@ -56,7 +59,8 @@ impl Reader<'_> {
     /// Reads the next events. Waits for one if there are none yet.
     async fn page(&mut self, wait: Duration) -> Result<ClusterEvents<Document<ClusterEvent>>, Diagnostic> {
         let query = EventsQuery { after: Some(self.after.clone()), wait: Some(wait), ..EventsQuery::default() };
-        let page = self.cluster.poll(events::LIST.rows().request((), &query), wait).await?;
+        let ask = || self.cluster.poll(events::LIST.rows().request((), &query), wait);
+        let page = if wait.is_zero() { ask().await } else { reconnecting(self.timeout, self.output, ask).await }?;
         self.after.clone_from(&page.next);
         if page.missing_up_to.is_some() && page.missing_up_to != self.gap {
             self.gap.clone_from(&page.missing_up_to);
@@ -90,11 +94,7 @@ impl Reader<'_> {
                     Format::Table | Format::Wide => self.output.line(cells(&event).join("  ")),
                 }
             }
-            if wait.is_zero() {
-                // The cluster was there, so it is expected to come back.
-                self.cluster = self.cluster.clone().patient();
-                wait = TURN;
-            }
+            wait = TURN;
         }
     }
 }

@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use std::pin::pin;
 use std::time::Duration;
 
-use api::client::Cluster;
+use api::client::{Cluster, Reply};
 use api::coordination::{rights, sessions};
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{ClaimQuery, ClaimState, NewSession, OpenedSession, millis};
@@ -38,6 +38,7 @@ use crate::shell::signals::is_ignored;
 pub(crate) struct HeldSession {
     cluster: Cluster,
     id: String,
+    label: String,
     ttl: Duration,
     until: watch::Receiver<Nanos>,
     renewals: JoinHandle<()>,
@@ -46,20 +47,48 @@ pub(crate) struct HeldSession {
     watched: Option<Watched>,
 }
 
+/// The use of a session, which decides how it is renewed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Work rests on the session. Once it has expired here it is not continued: another client may have acted on its end.
+    Rights,
+    /// The session lasts until the cluster says that it has ended.
+    Presence,
+}
+
 impl HeldSession {
     /// Opens a session and starts to renew it. Without `ttl`, the session gets the time to live that suits the
     /// cluster.
     pub(crate) async fn open(cluster: &Cluster, ttl: Option<Duration>, label: &str) -> Result<Self, Diagnostic> {
-        let sent = actors::now();
+        Self::start(cluster, ttl, label, Purpose::Rights).await
+    }
+
+    /// Opens a session that only shows that this process is there. It survives a gap of nearly its whole `ttl`.
+    pub(crate) async fn without_rights(cluster: &Cluster, ttl: Duration, label: &str) -> Result<Self, Diagnostic> {
+        Self::start(cluster, Some(ttl), label, Purpose::Presence).await
+    }
+
+    async fn start(
+        cluster: &Cluster,
+        ttl: Option<Duration>,
+        label: &str,
+        purpose: Purpose,
+    ) -> Result<Self, Diagnostic> {
         let ttl_ms = ttl.map(millis);
         let new = NewSession { ttl_ms, label: label.to_owned() };
         // If an answer is lost, the session that this try has opened owns nothing, and expires.
-        let opened = cluster.call(sessions::OPEN, (), &new).await?;
+        let reply = cluster.send(sessions::OPEN.request((), &new)).await?;
+        let opened = reply.answer()?;
         let ttl = Duration::from_millis(opened.ttl_ms);
-        let (told, until) = watch::channel(sent + Duration::from_millis(opened.valid_for_ms));
-        let renewals = tokio::spawn(renew(cluster.clone(), opened.session.clone(), ttl, told));
+        let (told, until) = watch::channel(end_of_lease(&reply, opened.valid_for_ms));
+        let renewals = tokio::spawn(renew(cluster.clone(), opened.session.clone(), ttl, purpose, told));
         let watched = watched(&opened).await;
-        Ok(Self { cluster: cluster.clone(), id: opened.session, ttl, until, renewals, watched })
+        Ok(Self { cluster: cluster.clone(), id: opened.session, label: new.label, ttl, until, renewals, watched })
+    }
+
+    /// Opens another session for rights, with the same settings.
+    pub(super) async fn successor(&self) -> Result<Self, Diagnostic> {
+        Self::open(&self.cluster, Some(self.ttl), &self.label).await
     }
 
     /// Returns the id of the session.
@@ -157,20 +186,25 @@ async fn watched(opened: &OpenedSession) -> Option<Watched> {
     tokio::task::spawn_blocking(move || be_watched(node, session)).await.ok()?.ok()
 }
 
-async fn renew(cluster: Cluster, session: String, ttl: Duration, until: watch::Sender<Nanos>) {
-    let cluster = cluster.timeout(ttl / 3).patient();
-    let mut pause = ttl / 3;
+/// Returns the end of the lease in an answer. The time at a frozen node before that try does not shorten it.
+fn end_of_lease<A>(reply: &Reply<A>, valid_for_ms: u64) -> Nanos {
+    actors::now() + Duration::from_millis(valid_for_ms).saturating_sub(reply.age())
+}
+
+async fn renew(cluster: Cluster, session: String, ttl: Duration, purpose: Purpose, until: watch::Sender<Nanos>) {
+    // The interval and one try at a frozen node take half of the time to live. The longest grace begins after that.
+    let interval = if purpose == Purpose::Rights { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
+    let cluster = cluster.within(ttl / 3).patient();
+    let mut pause = interval;
     loop {
         tokio::time::sleep(pause).await;
-        let sent = actors::now();
-        match cluster.fetch(sessions::RENEW.at(&session)).await {
-            // A session that has expired here is not continued: another client may have acted on its end.
-            Ok(renewed) if *until.borrow() > actors::now() => {
-                let valid = Duration::from_millis(renewed.valid_for_ms.unwrap_or_default());
-                until.send_modify(|until| *until = (*until).max(sent + valid));
+        let reply = cluster.send(sessions::RENEW.at(&session)).await;
+        match reply.and_then(|reply| Ok(end_of_lease(&reply, reply.answer()?.valid_for_ms.unwrap_or_default()))) {
+            Ok(end) if purpose == Purpose::Presence || *until.borrow() > actors::now() => {
+                until.send_modify(|until| *until = (*until).max(end));
             }
             Err(error) if error.code != Code::NoSession => {
-                pause = ttl / 10;
+                pause = PAUSE.min(ttl / 10);
                 continue;
             }
             _ => {
@@ -178,7 +212,7 @@ async fn renew(cluster: Cluster, session: String, ttl: Duration, until: watch::S
                 return std::future::pending().await; // Keeps the channel open. Its value says that the cluster has ended the session.
             }
         }
-        pause = ttl / 3;
+        pause = interval;
     }
 }
 
@@ -276,6 +310,9 @@ const PASSED_ON: [Signal; 7] = [
 
 /// Time that one request for the end of a claim waits at the node.
 const TURN: Duration = Duration::from_secs(20);
+
+/// Time between two renewals of a session without rights.
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Pause before an unanswered request is sent again.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -41,7 +41,7 @@ impl Frame {
         let saved = saved.as_ref().map_or_else(|| Ok(Credentials::default()), SavedContext::credentials)?;
         let cluster = cluster.with(self.credentials.add_to(saved)?).stale(self.is_stale).in_trace();
         Ok(match self.timeout {
-            Some(timeout) => cluster.timeout(timeout),
+            Some(timeout) => cluster.within(timeout),
             None => cluster,
         })
     }

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::Diagnostic;
 
+use crate::shell::output::Output;
+
 /// Repeats a step while its error may pass, at most for `timeout`.
 pub(crate) async fn retrying<T, F>(timeout: Duration, step: impl Fn() -> F) -> Result<T, Diagnostic>
 where
@@ -19,6 +21,38 @@ where
         }
     }
 }
+
+/// Repeats a step of a command that waits or follows, until the cluster answers again or `limit` has passed. Tells the
+/// user once. This is only for a cluster that has answered before, because a wrong address must fail at once.
+pub(crate) async fn reconnecting<T, F>(
+    limit: Option<Duration>,
+    output: &Output,
+    step: impl Fn() -> F,
+) -> Result<T, Diagnostic>
+where
+    F: Future<Output = Result<T, Diagnostic>>,
+{
+    let (begin, mut is_noted) = (Instant::now(), false);
+    let mut failing_since = None;
+    loop {
+        let error = match step().await {
+            Err(error) if error.code.is_retryable() => error,
+            result => return result,
+        };
+        let failing = failing_since.get_or_insert_with(Instant::now).elapsed();
+        if limit.is_some_and(|limit| failing >= limit) {
+            return Err(error);
+        }
+        if begin.elapsed() >= QUIET && !std::mem::replace(&mut is_noted, true) {
+            let cause = error.causes.first().map(|cause| format!(" ({cause})")).unwrap_or_default();
+            output.note(format!("{}{cause}; retrying until a node answers", error.message));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Time without an answer after which the user is told.
+const QUIET: Duration = Duration::from_secs(3);
 
 /// Pause before a step is repeated.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);

@@ -48,7 +48,7 @@ impl Presence {
         {
             return Ok(opened.prefix.clone());
         }
-        let held = retrying(self.timeout, || HeldSession::open(&self.cluster, Some(TTL), self.label)).await?;
+        let held = retrying(self.timeout, || HeldSession::without_rights(&self.cluster, TTL, self.label)).await?;
         let prefix = attached::prefix(held.id());
         *session = Some(Opened { held: Some(held), prefix: prefix.clone() });
         Ok(prefix)
@@ -81,4 +81,6 @@ pub(crate) fn is_given_up(task: &Task) -> bool {
 /// network or sleeps for a moment must not lose the work of its tasks. The price is small: after a lost connection, a
 /// task may run for a minute without a client that prints its result. A node on the same machine notices the end of
 /// the client process at once.
-const TTL: Duration = Duration::from_secs(60);
+///
+/// The time beyond a minute covers the last renewal before a gap, and the first one after it.
+const TTL: Duration = Duration::from_secs(66);

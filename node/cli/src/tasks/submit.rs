@@ -144,9 +144,9 @@ async fn finish(
     frame: &Frame,
 ) -> Result<Exit, Diagnostic> {
     let mut wait_state = task::WaitState { begin: Instant::now(), has_answered: true };
+    let mut key = presence.prefix().await?;
+    let mut recorded = record(cluster, &NewTask { once_key: Some(key.clone()), ..task.clone() }).await?;
     loop {
-        let key = presence.prefix().await?;
-        let recorded = record(cluster, &NewTask { once_key: Some(key.clone()), ..task.clone() }).await?;
         recorded.note.iter().for_each(|note| frame.output.note(note));
         let id = id_of(&recorded)?;
         *open = Some(id);
@@ -160,6 +160,9 @@ async fn finish(
                 "{id} was cancelled, because this program lost contact with the cluster; submitting the task again"
             ));
             presence.was_missed(&key).await;
+            key = wait_state.answered(frame, || presence.prefix()).await?;
+            let again = NewTask { once_key: Some(key.clone()), ..task.clone() };
+            recorded = wait_state.answered(frame, || record(cluster, &again)).await?;
             continue;
         }
         return Ok(if task::print_end(&end, false, &frame.output) { Exit::OK } else { Exit::FAILED });

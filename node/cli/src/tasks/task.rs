@@ -13,8 +13,9 @@ use sdk::handler::exec::Waiting;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
+use crate::shell::retry::reconnecting;
 use crate::shell::times;
-use crate::tasks::{description, history, states};
+use crate::tasks::{cut, description, history, states};
 
 /// Conditions by which operators choose tasks that they change together.
 #[derive(Debug, clap::Args)]
@@ -80,19 +81,40 @@ pub(crate) struct WaitState {
     pub(crate) has_answered: bool,
 }
 
+impl WaitState {
+    /// Repeats a step until the cluster answers, or until `--timeout` has expired.
+    pub(crate) async fn answered<T, F>(&self, frame: &Frame, step: impl Fn() -> F) -> Result<T, Diagnostic>
+    where
+        F: Future<Output = Result<T, Diagnostic>>,
+    {
+        let answer = reconnecting(None, &frame.output, step);
+        let Some(timeout) = frame.timeout else { return answer.await };
+        let left = timeout.saturating_sub(self.begin.elapsed()).saturating_add(LAST_ANSWER);
+        tokio::time::timeout(left, answer).await.unwrap_or_else(|_| {
+            let why = format!("not done within {}: the cluster does not answer", parse::duration_text(timeout));
+            Err(Diagnostic::new(Code::Timeout, why).hint("the task may continue; check it with `tenure task get`"))
+        })
+    }
+}
+
 /// Waits until a task has ended, and returns it.
 pub(crate) async fn end_of(
     id: TaskId,
     wait_state: &mut WaitState,
     frame: &Frame,
 ) -> Result<Document<Task>, Diagnostic> {
-    let cluster = frame.cluster()?;
+    let cluster = frame.cluster()?.timeout(Duration::from_secs(10));
     let _waiting = Waiting::begin();
+    let begin = wait_state.begin;
+    let left = || frame.timeout.map_or(SLICE, |timeout| timeout.saturating_sub(begin.elapsed()).min(SLICE));
+    let ask = |wait| cluster.poll(task::GET.document().request(&id, &TaskQuery { wait: Some(wait) }), wait);
     loop {
-        let left = frame.timeout.map_or(SLICE, |timeout| timeout.saturating_sub(wait_state.begin.elapsed()).min(SLICE));
-        let cluster = cluster.clone().timeout(Duration::from_secs(10));
-        let cluster = if wait_state.has_answered { cluster.patient() } else { cluster };
-        let task = cluster.poll(task::GET.document().request(&id, &TaskQuery { wait: Some(left) }), left).await?;
+        // The first request does not wait, so that a later loss of contact is not taken for a wrong address.
+        let task = if wait_state.has_answered {
+            wait_state.answered(frame, || ask(left())).await?
+        } else {
+            ask(Duration::ZERO).await?
+        };
         wait_state.has_answered = true;
         if task.is_final {
             return Ok(task);
@@ -111,6 +133,7 @@ pub(crate) fn print_end(task: &Document<Task>, is_followed: bool, output: &Outpu
         Format::Name => output.line(&task.id),
         Format::Table | Format::Wide => print_output(task, is_followed, output),
     }
+    cut::check(task, output);
     let is_done = task.state == TaskState::Done;
     if !is_done {
         let Task { id, state, attempts, message, .. } = &**task;
@@ -216,6 +239,7 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
             }
         }
     }
+    cut::check(task, output);
 }
 
 /// Says how many retries are used, how long they wait, and how many workers have died.
@@ -256,6 +280,9 @@ fn streams(task: &Task) -> Option<(Vec<u8>, Vec<u8>)> {
         (task.kind == exec::KIND || task.state == TaskState::Failed).then(|| exec::Report::parse(&bytes)).flatten();
     Some(report.map_or((bytes, Vec::new()), |report| (report.stdout, report.stderr)))
 }
+
+/// Time after `--timeout` in which the last answer may arrive. It is enough to pass by a frozen node.
+const LAST_ANSWER: Duration = Duration::from_secs(6);
 
 /// Time that one request for the end of a task waits at the node.
 const SLICE: Duration = Duration::from_secs(20);

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
+use crate::shell::retry::reconnecting;
 
 /// Flags of `task logs`.
 #[derive(Debug, clap::Args)]
@@ -36,7 +37,7 @@ pub(crate) async fn run(Args { task, follow, attempt }: Args, frame: &Frame) -> 
     let output = &frame.output;
     let known = cluster.fetch(task::GET.at(&task)).await?;
     // The cluster was there, so it is expected to come back.
-    let reader = Reader { cluster: cluster.patient(), output, task, is_following: follow };
+    let reader = Reader { cluster: cluster.patient(), output, task, is_following: follow, timeout: frame.timeout };
     let first = attempt.unwrap_or(known.attempts);
     if !follow {
         return reader.print(first).await;
@@ -61,11 +62,13 @@ struct Reader<'a> {
     output: &'a Output,
     task: TaskId,
     is_following: bool,
+    /// The time without an answer after which `--follow` gives up.
+    timeout: Option<Duration>,
 }
 
 impl Reader<'_> {
     async fn task(&self) -> Result<Task, Diagnostic> {
-        self.cluster.fetch(task::GET.at(&self.task)).await
+        reconnecting(self.timeout, self.output, || self.cluster.fetch(task::GET.at(&self.task))).await
     }
 
     /// Waits until this attempt has begun. Returns false if the task has ended without it.
@@ -81,9 +84,9 @@ impl Reader<'_> {
 
     /// Prints the output of one attempt: all of it if this process follows the task, or else all so far.
     async fn print(&self, number: u32) -> Result<(), Diagnostic> {
-        let Self { ref cluster, output, task, is_following } = *self;
+        let Self { ref cluster, output, task, is_following, .. } = *self;
         let wait = if is_following { TURN } else { Duration::ZERO };
-        let (mut offset, mut is_noted) = (0, false);
+        let (mut offset, mut is_noted, mut has_ended) = (0, false, false);
         loop {
             let attempt = (number > 0).then_some(number);
             let query = LogsQuery { attempt, offset: Some(offset), wait: Some(wait), follow: false };
@@ -96,16 +99,19 @@ impl Reader<'_> {
                         output.note(&error.message);
                     }
                     is_noted = true;
-                    let known = self.task().await?;
                     // The rest of the output is not within reach.
-                    if known.is_final || known.attempts > number {
+                    if has_ended {
                         return Ok(());
                     }
+                    // The attempt may have ended while this process had no contact, so one more try follows.
+                    let known = self.task().await?;
+                    has_ended = known.is_final || known.attempts > number;
                     tokio::time::sleep(LOOK).await;
                     continue;
                 }
                 Err(error) => return Err(error),
             };
+            has_ended = false;
             let begin = reply.header("x-offset").and_then(|begin| begin.parse().ok()).unwrap_or(offset);
             if begin > offset {
                 let missing = begin - offset;

@@ -6,7 +6,7 @@ use api::types::NewClaim;
 use protocol::state::{RightId, RightKind};
 use tokio::time::Instant;
 
-use super::claim::{FOREVER, granted, myself};
+use super::claim::{FOREVER, claimed, myself};
 use crate::coordination::held_session::HeldSession;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -27,7 +27,8 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let session = HeldSession::open(&cluster, None, "barrier").await?;
     let claim = NewClaim { parties: Some(args.parties), value: myself(), ..NewClaim::default() };
     let wait = frame.timeout.unwrap_or(FOREVER);
-    let passed = granted(
+    // It never claims again: the barrier may have opened meanwhile, and this party would count for the next round.
+    let passed = claimed(
         &cluster,
         &session,
         &RightId::new(RightKind::Barrier, args.name.as_str()),

@@ -11,9 +11,36 @@ use tokio::time::Instant;
 
 use super::naming::named;
 use crate::coordination::held_session::HeldSession;
+use crate::shell::output::Output;
+use crate::shell::retry::reconnecting;
 
-/// Claims a right, and waits in line until `end`. If there is no time to wait, the claim does not join the line.
+/// Claims a right, and waits in line until `end`. After a loss of contact, it replaces the session and claims again.
 pub(super) async fn granted(
+    cluster: &Cluster,
+    session: &mut HeldSession,
+    (right, claim): (&RightId, NewClaim),
+    end: Instant,
+    output: &Output,
+) -> Result<Document<Claim>, Diagnostic> {
+    loop {
+        let error = match claimed(cluster, session, right, claim.clone(), end).await {
+            Err(error) if error.maybe_applied || (error.code.is_retryable() && error.code != Code::Busy) => error,
+            result => return result,
+        };
+        // An unanswered claim may be in the line. It ends with its session, so it is safe to claim again or to give up.
+        let last = if error.maybe_applied { end + cluster.call_timeout() } else { end };
+        if Instant::now() >= last {
+            return Err(error.maybe_applied(false));
+        }
+        tokio::time::sleep(PAUSE).await;
+        let left = end.saturating_duration_since(Instant::now());
+        let next = reconnecting(Some(left), output, || session.successor()).await?;
+        std::mem::replace(session, next).close().await;
+    }
+}
+
+/// Claims a right with one session. If there is no time to wait, the claim does not join the line.
+pub(super) async fn claimed(
     cluster: &Cluster,
     session: &HeldSession,
     right: &RightId,

@@ -90,17 +90,7 @@ pub(super) async fn run_under(
     let label = rights::GET.path(&right);
     let (mut session, grace) = under.open(&cluster, &label).await?;
     let end = Instant::now() + wait.min(FOREVER);
-    let mut granted = claim::granted(&cluster, &session, &right, claim.clone(), end).await;
-    // An unanswered claim may be in the line. It ends with its session, so after the session is closed it is safe to
-    // claim again or to give up.
-    while let Some(error) = granted.as_ref().err().filter(|error| error.maybe_applied).cloned() {
-        session.close().await;
-        if Instant::now() >= end + cluster.call_timeout() {
-            return Err(error.maybe_applied(false));
-        }
-        session = under.open(&cluster, &label).await?.0;
-        granted = claim::granted(&cluster, &session, &right, claim.clone(), end).await;
-    }
+    let granted = claim::granted(&cluster, &mut session, (&right, claim), end, &frame.output).await;
     let result = match granted {
         Ok(grant) if grant.state == ClaimState::Settled => {
             frame.output.note("already done: the command was not run");

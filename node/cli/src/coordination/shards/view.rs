@@ -13,6 +13,7 @@ use super::member::TURN;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, or_dash};
+use crate::shell::retry::reconnecting;
 use crate::shell::signals::{interrupted, unread};
 
 /// Prints all sets that have members.
@@ -54,8 +55,6 @@ pub(super) async fn watch(name: &str, frame: &Frame) -> Result<Exit, Diagnostic>
 async fn follow(name: &str, frame: &Frame) -> Result<Infallible, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut set = cluster.call(shards::GET.document(), name, &ShardsQuery::default()).await?;
-    // Nodes that have answered once may come back.
-    let cluster = cluster.patient();
     loop {
         if output.is_json() {
             output.json_line(&set);
@@ -66,7 +65,8 @@ async fn follow(name: &str, frame: &Frame) -> Result<Infallible, Diagnostic> {
         let shown = set.revision;
         let query = ShardsQuery { after: Some(Revision(shown)), wait: Some(TURN) };
         while set.revision == shown {
-            set = cluster.poll(shards::GET.document().request(name, &query), TURN).await?;
+            let ask = || cluster.poll(shards::GET.document().request(name, &query), TURN);
+            set = reconnecting(frame.timeout, output, ask).await?;
         }
     }
 }
