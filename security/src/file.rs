@@ -141,7 +141,7 @@ pub(crate) fn check_private(path: &Path, file: &File) -> Result<(), FileError> {
 fn parse(path: &Path, text: &str) -> Result<Vec<Secret>, FileError> {
     let mut secrets: Vec<Secret> = Vec::new();
     // Editors of Windows write a byte order mark.
-    for (number, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    for (number, line) in text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r')).enumerate() {
         let line = line.split('#').next().unwrap_or_default().trim();
         if line.is_empty() {
             continue;
@@ -262,5 +262,13 @@ mod tests {
         let (folder, _) = file(b"", 0o600);
         let missing = read(&folder.path().join("missing")).unwrap_err();
         assert!(missing.remedy().unwrap().contains("tenure secret new > "), "{missing}");
+    }
+
+    #[test]
+    fn a_comment_ends_with_any_line_end() {
+        for end in ["\n", "\r\n", "\r"] {
+            let found = parse(Path::new("secret"), &["# old", "", "damaged"].join(end));
+            assert!(matches!(found, Err(FileError::Line { line: 3, .. })), "{end:?}");
+        }
     }
 }

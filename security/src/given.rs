@@ -162,6 +162,12 @@ impl Fault {
 pub(crate) fn flaw(error: &Error) -> String {
     let inner = match error {
         Error::InvalidCertificate(CertificateError::BadEncoding) => return "it is damaged".into(),
+        Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext { .. }) => {
+            return "it is signed with a weak or unknown algorithm, such as SHA-1; sign it with SHA-256".into();
+        }
+        Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }) => {
+            return "it or its authority has an unsupported type of key; use RSA, P-256, P-384 or Ed25519".into();
+        }
         Error::InvalidCertificate(CertificateError::Other(other)) => other.0.downcast_ref::<webpki::Error>(),
         _ => None,
     };
@@ -171,6 +177,13 @@ pub(crate) fn flaw(error: &Error) -> String {
         }
         Some(webpki::Error::UnsupportedCertVersion) => {
             "it has version 1 of X.509; issue it with extensions, such as subjectAltName".into()
+        }
+        Some(webpki::Error::UnsupportedCriticalExtension) => {
+            "it has a critical extension that is not checked, such as a policy; issue it without `critical`".into()
+        }
+        Some(webpki::Error::EndEntityUsedAsCa) => "it was issued with a certificate that lacks CA:TRUE".into(),
+        Some(webpki::Error::NameConstraintViolation | webpki::Error::PathLenConstraintViolated) => {
+            "it breaks its authority's constraints on names or on the length of the chain".into()
         }
         _ => format!("it is not valid ({error})"),
     }
@@ -184,7 +197,7 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileErr
     // The buffer never grows, because that would leave copies in memory.
     let mut text = Zeroizing::new(Vec::with_capacity(KEY_FILE_MAX + 1));
     file.take(KEY_FILE_MAX as u64).read_to_end(&mut text).map_err(failed)?;
-    PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
+    PrivateKeyDer::from_pem_slice(without_mark(&text)).map_err(|error| {
         if text.windows(ENCRYPTED.len()).any(|word| word == ENCRYPTED) {
             return unusable(path, "the key is encrypted; `openssl pkey` writes it without its password");
         }
@@ -194,9 +207,16 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileErr
 
 /// Reads all certificates of a PEM file.
 pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    // The file may contain the private key, too.
+    let text = Zeroizing::new(std::fs::read(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?);
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_mark(&text)).collect();
     let all = all.and_then(|all| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) });
     all.map_err(|error| unreadable(path, error, "certificate"))
+}
+
+/// Removes a byte order mark, behind which the PEM reader would overlook the first block.
+fn without_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
 /// Converts an error of the PEM reader. Its own text could show a part of a private key.
@@ -373,5 +393,15 @@ mod tests {
         }
         ours.issue(|params| params.not_after = date(unix_time() - 60));
         assert!(keyring.reload().is_err(), "the one for servers is still of use");
+    }
+
+    #[test]
+    fn no_certificate_is_overlooked_however_an_editor_has_saved_the_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let two = crate::https::pem_block("CERTIFICATE", b"content").repeat(2);
+        for end in ["\n", "\r\n", "\r"] {
+            std::fs::write(file.path(), format!("\u{feff}{}", two.replace('\n', end))).unwrap();
+            assert_eq!(chain(file.path()).unwrap().len(), 2, "{end:?}");
+        }
     }
 }

@@ -18,6 +18,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use crate::clock::utc;
 use crate::common_name::OrCommonName;
 use crate::file::FileError;
 use crate::given::{chain, flaw, private_key, unusable};
@@ -171,12 +172,23 @@ impl PortClient {
 
 /// Puts the flaws of a client's certificate into words, for which the library has only names.
 fn with_remedy(error: io::Error) -> io::Error {
-    match error.get_ref().and_then(|inside| inside.downcast_ref()) {
-        Some(why @ Error::InvalidCertificate(CertificateError::Other(_))) => {
-            io::Error::other(format!("its certificate cannot be used: {}", flaw(why)))
+    let Some(whole @ Error::InvalidCertificate(why)) = error.get_ref().and_then(|inside| inside.downcast_ref()) else {
+        return error;
+    };
+    let words = match why {
+        CertificateError::UnknownIssuer => "it is from none of the authorities for clients".into(),
+        // The library reports a short key in the same way as a wrong one.
+        CertificateError::BadSignature => {
+            "it or its authority has an RSA key of under 2,048 bits, or another key has signed it".into()
         }
-        _ => error,
-    }
+        CertificateError::ExpiredContext { not_after, .. } => format!("it expired at {}", utc(not_after.as_secs())),
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            format!("it is not valid before {}", utc(not_before.as_secs()))
+        }
+        CertificateError::InvalidPurposeContext { .. } => "its extendedKeyUsage lacks clientAuth".into(),
+        _ => flaw(whole),
+    };
+    io::Error::other(format!("its certificate cannot be used: {words}"))
 }
 
 fn roots(path: &Path) -> Result<Arc<RootCertStore>, FileError> {
@@ -192,4 +204,45 @@ fn signing(KeyFiles { certificate, key }: &KeyFiles) -> Result<Arc<CertifiedKey>
             error => unusable(certificate, flaw(&error)),
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    /// The client is OpenSSL, because our library would not use a weak key.
+    #[tokio::test]
+    async fn the_refusal_of_a_certificate_names_its_flaw() {
+        let folder = tempfile::tempdir().unwrap();
+        let openssl = |args: String| {
+            let mut command = Command::new("openssl");
+            command.args(args.split_whitespace()).current_dir(&folder);
+            command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+        };
+        let issue = |name: &str, rest: &str| {
+            let args = format!("req -x509 -nodes -subj /CN={name} -keyout {name}.key -out {name}.pem -newkey {rest}");
+            assert!(openssl(args).wait().unwrap().success(), "{rest}");
+        };
+        issue("ca", "rsa:2048");
+        let [certificate, key] = ["ca.pem", "ca.key"].map(|name| folder.path().join(name));
+        let (clients, own) = (Some(certificate.clone()), Some(KeyFiles { certificate, key }));
+        let server = PortServer::open(PortFiles { own, clients, is_client_optional: false }).unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        for (flawed, words) in [
+            ("rsa:1024", "2,048 bits"),
+            ("ed25519 -sha1", "SHA-1"),
+            ("ed25519 -addext certificatePolicies=critical,2.5.29.32.0", "critical extension"),
+            ("ed25519 -addext extendedKeyUsage=serverAuth", "lacks clientAuth"),
+        ] {
+            issue("ada", &format!("{flawed} -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE"));
+            let mut client = openssl(format!("s_client -cipher ALL@SECLEVEL=0 -cert ada.pem -key ada.key {address}"));
+            let connected = tokio::time::timeout(std::time::Duration::from_secs(60), listener.accept()).await;
+            let refusal = server.accept(None, connected.unwrap().unwrap().0).await.unwrap_err().to_string();
+            client.wait().unwrap();
+            assert!(refusal.contains(words), "{flawed}: {refusal}");
+        }
+    }
 }

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::str::FromStr;
+use std::str::{Chars, FromStr};
 
 /// The passwords of the users, by their names.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -41,6 +41,9 @@ impl FromStr for Users {
         let tokens = tokens(text)?;
         let is_head = |pair: &[Token]| matches!(pair, [Token::Text(name), Token::Mark('{')] if name == "Server");
         let section = &tokens[tokens.windows(2).position(is_head).ok_or("it has no section `Server`")?..];
+        if section[1..].windows(2).any(is_head) {
+            return Err("it has more than one section `Server`");
+        }
         let end = section.iter().position(|token| *token == Token::Mark('}'));
         let user = |option: &[Token]| match option {
             [Token::Text(key), Token::Mark('='), Token::Text(password)] => {
@@ -50,6 +53,14 @@ impl FromStr for Users {
         };
         let section = &section[..end.ok_or("its section `Server` has no end")?];
         let users = Self(section.windows(3).filter_map(user).collect());
+        // Without quotes, a property falls apart into `$`, `{` and its name.
+        let is_bare = |pair: &[Token]| matches!(pair, [Token::Text(text), Token::Mark('{')] if text.ends_with('$'));
+        if users.0.values().any(|password| names_property(password)) || section.windows(2).any(is_bare) {
+            return Err("it has `${...}`, for which Java puts in a system property; write the password itself");
+        }
+        if section[2..].contains(&Token::Mark('{')) {
+            return Err("its section `Server` has no end before the next `{`");
+        }
         // A file from which the last user was removed must count, or that user would stay.
         let is_digest = |token: &Token| matches!(token, Token::Text(module) if module.ends_with("DigestLoginModule"));
         if users.is_empty() && !section.iter().any(is_digest) {
@@ -67,6 +78,17 @@ impl fmt::Debug for Users {
     }
 }
 
+/// Returns true if Java would replace a part of this value. It keeps `${{...}}`, and a `${` without an end.
+fn names_property(mut value: &str) -> bool {
+    while let Some((_, rest)) = value.split_once("${") {
+        if !rest.starts_with('{') {
+            return rest.contains('}');
+        }
+        value = rest.split_once("}}").map_or("", |(_, after)| after);
+    }
+    false
+}
+
 fn tokens(mut text: &str) -> Result<Vec<Token>, &'static str> {
     let mut tokens = Vec::new();
     loop {
@@ -75,7 +97,7 @@ fn tokens(mut text: &str) -> Result<Vec<Token>, &'static str> {
         text = match chars.next() {
             None => return Ok(tokens),
             Some('/') if text.starts_with("/*") => text[2..].split_once("*/").ok_or("a comment has no end")?.1,
-            Some('/' | '#') => text.split_once('\n').map_or("", |(_, rest)| rest),
+            Some('/' | '#') => text.split_once(['\n', '\r']).map_or("", |(_, rest)| rest),
             Some(mark @ ('{' | '}' | ';' | '=')) => {
                 tokens.push(Token::Mark(mark));
                 chars.as_str()
@@ -93,21 +115,37 @@ fn tokens(mut text: &str) -> Result<Vec<Token>, &'static str> {
     }
 }
 
-/// Reads a text up to its closing quote, with the escapes of Java's `StreamTokenizer` that passwords may have.
-fn quoted(chars: &mut impl Iterator<Item = char>, quote: char) -> Option<String> {
+/// Reads a text up to its closing quote, with the escapes of Java's `StreamTokenizer`.
+fn quoted(chars: &mut Chars<'_>, quote: char) -> Option<String> {
     let mut text = String::new();
     loop {
-        text.push(match chars.next().filter(|c| *c != '\n')? {
+        text.push(match chars.next().filter(|c| !matches!(c, '\n' | '\r'))? {
             c if c == quote => return Some(text),
             '\\' => match chars.next()? {
                 'n' => '\n',
                 'r' => '\r',
                 't' => '\t',
+                'a' => '\x07',
+                'b' => '\x08',
+                'v' => '\x0b',
+                'f' => '\x0c',
+                first @ '0'..='7' => octal(first, chars)?,
                 c => c,
             },
             c => c,
         });
     }
+}
+
+/// Reads the rest of an escape from `\0` to `\377`.
+fn octal(first: char, chars: &mut Chars<'_>) -> Option<char> {
+    let mut code = first.to_digit(8)?;
+    for _ in 0..if first <= '3' { 2 } else { 1 } {
+        let Some(digit) = chars.clone().next().and_then(|next| next.to_digit(8)) else { break };
+        code = code * 8 + digit;
+        chars.next();
+    }
+    char::from_u32(code)
 }
 
 #[cfg(test)]
@@ -132,6 +170,18 @@ mod tests {
         let all = ["peer", "old", "gone", "kafka", "solr-1"].map(|user| users.password(user));
         assert_eq!(all, [None, None, None, Some("se\"cr;et//}"), Some("plain")]);
         assert!(!format!("{users:?}").contains("plain"));
+        assert_eq!(file.replace('\n', "\r").parse(), Ok(users));
+    }
+
+    #[test]
+    fn a_password_is_the_one_that_java_reads() {
+        for (written, meant) in
+            [(r"\1011\477\8", "A1'78"), (r"\a\b\f\v", "\x07\x08\x0c\x0b"), ("${{a}}${b", "${{a}}${b")]
+        {
+            let users: Users =
+                format!("Server {{ user_a=\"{written}\"; }}; Client {{ password=\"${{p}}\"; }};").parse().unwrap();
+            assert_eq!(users.password("a"), Some(meant));
+        }
     }
 
     #[test]
@@ -145,6 +195,11 @@ mod tests {
             ("Client { user_a=b; };", "no section"),
             ("Server { user_a=\"b", "closing quote"),
             ("Server { user_a=b", "no end"),
+            ("Server { user_a=b; Client { user_c=d; };", "no end"),
+            ("Server { user_a=b; }; Server { user_a=c; };", "more than one"),
+            ("Server { user_a=\"x${zk.password}\"; };", "system property"),
+            ("Server { user_a=\"${{a}}\\44{b}\"; };", "system property"),
+            ("Server { user_a=${password}; };", "system property"),
             ("Server { com.sun.security.auth.module.Krb5LoginModule required; };", "Kerberos"),
         ] {
             assert!(file.parse::<Users>().unwrap_err().contains(why), "{file}");
@@ -153,7 +208,7 @@ mod tests {
 
     #[test]
     fn any_text_is_read_or_refused() {
-        let pieces = ["Server{", "}", "user_ä=", "\"", "'", "\\", "/", "*", "#", "\n", " ", "x", ";"];
+        let pieces = ["Server{", "}", "user_ä=", "\"", "'", "\\", "/", "*", "#", "\n", " ", "x", ";", "${", "3", "\r"];
         let mut random = SmallRng::seed_from_u64(1);
         for _ in 0..5_000 {
             let count = random.random_range(0..12);

@@ -182,6 +182,15 @@ pub fn text_of_file(bytes: &[u8]) -> Cow<'_, [u8]> {
     text.map_or(Cow::Borrowed(bytes), Cow::Owned)
 }
 
+/// Does the same as [`text_of_file`] for a file of lines. If it has no LF, each CR ends a line, and becomes an LF.
+pub fn lines_of_file(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let text = text_of_file(bytes);
+    if text.contains(&b'\n') {
+        return text;
+    }
+    text.iter().map(|&byte| if byte == b'\r' { b'\n' } else { byte }).collect()
+}
+
 /// Splits a list into its entries. Commas, blanks and line ends separate them, and empty entries are skipped.
 pub fn list(text: &str) -> impl Iterator<Item = &str> {
     let is_between = |c: char| c == ',' || c == '\u{feff}' || c.is_whitespace();
@@ -331,5 +340,13 @@ mod tests {
         let listed = |texts: &[&str]| addresses(texts.iter().map(|text| (*text).to_owned()));
         assert_eq!(listed(&["a:1, b:2,", "c:3"]), ["a:1", "b:2", "c:3"]);
         assert_eq!(listed(&["", "a:1"]), ["", "a:1"]);
+    }
+
+    #[test]
+    fn cr_ends_the_lines_of_a_file_without_lf() {
+        for saved in [&b"#\ra\r"[..], b"\xff\xfe#\0\r\0a\0\r\0"] {
+            assert_eq!(&*lines_of_file(saved), b"#\na\n");
+        }
+        assert_eq!(&*lines_of_file(b"tr -d '\r'\n"), b"tr -d '\r'\n");
     }
 }

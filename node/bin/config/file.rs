@@ -57,7 +57,7 @@ impl File {
         if bytes.len() as u64 > LENGTH_MAX {
             return Err(unreadable(format!("it is longer than {LENGTH_MAX} bytes")));
         }
-        let text = String::from_utf8(parse::text_of_file(&bytes).into_owned()).map_err(|error| {
+        let text = String::from_utf8(parse::lines_of_file(&bytes).into_owned()).map_err(|error| {
             let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
             unreadable(format!("line {line} is not UTF-8 text"))

@@ -303,9 +303,10 @@ fn line(path: &Path) -> io::Result<String> {
     let source: Box<dyn io::Read> =
         if path == Path::new(STDIN) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
     for line in BufReader::new(source.take(TOKEN_MAX)).lines() {
-        let line = line?.trim_start_matches('\u{feff}').trim().to_owned();
-        if !line.is_empty() && !line.starts_with('#') {
-            return Ok(line);
+        let line = line?;
+        let mut parts = line.trim_start_matches('\u{feff}').split('\r').map(str::trim);
+        if let Some(content) = parts.find(|part| !part.is_empty() && !part.starts_with('#')) {
+            return Ok(content.to_owned());
         }
     }
     Err(io::Error::new(ErrorKind::UnexpectedEof, "it is empty"))
@@ -506,5 +507,14 @@ mod tests {
             assert!(!format!("{error:?}").contains("c2VjcmV0"), "{error:?}");
         }
         assert!(!is_worker(&data), "nothing was written");
+    }
+
+    #[test]
+    fn a_comment_before_a_token_ends_with_any_line_end() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for end in ["\n", "\r\n", "\r"] {
+            std::fs::write(file.path(), ["# for workers", "token", ""].join(end)).unwrap();
+            assert_eq!(line(file.path()).unwrap(), "token");
+        }
     }
 }

@@ -157,7 +157,7 @@ def _folder(variable: str, default: str) -> Path:
 
 def _read(path: Path) -> str:
     try:
-        return path.read_text("utf-8")
+        return path.read_text("utf-8-sig")
     except (OSError, ValueError) as error:
         raise _unusable(f"cannot read {path}: {error}", None) from None
 

@@ -107,7 +107,7 @@ class _Connections:
     def follow_authority(self) -> None:
         """Trust the authorities that their file has now. They change when the secret of the cluster is replaced."""
         with suppress(OSError, ValueError):  # The last usable text stays in use.
-            text = self._file.read_text("utf-8") if self._file and self._file.is_file() else ""
+            text = self._file.read_text("utf-8-sig") if self._file and self._file.is_file() else ""
             if text and text != self._authority:
                 self.tls, self._authority = ssl.create_default_context(cadata=text), text
 

@@ -77,7 +77,9 @@ impl Contexts {
             return Err(unusable("other users can read the tokens in it")
                 .hint(format!("run `chmod 600 {}`, and replace the tokens", path.display())));
         }
-        let text = fs::read_to_string(path).map_err(|error| unusable(&error.to_string()))?;
+        let bytes = fs::read(path).map_err(|error| unusable(&error.to_string()))?;
+        let text = String::from_utf8(api::parse::lines_of_file(&bytes).into_owned())
+            .map_err(|_| unusable("it is not UTF-8 text"))?;
         toml::from_str(&text).map_err(|error: toml::de::Error| {
             // The message of the error may contain a value, and so a token.
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();

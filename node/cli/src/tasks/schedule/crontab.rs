@@ -46,6 +46,12 @@ pub(super) fn read(text: &[u8], form: Form) -> Crontab {
     let (mut crontab, mut variables) = (Crontab::default(), BTreeMap::new());
     for (line, text) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let text = text.strip_suffix(b"\r").unwrap_or(text).trim_ascii_start();
+        if hides_lines(text) {
+            crontab
+                .problems
+                .push((line, "it has lines that end with CR, and other lines end with LF; use only LF".to_owned()));
+            continue;
+        }
         if text.is_empty() || text.starts_with(b"#") {
             continue;
         }
@@ -73,6 +79,13 @@ impl Job {
     pub(super) fn zone(&self) -> Option<String> {
         self.variable("CRON_TZ").map(|zone| zone.to_string_lossy().into_owned())
     }
+}
+
+/// Returns true if a job, a variable or a comment follows a CR within a line. Any other CR is a part of its command.
+fn hides_lines(line: &[u8]) -> bool {
+    line.split(|byte| *byte == b'\r').skip(1).map(<[u8]>::trim_ascii_start).any(|rest| {
+        rest.starts_with(b"# ") || variable(rest).is_some() || job(0, rest, Form::User, &BTreeMap::new()).is_ok()
+    })
 }
 
 /// Returns the name and the value of a line such as `PATH = "/bin:/usr/bin"`. A job never begins with a letter.
@@ -215,5 +228,15 @@ CRON_TZ=Europe/Berln
                 assert_eq!(read(&[b"@daily ", &command[..]].concat(), Form::User).jobs[0].command, command);
             }
         }
+    }
+
+    #[test]
+    fn no_job_is_lost_behind_a_cr() {
+        let of_file = |text: &str| read(&parse::lines_of_file(text.as_bytes()), Form::User);
+        assert_eq!(of_file(&CRONTAB.replace('\n', "\r")), of_file(CRONTAB));
+        for mixed in ["# jobs\r@daily a\n", "@daily a\r@daily b\r\n", "A=1\rB=2\n"] {
+            assert!(of_file(mixed).problems[0].1.contains("end with CR"), "{mixed:?}");
+        }
+        assert_eq!(of_file("@daily tr -d '\r'\n").jobs[0].command, b"tr -d '\r'");
     }
 }

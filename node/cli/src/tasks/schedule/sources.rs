@@ -68,7 +68,7 @@ fn files_in(folder: &Path, output: &Output) -> Result<Vec<PathBuf>, Diagnostic> 
 
 fn read_file(file: &Path, is_system: Option<bool>) -> Result<Found, Diagnostic> {
     let bytes = Source::of(None, Some(file), Short::None).map_or(Ok(Vec::new()), Source::read)?;
-    let text = parse::text_of_file(&bytes);
+    let text = parse::lines_of_file(&bytes);
     let whole = std::path::absolute(file).unwrap_or_default();
     let is_of_system =
         whole.ends_with("etc/crontab") || whole.parent().is_some_and(|folder| folder.ends_with("cron.d"));
