@@ -1,6 +1,7 @@
 //! Tests of tasks: their submission, their order, their workers and their output.
 
 mod backlog;
+mod command_ends;
 mod commands;
 mod crontabs;
 mod dates;

@@ -289,6 +289,11 @@ impl Output {
         }
     }
 
+    /// Prints a warning about the printed data on stderr. `--quiet` does not hide it.
+    pub(crate) fn warning(&self, text: &str) {
+        stderr_line(&format!("{}: {}", self.paint_err(Paint::Bad, "warning"), printable(text)));
+    }
+
     /// Prints an error on stderr: as text, or as a problem document (RFC 9457) if the format is JSON.
     pub fn error(&self, diagnostic: &Diagnostic) {
         if self.is_json() {
