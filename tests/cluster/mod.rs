@@ -7,6 +7,7 @@ mod events;
 mod formats;
 mod founding;
 mod growth;
+mod held_tasks;
 mod recover;
 mod service;
 mod snapshots;

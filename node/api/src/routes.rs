@@ -6,7 +6,9 @@ use crate::cluster::{events, history, monitoring, problems, roster, status};
 use crate::coordination::{counters, rights, sessions, shards};
 use crate::endpoint::Route;
 use crate::keys::{folders, kv, tree};
-use crate::tasks::{dead_groups, dead_tasks, description, kinds, limits, schedules, task, workers};
+use crate::tasks::{
+    acknowledgements, dead_groups, dead_tasks, description, held_tasks, kinds, limits, schedules, task, workers,
+};
 
 /// Returns the routes of all endpoints.
 pub fn all() -> impl Iterator<Item = &'static Route> {
@@ -17,8 +19,10 @@ pub fn all() -> impl Iterator<Item = &'static Route> {
 const MODULES: &[&[Route]] = &[
     task::ROUTES,
     description::ROUTES,
+    acknowledgements::ROUTES,
     dead_tasks::ROUTES,
     dead_groups::ROUTES,
+    held_tasks::ROUTES,
     workers::ROUTES,
     schedules::ROUTES,
     limits::ROUTES,

@@ -27,6 +27,7 @@ use protocol::{ClusterId, NodeId};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
+use crate::data::at_most_once::AtMostOnce;
 use crate::data::start_command::starting;
 use crate::data::successor_clock::warn_of_clock;
 
@@ -50,7 +51,8 @@ pub(crate) enum Verb {
     /// Make a new cluster from a backup, when the old one is lost
     ///
     /// Creates the data folder of its first node. Clients lose their sessions, and their locks are free when the time
-    /// to live has passed. Old data folders do not fit the new cluster.
+    /// to live has passed. Old data folders do not fit the new cluster. Waiting tasks that run at most once are held: see
+    /// `tenure task held`.
     Restore(Restore),
 }
 
@@ -125,9 +127,16 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
     };
     store::restore(&args.data, &saved, new, name, actors::unix_ms()).map_err(|error| refusal(&error))?;
     let folder = args.data.display().to_string();
-    let restored =
-        Restored { cluster: name, cluster_id: new.cluster.to_string(), node: new.node.to_string(), folder: &folder };
+    let at_most_once = AtMostOnce::of(saved.state());
+    let restored = Restored {
+        cluster: name,
+        cluster_id: new.cluster.to_string(),
+        node: new.node.to_string(),
+        folder: &folder,
+        at_most_once,
+    };
     Report::new(&args.file, &description, &saved.state().contents(), bytes).print(Some(restored), output);
+    at_most_once.warn(output);
     warn_of_clock(saved.state(), Some(description.unix_ms), output);
     output.note("Next:");
     output.note(format!("  {}", starting(name, &args.data)));
@@ -258,6 +267,7 @@ struct Restored<'a> {
     cluster_id: String,
     node: String,
     folder: &'a str,
+    at_most_once: AtMostOnce,
 }
 
 impl Report {

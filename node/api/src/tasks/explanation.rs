@@ -103,7 +103,7 @@ words! {
         NotHeld = "not-held",
         /// The worker handed the attempt back before it began.
         HandedBack = "handed-back",
-        /// An operator has paused this kind of task.
+        /// An operator has paused this kind of task, or has to release this task after a restore or a recovery.
         Paused = "paused",
         /// All nodes that can run the task are drained.
         Drained = "drained",

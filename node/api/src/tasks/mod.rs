@@ -1,9 +1,11 @@
 //! Tasks: their submission, their rules and their workers.
 
+pub mod acknowledgements;
 pub mod dead_groups;
 pub mod dead_tasks;
 pub mod description;
 pub mod explanation;
+pub mod held_tasks;
 pub mod kinds;
 pub mod limits;
 pub mod progress;

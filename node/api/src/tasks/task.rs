@@ -97,6 +97,8 @@ query! {
         wait: Option<Duration>,
         /// Only tasks that failed for good or were lost, and were not replayed.
         dead: bool,
+        /// Only tasks that wait for an operator after a restore or a recovery.
+        held: bool,
     }
     ignores |query| if query.ended.is_some() { &["after", "before", "limit", "since"] } else { &["wait"] }
 }
@@ -370,6 +372,9 @@ pub struct Task {
     pub state: TaskState,
     /// True if the task has ended, so that its state never changes again.
     pub is_final: bool,
+    /// True if the task waits for an operator, because it may have run before a restore or a recovery.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     /// The number of attempts so far.
     pub attempts: u32,
     /// The once key of the task, if it has one.
@@ -425,7 +430,7 @@ pub struct Task {
     /// The encoding of `output`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_encoding: Option<Encoding>,
-    /// The reason why the task has failed, was cancelled or is lost.
+    /// The reason why the task has failed, was cancelled, is lost or is held.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// The time at which the task ended.

@@ -13,7 +13,7 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::task::{Conditions, get};
-use crate::tasks::task_list::{Filter, list};
+use crate::tasks::task_list::{Filter, Selection, list};
 use crate::tasks::{dead_groups, states};
 
 /// The verbs under `task dead`.
@@ -89,7 +89,7 @@ pub struct Chosen {
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls(Listed { state, kind, since, before, after, limit, by_error }) => {
-            let filter = Filter { state, kind, since, before, after, limit, is_dead: true };
+            let filter = Filter { state, kind, since, before, after, limit, selection: Selection::Dead };
             if by_error { dead_groups::list(filter, frame).await? } else { list(filter, frame).await? }
         }
         Verb::Show { task } => get(task, frame).await?,

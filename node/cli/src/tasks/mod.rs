@@ -2,11 +2,13 @@
 
 mod ages;
 pub mod attached;
+mod cut;
 mod dead_groups;
 pub mod dead_tasks;
 mod description;
 pub mod drain;
 pub mod explain;
+pub mod held_tasks;
 mod history;
 pub mod kind;
 pub mod limit;

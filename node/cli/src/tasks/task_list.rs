@@ -41,9 +41,17 @@ pub struct Filter {
     /// Maximum number of tasks to list
     #[arg(long, default_value_t = LIMIT)]
     pub(crate) limit: u32,
-    /// True for `tenure task dead ls`, which lists only dead tasks
     #[arg(skip)]
-    pub(crate) is_dead: bool,
+    pub(crate) selection: Selection,
+}
+
+/// The tasks that a command lists.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Selection {
+    #[default]
+    All,
+    Dead,
+    Held,
 }
 
 pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
@@ -66,7 +74,11 @@ pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic
     list.end(json!({ "next": next }));
     if let (Some(next), Format::Table | Format::Wide) = (next, output.format()) {
         let cursor = if filter.after.is_some() { "after" } else { "before" };
-        let verb = if filter.is_dead { "dead ls" } else { "ls" };
+        let verb = match filter.selection {
+            Selection::All => "ls",
+            Selection::Dead => "dead ls",
+            Selection::Held => "held ls",
+        };
         output.note(format!("more: tenure task {verb} --{cursor} {next}{}", filter.words()));
     }
     Ok(())
@@ -101,9 +113,10 @@ fn row(task: &Task, now: Now, output: &Output) -> Vec<String> {
 
 impl Filter {
     fn query(&self) -> TasksQuery {
-        let Self { since, before, after, is_dead: dead, .. } = *self;
+        let Self { since, before, after, selection, .. } = *self;
+        let (dead, held) = (selection == Selection::Dead, selection == Selection::Held);
         let (state, kind, newest) = (self.states(TaskState::as_str), self.kind.clone(), before.or(after).is_none());
-        TasksQuery { after, before, newest, state, kind, since, dead, ..TasksQuery::default() }
+        TasksQuery { after, before, newest, state, kind, since, dead, held, ..TasksQuery::default() }
     }
 
     /// Returns the flags that the user has set, for the command that shows the next page.
@@ -148,7 +161,7 @@ mod tests {
             before: None,
             after: None,
             limit: 7,
-            is_dead: false,
+            selection: Selection::All,
         };
         assert_eq!(filter.words(), r" --state running,lost --kind 'it'\''s' --since 1m --limit 7");
         let request = task::LIST.request((), &filter.query());

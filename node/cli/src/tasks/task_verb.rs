@@ -11,7 +11,7 @@ use crate::shell::frame::Frame;
 use crate::shell::signals::unread;
 use crate::tasks::task::{Purge, get, purge, show, wait};
 use crate::tasks::task_list::{Filter, list};
-use crate::tasks::{dead_tasks, task_logs};
+use crate::tasks::{dead_tasks, held_tasks, task_logs};
 
 /// The verbs under `task`.
 #[derive(Debug, clap::Subcommand)]
@@ -59,6 +59,9 @@ pub enum Verb {
     /// List, replay and drop dead tasks: those that failed for good or were lost
     #[command(subcommand)]
     Dead(dead_tasks::Verb),
+    /// List, release and drop at-most-once tasks that may have run before a restore or a recovery
+    #[command(subcommand)]
+    Held(held_tasks::Verb),
 }
 
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
@@ -83,6 +86,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         }
         Verb::Replay(chosen) => dead_tasks::replay(chosen, frame).await?,
         Verb::Purge(conditions) => purge(conditions, frame).await?,
+        Verb::Held(verb) => held_tasks::run(verb, frame).await?,
         Verb::Dead(verb) => return dead_tasks::run(verb, frame).await,
     }
     Ok(Exit::OK)

@@ -16,7 +16,7 @@ use protocol::{ClusterTime, NodeId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::outside;
+use crate::tasks::{held_tasks, outside};
 
 impl Client {
     /// Explains in words why a task is in its present state, and why it had more than one attempt. Without a master,
@@ -42,6 +42,8 @@ pub struct Facts {
     pub(crate) limits: Option<LimitWait>,
     /// The last attempt, if it has lost its grant and may still run.
     pub(crate) stopping: Option<StoppingAttempt>,
+    /// True if the task waits for an operator after a restore or a recovery.
+    pub(crate) is_held: bool,
     /// The kinds of task and the workers for which no attempts start.
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task waits, the outside workers follow.
@@ -83,12 +85,14 @@ impl Facts {
         } else {
             None
         };
-        if matches!(view.state, TaskState::Pending { .. }) {
+        let is_pending = matches!(view.state, TaskState::Pending { .. });
+        let is_held = is_pending && held_tasks::among(client, [task].into()).await?.contains(&task);
+        if is_pending {
             outside::separate(outside::all(client).await?, &mut nodes, &mut pauses);
         }
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
-        Ok(Self { task: view, description, plan, limits, stopping, pauses, nodes, now, names, unled: None })
+        Ok(Self { task: view, description, plan, limits, stopping, is_held, pauses, nodes, now, names, unled: None })
     }
 
     /// Returns the explanation of the task.
@@ -130,7 +134,7 @@ impl Facts {
             }
             TaskState::Lost { .. } => {
                 let text = "its worker was lost, and it must not run twice; it may or may not have run";
-                reasons.push(reason(ReasonCode::Lost, text));
+                reasons.push(reason(ReasonCode::Lost, held_tasks::why_lost(&self.task).unwrap_or_else(|| text.into())));
             }
         }
         reasons
@@ -157,12 +161,17 @@ impl Facts {
     /// Adds the reasons why a task waits.
     fn add_waits(&self, not_before: ClusterTime, reasons: &mut Vec<Reason>) {
         let kind = &self.task.kind;
+        if self.is_held {
+            let (id, held) = (self.task.id, held_tasks::HELD);
+            let text = format!("it is {held}; use `tenure task held release {id}` or `tenure task held drop {id}`");
+            reasons.push(reason(ReasonCode::Paused, text));
+        }
         let is_paused = self.pauses.kinds.get(kind) == Some(&KindPause::Paused);
         if is_paused {
             reasons.push(reason(ReasonCode::Paused, format!("kind {} is paused", kind.escape_debug())));
         }
         let planned = [self.planned(), self.limited()].concat();
-        let may_start = not_before <= self.now && planned.is_empty() && !is_paused;
+        let may_start = not_before <= self.now && planned.is_empty() && !is_paused && !self.is_held;
         // A task whose last attempt is being undone has no time yet. Its plan names the undo task.
         if not_before > self.now && not_before != ClusterTime::NEVER {
             let span = not_before.since(self.now);

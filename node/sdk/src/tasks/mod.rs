@@ -1,8 +1,10 @@
 //! Tasks: their submission, their rules and their workers.
 
+mod acknowledgements;
 pub mod attached;
 pub mod dead_tasks;
 pub mod explanation;
+pub mod held_tasks;
 pub mod limits;
 pub mod outside;
 pub mod pauses;

@@ -147,6 +147,18 @@ pub async fn find(
 async fn find_in_replica(
     client: &Client,
     filter: TaskFilter,
+    range: TaskRange,
+    limit: u32,
+    timeout: Duration,
+) -> Result<Found, Error> {
+    let query = |range, limit| Query::FindTasks { filter: filter.clone(), range, limit };
+    collect_pages(client, query, range, limit, timeout).await
+}
+
+/// Repeats a query for the rest of a range, until `limit` tasks are found or `timeout` has expired.
+pub(super) async fn collect_pages(
+    client: &Client,
+    query: impl Fn(TaskRange, u32) -> Query,
     mut range: TaskRange,
     limit: u32,
     timeout: Duration,
@@ -155,8 +167,7 @@ async fn find_in_replica(
     let mut found = Found::default();
     loop {
         let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
-        let query = Query::FindTasks { filter: filter.clone(), range, limit: left };
-        let (tasks, tenants, next) = match client.read(query).await? {
+        let (tasks, tenants, next) = match client.read(query(range, left)).await? {
             Answer::Found { tasks, tenants, next } => (tasks, tenants, next),
             other => return Err(unexpected(&other)),
         };

@@ -1,10 +1,12 @@
 //! Tasks: their submission, their rules and their workers.
 
+mod acknowledgements;
 mod dead_groups;
 pub(crate) mod dead_tasks;
 pub(crate) mod drains;
 pub(crate) mod ended;
 mod error_pattern;
+mod held_tasks;
 pub(crate) mod kinds;
 pub(crate) mod limits;
 pub(crate) mod pauses;
@@ -26,8 +28,10 @@ pub(super) fn routes(routes: &mut Routes) {
     task_input::routes(routes);
     task_logs::routes(routes);
     withdrawal::routes(routes);
+    acknowledgements::routes(routes);
     dead_tasks::routes(routes);
     dead_groups::routes(routes);
+    held_tasks::routes(routes);
     worker_sessions::routes(routes);
     workers::routes(routes);
     schedules::routes(routes);

@@ -23,7 +23,7 @@ use sdk::error::Error;
 use sdk::handler::{reports, traces};
 use sdk::tasks::explanation::Facts;
 use sdk::tasks::search::{Found, Purge, Purged, Removed};
-use sdk::tasks::{attached, dead_tasks, explanation, search};
+use sdk::tasks::{attached, dead_tasks, explanation, held_tasks, search};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
@@ -125,14 +125,18 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     if is_dead {
         state.answer(client.require(Version::V3)).await?;
     }
-    let Found { mut tasks, mut tenants, next } =
-        state.answer(search::find(&client, filter, range, limit, SEARCH_MAX)).await?;
+    let Found { mut tasks, mut tenants, next } = if query.held {
+        state.answer(held_tasks::find(&client, filter, range, limit, SEARCH_MAX)).await?
+    } else {
+        state.answer(search::find(&client, filter, range, limit, SEARCH_MAX)).await?
+    };
     if is_dead {
         tasks = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;
     }
     let members = state.node.members();
     let tasks = tasks.iter().map(|task| Task { tenant: tenants.remove(&task.id), ..task_answer::task(task, &members) });
     let mut tasks: Vec<Task> = tasks.collect();
+    state.answer(super::held_tasks::mark(&client, &mut tasks)).await?;
     let calendar = state.calendar().await;
     tasks.iter_mut().for_each(|task| add_dates(task, &calendar));
     let running = tasks.iter().filter(|task| task.attempt.is_some()).filter_map(|task| task_id(&task.id).ok());
@@ -177,6 +181,8 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
             add_dates(&mut task, &calendar);
         }
     }
+    // A wait must not fail for this detail.
+    let _ = super::held_tasks::mark(&client, std::slice::from_mut(&mut task)).await;
     if let Some(attempt) = &task.attempt {
         task.progress = reports::progress_of(&state.progress_reader(&headers), vec![id]).await.remove(attempt);
     }

@@ -3,6 +3,7 @@
 use api::types::{Task, TaskEvent, TaskEventKind, encoded};
 use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause, TaskState, TaskView, replayed_task};
 use protocol::{ClusterTime, TaskId};
+use sdk::tasks::held_tasks::why_lost;
 
 use crate::cluster::node_access::{Member, name_of};
 
@@ -46,7 +47,8 @@ pub(crate) fn task(view: &TaskView, members: &[Member]) -> Task {
             task.ended_ms = Some(at.0);
         }
         TaskState::Lost { at } => {
-            task.message = Some("it may or may not have run: its worker was lost, and it must not run twice".into());
+            let usual = "it may or may not have run: its worker was lost, and it must not run twice";
+            task.message = Some(why_lost(view).unwrap_or_else(|| usual.into()));
             task.ended_ms = Some(at.0);
         }
     }

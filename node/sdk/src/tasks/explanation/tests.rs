@@ -48,6 +48,7 @@ fn facts(state: TaskState, nodes: Vec<NodeView>, needs: &[(&str, &str)], history
     let pauses = PauseView::default();
     Facts {
         stopping: None,
+        is_held: false,
         task,
         description: Some(description),
         plan: None,

@@ -78,6 +78,7 @@ function target({ code, subject, task }) {
     case "quota": return ["Keys", "#/keys"];
     case "backlog": case "paused": return ["Kinds", "#/kinds"];
     case "schedule-skips": return ["Schedules", "#/schedules"];
+    case "held-tasks": return ["Held tasks", "#/tasks?state=held"];
     case "dead-tasks": return ["Dead tasks", "#/tasks?state=dead"];
     case "no-host": return ["Actors", `#/actors/${enc(subject)}`];
     case "dead-letters": return ["Dead letters", `#/actors/${enc(subject)}?dead`];

@@ -15,7 +15,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  *   submitted_ms: number, submitted_at?: string, ended_ms?: number, ended_at?: string, not_before_at?: string,
  *   deadline_at?: string, progress?: {fraction: number | null, text: string}, message?: string, output?: string,
  *   output_encoding?: string, replay?: string, replay_of?: string, after?: string[], tenant?: string,
- *   once_key: string | null, options?: TaskOptions,
+ *   once_key: string | null, options?: TaskOptions, is_held?: boolean,
  * }} Task
  * @typedef {{
  *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,
@@ -66,12 +66,17 @@ const summary = (task, now) => h("p", { class: "dim summary" }, "Submitted ", su
   task.replay && [" · replayed as ", taskLink(task.replay)]);
 
 /** @param {Task} task @param {Context["act"]} act */
-function action({ id, kind, state, is_final: isFinal, replay, replay_of: original }, act) {
+function action({ id, kind, state, is_final: isFinal, is_held: isHeld, replay, replay_of: original }, act) {
   if (!may("submitter")) return null;
   const cancel = () => confirm(`Cancel ${id}?`) && act(`${id} is cancelled`, () =>
     change("POST", `/v1/tasks/${enc(id)}/cancel`, { reason: "cancelled on the page" }));
   const again = () => (state !== "lost" || confirm(`Replay ${id}? ${LOST_WARNING}`)) &&
     act(`${id} is replayed`, () => change("POST", "/v1/tasks:replay", { tasks: [id] }));
+  const release = () => confirm(`Release ${id}? If the lost cluster has run it, it runs twice.`) &&
+    act(`${id} is released`, () => change("POST", "/v1/held-tasks:release", { tasks: [id] }));
+  if (isHeld && may("operator")) {
+    return h("div", { class: "row" }, button("Release the task", release), button("Cancel the task", cancel));
+  }
   if (!isFinal) return button("Cancel the task", cancel);
   const isReplayable = ["failed", "lost"].includes(state) || (state === "cancelled" && original);
   return isReplayable && !replay && mayReplay(kind) && button("Replay the task", again);
@@ -125,6 +130,7 @@ function result({ id, kind, output: whole = "", output_encoding: wholeEncoding }
   const [text, encoding] = exit ? [exit.stdout, exit.stdout_encoding] : [whole, wholeEncoding];
   return section("Result",
     text ? block("Result", indented(text.slice(0, TEXT_MAX))) : remark("The result is empty."),
+    exit && !!exit.cut && remark(`The output is cut. \`tenure task get ${id}\` says what is missing.`),
     encoding === "base64" && remark("The result is not text, so it is shown as base64."),
     text.length > TEXT_MAX && remark(`This is the beginning. See all with \`tenure task get ${id} -o json\`.`),
     exit && exit.stderr && h("details", {}, h("summary", {}, "stderr"),

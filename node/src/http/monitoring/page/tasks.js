@@ -35,7 +35,8 @@ export async function tasks(context) {
     h("h1", {}, isDead ? "Dead tasks" : "Tasks"),
     h("div", { class: "row spread" },
       h("div", { class: "row" },
-        filter("", "all"), STATES.map((name) => filter(name)), filter("dead", "dead, by error")),
+        filter("", "all"), STATES.map((name) => filter(name)), filter("dead", "dead, by error"),
+        state === "held" && filter("held")),
       h("form", { class: "row", role: "search", onsubmit: search },
         h("input", { name: "text", value: kind, placeholder: "kind, or id such as t42", "aria-label": "Kind or id" }),
         h("button", {}, "Search"))),
@@ -47,7 +48,7 @@ export async function tasks(context) {
 async function list({ query, now }, state, kind) {
   const before = query.get("before");
   const start = before ? `before=${enc(before)}` : "newest";
-  const filter = state === "dead" ? "&dead" : state && `&state=${enc(stateValue(state))}`;
+  const filter = ["dead", "held"].includes(state) ? `&${state}` : state && `&state=${enc(stateValue(state))}`;
   /** @type {{tasks: Task[], next: string | null}} */
   const page = await read(`/v1/tasks?${start}&limit=${PAGE}${filter}${kind && `&kind=${enc(kind)}`}`);
   const rows = page.tasks.map((task) => [
@@ -61,7 +62,7 @@ async function list({ query, now }, state, kind) {
 /** Returns the progress of a task, its error, or the time of its next attempt. @param {Task} task */
 function about(task) {
   if (task.progress) return progress(task.progress.fraction, task.progress.text);
-  if (task.state !== "pending") return shortened(task.message ?? "", ERROR_MAX) || "–";
+  if (task.state !== "pending" || task.is_held) return shortened(task.message ?? "", ERROR_MAX) || "–";
   const error = shortened(attemptsOf(task).at(-1)?.why ?? "", ERROR_MAX);
   const start = task.not_before_at;
   if (!start || Date.parse(start) < clock()) return error || "–";

@@ -2,6 +2,8 @@
 //! turns under a limit.
 
 mod dates;
+mod doubts;
+mod lineages;
 mod options;
 mod outside;
 mod reports;

@@ -1,0 +1,105 @@
+//! `tenure task held`: lists, releases and drops the tasks that may have run before a restore or a recovery.
+
+use std::collections::BTreeSet;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Endpoint};
+use api::parse;
+use api::tasks::held_tasks;
+use api::types::{DecidedTasks, WantedHeldTasks};
+use protocol::TaskId;
+
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+use crate::tasks::task_list::{Filter, Selection, list};
+
+/// The verbs under `task held`.
+#[derive(Debug, clap::Subcommand)]
+#[non_exhaustive]
+pub enum Verb {
+    /// List the held tasks, oldest first; `-o wide` adds their inputs
+    Ls {
+        /// Only tasks of this kind
+        #[arg(long)]
+        kind: Option<String>,
+        /// Only tasks submitted after this one
+        #[arg(long, value_parser = parse::task, value_name = "TASK")]
+        after: Option<TaskId>,
+        /// Maximum number of tasks to list
+        #[arg(long, default_value_t = 100)]
+        limit: u32,
+    },
+    /// Let held tasks run
+    ///
+    /// A task that the lost cluster has run then runs twice. Start times, limits and dependencies still count.
+    Release(Chosen),
+    /// Cancel held tasks
+    ///
+    /// Tasks that need their results do not run either.
+    Drop(Chosen),
+}
+
+/// The held tasks to release or to drop.
+#[derive(Debug, clap::Args)]
+pub struct Chosen {
+    /// The tasks
+    #[arg(value_parser = parse::task, required_unless_present_any = ["kind", "all"], conflicts_with_all = ["kind", "all"])]
+    tasks: Vec<TaskId>,
+    /// All held tasks of this kind
+    #[arg(long)]
+    kind: Option<String>,
+    /// All held tasks
+    #[arg(long, conflicts_with = "kind")]
+    all: bool,
+}
+
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
+    match verb {
+        Verb::Ls { kind, after, limit } => {
+            let (after, selection) = (Some(after.unwrap_or_default()), Selection::Held);
+            list(Filter { state: Vec::new(), kind, since: None, before: None, after, limit, selection }, frame).await
+        }
+        Verb::Release(chosen) => decide(held_tasks::RELEASE, "released", chosen, frame).await,
+        Verb::Drop(chosen) => decide(held_tasks::DROP, "dropped", chosen, frame).await,
+    }
+}
+
+/// Calls the endpoint until all chosen tasks are `done`. Fails at the end if a named task was not held.
+async fn decide(
+    endpoint: Endpoint<(), Body<WantedHeldTasks>, DecidedTasks>,
+    done: &str,
+    Chosen { tasks, kind, all }: Chosen,
+    frame: &Frame,
+) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let named = BTreeSet::from_iter(tasks);
+    let mut rest = named.iter().map(TaskId::to_string);
+    let (mut request, mut total) = (WantedHeldTasks::default(), DecidedTasks::default());
+    (request.kind, request.all) = (kind, all);
+    loop {
+        request.tasks = rest.by_ref().take(NAMED_MAX).collect();
+        let part = cluster.call(endpoint, (), &request).await.map_err(|error| match total.count {
+            0 => error,
+            count => error.cause(format!("{count} tasks were {done} before this error")),
+        })?;
+        total.count += part.count;
+        request.after = part.next;
+        if request.after.is_none() && rest.len() == 0 {
+            break;
+        }
+        output.status(&format!("{} tasks {done} so far", total.count));
+    }
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(&total),
+        Format::Name => output.line(total.count.to_string()),
+        Format::Table | Format::Wide => output.line(format!("{done} tasks: {}", total.count)),
+    }
+    match (named.len() as u64).saturating_sub(total.count) {
+        0 => Ok(()),
+        others => Err(Diagnostic::new(Code::Conflict, format!("named tasks that were not held: {others}"))
+            .hint("`tenure task get TASK` shows the state of a task")),
+    }
+}
+
+/// Maximum number of tasks that one request names.
+const NAMED_MAX: usize = 1_000;

@@ -1,0 +1,121 @@
+//! Held tasks: those that run at most once, and may have run before a restore or a recovery.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use protocol::TaskId;
+use protocol::state::{
+    Answer, HeldQuery, HeldVerdict, HistoryEvent, Operation, Query, TaskFilter, TaskRange, TaskView,
+};
+use protocol::version::Version;
+
+use crate::client::{Client, ClientInternals as _, unexpected};
+use crate::error::Error;
+use crate::tasks::search::{Found, collect_pages};
+
+impl Client {
+    /// Returns the first held tasks after `after`, oldest first. There are fewer than `limit` only at the end.
+    ///
+    /// A restore or a recovery holds each waiting task that runs at most once, because the lost cluster may have run it.
+    ///
+    /// ```no_run
+    /// # async fn example(client: tenure::Client, has_run: fn(tenure::TaskId) -> bool) -> Result<(), tenure::Error> {
+    /// let held = client.held_tasks(None, u32::MAX).await?;
+    /// let (done, open): (Vec<_>, Vec<_>) = held.iter().map(|task| task.id).partition(|task| has_run(*task));
+    /// client.drop_held_tasks(&done).await?;
+    /// client.release_held_tasks(&open).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    pub async fn held_tasks(&self, after: Option<TaskId>, limit: u32) -> Result<Vec<TaskView>, Error> {
+        let range = TaskRange::After(after.unwrap_or_default());
+        Ok(find(self, TaskFilter::default(), range, limit, Duration::MAX).await?.tasks)
+    }
+
+    /// Lets the [held](Self::held_tasks) ones of these tasks run, and returns their number. They still wait for their start
+    /// times, their limits and other tasks.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]. Some tasks may be released then, and the call can be repeated.
+    pub async fn release_held_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
+        decide(self, HeldVerdict::Release, tasks).await
+    }
+
+    /// Cancels the [held](Self::held_tasks) ones of these tasks, and returns their number.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]. Some tasks may be cancelled then, and the call can be repeated.
+    pub async fn drop_held_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
+        decide(self, HeldVerdict::Drop, tasks).await
+    }
+}
+
+/// Releases or drops the held ones of these tasks. Returns their number.
+pub async fn decide(client: &Client, verdict: HeldVerdict, tasks: &[TaskId]) -> Result<u64, Error> {
+    client.require(Version::V8).await?;
+    let mut decided = 0;
+    for part in tasks.chunks(DECIDED_AT_ONCE) {
+        let mut rest: BTreeSet<TaskId> = part.iter().copied().collect();
+        while !rest.is_empty() {
+            match client.write(Operation::DecideHeld(verdict, rest.clone())).await? {
+                Answer::Purged { count, next } => {
+                    decided += count;
+                    rest.retain(|task| next.is_some_and(|last| *task > last));
+                }
+                other => return Err(unexpected(&other)),
+            }
+        }
+    }
+    Ok(decided)
+}
+
+/// Returns the first held tasks of a range that meet the conditions. Stops early when `timeout` has expired.
+pub async fn find(
+    client: &Client,
+    filter: TaskFilter,
+    range: TaskRange,
+    limit: u32,
+    timeout: Duration,
+) -> Result<Found, Error> {
+    client.require(Version::V8).await?;
+    let query = |range, limit| Query::Held(HeldQuery::Find { filter: filter.clone(), range, limit });
+    collect_pages(client, query, range, limit, timeout).await
+}
+
+/// Returns the held ones of at most 1000 tasks.
+pub async fn among(client: &Client, tasks: BTreeSet<TaskId>) -> Result<BTreeSet<TaskId>, Error> {
+    if tasks.is_empty() || !client.speaks(Version::V8).await? {
+        return Ok(BTreeSet::new());
+    }
+    let query = |range, _| {
+        let is_left = |task: &TaskId| matches!(range, TaskRange::After(last) if *task > last);
+        Query::Held(HeldQuery::Among(tasks.iter().copied().filter(is_left).collect()))
+    };
+    let found = collect_pages(client, query, TaskRange::After(TaskId(0)), u32::MAX, Duration::MAX).await?;
+    Ok(found.tasks.iter().map(|task| task.id).collect())
+}
+
+/// Returns the number of held tasks.
+pub async fn count(client: &Client) -> Result<u64, Error> {
+    if !client.speaks(Version::V8).await? {
+        return Ok(0);
+    }
+    Ok(client.read(Query::Held(HeldQuery::Count(String::new()))).await?.try_into()?)
+}
+
+/// Returns the reason why a lost task cannot run any more, if its plan has ended it after a restore or a recovery.
+pub fn why_lost(task: &TaskView) -> Option<String> {
+    let HistoryEvent::Failed(why) = &task.history.last()?.what else { return None };
+    Some(format!("it may have run before a restore or a recovery, and cannot run any more: {why}"))
+}
+
+/// The state of a held task, in words.
+pub const HELD: &str = "held: it may have run before a restore or a recovery";
+
+/// The number of tasks in one command. A longer step would delay heartbeats.
+const DECIDED_AT_ONCE: usize = 256;

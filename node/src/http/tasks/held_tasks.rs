@@ -1,0 +1,74 @@
+//! Held tasks: their release, their cancellation, and their mark in the answers about tasks.
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Body;
+use api::tasks::held_tasks::{DROP, RELEASE};
+use api::types::{DecidedTasks, Task, TaskState, WantedHeldTasks};
+use axum::http::HeaderMap;
+use protocol::TaskId;
+use protocol::state::{HeldVerdict, Operation, TaskFilter, TaskRange};
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
+use sdk::tasks::held_tasks;
+
+use super::task::{parsed, task_id};
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::body;
+use crate::http::server::body::shapes;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(RELEASE, |state, headers, (), body| decide(HeldVerdict::Release, state, headers, body));
+    routes.add(DROP, |state, headers, (), body| decide(HeldVerdict::Drop, state, headers, body));
+}
+
+async fn decide(
+    verdict: HeldVerdict,
+    state: HttpState,
+    headers: HeaderMap,
+    body: Body<WantedHeldTasks>,
+) -> Answer<DecidedTasks> {
+    // The role counts even if no task is held.
+    admission::allow_write(&Operation::DecideHeld(verdict, [].into()))?;
+    let WantedHeldTasks { tasks, kind, all, after, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)?;
+    let (client, mut answer) = (state.client(&headers), DecidedTasks::default());
+    let tasks: Vec<TaskId> = match (&tasks[..], &kind, all) {
+        ([_, ..], None, false) if after.is_none() => {
+            tasks.iter().map(|task| task_id(task)).collect::<Result<_, _>>()?
+        }
+        ([], Some(_), false) | ([], None, true) => {
+            let range = TaskRange::After(after.as_deref().map(task_id).transpose()?.unwrap_or_default());
+            let filter = TaskFilter { kind, ..TaskFilter::default() };
+            let timeout = SEARCH_MAX.min(client.call_timeout() / 4);
+            let found = state.answer(held_tasks::find(&client, filter, range, FOUND_MAX, timeout)).await?;
+            answer.next = found.next.map(|last| last.to_string());
+            found.tasks.iter().map(|task| task.id).collect()
+        }
+        _ => {
+            let why = "the request needs exactly one of `tasks`, `kind` and `all`, and no `after` with `tasks`";
+            return Err(Diagnostic::new(Code::Usage, why).hint(r#"send for example {"tasks": ["t42"]}"#));
+        }
+    };
+    answer.count = state.answer(held_tasks::decide(&client, verdict, &tasks)).await?;
+    Ok(answer)
+}
+
+/// Marks the held ones of these tasks.
+pub(super) async fn mark(client: &Client, tasks: &mut [Task]) -> Result<(), Error> {
+    let pending = |task: &Task| task_id(&task.id).ok().filter(|_| task.state == TaskState::Pending);
+    let ids = tasks.iter().filter_map(pending).collect();
+    let held = held_tasks::among(client, ids).await?;
+    for task in tasks.iter_mut().filter(|task| pending(task).is_some_and(|id| held.contains(&id))) {
+        (task.is_held, task.message) = (true, Some(held_tasks::HELD.into()));
+    }
+    Ok(())
+}
+
+/// Maximum number of tasks that one request finds.
+const FOUND_MAX: u32 = 1_000;
+
+/// Time limit for the search.
+const SEARCH_MAX: Duration = Duration::from_secs(1);
