@@ -251,6 +251,10 @@ impl Stage {
                 let (at, hours) = (self.host(words.plain[0]), words.plain[1].parse::<i64>().expect("hours"));
                 self.world.hosts[at].wrong_clock = Some((hours * 3_600_000, u64::MAX));
             }
+            "release" => {
+                let tasks = [self.named(words.plain[1])].into();
+                self.call(&words, |_| Work::Write(Operation::DecideHeld(state::HeldVerdict::Release, tasks)));
+            }
             "cancel" => {
                 let task = self.named(words.plain[1]);
                 self.call(&words, |_| Work::Write(Operation::Cancel { task, reason: "no use".into() }));
@@ -413,6 +417,7 @@ impl Stage {
         let name = match &work {
             Work::Write(Operation::Submit(_) | Operation::SubmitPlanned { .. }) => "submit".to_owned(),
             Work::Write(Operation::Report { .. }) => format!("checkpoint of {}", words.plain[1]),
+            Work::Write(Operation::DecideHeld(..)) => format!("release {}", words.plain[1]),
             Work::Write(Operation::Cancel { .. }) => format!("cancel {}", words.plain[1]),
             Work::Write(Operation::Roster(RosterChange::Promote(_))) => format!("promote {}", words.plain[1]),
             Work::Write(Operation::Roster(RosterChange::Demote(_))) => format!("demote {}", words.plain[1]),
@@ -556,6 +561,7 @@ fn result_in_words(result: &Result<Answer, CallError>) -> String {
         Ok(Answer::Written(_)) => "written".into(),
         Ok(Answer::Value { found, .. }) => found.as_ref().map_or("nothing", |_| "a value").into(),
         Ok(Answer::Task(_)) => "done".into(),
+        Ok(Answer::Purged { count, .. }) => format!("{count} changed"),
         Ok(Answer::Registered(_)) => "opened".into(),
         Ok(other) => format!("{other:?}"),
         Err(CallError::Deadline { maybe_applied: true, .. } | CallError::SessionExpired { maybe_applied: true }) => {

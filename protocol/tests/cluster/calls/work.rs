@@ -281,8 +281,10 @@ impl History {
                 let is_stale = *consistency == Consistency::Stale;
                 Kind::Get { key: key.clone(), floor: self.floor(key), is_stale, after: self.frontier }
             }
+            Work::Write(Operation::SetQuota(_)) => Kind::Quota,
+            Work::Write(Operation::Acknowledge(_)) => Kind::Order,
             Work::Write(Operation::Roster(_)) => Kind::Roster,
-            Work::Write(Operation::Report { .. }) => Kind::Order,
+            Work::Write(Operation::Report { .. } | Operation::DecideHeld(..)) => Kind::Order,
             Work::Keep(opening) => Kind::OpenSession { fast_release: opening.about.fast_release },
             Work::Write(Operation::EndSession { .. }) => Kind::EndSession,
             other => panic!("no script says {other:?}"),
@@ -453,8 +455,9 @@ impl History {
                 self.sessions.push(*session);
                 Ok(())
             }
+            (Kind::Order, Answer::Purged { .. }) => Ok(()),
             (Kind::Roster | Kind::Quota | Kind::EndSession | Kind::Order, Answer::Ok) => Ok(()),
-            (Kind::Order, Answer::Submitted(_) | Answer::Written(_)) => Ok(()),
+            (Kind::Order, Answer::Submitted(_) | Answer::Count(_) | Answer::Written(_)) => Ok(()),
             (Kind::Right(asked), answer) => self.claims.judge(asked, answer, oracle, is_read_safe),
             (kind, Answer::Refused(_)) => {
                 self.is_undone(&kind);
