@@ -20,14 +20,15 @@ tests:
         values: "0+100x60"
       - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="+Inf"}'
         values: "0+100x60"
-      - series: 'tenure_backlog_bytes{cluster="photos", instance="a"}'
-        values: "10x60"
-      - series: 'tenure_backlog_limit_bytes{cluster="photos", instance="a"}'
-        values: "100x60"
-      - series: 'tenure_data_bytes{cluster="photos", instance="a"}'
-        values: "10x60"
-      - series: 'tenure_quota_bytes{cluster="photos", instance="a"}'
-        values: "100x60"
+      - series: 'tenure_unchecked{cluster="photos", instance="a"}'
+        values: "0x60"
+      # This node is cut off from the others.
+      - series: 'tenure_has_master{cluster="photos", instance="c"}'
+        values: "0x60"
+      - series: 'tenure_unchecked{cluster="photos", instance="c"}'
+        values: "1x60"
+      - series: 'tenure_problems{cluster="photos", instance="c", code="voter-down", severity="critical"}'
+        values: "2x60"
       - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="done"}'
         values: "0+10x60"
       - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="failed"}'
@@ -66,14 +67,16 @@ tests:
         values: "0+100x60"
       - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="+Inf"}'
         values: "0+100x60"
-      - series: 'tenure_backlog_bytes{cluster="photos", instance="b"}'
-        values: "90x60"
-      - series: 'tenure_backlog_limit_bytes{cluster="photos", instance="b"}'
-        values: "100x60"
-      - series: 'tenure_data_bytes{cluster="photos", instance="b"}'
-        values: "95x60"
-      - series: 'tenure_quota_bytes{cluster="photos", instance="b"}'
-        values: "100x60"
+      - series: 'tenure_has_master{cluster="mail", instance="c"}'
+        values: "1x60"
+      - series: 'tenure_unchecked{cluster="mail", instance="c"}'
+        values: "1x60"
+      - series: 'tenure_problems{cluster="mail", instance="c", code="backlog", severity="warning"}'
+        values: "1x60"
+      - series: 'tenure_problems{cluster="mail", instance="c", code="quota", severity="critical"}'
+        values: "1x60"
+      - series: 'tenure_problems{cluster="mail", instance="c", code="disk", severity="warning"}'
+        values: "1x60"
       - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="done"}'
         values: "0+1x60"
       - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="lost"}'
@@ -112,3 +115,9 @@ tests:
             value: 1
           - labels: '{alertname="TenureMessagesWithoutHost"}'
             value: 2
+          - labels: '{alertname="TenureWorkStopped"}'
+            value: 1
+          - labels: '{alertname="TenureUnchecked"}'
+            value: 1
+          - labels: '{alertname="TenureRunsOut"}'
+            value: 1

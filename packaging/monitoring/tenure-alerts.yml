@@ -45,23 +45,51 @@ groups:
           summary: "one of a hundred fsyncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer"
           description: "Writes wait for the disks of a majority. Give the data folder a disk of its own."
 
-      - alert: TenureBacklogFull
-        expr: max by (cluster) (tenure_backlog_bytes / tenure_backlog_limit_bytes) > 0.8
+      # A node without a master may have old data, and takes the others for dead.
+      - alert: TenureWorkStopped
+        expr: max by (cluster, code) (tenure_problems{severity="critical"} and on (cluster, instance) tenure_has_master == 1)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "work in {{ $labels.cluster }} has stopped, or will stop at the next failure: {{ $labels.code }}"
+          description: "`tenure status` shows the problem and its remedy."
+
+      - alert: TenureUnchecked
+        expr: min by (cluster) (tenure_unchecked) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "no node of {{ $labels.cluster }} completes its checks, so a problem may go unnoticed"
+          description: "`tenure status` names the checks."
+
+      - alert: TenureRunsOut
+        expr: max by (cluster, code) (tenure_problems{code=~"disk|certificate|capacity"})
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "the backlog of {{ $labels.cluster }} is {{ $value | humanizePercentage }} full"
+          summary: "a {{ $labels.code }} of {{ $labels.cluster }} is near its end"
+          description: "`tenure status` names it."
+
+      - alert: TenureBacklogFull
+        expr: max by (cluster) (tenure_problems{code="backlog"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the backlog of {{ $labels.cluster }} is nearly full"
           description: "When it is full, new tasks are refused. Add workers, purge tasks, or set a higher quota."
 
       - alert: TenureQuotaFull
-        expr: max by (cluster) (tenure_data_bytes / tenure_quota_bytes) > 0.9
+        expr: max by (cluster) (tenure_problems{code="quota"})
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "the data of {{ $labels.cluster }} takes {{ $value | humanizePercentage }} of the quota"
-          description: "When it is full, writes that need room are refused. Keep less, or set a higher quota."
+          summary: "the quota of {{ $labels.cluster }}, or a share of it, is nearly full"
+          description: "When it is full, writes that need room are refused. `tenure status` says which data takes it."
 
       - alert: TenureTasksFail
         expr: |

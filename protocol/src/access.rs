@@ -391,6 +391,7 @@ Query::Held(HeldQuery::Find { .. } | HeldQuery::Among(_)) => self.need(Observer,
             | Query::Workers
             | Query::Pauses
             | Query::Room
+| Query::Capacities | Query::BareNodes
             | Query::Calendar
             | Query::Version
             | Query::OutsideWorkers { .. }

@@ -54,8 +54,12 @@ fn disk_percent(folder: &Path) -> Option<u8> {
     let used =
         |free: u64, all: u64| free.saturating_mul(100).checked_div(all).map_or(0, |free| 100 - free.min(100) as u8);
     let percent = used(disk.f_bavail, disk.f_blocks);
-    let is_tight = percent >= FULL_PERCENT && disk.f_bavail.saturating_mul(disk.f_frsize) < AMPLE_BYTES;
+    let is_tight = is_nearly_full(percent, disk.f_bavail.saturating_mul(disk.f_frsize));
     (is_tight || Shortage::of(folder, 0).exists()).then(|| percent.max(used(disk.f_favail, disk.f_files)))
+}
+
+fn is_nearly_full(percent: u8, free_bytes: u64) -> bool {
+    percent >= FULL_PERCENT && free_bytes < AMPLE_BYTES
 }
 
 fn certificate_days(keyring: &Keyring) -> Option<u8> {
@@ -77,3 +81,14 @@ const AMPLE_BYTES: u64 = 5 << 30;
 
 /// The number of days before its end from which on a certificate is reported.
 const NOTICE_DAYS: u8 = 14;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_disk_with_much_room_is_not_nearly_full() {
+        assert!(is_nearly_full(90, (5 << 30) - 1));
+        assert!(!is_nearly_full(89, 1 << 20) && !is_nearly_full(99, 5 << 30));
+    }
+}

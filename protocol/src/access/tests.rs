@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 102] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 104] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -116,6 +116,8 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 102] = [
     ("RequestBody::Read::Summary", Observer, Allowed),
     ("RequestBody::Read::Cancelled", Observer, Allowed),
     ("RequestBody::Read::Room", Observer, Allowed),
+    ("RequestBody::Read::Capacities", Observer, Allowed),
+    ("RequestBody::Read::BareNodes", Observer, Allowed),
     ("RequestBody::Read::Roster", Observer, Allowed),
     ("RequestBody::Read::Right", Observer, Refused),
     ("RequestBody::Read::Waiters", Observer, Refused),

@@ -79,6 +79,7 @@ impl Access {
             | Answer::Count(_)
             | Answer::Summary(_)
             | Answer::Room(_)
+            | Answer::Capacities(_)
             | Answer::Roster(_)
             | Answer::Workers(_)
             // Only clients without a prefix get these.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, Shares, storable};
+use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, storable};
 use super::clients::Admission;
 use super::keys::WriteContext;
 use super::nodes::Run;
@@ -162,15 +162,15 @@ impl State {
 
     fn execute(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         let (room, now) = (self.quota.left(self.bytes()), self.now());
-        let shares = Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes());
+        let share = self.share_of_tasks();
         let room_beside_tasks = self.room_beside_tasks();
-        let marks = Shares::of(self.quota, self.version, self.charge_of_tasks(), self.counters.mark_bytes()).marks;
+        let marks = self.share_of_marks();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match operation {
             Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
                 let submission = operation.submission().unwrap_or(Submission::NONE);
                 self.pauses.check_submission(submission.tasks, &self.tasks)?;
-                self.tasks.submit(submission, room, shares.tasks, step).map(Answer::Submitted)
+                self.tasks.submit(submission, room, share, step).map(Answer::Submitted)
             }
             // The leader tells the date and lists the ticks itself. These requests were sent before the version rose.
             Operation::SetDate(_) if self.version >= Version::V4 => Ok(Answer::Ok),
@@ -180,7 +180,7 @@ impl State {
             Operation::Schedule(operation) => {
                 Schedules::check_clock(operation, now.date)?;
                 let (tasks, pauses) = (&mut self.tasks, &self.pauses);
-                let submitter = &mut Submitter { tasks, pauses, room, share: shares.tasks, step };
+                let submitter = &mut Submitter { tasks, pauses, room, share, step };
                 self.schedules.execute(operation, submitter)
             }
             Operation::SetDate(date) => {

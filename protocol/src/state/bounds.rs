@@ -17,7 +17,8 @@ pub use super::actors::bounds::{
     MAX_TIMER_DELAY, MAX_TIMERS, MAX_TRIES, MAX_TURN_BYTES, MAX_TURN_EFFECTS,
 };
 use crate::state::{
-    Delivery, MAX_TICKS, Offer, Operation, Query, Refused, ScheduleOperation, TaskSpec, TaskStage, TreeOperation,
+    Capacity, Delivery, MAX_TICKS, Offer, Operation, Query, Refused, Resource, ScheduleOperation, TaskSpec, TaskStage,
+    TreeOperation,
 };
 use crate::text::{MAX_REFUSAL, abridged};
 use crate::types::Revision;
@@ -326,6 +327,10 @@ impl Share {
         bytes <= self.limit.saturating_sub(self.taken)
     }
 
+    pub(super) fn capacity(self, resource: Resource) -> Capacity {
+        resource.at(self.taken, self.limit)
+    }
+
     /// Returns the share after so many bytes were added.
     pub(super) fn with(self, bytes: u64) -> Self {
         Self { taken: self.taken.saturating_add(bytes), ..self }
@@ -559,6 +564,8 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::Summary
         | Query::Cancelled
         | Query::Room
+        | Query::Capacities
+        | Query::BareNodes
         | Query::Freeze { .. }
         | Query::FrozenChunk { .. }
         | Query::Workers

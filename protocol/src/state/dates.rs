@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::bounds::Shares;
 use super::calendar::Now;
 use super::tasks::schedules::Submitter;
 use super::{Answer, ClusterChange, DueDates, NextDate, State, Step, TokenHash};
@@ -65,7 +64,7 @@ impl State {
     /// Decides about dates of schedules. Returns the number of schedules that could not go on.
     pub(super) fn tick(&mut self, due: &[DueDates], changes: &mut Vec<ClusterChange>) -> u64 {
         let room = self.quota.left(self.bytes());
-        let share = Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks;
+        let share = self.share_of_tasks();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let submitter = &mut Submitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, step };
         self.schedules.decide(due, &self.calendar, submitter)

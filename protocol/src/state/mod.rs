@@ -76,6 +76,7 @@ pub use rights::{
 };
 pub use roster::{MAX_EXCLUDED, MAX_VOTERS, Roster};
 pub use stats::StateStats;
+pub use stats::capacity::{Capacity, Resource};
 pub use succession::InDoubt;
 pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
@@ -217,6 +218,8 @@ impl State {
             Query::Cancelled => Answer::Count(self.tasks.cancelled()),
             Query::FindTasks { filter, range, limit } => self.tasks.find(filter, *range, *limit),
             Query::Describe { tasks, with_input } => self.tasks.describe(tasks, *with_input),
+            Query::Capacities => Answer::Capacities(self.capacities()),
+            Query::BareNodes => Answer::Nodes(self.bare_node_views()),
             Query::Room => Answer::Room(self.room()),
             Query::Right { right, after } => Answer::Right(Box::new(self.rights.view(right, *after))),
             Query::Waiters(right) => Answer::Waiters(self.rights.waiters(right)),
@@ -380,6 +383,14 @@ impl State {
     /// Returns the size of all data as it counts against keys, rights, counters and actors, in bytes.
     fn charged_bytes(&self) -> u64 {
         self.charge_of_tasks() + self.bytes_beside_tasks()
+    }
+
+    fn share_of_tasks(&self) -> bounds::Share {
+        bounds::Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks
+    }
+
+    fn share_of_marks(&self) -> bounds::Share {
+        bounds::Shares::of(self.quota, self.version, self.charge_of_tasks(), self.counters.mark_bytes()).marks
     }
 
     fn charge_of_tasks(&self) -> u64 {

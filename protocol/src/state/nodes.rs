@@ -15,7 +15,7 @@ use super::bounds::{MAX_NODES, MAX_OFFERED, MAX_OFFERED_OUTSIDE, MAX_OUTSIDE, ch
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::sessions::{Session, Sessions};
-use crate::state::{NodeSession, NodeView, Offer, Outside, Refused};
+use crate::state::{Capacity, NodeSession, NodeView, Offer, Outside, Refused, Resource};
 use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};
 
 /// The live node sessions.
@@ -72,6 +72,17 @@ impl Nodes {
             return Err(Refused::Quota(format!("the cluster is full: {words} {} KiB together", most_offered >> 10)));
         }
         Ok(())
+    }
+
+    /// Returns the bounds of [`Self::check`].
+    pub(super) fn capacities(&self) -> [Capacity; 4] {
+        [
+            (Resource::Nodes, self.of_nodes.count, MAX_NODES),
+            (Resource::NodeOffers, self.of_nodes.offered, MAX_OFFERED),
+            (Resource::Workers, self.of_outside.count, MAX_OUTSIDE),
+            (Resource::WorkerOffers, self.of_outside.offered, MAX_OFFERED_OUTSIDE),
+        ]
+        .map(|(resource, taken, limit)| resource.at(taken as u64, limit as u64))
     }
 
     /// Opens a session for a process that has none. The revision becomes the session's id.

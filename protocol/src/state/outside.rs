@@ -126,12 +126,12 @@ impl State {
 
     /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its outside workers.
     pub(super) fn node_views(&self) -> Vec<NodeView> {
-        let all = || self.nodes.sessions().iter();
-        let view = |(id, session): (SessionId, &Session<Run>)| session.view(id, self.tasks.held_by(id));
-        let mut nodes: Vec<NodeView> = all().filter(|(_, one)| one.holder.outside.is_none()).map(view).collect();
+        let mut nodes = self.bare_node_views();
         // The answer must fit into a message, so the kinds of very many different workers are left out.
         let mut room = MAX_OFFERED.saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
-        for (id, Session { holder: run, .. }) in all().filter(|(_, one)| one.holder.outside.is_some()) {
+        for (id, Session { holder: run, .. }) in
+            self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
+        {
             let Some(node) = nodes.iter_mut().find(|node| node.node == run.location()) else { continue };
             node.assigned = node.assigned.saturating_add(self.tasks.held_by(id));
             if !self.pauses.is_drained(run.node) {
@@ -147,6 +147,12 @@ impl State {
             }
         }
         nodes
+    }
+
+    /// Returns the nodes with only their own offers and attempts.
+    pub(super) fn bare_node_views(&self) -> Vec<NodeView> {
+        let nodes = self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_none());
+        nodes.map(|(id, session)| session.view(id, self.tasks.held_by(id))).collect()
     }
 
     /// Returns at most `limit` outside workers with greater ids than `after`.

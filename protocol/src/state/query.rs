@@ -243,6 +243,11 @@ pub enum Query {
     },
     /// The tasks that wait for an operator after a restoration or a recovery. Since [`Version::V8`].
     Held(HeldQuery),
+    /// The bounds at which work is refused. Answered with [`Answer::Capacities`]. Since [`Version::V8`].
+    Capacities,
+    /// The nodes without the slots, kinds and attempts of their outside workers. Answered with [`Answer::Nodes`]. Since
+    /// [`Version::V8`].
+    BareNodes,
 }
 
 impl Query {

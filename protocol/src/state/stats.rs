@@ -2,6 +2,8 @@
 //!
 //! Reading them takes the same time and memory, however many tasks, kinds and limits there are.
 
+pub(super) mod capacity;
+
 use super::{ActorKindView, KindView, LimitView, Room, SetLine, SetPurpose, SetRange, State, Summary};
 use crate::types::{ClusterTime, TaskId};
 

@@ -70,20 +70,28 @@ words! {
         Disk = "disk",
         /// The certificate of a node expires within 14 days, or is not valid. The subject is the node.
         Certificate = "certificate",
-        /// The data takes 90 % of the quota.
+        /// The data takes 90 % of the quota, or one sort of data takes 90 % of its share.
         Quota = "quota",
         /// Unfinished tasks take 80 % of their limit.
         Backlog = "backlog",
+        /// Sessions, nodes, workers or stored replies take 90 % of a fixed limit.
+        Capacity = "capacity",
         /// Tasks wait, and no worker can run them. The subject is their kind.
         NoWorker = "no-worker",
         /// Tasks wait, because their kind is paused. The subject is the kind.
         Paused = "paused",
+        /// A kind accepts no new tasks. The subject is the kind.
+        Draining = "draining",
         /// A schedule has skipped its last run, or a run within the last hour. The subject is the schedule.
         ScheduleSkips = "schedule-skips",
         /// Tasks have failed for good or were lost, and were not replayed.
         DeadTasks = "dead-tasks",
-        /// Messages wait, and no node hosts their actors. The subject is the kind of actor.
+        /// Tasks wait for an operator, because they may have run before a restore or a recovery.
+        HeldTasks = "held-tasks",
+        /// Messages wait, and no node hosts their actors. The subject is the kind of actor, or the singleton.
         NoHost = "no-host",
+        /// A mailbox refuses messages. The subject is the kind of actor, or the singleton.
+        MailboxFull = "mailbox-full",
         /// Messages of actors have failed, and were set aside. The subject is the kind of actor.
         DeadLetters = "dead-letters",
     }

@@ -30,11 +30,16 @@ pub(super) fn lines(found: &ClusterProblems, output: &Output) -> Vec<String> {
     lines
 }
 
-/// Returns one line for each of the `max` most urgent problems, and one for the number of the others.
+/// Returns one line for each of the `max` most urgent problems, one for the number of the others, and one for the
+/// checks that were not completed.
 pub(super) fn summary(found: &ClusterProblems, max: usize, output: &Output) -> Vec<String> {
     let mut lines: Vec<String> = shown(found).take(max).map(|problem| headline(problem, output)).collect();
     let more = found.omitted.saturating_add(shown(found).skip(max).count() as u64);
     lines.extend((more > 0).then(|| output.paint(Paint::Dim, &format!("and {more} more: see `tenure status`"))));
+    if let [first, others @ ..] = &found.unchecked[..] {
+        let more = if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
+        lines.push(format!("{}  {first}{more}", output.paint(Paint::Odd, "unchecked")));
+    }
     lines
 }
 
@@ -69,5 +74,7 @@ mod tests {
         let output = Output::new(Format::Table, Color::Never, true, false);
         assert_eq!(summary(&found, 1, &output), ["critical   disk", "and 5 more: see `tenure status`"]);
         assert!(lines(&ClusterProblems::default(), &output).is_empty());
+        let blind = ClusterProblems { unchecked: vec!["quota: late".into(); 3], ..ClusterProblems::default() };
+        assert_eq!(summary(&blind, 1, &output), ["unchecked  quota: late, and 2 more"]);
     }
 }

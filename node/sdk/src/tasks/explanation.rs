@@ -70,7 +70,6 @@ impl Facts {
 
     async fn read_from(client: &Client, task: TaskId) -> Result<Self, Error> {
         let view = client.wait(task, Duration::ZERO).await?;
-        let mut nodes = client.nodes().await?;
         let (description, plan, limits, mut pauses) = match client.require(Version::V3).await {
             Ok(()) => {
                 let description = client.describe(&[task]).await?.pop().flatten();
@@ -87,9 +86,7 @@ impl Facts {
         };
         let is_pending = matches!(view.state, TaskState::Pending { .. });
         let is_held = is_pending && held_tasks::among(client, [task].into()).await?.contains(&task);
-        if is_pending {
-            outside::separate(outside::all(client).await?, &mut nodes, &mut pauses);
-        }
+        let nodes = if is_pending { outside::beside_nodes(client, &mut pauses).await? } else { client.nodes().await? };
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
         Ok(Self { task: view, description, plan, limits, stopping, is_held, pauses, nodes, now, names, unled: None })

@@ -28,24 +28,36 @@ pub async fn all(client: &Client) -> Result<Vec<OutsideView>, Error> {
 
 /// Returns the offers of the nodes and outside workers that take tasks: they have slots, and are not drained.
 pub async fn open_offers(client: &Client) -> Result<Vec<Offer>, Error> {
-    let (mut workers, mut pauses) = (client.nodes().await?, client.pauses().await?);
-    separate(all(client).await?, &mut workers, &mut pauses);
+    let mut pauses = client.pauses().await?;
+    let workers = beside_nodes(client, &mut pauses).await?;
     let open = workers.into_iter().filter(|worker| worker.offer.slots > 0 && !pauses.workers.contains(&worker.node));
     Ok(open.map(|worker| worker.offer).collect())
 }
 
-/// Lists the outside workers beside the nodes, whose views include them.
-pub(super) fn separate(workers: Vec<OutsideView>, nodes: &mut Vec<NodeView>, pauses: &mut PauseView) {
-    for OutsideView { worker, outside, is_drained } in workers {
+/// Returns the nodes and then the outside workers, each with its own offer. Adds the drained workers to `pauses`.
+pub(super) async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec<NodeView>, Error> {
+    let workers = all(client).await?;
+    let mut nodes = if client.speaks(Version::V8).await? {
+        client.read(Query::BareNodes).await?.try_into()?
+    } else {
+        without(client.nodes().await?, &workers, pauses)
+    };
+    pauses.workers.extend(workers.iter().filter(|view| view.is_drained).map(|view| view.worker.node));
+    nodes.extend(workers.into_iter().map(|view| view.worker));
+    Ok(nodes)
+}
+
+/// Takes the outside workers out of the views of their nodes. A node also loses a kind that both have.
+fn without(mut nodes: Vec<NodeView>, workers: &[OutsideView], pauses: &PauseView) -> Vec<NodeView> {
+    for OutsideView { worker, outside, .. } in workers {
         if let Some(node) = nodes.iter_mut().find(|node| node.node == outside.via) {
             let slots = if pauses.workers.contains(&worker.node) { 0 } else { worker.offer.slots };
             node.offer.slots = node.offer.slots.saturating_sub(slots);
             node.assigned = node.assigned.saturating_sub(worker.assigned);
             node.offer.kinds.retain(|kind| !worker.offer.kinds.contains(kind));
         }
-        pauses.workers.extend(is_drained.then_some(worker.node));
-        nodes.push(worker);
     }
+    nodes
 }
 
 /// Returns the number of attempts of a node or of an outside worker.

@@ -91,7 +91,7 @@ impl Record {
     }
 
     /// Records the master that works now, if there is one.
-    fn note(&self, now: Instant, master: Option<(NodeId, Epoch)>) {
+    pub(crate) fn note(&self, now: Instant, master: Option<(NodeId, Epoch)>) {
         let mut terms = self.terms();
         if let Some(last) = terms.back_mut().filter(|last| !last.has_ended) {
             if master == Some((last.master, last.epoch)) {

@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use api::cluster::monitoring;
+use api::types::ClusterProblems;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use protocol::effects::Part;
@@ -17,10 +18,10 @@ use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::{LimitView, Room, StateStats};
 use sdk::error::Error;
 
-use super::actor_metrics;
 use super::catalog::Metric;
 use super::exposition::Page;
 use super::recorder::Recorder;
+use super::{actor_metrics, problems};
 use crate::cluster::node_access::{Member, Presence};
 use crate::http::HttpState;
 use crate::http::access::admission;
@@ -37,11 +38,11 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(monitoring::METRICS, show);
 }
 
-async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer {
+async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     let mut page = Page::new(RECORDER.render());
     let (status, stats) = tokio::join!(state.node.status(), state.node.stats());
-    if let Some(status) = status {
-        add_status(&mut page, &status);
+    if let Some(status) = &status {
+        add_status(&mut page, status);
     }
     add_members(&mut page, &state.node.members());
     if let Some(Stats { state: stats, tasks }) = stats {
@@ -51,6 +52,11 @@ async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer {
         add_room(&mut page, &stats.room);
         add_limits(&mut page, &stats.limits);
         actor_metrics::add(&mut page, &stats);
+    }
+    // Thousands of nodes without the log would all ask the few that have it.
+    if let Some(status) = status.filter(|status| status.part != Part::Outside) {
+        let client = state.client(&headers).stale();
+        add_problems(&mut page, &problems::for_metrics(&state, &status, &client).await);
     }
     Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response())
 }
@@ -94,6 +100,16 @@ fn add_status(page: &mut Page, status: &Status) {
     page.gauge("tenure_snapshot_index", status.snapshot);
     page.gauge("tenure_revision", status.revision);
     page.gauge("tenure_voters", status.voters.len() as u64);
+}
+
+fn add_problems(page: &mut Page, found: &ClusterProblems) {
+    if page.begin("tenure_problems") {
+        for alike in found.problems.chunk_by(|one, next| one.code == next.code && one.severity == next.severity) {
+            let labels = [("code", alike[0].code.as_str()), ("severity", alike[0].severity.as_str())];
+            page.sample("tenure_problems", &labels, alike.len());
+        }
+    }
+    page.gauge("tenure_unchecked", found.unchecked.len() as u64);
 }
 
 fn add_members(page: &mut Page, members: &[Member]) {

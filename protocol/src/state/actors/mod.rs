@@ -37,7 +37,7 @@ pub use self::query::*;
 pub(super) use self::records::Actors;
 use self::records::{Content, Letter, weight};
 use super::bounds::{MAX_KEEP, check_key, check_size, full};
-use super::{Answer, ClusterChange, Refused, SetId, State, Step};
+use super::{Answer, Capacity, ClusterChange, Refused, Resource, SetId, State, Step};
 use crate::mutants::{Bug, is_on};
 use crate::types::MessageId;
 
@@ -113,6 +113,12 @@ impl State {
                  keep once keys for a shorter time, or set a higher quota"
             )),
         })
+    }
+
+    /// Returns the bound of [`Self::check_room_for_messages`].
+    pub(super) fn capacity_for_messages(&self) -> Capacity {
+        let taken = self.actors.transient_bytes();
+        Resource::Messages.at(taken, taken.midpoint(self.room_beside_tasks()))
     }
 
     /// Returns the bytes that hosts may add. They may exceed the quota by an eighth, so that a full cluster still

@@ -16,7 +16,7 @@ use super::mailbox::stamp;
 use super::records::{Actors, Content, Letter, Mailbox, Phase, Reply, Timer, weight};
 use super::{ActorFailure, ActorId, ActorState, HostReport, HostWork, StateChange, TurnEffect, TurnResult, Turns};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{Shares, check_size, full};
+use crate::state::bounds::{check_size, full};
 use crate::state::{ClusterChange, Refused, SetId, SetPurpose, State, Step, Submission, TaskSpec};
 use crate::types::{Fence, MessageId, SessionId};
 
@@ -80,7 +80,7 @@ impl State {
         if !self.tasks.has_room(submission, self.quota) {
             return Err(full());
         }
-        let share = Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks;
+        let share = self.share_of_tasks();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.submit(submission, room, share, step).map(drop)
     }

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::{Answer, NodeView, Room, RosterView, Summary};
 use crate::events::EventPage;
 use crate::state::{
-    ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Changes, ClaimState, Claimed, Counted,
-    DeadLetter, Description, FrozenState, Holding, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, Mail,
-    OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress, ReplyState, RightLine, RightView, Runner,
-    ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, StoppingAttempt, Submitted, Survey,
+    ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
+    Counted, DeadLetter, Description, FrozenState, Holding, JoinedWorker, KeyPage, KindView, LimitView, LimitWait,
+    Mail, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress, ReplyState, RightLine, RightView,
+    Runner, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, StoppingAttempt, Submitted, Survey,
     TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
@@ -105,6 +105,7 @@ contents! {
     Summary: Answer::Summary(summary) => summary,
     Vec<NodeView>: Answer::Nodes(nodes) => nodes,
     RosterView: Answer::Roster(roster) => *roster,
+    Vec<Capacity>: Answer::Capacities(all) => all,
     Room: Answer::Room(room) => room,
     EventPage: Answer::Events(page) => *page,
     FrozenState: Answer::Frozen(state) => *state,

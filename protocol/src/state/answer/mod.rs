@@ -13,10 +13,10 @@ use super::Offer;
 use super::bounds::Quota;
 use crate::events::EventPage;
 use crate::state::{
-    ActorAnswer, Agenda, Calendar, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState,
-    JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView,
-    Progress, RightLine, RightView, Roster, Runner, ScheduleView, SessionView, ShardAnswer, Skips, StoppingAttempt,
-    Submitted, Survey, TaskView, TokenView, Transacted, TreeResults, Value,
+    ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
+    FrozenState, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView,
+    PauseView, PlanView, Progress, RightLine, RightView, Roster, Runner, ScheduleView, SessionView, ShardAnswer, Skips,
+    StoppingAttempt, Submitted, Survey, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
@@ -167,6 +167,8 @@ pub enum Answer {
     Counters(Vec<(String, Counted)>),
     /// The work that may be stuck.
     Survey(Survey),
+    /// The bounds at which work is refused.
+    Capacities(Vec<Capacity>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -435,3 +435,16 @@ fn results_of_accepted_tasks_block_no_other_data_since_version_8() {
     let more = (0..64).take_while(|_| matches!(put(&mut small), Answer::Written(_))).count();
     assert!(17 + more < 64, "the keys alone stay within the quota");
 }
+
+#[test]
+fn a_capacity_is_exhausted_when_its_rule_refuses() {
+    let exhausted_by = |fill: fn(&mut Small)| -> Vec<Resource> {
+        let mut small = Small::in_version(Version::NEWEST.0);
+        fill(&mut small);
+        small.state.capacities().into_iter().filter(Capacity::is_exhausted).map(|full| full.resource).collect()
+    };
+    assert_eq!(exhausted_by(|_| ()), []);
+    assert_eq!(exhausted_by(|small| drop(small.end_tasks())), [Resource::Tasks]);
+    let both = exhausted_by(|small| drop((small.end_tasks(), small.add_once())));
+    assert_eq!(both, [Resource::Tasks, Resource::OnceKeys]);
+}

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
-use api::cluster::{monitoring, problems, status};
+use api::cluster::{monitoring, status};
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::{kinds, limits, task};
 use api::types::{
@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::cluster::node_facts::{address, epoch_age_s};
+use crate::cluster::problems;
 
 /// The documents that the nodes have sent.
 #[derive(Clone, Debug)]
@@ -62,9 +63,9 @@ impl Answers {
             part(reader, kinds::LIST.request((), &page)),
             part(reader, limits::LIST.request((), &page)),
             part(reader, task::LIST.request((), &running)),
-            part(reader, problems::LIST.at(())),
+            problems::read(reader),
         );
-        let status = status?;
+        let (status, problems) = (status?, json!(problems));
         Ok(Self { status: status.json()?, node: status.node, members, kinds, limits, running, problems })
     }
 
@@ -78,6 +79,8 @@ impl Answers {
             "limits": limits["limits"],
             "running": running["tasks"],
             "problems": problems["problems"],
+            "omitted": problems["omitted"],
+            "unchecked": problems["unchecked"],
         })
     }
 }
@@ -93,7 +96,7 @@ impl Snapshot {
             kinds: read::<Kinds>(or_empty(kinds))?.kinds,
             limits: read::<Limits>(or_empty(limits))?.limits,
             running: read::<Tasks>(or_empty(running))?.tasks,
-            problems: read(or_empty(problems))?,
+            problems: read(problems)?,
         })
     }
 

@@ -76,11 +76,11 @@ function target({ code, subject, task }) {
     case "no-master": case "master-changes": return ["Events", "#/events"];
     case "voter-down": case "disk": case "certificate": return ["Its events", address("events", { node: subject })];
     case "quota": return ["Keys", "#/keys"];
-    case "backlog": case "paused": return ["Kinds", "#/kinds"];
+    case "backlog": case "paused": case "draining": return ["Kinds", "#/kinds"];
     case "schedule-skips": return ["Schedules", "#/schedules"];
     case "held-tasks": return ["Held tasks", "#/tasks?state=held"];
     case "dead-tasks": return ["Dead tasks", "#/tasks?state=dead"];
-    case "no-host": return ["Actors", `#/actors/${enc(subject)}`];
+    case "no-host": case "mailbox-full": return ["Actors", "#/actors"];
     case "dead-letters": return ["Dead letters", `#/actors/${enc(subject)}?dead`];
     case "no-worker": return ["Waiting tasks", address("tasks", { state: "waiting", kind: subject })];
     default: return task ? [task, `#/tasks/${enc(task)}`] : null;

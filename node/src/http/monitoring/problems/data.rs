@@ -1,55 +1,92 @@
-//! Checks of the stored data: the quota, the backlog, and the mailboxes of actors.
+//! The check of the capacities: the quota, its shares, and the fixed limits of the cluster.
 
-use api::text::counted;
-use api::types::ProblemCode;
-use protocol::state::ActorKindView;
+use api::types::{ClusterProblem, ProblemCode, Severity};
+use protocol::state::{Capacity, Query, Resource};
 use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::report::{Report, critical_if, warning};
 
-/// The thresholds are those of the rules for Prometheus in `packaging/monitoring`.
 pub(super) async fn room(client: &Client, report: &Report) -> Result<(), Error> {
-    let room = client.quota().await?;
-    let percent = |taken: u64, limit: u64| taken.saturating_mul(100) / limit.max(1);
-    if let used @ 90.. = percent(room.taken, room.quota.0) {
-        let message = format!("the data takes {used} % of the quota of {} MiB", room.quota.0 >> 20);
-        let hint = "delete keys or tasks, or raise it with `tenure quota SIZE`; a full cluster refuses new data";
-        report.add(critical_if(used >= 99, warning(ProblemCode::Quota, "", message, hint)));
-    }
-    if let used @ 80.. = percent(room.backlog, room.backlog_limit) {
-        let message = format!("the backlog of tasks takes {used} % of its limit of {} MiB", room.backlog_limit >> 20);
-        let hint =
-            "add workers, remove waiting tasks with `tenure task purge`, or raise the quota with `tenure quota SIZE`";
-        report.add(critical_if(used >= 99, warning(ProblemCode::Backlog, "", message, hint)));
-    }
+    let all: Vec<Capacity> = if client.speaks(Version::V8).await? {
+        client.read(Query::Capacities).await?.try_into()?
+    } else {
+        let room = client.quota().await?;
+        if room.taken >= room.quota.0 / 2 {
+            report.unchecked("shares of the quota", "some nodes run an older release");
+        }
+        Capacity::of_room(room)
+    };
+    let severity_of = |resource| all.iter().find(|other| other.resource == resource).and_then(severity);
+    let is_news = |capacity: &&Capacity| match capacity.resource {
+        Resource::Tasks => severity(capacity) != severity_of(Resource::Backlog),
+        // The problem of all data has warned earlier.
+        Resource::Keys => capacity.is_exhausted(),
+        _ => capacity.taken > 0,
+    };
+    let tight = all.iter().filter(|capacity| severity(capacity).is_some());
+    tight.filter(is_news).for_each(|capacity| report.add(problem(capacity)));
     Ok(())
 }
 
-pub(super) async fn actors(client: &Client, report: &Report) -> Result<(), Error> {
-    if !client.speaks(Version::V6).await? {
-        return Ok(());
+fn severity(capacity: &Capacity) -> Option<Severity> {
+    if capacity.is_exhausted() {
+        return Some(Severity::Critical);
     }
-    let mut page = client.actor_kinds("", u32::MAX).await?;
-    while let Some(last) = page.last() {
-        page.iter().for_each(|kind| mailboxes(kind, report));
-        page = client.actor_kinds(&last.name, u32::MAX).await?;
-    }
-    Ok(())
+    let from = if capacity.resource == Resource::Backlog { BACKLOG_PERCENT } else { WARNING_PERCENT };
+    (capacity.percent() >= from).then_some(Severity::Warning)
 }
 
-fn mailboxes(ActorKindView { name, hosts, counts, .. }: &ActorKindView, report: &Report) {
-    let kind = name.escape_debug();
-    if *hosts == 0 && counts.waiting > 0 {
-        let message =
-            format!("no node hosts the actors `{kind}`, which have {}", counted(counts.waiting, "waiting message"));
-        let hint = "start a node of the application that has this kind of actor";
-        report.add(critical_if(true, warning(ProblemCode::NoHost, name, message, hint)));
+fn problem(capacity: &Capacity) -> ClusterProblem {
+    let (used, limit, mib) = (capacity.percent(), capacity.limit, capacity.limit.div_ceil(1 << 20));
+    let share = |what| (ProblemCode::Quota, format!("{what} take {used} % of their {mib} MiB of the quota"));
+    let size = |what| (ProblemCode::Capacity, format!("{what} take {used} % of their limit of {mib} MiB"));
+    let count = |who, what| (ProblemCode::Capacity, format!("{who} has {} of at most {limit} {what}", capacity.taken));
+    let ((code, mut message), refused, remedy) = match capacity.resource {
+        Resource::Data => (
+            (ProblemCode::Quota, format!("the data takes {used} % of the quota of {mib} MiB")),
+            "tasks",
+            "delete keys or tasks",
+        ),
+        Resource::Backlog => (
+            (ProblemCode::Backlog, format!("the backlog of tasks takes {used} % of its limit of {mib} MiB")),
+            "tasks",
+            "add workers, remove waiting tasks with `tenure task purge`",
+        ),
+        Resource::Tasks => (
+            share("the records of tasks"),
+            "tasks",
+            "remove ended tasks with `tenure task purge --ended`, give tasks a shorter --keep",
+        ),
+        Resource::Keys => (
+            (ProblemCode::Quota, format!("the quota of {mib} MiB is used up")),
+            "keys, locks and counters",
+            "delete keys, queue items or actors",
+        ),
+        Resource::OnceKeys => (share("the once keys of counters"), "once keys", "wait an hour until they expire"),
+        Resource::Messages => {
+            (share("the messages and replies of actors"), "messages", "add hosts, keep once keys for a shorter time")
+        }
+        Resource::Replies => (size("unconfirmed replies"), "writes", CLOSE_SESSIONS),
+        Resource::Sessions => (count("the cluster", "sessions"), "sessions", CLOSE_SESSIONS),
+        Resource::HostedSessions => (count("one node", "sessions"), "sessions at that node", CLOSE_SESSIONS),
+        Resource::Nodes => (count("the cluster", "nodes"), "nodes", "run fewer nodes with more slots"),
+        Resource::Workers => (count("the cluster", "outside workers"), "workers", "run fewer workers with more slots"),
+        Resource::NodeOffers => (size("the kinds and labels of nodes"), "nodes", "use fewer or shorter names"),
+        Resource::WorkerOffers => (size("the kinds and labels of workers"), "workers", "use fewer or shorter names"),
+    };
+    if capacity.is_exhausted() {
+        message = format!("{message}; there is little or no room for new {refused}");
     }
-    if counts.dead > 0 {
-        let message = format!("the actors `{kind}` have {}", counted(counts.dead, "dead letter"));
-        let hint = "`tenure actor dead ls KIND` shows why these messages failed; replay or drop them";
-        report.add(warning(ProblemCode::DeadLetters, name, message, hint));
-    }
+    let raise = if code == ProblemCode::Capacity { "" } else { ", or raise the quota with `tenure quota SIZE`" };
+    critical_if(capacity.is_exhausted(), warning(code, "", message, format!("{remedy}{raise}")))
 }
+
+const CLOSE_SESSIONS: &str = "`tenure session ls` shows the clients; stop those that hang or leak sessions";
+
+/// The used part of a capacity from which on it needs attention.
+const WARNING_PERCENT: u64 = 90;
+
+/// The same for the backlog, which grows faster.
+const BACKLOG_PERCENT: u64 = 80;

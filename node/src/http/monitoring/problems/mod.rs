@@ -7,7 +7,9 @@
 //!
 //! * A check that fails, takes too long, or sees only a part is named in the answer. It never counts as passed.
 
+mod actors;
 mod data;
+mod held;
 mod nodes;
 mod report;
 mod tasks;
@@ -18,7 +20,8 @@ use api::cluster::problems;
 use api::types::ClusterProblems;
 use axum::http::HeaderMap;
 use protocol::access::NodeRequest;
-use sdk::client::ClientInternals as _;
+use protocol::replica::Status;
+use sdk::client::{Client, ClientInternals as _};
 
 use self::report::Report;
 use crate::http::HttpState;
@@ -35,17 +38,32 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
     let status = state.node.status().await.ok_or_else(not_running)?;
     let client = state.client(&headers).stale();
     let report = Report::new(TIMEOUT.min(client.call_timeout() / 2));
-    nodes::master(&*state.node, &status, &report);
-    nodes::master_changes(&state.masters, &report);
-    nodes::alarms(&*state.node, &report);
     tokio::join!(
-        report.check("voters", nodes::voters(&*state.node, &status, &client, &report)),
-        report.check("quota", data::room(&client, &report)),
-        report.check("waiting tasks and schedules", tasks::stuck(&client, &report)),
-        report.check("dead tasks", tasks::dead(&client, &report)),
-        report.check("actors", data::actors(&client, &report)),
+        check_work(&state, &status, &client, &report),
+        report.check("dead tasks", tasks::dead(&client, &report))
     );
     Ok(report.finish())
+}
+
+/// Returns the problems for a scrape. It leaves out dead tasks, because their search may visit all tasks.
+pub(super) async fn for_metrics(state: &HttpState, status: &Status, client: &Client) -> ClusterProblems {
+    let report = Report::new(TIMEOUT);
+    check_work(state, status, client, &report).await;
+    report.finish()
+}
+
+/// Runs the checks whose cost does not grow with the number of tasks.
+async fn check_work(state: &HttpState, status: &Status, client: &Client, report: &Report) {
+    nodes::master(&*state.node, status, report);
+    nodes::master_changes(&state.masters, report);
+    nodes::alarms(&*state.node, report);
+    tokio::join!(
+        report.check("voters", nodes::voters(&*state.node, status, client, report)),
+        report.check("quota", data::room(client, report)),
+        report.check("waiting tasks and schedules", tasks::stuck(client, report)),
+        report.check("held tasks", held::tasks(client, report)),
+        report.check("actors", actors::all(client, report)),
+    );
 }
 
 /// Time limit for each check. They run side by side.

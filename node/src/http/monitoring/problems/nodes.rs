@@ -83,3 +83,29 @@ fn certificate(name: &str, days: u8) -> ClusterProblem {
     let hint = "renew it, or that of its authority if that ends first; then send the node SIGHUP";
     critical_if(days <= 1, warning(ProblemCode::Certificate, name, message, hint))
 }
+
+#[cfg(test)]
+mod tests {
+    use api::types::Severity::{Critical, Warning};
+    use protocol::Epoch;
+
+    use super::*;
+
+    #[test]
+    fn the_fourth_change_of_the_master_is_a_warning() {
+        let masters = masters::Record::default();
+        for changes in 0..=4 {
+            masters.note(Instant::now(), Some((NodeId(1), Epoch(changes))));
+            let report = Report::new(Duration::ZERO);
+            master_changes(&masters, &report);
+            let found = report.finish().problems.pop().map(|problem| (problem.code, problem.severity));
+            assert_eq!(found, (changes == 4).then_some((ProblemCode::MasterChanges, Warning)));
+        }
+    }
+
+    #[test]
+    fn disks_and_certificates_become_critical_just_before_their_end() {
+        assert_eq!([98, 99].map(|percent| disk("n1", percent).severity), [Warning, Critical]);
+        assert_eq!([2, 1, 0].map(|days| certificate("n1", days).severity), [Warning, Critical, Critical]);
+    }
+}

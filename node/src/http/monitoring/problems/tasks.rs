@@ -30,6 +30,7 @@ pub(super) async fn stuck(client: &Client, report: &Report) -> Result<(), Error>
     let due: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect();
     let mut page = client.kinds(None, u32::MAX).await?;
     while let Some(last) = page.last() {
+        page.iter().filter(|kind| kind.pause == Some(KindPause::Draining)).for_each(|kind| report.add(draining(kind)));
         for kind in page.iter().filter(|kind| kind.pending > 0) {
             if kind.pause == Some(KindPause::Paused) {
                 report.add(paused(kind));
@@ -61,6 +62,11 @@ fn paused(KindView { kind, pending, .. }: &KindView) -> ClusterProblem {
     let message = format!("the kind `{}` is paused, with {}", kind.escape_debug(), counted(*pending, "waiting task"));
     // A hint is pasted into a shell, so it contains no name that a user has chosen.
     warning(ProblemCode::Paused, kind, message, "resume it with `tenure kind resume KIND`")
+}
+
+fn draining(KindView { kind, .. }: &KindView) -> ClusterProblem {
+    let message = format!("the kind `{}` is draining, and refuses new tasks", kind.escape_debug());
+    warning(ProblemCode::Draining, kind, message, "resume it with `tenure kind resume KIND`")
 }
 
 fn without_worker(KindView { kind, pending, .. }: &KindView) -> ClusterProblem {

@@ -1,6 +1,11 @@
 //! Tests of the list of problems. One voter of the fixture is always down.
 
+use protocol::state::{ActorAction, ActorId, ActorOperation, NewMessage, Outside, Program, Sent, SetPurpose, TaskSpec};
+use sdk::client::ClientInternals as _;
+
 use super::*;
+use crate::http::tests::actors::host::Host;
+use crate::http::tests::two_teams::unlimited;
 
 async fn problems(fixture: &Fixture) -> Vec<String> {
     let answer = fixture.get("/v1/problems").await;
@@ -77,4 +82,113 @@ async fn checks_that_an_older_cluster_cannot_answer_are_named() {
     let answer = fixture().get("/v1/problems").await;
     assert_eq!(rows(&answer["problems"], &["code", "subject"]), ["voter-down n3"]);
     assert!(answer["unchecked"][0].as_str().unwrap().starts_with("quota: "), "{answer}");
+}
+
+/// Returns the problems beside that of the voter, after it has found each of them in the metrics.
+async fn alarms(fixture: &Fixture) -> Vec<String> {
+    let metrics = fixture.raw(asks("GET /metrics", "")).await;
+    let mut answer = fixture.get("/v1/problems").await;
+    for problem in answer["problems"].as_array().unwrap() {
+        let series = format!("tenure_problems{{code={},severity={}}} ", problem["code"], problem["severity"]);
+        assert!(metrics.contains(&series), "{series}\n{metrics}");
+    }
+    answer["problems"].as_array_mut().unwrap().remove(0);
+    rows(&answer["problems"], &["severity", "code"])
+}
+
+/// Returns a cluster of this release with the smallest quota.
+async fn small() -> (Fixture, Client) {
+    let fixture = fixture();
+    fixture.toy.add_worker("render");
+    fixture.toy.upgrade();
+    let client = unlimited(&fixture);
+    client.set_quota(64 << 20).await.unwrap();
+    (fixture, client)
+}
+
+#[tokio::test]
+async fn tasks_are_refused_only_after_a_warning_and_with_a_critical_problem() {
+    for (do_end, code) in [(false, "backlog"), (true, "quota")] {
+        let ((fixture, client), mut seen) = (small().await, Vec::new());
+        let spec = TaskSpec { keep: Duration::from_secs(3600), ..TaskSpec::new("render", vec![0; 1 << 20]) };
+        while let Ok(Answer::Submitted(new)) = client.write(Operation::Submit(vec![spec.clone()])).await {
+            if do_end {
+                client.write(Operation::Cancel { task: new[0].task, reason: String::new() }).await.unwrap();
+            }
+            seen.extend(alarms(&fixture).await);
+        }
+        seen.dedup();
+        assert_eq!(seen, [format!("warning {code}"), format!("critical {code}")]);
+        client.set_quota(128 << 20).await.unwrap();
+        assert!(alarms(&fixture).await.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn refused_keys_sessions_and_kinds_are_reported() {
+    let (fixture, client) = small().await;
+    fixture.post("/v1/kinds/old/drain", json!({})).await.unwrap();
+    let mut key = 0;
+    while client.kv().put(key.to_string(), vec![0; 1 << 20]).await.is_ok() {
+        key += 1;
+    }
+    while let Answer::Registered(_) = fixture.toy.apply(&Command::Register { ttl: Duration::from_secs(3600) }) {}
+    assert_eq!(alarms(&fixture).await, ["critical quota", "critical quota", "critical capacity", "warning draining"]);
+}
+
+/// Sends batches of messages of this length until one is refused.
+async fn flood(client: &Client, ActorId { kind, key }: ActorId, count: usize, len: usize) {
+    let one = NewMessage { body: vec![b'1'; len].into(), is_call: false, once: None, keep: Duration::ZERO };
+    let action = ActorAction::Send { key, messages: vec![one; count], received: Vec::new() };
+    let batch = Operation::Actors(ActorOperation { kind, action });
+    while let Ok(Answer::Actors(ActorAnswer::Sent(Sent::Accepted(_)))) = client.write(batch.clone()).await {}
+}
+
+#[tokio::test]
+async fn full_mailboxes_and_missing_hosts_are_reported_for_actors_and_singletons() {
+    for (purpose, actor) in
+        [(SetPurpose::Actors, ActorId::durable("a", "key")), (SetPurpose::Singleton, ActorId::singleton("a"))]
+    {
+        let (fixture, client) = small().await;
+        let session = fixture.session().await;
+        Host::join(&fixture, purpose, "a", &session).await;
+        flood(&client, actor, 256, 1).await;
+        assert_eq!(alarms(&fixture).await, ["critical mailbox-full"]);
+        fixture.once(Request::new(Method::DELETE, format!("/v1/sessions/{session}"))).await.unwrap();
+        assert_eq!(alarms(&fixture).await, ["critical no-host", "critical mailbox-full"]);
+    }
+}
+
+#[tokio::test]
+async fn messages_that_fill_their_share_and_dead_letters_are_reported() {
+    let (fixture, client) = small().await;
+    let host = Host::join(&fixture, SetPurpose::Actors, "a", &fixture.session().await).await;
+    flood(&client, ActorId::durable("a", "key"), 1, 100_000).await;
+    assert_eq!(alarms(&fixture).await, ["critical quota"]);
+    client.set_quota(128 << 20).await.unwrap();
+    host.fail_for_good().await;
+    assert_eq!(alarms(&fixture).await, ["warning dead-letters"]);
+}
+
+#[tokio::test]
+async fn a_node_keeps_its_kind_beside_an_outside_worker_that_has_it_too() {
+    let (fixture, _) = small().await;
+    let offer = Offer { kinds: ["render", "mail"].map(str::to_owned).into(), ..Offer::default() };
+    let outside = Box::new(Outside { via: NodeId(2), program: Program::default() });
+    let (worker, moves, ttl) = (NodeId(77), Incarnation(0), Duration::from_secs(60));
+    let opened = fixture.toy.apply(&Command::Master(MasterCommand::OpenOutside { worker, moves, offer, ttl, outside }));
+    assert!(matches!(opened, Answer::Registered(_)), "{opened:?}");
+    for kind in ["render", "mail"] {
+        fixture.post("/v1/tasks", json!({ "kind": kind })).await.unwrap();
+    }
+    assert_eq!(problems(&fixture).await[1..], ["critical no worker can run 1 waiting task of the kind `mail`"]);
+}
+
+#[tokio::test]
+async fn a_check_that_takes_too_long_does_not_count_as_passed() {
+    let (fixture, _) = small().await;
+    fixture.toy.is_slow.store(true, Ordering::SeqCst);
+    let (answer, metrics) = tokio::join!(fixture.get("/v1/problems"), fixture.raw(asks("GET /metrics", "")));
+    assert!(answer["unchecked"].to_string().contains("waiting tasks and schedules: no answer within"), "{answer}");
+    assert!(metrics.contains("\ntenure_unchecked ") && !metrics.contains("\ntenure_unchecked 0"), "{metrics}");
 }

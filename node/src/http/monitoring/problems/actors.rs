@@ -1,0 +1,81 @@
+//! Checks of durable actors and singletons: messages without a host, full mailboxes, and dead letters.
+
+use api::text::counted;
+use api::types::ProblemCode;
+use protocol::state::bounds::MAX_MAILBOX;
+use protocol::state::{ActorId, ActorKindView, ActorLine, ActorQuery, Query};
+use protocol::version::Version;
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
+
+use super::report::{Report, critical_if, warning};
+
+pub(super) async fn all(client: &Client, report: &Report) -> Result<(), Error> {
+    if !client.speaks(Version::V6).await? {
+        return Ok(());
+    }
+    let mut page = client.singletons("", u32::MAX).await?;
+    while let Some(last) = page.last() {
+        for one in &page {
+            messages(one, ("singleton", "has"), report);
+            if one.counts.waiting >= MAX_MAILBOX.into() {
+                full(&one.name, &format!("the singleton `{}`", one.name.escape_debug()), report);
+            }
+        }
+        page = client.singletons(&last.name, u32::MAX).await?;
+    }
+    let mut page = client.actor_kinds("", u32::MAX).await?;
+    while let Some(last) = page.last() {
+        for kind in &page {
+            messages(kind, ("actors", "have"), report);
+            mailboxes(client, kind, report).await?;
+        }
+        page = client.actor_kinds(&last.name, u32::MAX).await?;
+    }
+    Ok(())
+}
+
+fn messages(ActorKindView { name, hosts, counts, .. }: &ActorKindView, (sort, have): (&str, &str), report: &Report) {
+    let who = format!("the {sort} `{}`", name.escape_debug());
+    if *hosts == 0 && counts.waiting > 0 {
+        let message = format!("no node hosts {who}, which {have} {}", counted(counts.waiting, "waiting message"));
+        let hint = "start a node of the application that has this kind of actor";
+        report.add(critical_if(true, warning(ProblemCode::NoHost, name, message, hint)));
+    }
+    if counts.dead > 0 {
+        let message = format!("{who} {have} {}", counted(counts.dead, "dead letter"));
+        let hint = "`tenure actor dead ls KIND` shows why these messages failed; replay or drop them";
+        report.add(warning(ProblemCode::DeadLetters, name, message, hint));
+    }
+}
+
+/// Reports the first full mailbox of a kind. It lists actors only while the remaining messages could fill one.
+async fn mailboxes(client: &Client, kind: &ActorKindView, report: &Report) -> Result<(), Error> {
+    let (name, mut unseen, mut after) =
+        (kind.name.escape_debug(), kind.counts.waiting, ActorId::durable(kind.name.clone(), ""));
+    for _ in 0..PAGES_MAX {
+        if unseen < MAX_MAILBOX.into() {
+            return Ok(());
+        }
+        let query = ActorQuery::Actors { after: after.clone(), limit: u32::MAX };
+        let page: Vec<ActorLine> = client.read(Query::Actors(query)).await?.try_into()?;
+        if let Some(actor) = page.iter().find(|actor| actor.waiting >= MAX_MAILBOX) {
+            full(&kind.name, &format!("the actor `{}` of the kind `{name}`", actor.key.escape_debug()), report);
+            return Ok(());
+        }
+        let Some(last) = page.last() else { return Ok(()) };
+        after.key = last.key.clone();
+        unseen = unseen.saturating_sub(page.iter().map(|actor| u64::from(actor.waiting)).sum());
+    }
+    report.unchecked(&format!("mailboxes of `{name}`"), "there are too many to look at all");
+    Ok(())
+}
+
+fn full(subject: &str, who: &str, report: &Report) {
+    let message = format!("the mailbox of {who} is full, and refuses messages");
+    let hint = "the log of its host shows if a turn hangs or fails; otherwise send less, or to more actors";
+    report.add(critical_if(true, warning(ProblemCode::MailboxFull, subject, message, hint)));
+}
+
+/// The number of pages of actors that are read for one kind.
+const PAGES_MAX: usize = 16;
