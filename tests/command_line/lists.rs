@@ -95,3 +95,18 @@ fn removing_the_chosen_context_chooses_no_other() {
     assert!(left["name"] == "production" && left["is_current"] == false, "{left}");
     assert_eq!(context(&["rm", "staging"]).status.code(), Some(2));
 }
+
+#[test]
+fn a_removed_schedule_names_its_waiting_tasks_in_a_command_that_cancels_them() {
+    let cluster = TestCluster::of_any_size();
+    let waiting = || lines(&cluster, "task ls --state waiting -o name");
+    lines(&cluster, "schedule add job/other --every 1d --kind report --queue");
+    let other = lines(&cluster, "schedule run job/other");
+    lines(&cluster, "schedule add job --every 1s --overlap queue --kind report --queue");
+    lines(&cluster, "schedule run job");
+    let earlier = waiting().len();
+    cluster.until("dates queue up behind the run by hand", || waiting().len() >= earlier + 2);
+    let said = err(&ask(&cluster, &["schedule", "rm", "job"]));
+    lines(&cluster, said.split_once(": tenure ").expect("it names a command").1.trim());
+    assert_eq!(waiting(), other);
+}

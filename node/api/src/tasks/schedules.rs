@@ -148,6 +148,12 @@ pub struct Schedule {
     /// The name of the crontab that the schedule was imported from. It is empty for a crontab without a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crontab: Option<String>,
+    /// The ids of its tasks that still wait and will run, newest first. Only in the answer to its removal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_tasks: Option<Vec<String>>,
+    /// True if the search for these tasks was not completed, so that more may wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub more_may_wait: Option<bool>,
 }
 
 impl Schedule {

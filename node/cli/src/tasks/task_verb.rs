@@ -1,6 +1,6 @@
 //! `tenure task`: the verbs for tasks.
 
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task;
 use api::types::CancelTask;
@@ -39,11 +39,11 @@ pub enum Verb {
         #[arg(value_parser = parse::task, required = true)]
         tasks: Vec<TaskId>,
     },
-    /// Cancel a task that has not ended
+    /// Cancel tasks that have not ended
     Cancel {
-        /// The task
-        #[arg(value_parser = parse::task)]
-        task: TaskId,
+        /// The tasks, in the order in which they are cancelled
+        #[arg(value_parser = parse::task, required = true, value_name = "TASK")]
+        tasks: Vec<TaskId>,
         /// Reason, which is shown with the task
         #[arg(long, default_value = "cancelled by an operator")]
         reason: String,
@@ -65,7 +65,6 @@ pub enum Verb {
 }
 
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let output = &frame.output;
     match verb {
         Verb::Get { task } => get(task, frame).await?,
         Verb::Ls(filter) => list(filter, frame).await?,
@@ -81,13 +80,28 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
                 exit = unread() => Ok(exit),
             };
         }
-        Verb::Cancel { task, reason } => {
-            show(&frame.cluster()?.call(task::CANCEL.document(), &task, &CancelTask { reason }).await?, None, output);
-        }
+        Verb::Cancel { tasks, reason } => cancel(&tasks, &CancelTask { reason }, frame).await?,
         Verb::Replay(chosen) => dead_tasks::replay(chosen, frame).await?,
         Verb::Purge(conditions) => purge(conditions, frame).await?,
         Verb::Held(verb) => held_tasks::run(verb, frame).await?,
         Verb::Dead(verb) => return dead_tasks::run(verb, frame).await,
     }
     Ok(Exit::OK)
+}
+
+/// Cancels the tasks one by one. A task that has ended is an error, but spares none of the others.
+async fn cancel(tasks: &[TaskId], request: &CancelTask, frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, mut missing) = (frame.cluster()?, None);
+    for task in tasks {
+        match cluster.call(task::CANCEL.document(), task, request).await {
+            Ok(cancelled) => show(&cancelled, None, &frame.output),
+            Err(error) if matches!(error.code, Code::NotFound | Code::Ended) => {
+                if let Some(earlier) = missing.replace(error) {
+                    frame.output.error(&earlier);
+                }
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    missing.map_or(Ok(()), Err)
 }

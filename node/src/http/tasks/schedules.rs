@@ -1,5 +1,7 @@
 //! The routes under `/v1/schedules`.
 
+mod leftovers;
+
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
@@ -120,12 +122,14 @@ async fn add_skips(client: &Client, schedules: &mut [Schedule]) -> Result<(), Er
     Ok(())
 }
 
-/// Removes a schedule, and answers with what it was.
+/// Removes a schedule, and answers with what it was and with its tasks that still wait.
 async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
     let client = state.client(&headers);
     let schedule = state.answer(client.schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
     state.answer(client.remove_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    Ok(answer(&schedule, 0))
+    let (tasks, is_whole) = leftovers::of(&client, &schedule).await;
+    let waiting_tasks = Some(tasks.iter().map(ToString::to_string).collect());
+    Ok(Schedule { waiting_tasks, more_may_wait: Some(!is_whole), ..answer(&schedule, 0) })
 }
 
 async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Reply<StartedTask>> {
@@ -220,6 +224,8 @@ fn answer(view: &ScheduleView, count: usize) -> Schedule {
         last_task_state: None,
         skipped: view.skipped,
         skipped_by: None,
+        waiting_tasks: None,
+        more_may_wait: None,
         crontab: order.and_then(|order| order.crontab),
     }
 }

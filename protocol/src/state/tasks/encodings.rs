@@ -132,8 +132,16 @@ pub(super) fn schedule_key(name: &str, date: UnixTime) -> String {
     format!("{SCHEDULE}{name}/{}", date.0)
 }
 
+/// Returns the `one_per` key that keeps the tasks of a schedule from running side by side. The name comes first, so that
+/// a token with its prefix may replay them.
+#[must_use]
+pub fn overlap_key(schedule: &str) -> String {
+    format!("{schedule}/schedule")
+}
+
 /// Returns the schedule that submits a task with this once key at one of its dates, if there is one.
-pub(crate) fn schedule_of(once_key: &str) -> Option<&str> {
+#[must_use]
+pub fn schedule_of(once_key: &str) -> Option<&str> {
     let (name, date) = once_key.strip_prefix(SCHEDULE)?.rsplit_once('/')?;
     date.parse::<u64>().is_ok().then_some(name)
 }

@@ -30,7 +30,7 @@ pub(in crate::state) use self::ticks::Tally;
 pub use self::ticks::{DueDates, NextDate, Skips};
 use super::Submission;
 use super::Tasks;
-use super::encodings::schedule_key;
+use super::encodings::{overlap_key, schedule_key};
 use crate::mutants::{Bug, is_on};
 use crate::state::Step;
 use crate::state::bounds::{MAX_KIND, MAX_PAGE_BYTES, SCHEDULE_BYTES, Share, check_size, check_spec, full, page_len};
@@ -282,8 +282,7 @@ impl Schedule {
         let mut limits = self.limits.clone();
         // Only the last task is remembered. An earlier one may still run, if the last one was cancelled or run by hand.
         if self.overlap != Overlap::Parallel && !is_on(Bug::ScheduleOverlaps) {
-            // The name comes first, so that a token with its prefix may replay the task.
-            limits.one_per.get_or_insert_with(|| format!("{name}/schedule"));
+            limits.one_per.get_or_insert_with(|| overlap_key(name));
         }
         TaskPlan { after: after.into_iter().collect(), any_end: true, limits, ..TaskPlan::default() }
     }

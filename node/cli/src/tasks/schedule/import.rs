@@ -14,6 +14,7 @@ use serde_json::json;
 use super::changes::{self, Change};
 use super::jobs::{self, Planned};
 use super::sources::{self, Found};
+use super::view::note_removal;
 use super::{Choices, knows_places, own_zone, show};
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
@@ -228,11 +229,15 @@ fn foretell(job: &Planned, schedule: &NewSchedule, changes: &[Change], is_presen
 async fn remove(name: &String, is_dry_run: bool, cluster: &Cluster, output: &Output) -> Result<(), Diagnostic> {
     if !is_dry_run {
         return match cluster.fetch(schedules::REMOVE.at(name)).await {
-            Err(error) if error.code != Code::NotFound => Err(error),
-            _ => {
+            Ok(removed) => {
+                note_removal(&removed, output);
+                Ok(())
+            }
+            Err(error) if error.code == Code::NotFound => {
                 output.note(format!("{name} is removed"));
                 Ok(())
             }
+            Err(error) => Err(error),
         };
     }
     if output.is_json() {

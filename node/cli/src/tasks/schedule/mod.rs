@@ -63,7 +63,7 @@ pub enum Verb {
         /// Name of the schedule
         name: String,
     },
-    /// Remove a schedule; a command that runs goes on
+    /// Remove a schedule; its tasks go on, and those that still wait are named
     Rm {
         /// Name of the schedule
         name: String,
@@ -161,7 +161,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             if output.is_json() {
                 output.json(removed);
             } else {
-                output.note(format!("{name} is removed"));
+                view::note_removal(&removed, output);
             }
         }
         Verb::Import(args) => import::run(*args, &cluster, frame).await?,

@@ -47,6 +47,21 @@ pub(super) fn show_details(schedule: &Document<Schedule>, output: &Output) {
     }
 }
 
+/// Says that a schedule is removed, and which of its tasks will still run.
+pub(super) fn note_removal(removed: &Schedule, output: &Output) {
+    output.note(format!("{} is removed", removed.name));
+    if let Some(tasks) = removed.waiting_tasks.as_ref().filter(|tasks| !tasks.is_empty()) {
+        let count = api::text::counted(tasks.len() as u64, "waiting task");
+        // The newest comes first, because the end of a task starts the one behind it.
+        output.note(format!("{count} will still run; to prevent that: tenure task cancel {}", tasks.join(" ")));
+    }
+    // A node of an earlier release does not search.
+    if removed.more_may_wait.unwrap_or(true) && removed.last_task.is_some() {
+        output
+            .note("unlisted tasks of it may still wait: see `tenure task ls --state waiting` and `tenure task cancel`");
+    }
+}
+
 fn details(schedule: &Schedule, output: &Output) -> Vec<(&'static str, String)> {
     let task = Task { tenant: schedule.tenant.clone(), ..Task::default() };
     let all = [
