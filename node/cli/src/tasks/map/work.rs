@@ -276,7 +276,7 @@ mod tests {
                 request.extend_from_slice(&part[..read]);
             }
             stopping.cancel();
-            let body = r#"{"tasks":[{"id":"t7"}]}"#;
+            let body = r#"{"schema":"tenure/v1","tasks":[{"id":"t7"}]}"#;
             let kind = "content-type: application/json";
             let head = format!(
                 "HTTP/1.1 201 Created\r\n{kind}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
