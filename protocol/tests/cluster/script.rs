@@ -14,6 +14,7 @@ use protocol::client::{CallError, Consistency, Work};
 use protocol::durable::Ballot;
 use protocol::effects::{Event, Local, Role};
 use protocol::message::Body;
+use protocol::state::bounds::Quota;
 use protocol::state::{
     self, About, Answer, AttemptReport, ClientEnd, Delivery, Expect, MasterCommand, OpenSession, Operation, Put, Query,
     RosterChange, TaskLimits, TaskPlan, TaskSpec, TaskState, When,
@@ -259,6 +260,14 @@ impl Stage {
                 let task = self.named(words.plain[1]);
                 self.call(&words, |_| Work::Write(Operation::Cancel { task, reason: "no use".into() }));
             }
+            "acknowledge" => {
+                let task = self.named(words.plain[1]);
+                self.call(&words, |_| Work::Write(Operation::Acknowledge(vec![task])));
+            }
+            "quota" => {
+                let quota = Quota(words.number("mib", 64) << 20);
+                self.call(&words, |_| Work::Write(Operation::SetQuota(quota)));
+            }
             "put" => {
                 let (key, size) = (words.plain[1].to_owned(), words.number("size", 8) as usize);
                 let expect = if words.plain.contains(&"absent") { Expect::Absent } else { Expect::Any };
@@ -313,6 +322,11 @@ impl Stage {
             "versions" => {
                 let key = words.plain[1];
                 format!("{key} has been written {} times", self.world.check.oracle.versions(key).len() - 1)
+            }
+            "records" => {
+                let kept = self.tasks.iter().filter(|(id, _)| self.world.check.oracle.state.task_stage(**id).is_some());
+                let names: Vec<&str> = kept.map(|(_, name)| name.as_str()).collect();
+                format!("records of {}", names.join(", "))
             }
             "voters" => self.voters(),
             "promises" => self.promises(),
@@ -422,6 +436,8 @@ impl Stage {
             Work::Write(Operation::Roster(RosterChange::Promote(_))) => format!("promote {}", words.plain[1]),
             Work::Write(Operation::Roster(RosterChange::Demote(_))) => format!("demote {}", words.plain[1]),
             Work::Write(Operation::Roster(RosterChange::Remove(_))) => format!("remove {}", words.plain[1]),
+            Work::Write(Operation::Acknowledge(_)) => format!("acknowledge {}", words.plain[1]),
+            Work::Write(Operation::SetQuota(_)) => "quota".to_owned(),
             Work::Read(..) => format!("get {}", words.plain[1]),
             Work::HandOver { .. } => "hand over".to_owned(),
             Work::Write(Operation::EndSession { .. }) => format!("end {}", words.plain[1]),

@@ -516,6 +516,12 @@ impl Oracle {
                 }
             }
             (Operation::Submit(_), _) => {}
+            // Only tasks fill a simulated cluster.
+            (Operation::Put(_) | Operation::Right(_), Answer::Refused(Refused::Quota(why)))
+                if self.version() >= ClusterVersion::V8 && why.contains("all that is kept") =>
+            {
+                return Err(format!("D22 tasks left no room for {operation:?}"));
+            }
             (_, Answer::Refused(Refused::Quota(why))) if why.contains("all that is kept") => {
                 let Room { quota, taken, .. } = room(&self.state);
                 if taken + SMALL < quota.0 {
