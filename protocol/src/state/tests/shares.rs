@@ -446,5 +446,5 @@ fn a_capacity_is_exhausted_when_its_rule_refuses() {
     assert_eq!(exhausted_by(|_| ()), []);
     assert_eq!(exhausted_by(|small| drop(small.end_tasks())), [Resource::Tasks]);
     let both = exhausted_by(|small| drop((small.end_tasks(), small.add_once())));
-    assert_eq!(both, [Resource::Tasks, Resource::OnceKeys]);
+    assert_eq!(both, [Resource::Data, Resource::Tasks, Resource::OnceKeys]);
 }
