@@ -194,7 +194,8 @@ impl Master {
     pub(super) fn on_submitting(&mut self, now: Nanos, mut incoming: Vec<IncomingTask>, effects: &mut Effects) {
         let mut commands = Vec::new();
         // A repeated request is in the entry twice and counts once.
-        incoming.retain(|task| !self.tickets.contains_key(&task.ticket));
+        let mut seen = BTreeSet::new();
+        incoming.retain(|task| !self.tickets.contains_key(&task.ticket) && seen.insert(task.ticket));
         incoming.sort_by_key(|task| Reverse(task.priority));
         incoming.truncate(UNDER_WAY_MAX.saturating_sub(self.tickets.len()));
         if now >= self.hold_until {

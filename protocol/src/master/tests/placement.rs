@@ -70,6 +70,19 @@ fn a_grant_whose_submission_was_refused_takes_no_room() {
 }
 
 #[test]
+fn a_request_that_is_twice_in_one_entry_takes_one_slot() {
+    let mut bench = Bench::with_workers(&[(B, 2)]);
+    let (submission, tasks) = incoming(&mut bench, 1);
+    bench.step(Input::Submitting { epoch: bench.epoch, tasks: [tasks.clone(), tasks].concat() });
+    let mut entry = vec![submission.clone(), submission];
+    entry.extend(bench.proposed());
+    bench.commit(&entry);
+    let next = bench.submit(echo());
+    bench.settle();
+    assert_eq!(bench.dispatched(), [(B, TaskId(1)), (B, next)]);
+}
+
+#[test]
 fn what_comes_does_not_overtake_what_waits() {
     let mut bench = Bench::with_workers(&[(B, 1)]);
     let first = bench.submit_all(vec![echo(); 2])[0];
