@@ -143,7 +143,7 @@ pub struct Options {
     pub plans: u64,
     /// The number of outside workers. They register as soon as the cluster has version 4.
     pub programs: usize,
-    /// Messages of the master before which a handler begins or ceases to wait, and attempts that a program polls for
+    /// Welcomes of the master before which a handler begins or ceases to wait, and attempts that a program polls for
     /// too late.
     pub offers: u64,
     /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.

@@ -2,6 +2,7 @@
 
 use protocol::Fence;
 use protocol::effects::Local;
+use protocol::master::ToWorker;
 use protocol::state::TaskSpec;
 use protocol::version::Version;
 use protocol::worker::{Input, OutsideInput};
@@ -48,12 +49,14 @@ impl World {
         Ok(())
     }
 
-    /// Lets a handler begin or cease to wait just before a message of the master, which thus answers an older offer.
+    /// Lets a handler begin or cease to wait just before a `Welcome`, which thus answers an older offer.
     pub(super) fn draw_lending(&mut self, at: usize, next: &Local) {
-        let Local::Worker(Input::Message { .. } | Input::Outside(_, OutsideInput::Message { .. })) = next else {
+        let Local::Worker(Input::Message { message, .. } | Input::Outside(_, OutsideInput::Message { message, .. })) =
+            next
+        else {
             return;
         };
-        if !self.draws_change() {
+        if !matches!(message, ToWorker::Welcome { .. }) || !self.draws_change() {
             return;
         }
         let host = &self.hosts[at];
