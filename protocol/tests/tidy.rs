@@ -129,7 +129,7 @@ fn the_binary_prints_text_only_through_its_output() {
         "shell/output.rs",
         "access/secret.rs",
         "keys/kv/mod.rs",
-        "tasks/map/mod.rs",
+        "tasks/map/counts.rs",
         "tasks/task.rs",
         "tasks/task_logs.rs",
         "bin/main.rs",
