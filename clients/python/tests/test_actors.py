@@ -15,7 +15,7 @@ from failover import started_nodes
 from real_cluster import RealCluster
 
 import tenure
-from tenure._exchange import exchange
+from tenure._http.exchange import exchange
 
 
 class Actors(unittest.TestCase):
@@ -60,7 +60,7 @@ class Actors(unittest.TestCase):
         assert (actors.retry_dead(kind, ids[0]), actors.remove_dead(kind, ids), alice.call("balance")) == (1, 1, 2)
 
     def test_a_refusal_does_not_hide_that_an_earlier_try_may_have_worked(self) -> None:
-        answers = [tenure._proxies.Unreached("reset", sent=True), tenure.Invalid("no", code="invalid")]
+        answers = [tenure._http.proxies.Unreached("reset", sent=True), tenure.Invalid("no", code="invalid")]
         with mock.patch.object(self.client._http, "_ask", side_effect=answers):
             with self.assertRaises(tenure.Invalid) as caught:
                 self.client.actor("demo.counter", "refused").call(1)
@@ -84,6 +84,6 @@ class Actors(unittest.TestCase):
 
         with (
             tenure.Client(self.client.nodes, timeout=60) as client,
-            mock.patch("tenure._http.exchange", lose_an_answer),
+            mock.patch("tenure._http.transport.exchange", lose_an_answer),
         ):
             asyncio.run(count(client))

@@ -446,7 +446,7 @@ class Clients(Cluster):
         assert cluster.requests == ["GET /livez", "PUT /v1/kv/a"]
 
     def test_a_token_is_sent_to_this_machine_or_encrypted(self) -> None:
-        from tenure._http import _is_local
+        from tenure._http.transport import _is_local
 
         for node in ("127.0.0.1:1", "[::1]:1", "localhost:1"):
             assert _is_local(node), node

@@ -6,7 +6,7 @@ import random
 import unittest
 from typing import Any
 
-from tenure._exchange import Response, exchange
+from tenure._http.exchange import Response, exchange
 
 ANSWERS = {
     b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello": (200, b"hello", True),

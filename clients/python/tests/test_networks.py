@@ -14,7 +14,8 @@ from typing import Any
 from unittest import mock
 
 import tenure
-from tenure import _clock, _http
+from tenure import _clock
+from tenure._http import transport
 from tenure._worker.link import Link
 
 
@@ -92,7 +93,7 @@ class Networks(unittest.TestCase):
         client = self.client(self.serve(lambda call: call.as_node(revision=call.client_address[1])))
         port = client.kv.put("a", "1")
         assert client.kv.put("a", "1") == port
-        with mock.patch.object(_http, "now", lambda: _clock.now() + 31):
+        with mock.patch.object(transport, "now", lambda: _clock.now() + 31):
             assert client.kv.put("a", "1") != port
 
     def test_a_renewal_passes_by_a_silent_node(self) -> None:

@@ -2,7 +2,7 @@
 //!
 //! The time limit of an exchange counts from its last progress. Progress is a byte that arrives at either end. A proxy
 //! or a tunnel may accept a large request at once, and pass it on slowly. So for such a request, a sign of life on
-//! another connection counts, too. `_line.py` in the Python package has the same rules.
+//! another connection counts, too. `line.py` in the Python package has the same rules.
 //!
 //! # Invariants
 //!

@@ -1,7 +1,7 @@
 //! Answers that do not come from a node: redirects, login pages and errors of proxies.
 //!
 //! A status says nothing about its sender. So the client looks for marks that the nodes of all releases send: the schema
-//! of a document, the type of a problem, or the header of a raw value. `_proxies.py` in the Python package does the same.
+//! of a document, the type of a problem, or the header of a raw value. `proxies.py` in the Python package does the same.
 
 use axum::http::response::Parts;
 use axum::http::{Method, StatusCode, header};

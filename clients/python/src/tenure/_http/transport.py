@@ -20,15 +20,15 @@ from functools import lru_cache
 from typing import Any, ClassVar, NamedTuple
 from urllib.parse import quote
 
-from . import _proxies
-from ._clock import now
-from ._exchange import exchange
-from ._find import Place
-from ._fork import PerProcess
-from ._line import Line
-from ._proxies import Unreached
-from ._tokens import Hidden
-from .errors import TenureError, Unavailable, of_problem
+from .._clock import now
+from .._find import Place
+from .._fork import PerProcess
+from .._tokens import Hidden
+from ..errors import TenureError, Unavailable, of_problem
+from . import proxies
+from .exchange import exchange
+from .line import Line
+from .proxies import Unreached
 
 
 class Reply(NamedTuple):
@@ -249,7 +249,7 @@ class Transport:
                 return
             except Unreached as why:
                 why.sent = False
-                if path != "/livez" or why.hint != _proxies.REMEDY:
+                if path != "/livez" or why.hint != proxies.REMEDY:
                     raise
 
     def _is_alive(self, node: str, span: float) -> bool:
@@ -299,7 +299,7 @@ class Transport:
         except BaseException:
             connection.close()  # Its answer would be taken for that of another request.
             raise
-        own, is_from_node = self._connections.get(), _proxies.is_from_node(path, response)
+        own, is_from_node = self._connections.get(), proxies.is_from_node(path, response)
         with own.lock:
             keeps = response.is_reusable and is_from_node and not self._is_closed
             if keeps:
@@ -307,7 +307,7 @@ class Transport:
         if not keeps:
             connection.close()
         if not is_from_node:
-            raise _proxies.failure(node, response)
+            raise proxies.failure(node, response)
         reply = Reply(response.status, response.headers, response.body, node, asked)
         if reply.status >= 400:
             problem = reply.json()

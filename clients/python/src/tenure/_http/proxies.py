@@ -6,10 +6,10 @@ of a document, the type of a problem, or the header of a raw value. The command 
 
 from __future__ import annotations
 
-from ._exchange import Response
-from ._forms.text import printable
-from ._tokens import masked
-from .errors import TenureError, Unavailable
+from .._forms.text import printable
+from .._tokens import masked
+from ..errors import TenureError, Unavailable
+from .exchange import Response
 
 
 class Unreached(Exception):

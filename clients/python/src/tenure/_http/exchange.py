@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ._line import Line
+from .line import Line
 
 
 class Response(NamedTuple):

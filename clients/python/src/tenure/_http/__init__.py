@@ -1,0 +1,5 @@
+"""HTTP requests to a cluster."""
+
+from .transport import Hangup, HungUp, Reply, Transport, escape, may_pass
+
+__all__ = ["Hangup", "HungUp", "Reply", "Transport", "escape", "may_pass"]
