@@ -57,7 +57,7 @@ fn problem(capacity: &Capacity) -> ClusterProblem {
         Resource::Tasks => (
             share("the records of tasks"),
             "tasks",
-            "remove ended tasks with `tenure task purge --ended`, give tasks a shorter --keep",
+            "remove ended tasks with `tenure task purge --ended`, keep tasks for a shorter time",
         ),
         Resource::Keys => (
             (ProblemCode::Quota, format!("the quota of {mib} MiB is used up")),
