@@ -29,6 +29,21 @@ fn a_filter_passes_on_all_output_after_its_command_has_ended() {
 }
 
 #[test]
+fn a_filter_is_awaited_also_if_it_writes_to_a_file_or_reads_a_named_pipe() {
+    let cluster = TestCluster::of_any_size();
+    let written = cluster.ledger("written");
+    let filter = format!("exec >/dev/null 2>&1; read text; sleep 1.2; {}", written.append("$text"));
+    let pipe = format!("'{}.pipe'", written.path().display());
+    let endless = submit(&cluster, &["bash", "-c", "exec > >(exec sleep 600 >/dev/null 2>&1)"]);
+    for script in [format!("exec > >({filter}); echo a"), format!("mkfifo {pipe}; ({filter}) <{pipe} & echo b >{pipe}")]
+    {
+        cluster.ended(&submit(&cluster, &["bash", "-c", &script]));
+    }
+    assert_eq!(written.lines(), ["a", "b"]);
+    assert!(Cut::parse(&cluster.ended(&endless).output().unwrap()).is_some_and(|cut| cut.filter_killed));
+}
+
+#[test]
 fn every_command_that_prints_a_cut_output_says_so() {
     let cluster = TestCluster::of_any_size();
     let lines = cluster.ledger("lines");

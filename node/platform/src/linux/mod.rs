@@ -184,8 +184,7 @@ impl System for Linux {
     }
 
     fn input_pipe(&self, id: Pid) -> Option<u64> {
-        let target = fs::read_link(format!("/proc/{id}/fd/0")).ok()?;
-        target.to_str()?.strip_prefix("pipe:[")?.strip_suffix(']')?.parse().ok()
+        proc::input_pipe(id)
     }
 
     fn processor_time(&self, id: Pid) -> Option<Duration> {

@@ -6,6 +6,7 @@
 use std::fs;
 
 use nix::unistd::Pid;
+use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 
 use crate::Process;
 
@@ -36,6 +37,14 @@ pub(super) fn children() -> Vec<Pid> {
     }
     let own = Pid::this();
     all().filter(|process| process.parent == own).map(|process| process.id).collect()
+}
+
+/// Returns the inode of the stdin of a process if it is a pipe, with or without a name.
+pub(super) fn input_pipe(id: Pid) -> Option<u64> {
+    // The input may be a file on a dead server, so only cached facts are read.
+    let wanted = StatxFlags::TYPE | StatxFlags::INO;
+    let input = statx(CWD, format!("/proc/{id}/fd/0"), AtFlags::STATX_DONT_SYNC, wanted).ok()?;
+    (FileType::from_raw_mode(input.stx_mode.into()) == FileType::Fifo).then_some(input.stx_ino)
 }
 
 fn parse(id: Pid, stat: &str) -> Option<Process> {

@@ -25,6 +25,8 @@ pub struct Cut {
     pub stdout_open: bool,
     /// True if a process in the background kept stderr open, so that its end may be missing.
     pub stderr_open: bool,
+    /// True if a filter, such as `tee` or `gzip`, was killed before it had finished. It may have written to a file.
+    pub filter_killed: bool,
 }
 
 impl Cut {
@@ -59,6 +61,7 @@ impl fmt::Display for Cut {
             (false, false) => None,
         };
         let end = open.map(|names| format!("a background process kept {names} open, so the end may be missing"));
-        f.write_str(&beginnings.into_iter().flatten().chain(end).collect::<Vec<_>>().join("; "))
+        let filter = self.filter_killed.then(|| "a filter was killed before it had finished".to_owned());
+        f.write_str(&beginnings.into_iter().flatten().chain(end).chain(filter).collect::<Vec<_>>().join("; "))
     }
 }

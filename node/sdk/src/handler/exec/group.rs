@@ -97,30 +97,36 @@ impl Group {
         }
     }
 
-    /// Gives the processes that hold the output of an ended child time to finish. Then kills all, unless they are kept.
+    /// Gives the rest of an ended child's processes time to finish their output. Then kills all, unless they are kept.
     async fn linger(&self, open: &Open, stop: impl Future<Output = Stop>) -> End {
-        let filters = async {
-            sleep(DRAIN / 2).await;
-            while !self.keeps_background && self.leader.has_filter() {
-                sleep(DRAIN / 2).await;
-            }
-            // The last output of a filter may still be in the pipe.
-            sleep(DRAIN / 2).await;
-        };
-        tokio::select! {
+        let is_drained = tokio::select! {
             biased;
-            () = closed(open) => {}
-            _ = timeout(FILTER_MAX, filters) => {}
-            () = stop.then(|(_, grace)| sleep(grace)) => {}
+            drained = timeout(FILTER_MAX, self.drain(open)) => drained.is_ok(),
+            () = stop.then(|(_, grace)| sleep(grace)) => false,
+        };
+        let filter_killed = !is_drained && self.awaits_filter();
+        let cut = Cut { filter_killed, ..*open.borrow() };
+        if !self.keeps_background && self.leader.session().kill() {
+            self.kill(open).await;
         }
-        let mut end = End { cut: *open.borrow(), ..End::default() };
-        if !self.keeps_background {
-            end.has_killed_filter = end.cut.stdout_open && self.leader.has_filter();
-            if self.leader.session().kill() {
-                self.kill(open).await;
-            }
+        End { cut, ..End::default() }
+    }
+
+    /// Waits for all filters, wherever they write, and briefly for other processes that hold the output.
+    async fn drain(&self, open: &Open) {
+        let _ = timeout(DRAIN / 2, closed(open)).await;
+        let mut pause = LOOK;
+        while self.awaits_filter() {
+            sleep(pause).await;
+            pause = (pause * 2).min(DRAIN / 4);
         }
-        end
+        // The last output of a filter may still be in the pipe.
+        let _ = timeout(DRAIN / 2, closed(open)).await;
+    }
+
+    /// Returns true if a filter runs that would be killed with the command.
+    fn awaits_filter(&self) -> bool {
+        !self.keeps_background && self.leader.has_filter()
     }
 
     /// Sends SIGTERM to all processes, and waits until they have ended or the grace has passed.
@@ -189,8 +195,6 @@ pub(super) struct End {
     pub(super) cause: Cause,
     pub(super) report: Report,
     pub(super) cut: Cut,
-    /// True if a filter was killed while stdout was open.
-    pub(super) has_killed_filter: bool,
 }
 
 impl End {

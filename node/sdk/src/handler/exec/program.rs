@@ -150,7 +150,7 @@ impl Program {
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
         let end = self.handler.runner.execute(order, command, input, log.clone(), stop).await?;
         // The result is stdout alone, so it has no place for the fact that it is cut.
-        if end.cut.stdout_bytes > 0 || end.has_killed_filter {
+        if end.cut.stdout_bytes > 0 || (end.cut.stdout_open && end.cut.filter_killed) {
             return Err(TaskError::fatal(format!("the result is not whole: {}", end.cut)).with_output(end.to_output()));
         }
         let wrong = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
