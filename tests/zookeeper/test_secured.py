@@ -161,7 +161,7 @@ class Secured(unittest.TestCase):
         self.started([server], "ada")
         once = {"connection_retry": {"max_tries": 0}}
         for name, settings, why in [
-            ("forged", {}, "invalid peer certificate"),
+            ("forged", {}, "its certificate cannot be used"),
             ("ca", {}, "use one that an authority has issued"),
             (None, {}, "sent no certificates"),
             (None, {"use_ssl": False}, "does not speak TLS"),

@@ -55,6 +55,8 @@ class Sizes(unittest.TestCase):
         for first in range(0, 100_000, 2_000):
             names = range(first, first + 2_000)
             owner.do(multi(*(create(f"{self.root}/n-{name:010}", flags=EPHEMERAL) for name in names)))
+            # A plain connection sends no pings, so its session would expire on a slow machine.
+            self.zk.do(exists(self.root))
         self.assertEqual(len(self.zk.do(get_children(self.root))), 100_000)
         self.assertEqual(self.follower.ask("dump").count(f"\t{self.root}/n-"), 100_000)
         owner.call(CLOSE_SESSION)
