@@ -1,11 +1,14 @@
 //! The health checks. `/livez` succeeds if the control plane answers, and `/readyz` if the node is ready.
 //! `readiness.rs` contains the conditions.
 
+use std::time::Duration;
+
 use api::cluster::monitoring::{self, HealthQuery};
 use api::diagnostic::{Code, Diagnostic};
 use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
+use sdk::client::ClientInternals as _;
 
 use crate::cluster::readiness;
 use crate::cluster::readiness::Check;
@@ -25,7 +28,13 @@ async fn livez(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> An
 }
 
 async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
-    Ok(render(&readiness::checks(&*state.node, DISK_MAX).await, query.verbose))
+    let checks = readiness::checks(&*state.node, DISK_MAX).await;
+    if checks.iter().all(|check| check.failure.is_none()) {
+        // A new cluster raises its version just after its election, and a task from before that has no dates. This
+        // call waits for the rise. A cluster that stays at an old version is ready all the same.
+        let _ = state.node.client().timeout(RISE_MAX).require_shards().await;
+    }
+    Ok(render(&checks, query.verbose))
 }
 
 fn render(checks: &[Check], is_verbose: bool) -> Response {
@@ -44,3 +53,6 @@ fn render(checks: &[Check], is_verbose: bool) -> Response {
     }
     (status, text).into_response()
 }
+
+/// The longest wait for the version of a new cluster. Probes usually give up after one second.
+const RISE_MAX: Duration = Duration::from_millis(300);
