@@ -32,6 +32,7 @@ impl<'a> Run<'a> {
         fs::write(folder.join("lines"), (1..=lines).map(|line| format!("{line}\n")).collect::<String>()).unwrap();
         let (node, script) = (cluster.processes.http(0).to_string(), format!("{script}; printf %{OUTPUT}s $0"));
         let child = command(&[&["map", "--node", &node], flags, &["--", "sh", "-c", &script]].concat(), folder)
+            .current_dir(folder)
             .stdin(File::open(folder.join("lines")).unwrap())
             .stdout(File::create(folder.join("stdout")).unwrap())
             .stderr(File::create(folder.join("stderr")).unwrap())
@@ -76,12 +77,13 @@ fn a_job_whose_outputs_exceed_the_room_comes_to_its_end() {
 }
 
 fn a_line_does_not_wait_for_the_results_that_wait_for_it(cluster: &TestCluster) {
-    let mut run = Run::start(cluster, 12, &["-j", "3"], "[ $0 != 1 ] || exec sleep 600");
-    run.until_it_waits();
+    let script = "[ $0 != 12 ] || touch last; [ $0 != 1 ] || ! mkdir first || exec sleep 600";
+    let mut run = Run::start(cluster, 12, &["-j", "3"], script);
+    let exists = |name| cluster.processes.folder().join(name).exists();
+    cluster.until("the last line runs beside the first", || exists("first") && exists("last"));
     // The nodes do this if the session of the run expires.
     out(&ask(cluster, &["task", "cancel", "t1", "--reason", REASON]));
-    assert_eq!(run.finish(1), numbers(2, 12));
-    assert!(run.read("stderr").contains("line 1 `1`: t1 cannot run again"), "{}", run.read("stderr"));
+    assert_eq!(run.finish(0), numbers(1, 12));
 }
 
 fn printed_outputs_give_way(cluster: &TestCluster) {

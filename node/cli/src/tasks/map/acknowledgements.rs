@@ -1,4 +1,4 @@
-//! The acknowledgements of tasks whose outputs are printed. Their records give way when the cluster is short of room.
+//! The acknowledgements of tasks whose outputs have arrived. Their records give way when the cluster is short of room.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

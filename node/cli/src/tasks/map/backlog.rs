@@ -1,11 +1,11 @@
 //! The lines that have begun and are not printed: those in flight, and the results that wait for an earlier line.
 //!
-//! Their outputs take room in the cluster that cannot give way. So a run adapts its pace to the quota.
+//! The outputs of the lines in flight take room in the cluster that cannot give way. So a run adapts its pace to the quota.
 //!
 //! # Invariants
 //!
-//! * A slow line does not stop the lines after it, until their results take [`BYTES_MAX`] or a quarter of the quota.
-//!   Then no further line begins. The lines in flight still add their results.
+//! * A slow line does not stop the lines after it, until their results take [`BYTES_MAX`]. Then no further line
+//!   begins. The lines in flight still add their results.
 //! * No line begins if the expected outputs of the lines in flight would take more than half of the quota.
 //! * The first unfinished line never waits for these limits.
 
@@ -64,12 +64,6 @@ impl Backlog {
         earlier == 0 || self.allows(&lines, earlier)
     }
 
-    /// Returns true if large results wait only for this line. They may take the room that it needs.
-    pub(super) fn is_held_up_by(&self, number: u64) -> bool {
-        let lines = self.lines.borrow();
-        lines.in_flight.first() == Some(&number) && !lines.has_next() && lines.bytes >= MAX_VALUE
-    }
-
     /// Counts a line as in flight.
     pub(super) fn begin(&self, number: u64) {
         self.lines.send_modify(|lines| lines.in_flight.extend([number]));
@@ -113,7 +107,7 @@ impl Backlog {
     /// Returns true if a line may run beside so many others.
     fn allows(&self, lines: &Lines, others: usize) -> bool {
         let fitting = self.quota / 2 / lines.expected.max(1);
-        others < fitting.clamp(1, self.window) && lines.bytes <= BYTES_MAX.min(self.quota / 4)
+        others < fitting.clamp(1, self.window) && lines.bytes <= BYTES_MAX
     }
 }
 
@@ -170,16 +164,13 @@ mod tests {
 
     #[test]
     fn only_the_first_line_goes_on_while_the_waiting_results_are_too_large() {
-        for (quota, len) in [(64 << 20, 16 << 20), (u64::MAX, BYTES_MAX)] {
-            let backlog = Backlog::new(None, quota);
-            (1..=3).for_each(|number| backlog.begin(number));
-            backlog.add(result(3, len));
-            assert!(!backlog.has_room() && !backlog.has_next());
-            assert_eq!([1, 2].map(|number| backlog.may_repeat(number)), [true, false]);
-            assert_eq!([1, 2].map(|number| backlog.is_held_up_by(number)), [true, false]);
-            (1..=2).for_each(|number| backlog.add(result(number, 0)));
-            assert!(std::iter::from_fn(|| backlog.pop()).map(|result| result.task.line.number).eq(1..=3));
-            assert!(backlog.has_room());
-        }
+        let backlog = Backlog::new(None, u64::MAX);
+        (1..=3).for_each(|number| backlog.begin(number));
+        backlog.add(result(3, BYTES_MAX));
+        assert!(!backlog.has_room() && !backlog.has_next());
+        assert_eq!([1, 2].map(|number| backlog.may_repeat(number)), [true, false]);
+        (1..=2).for_each(|number| backlog.add(result(number, 0)));
+        assert!(std::iter::from_fn(|| backlog.pop()).map(|result| result.task.line.number).eq(1..=3));
+        assert!(backlog.has_room());
     }
 }

@@ -37,7 +37,7 @@ impl Collector<'_> {
                     Some(task) => self.waits.push(waiter.wait(task).boxed_local()),
                     None => has_input = false,
                 },
-                Some(ended) = self.waits.next() => backlog.add(ended?),
+                Some(ended) = self.waits.next() => self.receive(ended?),
                 // Thousands of results may follow a slow line. Meanwhile, new lines begin, and signals are noticed.
                 () = consume_budget(), if backlog.has_next() => self.print_first(),
                 _ = looks.tick() => {
@@ -83,11 +83,10 @@ impl Collector<'_> {
 
     /// Prints the results that this process has, also those behind a line that has not ended.
     fn print_arrived(&mut self) {
-        let backlog = &self.waiter.submitter.backlog;
         while let Some(Some(ended)) = unconstrained(self.waits.next()).now_or_never() {
-            ended.into_iter().for_each(|ended| backlog.add(ended));
+            ended.into_iter().for_each(|ended| self.receive(ended));
         }
-        (0..backlog.results()).for_each(|_| self.print_first());
+        (0..self.waiter.submitter.backlog.results()).for_each(|_| self.print_first());
     }
 
     /// Fetches and prints the results of tasks that ended before their cancellation. Returns the number of missing ones.
@@ -100,23 +99,25 @@ impl Collector<'_> {
         {
             if let Ok(ended) = ended {
                 tasks.remove(&ended.task.id);
-                self.print(&ended);
+                self.receive(ended);
+                self.print_first();
             }
         }
         tasks.len()
     }
 
-    fn print_first(&mut self) {
-        if let Some(ended) = self.waiter.submitter.backlog.pop() {
-            self.print(&ended);
-        }
-    }
-
-    fn print(&mut self, ended: &Ended) {
-        self.counts.show(ended, self.output);
+    /// Keeps a result until it is printed. Its record may give way at once, because an earlier line may need the room.
+    fn receive(&self, ended: Ended) {
         // The reader of an id still needs the record.
         if self.output.format() != Format::Name {
             self.waiter.acknowledgements.add(&ended.task.id);
+        }
+        self.waiter.submitter.backlog.add(ended);
+    }
+
+    fn print_first(&mut self) {
+        if let Some(ended) = self.waiter.submitter.backlog.pop() {
+            self.counts.show(&ended, self.output);
         }
     }
 }

@@ -14,8 +14,8 @@
 //! * A line that cannot be run is listed with the failed ones, and the other lines continue.
 //! * The number of tasks in flight has a limit, and so has the memory for results that wait for an earlier line. So
 //!   the input may be endless.
-//! * A task is acknowledged only when its output is printed, or if it has none and another task takes its place. Its
-//!   record then gives way when the cluster is short of room. A run waits for room, but never for its own results.
+//! * A task is acknowledged when its result has arrived, or if it has none and another task takes its place. Its record
+//!   then gives way when the cluster is short of room. So a run that waits for room does not wait for its own results.
 //! * When a run ends, all of its tasks that have not ended are cancelled, even those whose submission was in flight.
 //!   If the run is killed, the nodes cancel them.
 //! * If a node dies, the run takes longer, and nothing else happens. This is also true for the node that the run
@@ -106,9 +106,10 @@ While it runs, a command can report its progress: the last line of the file TENU
 shown for the first line that has not ended.
 
 A slow line does not stop the others. Their outputs wait for it in memory, and no further line begins when they take \
-64 MiB or a quarter of the quota.
+64 MiB.
 
-The records of printed lines give way when the cluster is short of room. If it is full nevertheless, this program waits.
+The records of received outputs give way when the cluster is short of room. If it is full nevertheless, this program \
+waits.
 
 If this program ends first, the commands that still run are stopped. With -o jsonl, it then prints every line that has \
 ended, also those after an unfinished one.";

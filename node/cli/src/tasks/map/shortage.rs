@@ -41,7 +41,7 @@ pub(super) fn is_full(error: &Diagnostic) -> bool {
     error.code == Code::Busy || (error.code == Code::Quota && error.message.contains("the cluster is full"))
 }
 
-/// A shorter wait gets no note, because printed outputs give way within this time.
+/// A shorter wait gets no note, because received outputs give way within this time.
 const QUIET: Duration = Duration::from_secs(1);
 
 const NOTES_EVERY: Duration = Duration::from_secs(60);

@@ -12,7 +12,6 @@ use protocol::state::bounds::NO_ROOM_FOR_RESULT;
 
 use super::acknowledgements::Acknowledgements;
 use super::ends::Ends;
-use super::shortage::is_full;
 use super::work::{Ended, Submitter, Task};
 use crate::tasks::attached::is_given_up;
 
@@ -76,13 +75,7 @@ impl Waiter<'_> {
                 return Ok(Ended { attempts, output: view.output(), failure: failure(&view), task });
             }
             self.acknowledgements.add(&task.id);
-            match self.submitter.repeat(&task).await {
-                Err(error) if is_full(&error) => {
-                    let why = "cannot run again: the cluster is full, and later outputs wait in it for this line";
-                    return Ok(Ended { attempts, output: None, failure: Some(why.to_owned()), task });
-                }
-                id => task.id = id?,
-            }
+            task.id = self.submitter.repeat(&task).await?;
         }
     }
 

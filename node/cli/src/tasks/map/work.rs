@@ -90,9 +90,6 @@ impl Submitter {
     }
 
     /// Records another task for a line, and returns its id.
-    ///
-    /// Returns the refusal of a full cluster only if later results wait for this line. They cannot give way before they
-    /// are printed, so the run would wait for itself.
     pub(super) async fn repeat(&self, task: &Task) -> Result<String, Diagnostic> {
         while !self.backlog.may_repeat(task.line.number) {
             self.check_running()?;
@@ -101,14 +98,7 @@ impl Submitter {
         self.check_running()?;
         let mut spec = self.spec(&task.line, &self.presence.prefix().await?);
         spec.once_key = spec.once_key.map(|key| format!("{key}-{}", task.id));
-        let mut hopeful_at = Instant::now();
-        let is_stuck = || {
-            if !self.backlog.is_held_up_by(task.line.number) {
-                hopeful_at = Instant::now();
-            }
-            hopeful_at.elapsed() >= STUCK_TIMEOUT
-        };
-        Ok(self.record_unless(&NewTasks { tasks: vec![spec] }, is_stuck).await?.remove(0))
+        Ok(self.record(&NewTasks { tasks: vec![spec] }).await?.remove(0))
     }
 
     /// Returns an error if the run stops.
@@ -159,21 +149,13 @@ impl Submitter {
         Ok(ids)
     }
 
+    /// Records tasks. Retries while the cluster is full.
     async fn record(&self, batch: &NewTasks) -> Result<Vec<String>, Diagnostic> {
-        self.record_unless(batch, || false).await
-    }
-
-    /// Records tasks. While the cluster is full, retries until `is_stuck` returns true.
-    async fn record_unless(
-        &self,
-        batch: &NewTasks,
-        mut is_stuck: impl FnMut() -> bool,
-    ) -> Result<Vec<String>, Diagnostic> {
         let begin = Instant::now();
         loop {
             self.check_running()?;
             match self.try_record(batch).await {
-                Err(error) if is_full(&error) && !is_stuck() => self.shortage.pause(begin, &error).await,
+                Err(error) if is_full(&error) => self.shortage.pause(begin, &error).await,
                 recorded => return recorded,
             }
         }
@@ -231,9 +213,6 @@ const FRAME_BYTES: usize = 128;
 
 /// Pause between two checks if a line may be submitted again.
 const TURN_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Time for which a line waits for room while later results wait for the line.
-const STUCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
