@@ -87,6 +87,11 @@ impl Command {
         match self {
             Self::Raise { version } => *version,
             Self::Client { operation: Operation::DecideHeld(..) | Operation::Acknowledge(_), .. } => Version::V8,
+            Self::Client { operation: Operation::SubmitWith { options, .. }, .. }
+                if options.values().any(|options| options.is_detached()) =>
+            {
+                Version::V8
+            }
             Self::Client { operation: Operation::Shards(_) | Operation::Actors(_), .. } => Version::V6,
             Self::Client { operation: Operation::SubmitWith { options, .. }, .. }
                 if options.values().any(|options| options.trace_state().is_some()) =>

@@ -14,7 +14,9 @@ fn a_command_that_ran_after_the_backup_does_not_run_again() {
     let [data, backup, ledger] = ["n1", "backup", "ledger"].map(|name| path(&cluster, name));
     let pay = |who| NewTask { delivery: Some(Delivery::AtMostOnce), ..shell(&format!("echo {who} >> {ledger}")) };
     run(&cluster, &["kind", "pause", "exec"]);
-    let [paid, unpaid] = ["ada", "bob"].map(|who| cluster.submit(pay(who)));
+    // As with `submit --wait`, the second task would end with a session of the old cluster.
+    let attached = NewTask { once_key: Some(sdk::tasks::attached::prefix("s1")), ..pay("bob") };
+    let [paid, unpaid] = [pay("ada"), attached].map(|task| cluster.submit(task));
     run(&cluster, &["backup", "save", &backup]);
     run(&cluster, &["task", "cancel", &unpaid]);
     run(&cluster, &["kind", "resume", "exec"]);

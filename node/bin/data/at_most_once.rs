@@ -11,13 +11,14 @@ pub(crate) struct AtMostOnce {
     held_tasks: u64,
     lost_tasks: u64,
     undo_tasks: u64,
+    dead_tasks: u64,
     schedules: u64,
 }
 
 impl AtMostOnce {
     pub(crate) fn of(state: &State) -> Self {
-        let InDoubt { waiting, running, undo_records, schedules, .. } = state.in_doubt();
-        Self { held_tasks: waiting, lost_tasks: running, undo_tasks: undo_records, schedules }
+        let InDoubt { waiting, running, undo_records, dead, schedules, .. } = state.in_doubt();
+        Self { held_tasks: waiting, lost_tasks: running, undo_tasks: undo_records, dead_tasks: dead, schedules }
     }
 
     /// Tells the operator what becomes of this work, if there is any.
@@ -26,6 +27,7 @@ impl AtMostOnce {
             (self.held_tasks, "waiting task", "held until you decide"),
             (self.schedules, "schedule", "the tasks of missed dates are held, and later dates run"),
             (self.undo_tasks, "undo task", "held when due"),
+            (self.dead_tasks, "dead task", "held when replayed"),
             (self.lost_tasks, "running task", "lost; see `tenure task dead ls`"),
         ];
         if fates.iter().all(|(count, ..)| *count == 0) {

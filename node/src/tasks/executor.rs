@@ -26,7 +26,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::Fence;
-use protocol::access::attached_to;
 use protocol::state::Outcome;
 use protocol::wire::MAX_VALUE;
 use protocol::worker::{AbortCause, Address, GRACE, News, Run};
@@ -153,8 +152,7 @@ impl Handlers {
         lock(&self.running).insert(fence, stop);
         let entry = Entry { fence, running: self.running.clone() };
         let attachments = self.attachments.clone();
-        let owner = run.options.attached_to().or_else(|| attached_to(run.grant.once_key.as_deref()?));
-        let owner = owner.zip(attachments.clone());
+        let owner = run.options.owner(run.grant.once_key.as_deref()).zip(attachments.clone());
         let (cluster, client, is_tracing) = (self.cluster.clone(), Arc::clone(&self.client), self.is_tracing);
         let log = self.logs.as_ref().map(|logs| logs.begin(run.grant.attempt));
         let reports = Reports::new(log.unwrap_or_default());

@@ -29,6 +29,8 @@ pub struct InDoubt {
     pub running: u64,
     /// Undo records. Their tasks are held.
     pub undo_records: u64,
+    /// Dead tasks without a replay. Their replays are held.
+    pub dead: u64,
     /// Schedules. The tasks of their missed dates are held.
     pub schedules: u64,
 }
@@ -43,6 +45,7 @@ impl State {
                 Doubt::Start => found.waiting += 1,
                 Doubt::Attempt => found.running += 1,
                 Doubt::Undo => found.undo_records += 1,
+                Doubt::Replay => found.dead += 1,
             }
         }
         found

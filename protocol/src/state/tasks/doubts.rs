@@ -8,6 +8,8 @@
 //! * No attempt of a held task is granted (F34 in `docs/internals/rules.md`).
 //! * A held task has no permits, so it delays only the tasks that wait for its end.
 //! * A held task never fails, because failed tasks are replayed without a warning. If its plan ends it, it is lost.
+//! * A purge passes over a held task, because it would free the once key of work that may be done.
+//! * A released task does not end with the session of its submitter, because no session outlasts its cluster.
 //! * Only a state of [`Version::V8`](crate::version::Version::V8) or later has doubts.
 
 use std::collections::BTreeSet;
@@ -17,7 +19,8 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::{Delivery, TaskFilter, TaskRange, TaskStage, Tasks};
+use super::encodings::replay_key;
+use super::{Delivery, TaskFilter, TaskOption, TaskRange, TaskStage, Tasks};
 use crate::state::bounds::{MAX_FORGOTTEN, MAX_KEY, check_size};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
@@ -62,6 +65,8 @@ pub(in crate::state) enum Doubt {
     Attempt,
     /// Its undo records. Those that run at most once become held tasks.
     Undo,
+    /// The replay of a dead task. It is held when it is submitted.
+    Replay,
 }
 
 /// All doubts about tasks.
@@ -125,6 +130,11 @@ impl Doubts {
         self.remove(Doubt::Undo, task);
     }
 
+    /// Removes the doubt about the replay of a task whose record is gone.
+    pub(super) fn forget(&mut self, task: TaskId) {
+        self.remove(Doubt::Replay, task);
+    }
+
     fn remove(&mut self, doubt: Doubt, task: TaskId) -> bool {
         let is_known = self.all.remove(&(doubt, task)).is_some();
         if is_known {
@@ -137,11 +147,21 @@ impl Doubts {
 impl Tasks {
     /// Returns the doubts that a successor of this state has.
     pub(in crate::state) fn doubts_of_successor(&self) -> impl Iterator<Item = (TaskId, Doubt)> {
-        let live = self.records.iter().filter(|(_, stored)| !stored.stage().is_final());
-        let once = live.filter(|(_, stored)| stored.record().spec().delivery == Delivery::AtMostOnce);
-        let doubt = |stage| if stage == TaskStage::Pending { Doubt::Start } else { Doubt::Attempt };
         let undone = self.undo.owners_of(Delivery::AtMostOnce).map(|id| (id, Doubt::Undo));
-        once.map(move |(&id, stored)| (id, doubt(stored.stage()))).chain(undone)
+        self.records.keys().filter_map(|&id| Some((id, self.doubt_of_successor(id)?))).chain(undone)
+    }
+
+    fn doubt_of_successor(&self, id: TaskId) -> Option<Doubt> {
+        let stored = self.records.get(&id)?;
+        let doubt = match stored.stage() {
+            TaskStage::Pending => Doubt::Start,
+            TaskStage::Assigned => Doubt::Attempt,
+            TaskStage::Failed | TaskStage::Lost => Doubt::Replay,
+            TaskStage::Done | TaskStage::Cancelled => return None,
+        };
+        let record = stored.record();
+        let is_replayed = doubt == Doubt::Replay && self.once.contains_key(&*replay_key(&record.spec().kind, id));
+        (record.spec().delivery == Delivery::AtMostOnce && !is_replayed).then_some(doubt)
     }
 
     /// Records a doubt. Returns false if it is known, or does not fit the task.
@@ -152,6 +172,7 @@ impl Tasks {
             Doubt::Start => self.stage(id) == Some(TaskStage::Pending) && !self.stopping.has(id),
             Doubt::Attempt => self.stage(id) == Some(TaskStage::Assigned),
             Doubt::Undo => self.undo.has_records(id),
+            Doubt::Replay => self.stage(id).is_some_and(TaskStage::is_dead),
         };
         if !fits || self.doubts.all.insert((doubt, id)).is_some() {
             return false;
@@ -194,6 +215,7 @@ impl Tasks {
     }
 
     fn release_held(&mut self, id: TaskId, step: &mut Step<'_>) {
+        self.detach(id);
         let record = self.records.get(&id).expect("a held task has a record").record();
         self.doubts.settle(id, &record.spec().kind);
         if record.attempts == 0 {
@@ -202,6 +224,17 @@ impl Tasks {
             self.returned.insert(id);
             step.changes.push(ClusterChange::Readmitted(Box::new(record.for_master())));
         }
+    }
+
+    /// Lets a pending task outlast the session of its submitter, if it has one.
+    fn detach(&mut self, id: TaskId) {
+        let mut record = self.remove(id).expect("a held task has a record");
+        record.reopen();
+        if record.options.owner(record.spec().once_key.as_deref()).is_some() {
+            record.options.add(TaskOption::Detached);
+            record.seal(&mut self.digest);
+        }
+        self.insert(id, record);
     }
 
     pub(in crate::state) fn query_held(&self, query: &HeldQuery) -> Answer {

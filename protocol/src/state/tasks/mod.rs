@@ -482,6 +482,7 @@ impl Tasks {
         } else {
             encodings::lift(spec, options)
         };
+        let is_in_doubt = options.replay_of().is_some_and(|dead| self.doubts.has(Doubt::Replay, dead));
         let mut record = Record::new(id, &spec, options, step.grant(), step.time);
         record.seal(&mut self.digest);
         step.changes.push(ClusterChange::Submitted(id));
@@ -495,6 +496,9 @@ impl Tasks {
         if let Some(plan) = plan {
             self.plan(id, plan, step.time);
             self.add_limits(id, &plan.limits, spec.priority);
+        }
+        if is_in_doubt {
+            self.add_doubt(id, Doubt::Start);
         }
         Submitted { task: id, fresh: true }
     }
@@ -606,6 +610,7 @@ impl Tasks {
         self.permits.forget(id);
         self.acknowledged.forget(id, record.state().stage());
         self.unmet.forget(id);
+        self.doubts.forget(id);
         self.runners.forget(id);
         self.reports.forget_checkpoint(id);
         self.counts.change(record.state(), |count| *count -= 1);

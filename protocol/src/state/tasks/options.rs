@@ -11,6 +11,7 @@ use std::mem::discriminant;
 
 use serde::{Deserialize, Serialize};
 
+use super::encodings::attached_to;
 use crate::state::Refused;
 use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
 use crate::types::{SessionId, TaskId};
@@ -28,6 +29,8 @@ pub enum TaskOption {
     ReplayOf(TaskId),
     /// The header `tracestate` of its trace. Since [`Version::V5`](crate::version::Version::V5).
     TraceState(String),
+    /// It ends with no session, whatever its once key says. Since [`Version::V8`](crate::version::Version::V8).
+    Detached,
 }
 
 /// The options of one task.
@@ -38,7 +41,7 @@ impl TaskOption {
     fn text(&self) -> &str {
         match self {
             Self::Tenant(text) | Self::Trace(text) | Self::TraceState(text) => text,
-            Self::AttachedTo(_) | Self::ReplayOf(_) => "",
+            Self::AttachedTo(_) | Self::ReplayOf(_) | Self::Detached => "",
         }
     }
 }
@@ -79,6 +82,17 @@ impl Options {
     #[must_use]
     pub fn attached_to(&self) -> Option<SessionId> {
         self.0.iter().find_map(|option| if let TaskOption::AttachedTo(id) = option { Some(*id) } else { None })
+    }
+
+    /// Returns the session with which the task ends. Records from before version 4 name it only in their once key.
+    #[must_use]
+    pub fn owner(&self, once_key: Option<&str>) -> Option<SessionId> {
+        self.attached_to().or_else(|| attached_to(once_key?)).filter(|_| !self.is_detached())
+    }
+
+    /// Returns true if the task no longer ends with its session.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.0.contains(&TaskOption::Detached)
     }
 
     /// Returns the dead task that this one replays, if there is one.

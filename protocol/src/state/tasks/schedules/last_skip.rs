@@ -23,6 +23,8 @@ pub enum SkipReason {
     Missed,
     /// The kind of the task accepted no new tasks.
     Draining,
+    /// The date was missed, and a lost cluster may have run its at-most-once task.
+    InDoubt,
 }
 
 /// A schedule that has skipped its last run, or any run within the last hour.

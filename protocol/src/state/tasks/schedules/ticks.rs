@@ -323,10 +323,11 @@ impl ScheduleRecord {
         if dates == 0 || is_on(Bug::DropsDatesSilently) {
             return;
         }
-        self.note_skip(reason, to);
+        let is_in_doubt = reason == SkipReason::Missed && self.inherited.is_some();
+        self.note_skip(if is_in_doubt { SkipReason::InDoubt } else { reason }, to);
         let count = match reason {
             SkipReason::Overlap => &mut self.tally.skips.overlap,
-            SkipReason::Missed => &mut self.tally.skips.missed,
+            SkipReason::Missed | SkipReason::InDoubt => &mut self.tally.skips.missed,
             SkipReason::Draining => &mut self.tally.skips.draining,
         };
         *count = count.saturating_add(dates);

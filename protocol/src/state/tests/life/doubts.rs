@@ -76,6 +76,39 @@ fn a_held_task_whose_plan_fails_is_lost() {
 }
 
 #[test]
+fn a_purge_passes_over_a_held_task() {
+    let mut world = World::dated();
+    let (held, _) = (world.submit(once("a")), world.submit(task()));
+    world.succeed();
+    let purge = Purge { filter: TaskFilter::default(), after: TaskId(0), before: None, reason: String::new() };
+    assert_eq!(world.client(Operation::Purge(purge)), Answer::Purged { count: 1, next: None });
+    assert_eq!(world.held(), [held]);
+}
+
+#[test]
+fn a_released_task_does_not_end_with_the_session_of_its_submitter() {
+    for mut world in [World::new(), World::dated()] {
+        let once_key = Some(encodings::attached_key("s7", 1));
+        let held = world.submit(TaskSpec { once_key: once_key.clone(), ..once("a") });
+        world.succeed();
+        assert!(world.decide(HeldVerdict::Release, held));
+        world.reload();
+        let worker = world.offer(2, &["a"]);
+        assert_eq!(world.assign_raw(held, 1, worker), Answer::Ok);
+        assert_eq!(world.state.tasks.assigned()[0].options.owner(once_key.as_deref()), None);
+    }
+}
+
+#[test]
+fn a_skipped_date_of_the_lost_cluster_is_told_apart() {
+    let mut world = World::dated();
+    world.schedule_once(Overlap::Skip, Missed::Once);
+    world.succeed();
+    world.tick_at(DATE + 45_000);
+    assert_eq!(world.state.survey("").skipping[0].reason, SkipReason::InDoubt);
+}
+
+#[test]
 fn only_a_doubt_raises_the_version_of_old_data() {
     for version in 1..Version::V8.0 {
         let mut world = World::new();

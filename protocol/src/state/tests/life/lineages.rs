@@ -30,7 +30,7 @@ struct Lineage {
     backups: Vec<State>,
     /// The names of the at-most-once work that has begun.
     begun: BTreeSet<Vec<u8>>,
-    /// The grants that never reach their worker.
+    /// The grants whose worker never reports an outcome.
     unheard: BTreeSet<Fence>,
     released: u64,
     dropped: u64,
@@ -58,6 +58,8 @@ impl Lineage {
             (2, _) => {
                 let age = self.dice.below(self.backups.len().min(4) as u64) as usize;
                 self.world.succeed_from(self.backups[self.backups.len() - 1 - age].clone());
+                // The workers of the lost cluster report nothing to its successor.
+                self.unheard.extend(self.live().iter().filter_map(|task| self.world.state.tasks.running_fence(*task)));
                 self.date += self.dice.below(3_000);
                 self.world.tell(self.date);
             }
@@ -65,6 +67,7 @@ impl Lineage {
             (6, _) => self.world.reload(),
             (7..=9, Some(task)) => self.judge(task),
             (10..=19, Some(task)) => self.work(task),
+            (20, _) => self.replay(),
             _ => self.submit(task),
         }
         assert!(self.world.held().iter().all(|task| !self.world.state.is_queued(*task)), "seed {}", self.seed);
@@ -117,6 +120,17 @@ impl Lineage {
             },
         };
         self.world.submit_with(spec, plan);
+    }
+
+    /// Lets the operator replay the at-most-once tasks that have run and failed. Lost ones are known to be in doubt.
+    fn replay(&mut self) {
+        for dead in self.world.state.tasks.page(TaskId(0), 1_000) {
+            if dead.state.stage() == TaskStage::Failed
+                && self.name(dead.id).is_some_and(|name| self.begun.contains(&name))
+            {
+                self.world.submit(TaskSpec { once_key: Some(replay_key("a", dead.id)), ..once("a") });
+            }
+        }
     }
 
     /// Lets the master and the worker take the next step of a task.
