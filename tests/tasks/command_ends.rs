@@ -44,6 +44,63 @@ fn a_filter_is_awaited_also_if_it_writes_to_a_file_or_reads_a_named_pipe() {
 }
 
 #[test]
+fn a_program_that_is_not_seen_as_a_filter_has_a_moment_and_is_not_killed_in_silence() {
+    let cluster = TestCluster::of_any_size();
+    let written = cluster.ledger("written");
+    let filter = format!("exec >/dev/null 2>&1; read text; exec <&-; sleep 0.1; {}", written.append("$text"));
+    cluster.ended(&submit(&cluster, &["bash", "-c", &format!("exec > >({filter}); echo a")]));
+    assert_eq!(written.lines(), ["a"]);
+    let leaving = cluster.ended(&submit(&cluster, &["sh", "-c", "sleep 600 >/dev/null 2>&1 &"]));
+    assert!(out(&ask(&cluster, &["task", "logs", &leaving.id])).contains("they were killed"));
+}
+
+#[test]
+fn a_worker_reports_no_cut_result_in_silence() {
+    let cluster = TestCluster::of_any_size();
+    let (said, script) = (cluster.ledger("said"), "eval \"$(cat)\"");
+    let mut worker = at(&cluster, &["worker", "exec", "script", "--slots=2", "--", "bash", "-c", script]);
+    let _worker = Running(worker.stderr(File::create(said.path()).unwrap()).spawn().unwrap());
+    let tasks = ["exec > >(exec sleep 600 >/dev/null 2>&1)", "sleep 600 &"]
+        .map(|script| out(&ask(&cluster, &["submit", "script", script, "--queue"])));
+    assert_eq!(tasks.each_ref().map(|task| cluster.ended(task).state), [TaskState::Failed, TaskState::Done]);
+    assert!(said.lines().iter().any(|line| line.contains(&format!("the output of {} is cut", tasks[1]))));
+}
+
+#[test]
+fn a_command_that_is_told_to_end_can_still_write_through_its_filters() {
+    let cluster = TestCluster::of_any_size();
+    let logs = ["of-node", "of-shard"].map(|name| cluster.ledger(name));
+    // The command is stopped, so it also needs SIGCONT.
+    let [of_node, of_shard] = logs.each_ref().map(|log| {
+        let (log, last_words) = (log.path().display(), "sleep 0.1; echo saved; exit");
+        format!("exec > >(cat | tee '{log}'); trap '{last_words}' TERM; echo started; kill -STOP $$; sleep 600")
+    });
+    let task = submit(&cluster, &["sh", "-c", "bash -c \"$0\"; echo wrapper", &of_node]);
+    let holder =
+        start(&cluster, &["shards", "set", "--count=1", "--ttl=1m", "--grace=9s", "--", "bash", "-c", &of_shard]);
+    cluster.until("both run", || logs.iter().all(|log| log.lines() == ["started"]));
+    cancel(&cluster, &task);
+    holder.signal(Signal::SIGTERM);
+    cluster.until("both have saved", || logs.iter().all(|log| log.lines() == ["started", "saved"]));
+}
+
+#[test]
+fn a_command_that_was_stopped_for_a_late_renewal_is_reported_even_if_the_renewal_succeeds() {
+    let cluster = TestCluster::of_any_size();
+    let (steps, said) = (cluster.ledger("steps"), cluster.ledger("said"));
+    let script =
+        format!("trap \"{}; sleep 1; exit\" TERM; {}; sleep 600 & wait", steps.append("told"), steps.append("up"));
+    let mut lock = at(&cluster, &["lock", "door", "--ttl=6s", "--grace=1900ms", "--", "sh", "-c", &script]);
+    let mut holder = Running(lock.stdin(Stdio::null()).stderr(File::create(said.path()).unwrap()).spawn().unwrap());
+    cluster.until("the command runs", || !steps.lines().is_empty());
+    holder.signal(Signal::SIGSTOP);
+    cluster.until("it is told to end", || steps.lines().len() == 2);
+    holder.signal(Signal::SIGCONT);
+    assert_eq!(holder.0.wait().unwrap().code(), Some(75));
+    assert!(said.lines().concat().contains("the command was stopped"), "{:?}", said.lines());
+}
+
+#[test]
 fn every_command_that_prints_a_cut_output_says_so() {
     let cluster = TestCluster::of_any_size();
     let lines = cluster.ledger("lines");

@@ -163,7 +163,7 @@ mod tests {
             let id = system.spawn(launch).unwrap();
             assert_eq!(nix::unistd::getsid(Some(id)), Ok(id));
             abort.abort();
-            crate::ProcessSession::led_by(id).signal(Signal::SIGTERM);
+            crate::ProcessSession::led_by(id).terminate(id);
             assert_eq!(waitpid(id, None), Ok(WaitStatus::Signaled(id, Signal::SIGTERM, false)));
 
             let (launch, _output) = piped(shell("true"));

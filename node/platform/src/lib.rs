@@ -22,7 +22,7 @@ mod session;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
+use std::os::fd::{OwnedFd, RawFd};
 use std::os::unix::net::{self, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -145,8 +145,13 @@ pub trait System: Sync {
         None
     }
 
-    /// Returns the inode of the pipe that is the stdin of a process, if that is known to be a pipe.
-    fn input_pipe(&self, _id: Pid) -> Option<u64> {
+    /// Returns all visible processes. The fallback knows none.
+    fn processes(&self) -> Vec<Process> {
+        Vec::new()
+    }
+
+    /// Returns the inode behind a descriptor of a process, if that is known to be a pipe.
+    fn pipe(&self, _id: Pid, _descriptor: RawFd) -> Option<u64> {
         None
     }
 

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use nix::sys::signal::{Signal, killpg};
+use nix::libc::{STDERR_FILENO, STDIN_FILENO, STDOUT_FILENO};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getppid, setpgid, setsid};
 
 use crate::system;
@@ -43,17 +44,29 @@ impl ProcessSession {
         members.map_or_else(|| system().group_runs(self.leader), |members| !members.is_empty())
     }
 
-    /// Returns the process groups other than that of the leader.
+    /// Returns the processes whose stdin is a pipe, each with the inode of that pipe.
     #[must_use]
-    pub fn other_groups(self) -> BTreeSet<Pid> {
-        self.groups().filter(|group| *group != self.leader).collect()
+    pub fn pipe_readers(self) -> Vec<(Pid, u64)> {
+        self.members().into_iter().filter_map(|id| Some((id, system().pipe(id, STDIN_FILENO)?))).collect()
     }
 
-    /// Sends a signal to each process group.
-    pub fn signal(self, signal: Signal) {
-        for group in [self.leader].into_iter().chain(self.other_groups()) {
-            let _ = killpg(group, signal); // It may have ended already.
+    /// Sends SIGTERM to the process group that `command` leads, and to all other groups except that of the leader.
+    ///
+    /// The filters of a script's output get no signal. They end with their input, and without them the last words of the
+    /// script would kill it by SIGPIPE.
+    pub fn terminate(self, command: Pid) {
+        let groups: BTreeSet<Pid> = self.groups().filter(|group| *group != self.leader).chain([command]).collect();
+        // Each receiver of a signal may have ended already.
+        let signal_groups = |signal| groups.iter().for_each(|group| _ = killpg(*group, signal));
+        let filters = self.filters();
+        if filters.is_empty() {
+            signal_groups(Signal::SIGTERM);
+        } else {
+            let others = system().processes().into_iter().filter(|process| !filters.contains(&process.id));
+            others.filter(|process| groups.contains(&process.group)).for_each(|it| _ = kill(it.id, Signal::SIGTERM));
         }
+        // A stopped process could not react.
+        signal_groups(Signal::SIGCONT);
     }
 
     /// Kills all processes. Returns true if some of them may not have ended yet.
@@ -69,6 +82,23 @@ impl ProcessSession {
             }
         }
         !killed.is_empty()
+    }
+
+    /// Returns the processes that a script has started to pass on its own output, as by `exec > >(ts | tee log)`. The stages
+    /// of a plain pipeline are none, because any of them may do the main work.
+    fn filters(self) -> Vec<Pid> {
+        let feeds =
+            |writer, pipe| [STDOUT_FILENO, STDERR_FILENO].iter().any(|&fd| system().pipe(writer, fd) == Some(pipe));
+        let mut readers = self.pipe_readers();
+        let script_of = |&(id, input)| Some(system().process(id)?.parent).filter(|parent| feeds(*parent, input));
+        let (mut writers, mut filters) = (readers.iter().filter_map(script_of).collect::<Vec<_>>(), Vec::new());
+        while let Some(writer) = writers.pop() {
+            for (reader, _) in readers.extract_if(.., |(_, input)| feeds(writer, *input)) {
+                writers.push(reader);
+                filters.push(reader);
+            }
+        }
+        filters
     }
 
     fn groups(self) -> impl Iterator<Item = Pid> {

@@ -173,6 +173,12 @@ impl Guarded {
         }
     }
 
+    /// Returns true, once, if the guardian has stopped the command because its right was about to end.
+    pub(crate) fn was_stopped(&mut self) -> bool {
+        let mut said = [0];
+        self.link.as_mut().is_some_and(|link| link.read(&mut said).is_ok()) && said == [STOPPED]
+    }
+
     /// Returns the process group of the command.
     pub(crate) fn group(&self) -> Pid {
         self.command
@@ -186,7 +192,7 @@ impl Guarded {
     /// Asks the command to end, with the programs that it runs in other process groups.
     pub(crate) fn terminate(&self) {
         if let Some(guardian) = self.guardian.id() {
-            terminate(Pid::from_raw(guardian.cast_signed()), self.command);
+            ProcessSession::led_by(Pid::from_raw(guardian.cast_signed())).terminate(self.command);
         }
     }
 
@@ -308,7 +314,9 @@ impl Right {
             GuardPolicy { margin: self.grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
         loop {
             if self.step(untold).is_err() && !self.is_told.swap(true, Ordering::SeqCst) {
-                terminate(getpid(), command);
+                // The parent may have ended.
+                let _ = link.write_all(&[STOPPED]);
+                ProcessSession::led_by(getpid()).terminate(command);
             }
             let Ok(look) = self.step(GuardPolicy::COMMAND) else { return };
             if link.set_read_timeout(Some(look)).is_err() {
@@ -321,15 +329,6 @@ impl Right {
                 _ => return,
             }
         }
-    }
-}
-
-/// Sends SIGTERM to the process group of a command, and to the other groups in the session that its guardian leads.
-fn terminate(guardian: Pid, command: Pid) {
-    let mut groups = ProcessSession::led_by(guardian).other_groups();
-    groups.insert(command);
-    for group in groups {
-        let _ = killpg(group, Signal::SIGTERM); // It may have ended already.
     }
 }
 
@@ -369,6 +368,9 @@ fn address(name: &OsStr) -> std::io::Result<SocketAddr> {
 fn wrong(why: &str) -> Diagnostic {
     Diagnostic::new(Code::Internal, why)
 }
+
+/// The byte with which a guardian tells its parent that it stops the command.
+const STOPPED: u8 = 1;
 
 /// Time in which processes like `tee` can finish after their command has succeeded.
 const LINGER: Duration = Duration::from_secs(1);

@@ -250,7 +250,7 @@ pub(crate) async fn supervise(
         tokio::select! {
             ended = guarded.ended() => return match ended? {
                 // A command may also exit with this code by itself.
-                Ended::Guarded(code) if Exit(code) == Exit::LOST && session.ends_within(grace) => {
+                Ended::Guarded(code) if Exit(code) == Exit::LOST && (guarded.was_stopped() || session.ends_within(grace)) => {
                     Err(lost(session.why()))
                 }
                 Ended::Guarded(code) => Ok(Exit(code)),

@@ -10,7 +10,7 @@ mod timer;
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{OwnedFd, RawFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::path::{Path, PathBuf};
@@ -183,8 +183,12 @@ impl System for Linux {
         Some(census::members(leader))
     }
 
-    fn input_pipe(&self, id: Pid) -> Option<u64> {
-        proc::input_pipe(id)
+    fn processes(&self) -> Vec<Process> {
+        proc::all().collect()
+    }
+
+    fn pipe(&self, id: Pid, descriptor: RawFd) -> Option<u64> {
+        proc::pipe(id, descriptor)
     }
 
     fn processor_time(&self, id: Pid) -> Option<Duration> {

@@ -4,6 +4,7 @@
 //! users and protected programs are missing.
 
 use std::fs;
+use std::os::fd::RawFd;
 
 use nix::unistd::Pid;
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
@@ -39,12 +40,12 @@ pub(super) fn children() -> Vec<Pid> {
     all().filter(|process| process.parent == own).map(|process| process.id).collect()
 }
 
-/// Returns the inode of the stdin of a process if it is a pipe, with or without a name.
-pub(super) fn input_pipe(id: Pid) -> Option<u64> {
-    // The input may be a file on a dead server, so only cached facts are read.
+/// Returns the inode behind a descriptor of a process if it is a pipe, with or without a name.
+pub(super) fn pipe(id: Pid, descriptor: RawFd) -> Option<u64> {
+    // It may be a file on a dead server, so only cached facts are read.
     let wanted = StatxFlags::TYPE | StatxFlags::INO;
-    let input = statx(CWD, format!("/proc/{id}/fd/0"), AtFlags::STATX_DONT_SYNC, wanted).ok()?;
-    (FileType::from_raw_mode(input.stx_mode.into()) == FileType::Fifo).then_some(input.stx_ino)
+    let file = statx(CWD, format!("/proc/{id}/fd/{descriptor}"), AtFlags::STATX_DONT_SYNC, wanted).ok()?;
+    (FileType::from_raw_mode(file.stx_mode.into()) == FileType::Fifo).then_some(file.stx_ino)
 }
 
 fn parse(id: Pid, stat: &str) -> Option<Process> {

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::link::Link;
 use super::running::Running;
 use crate::shell::retry::PAUSE;
+use crate::tasks::cut;
 
 /// Runs the program for one attempt and reports the result.
 pub(super) async fn run(
@@ -63,6 +64,7 @@ pub(super) async fn run(
     };
     // A checkpoint that waits for an unreachable node must not delay the stop of the program.
     let (ended, ()) = tokio::join!(run, watch);
+    reports.cut().into_iter().for_each(|found| cut::warn(&task.id, found, &link.output));
     // The next attempt may follow a stop soon, so the checkpoint goes before the rest of the log.
     if ended.is_err() {
         let saved = save(link, task.fence, file.path(), &mut known);

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future};
-use nix::sys::signal::Signal;
 use protocol::worker::LAST_WORDS;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
@@ -54,6 +53,8 @@ impl Group {
         };
         if !end.cut.is_empty() {
             log.write(format!("[tenure: {}]\n", end.cut).as_bytes()).await;
+        } else if end.has_killed {
+            log.write(b"[tenure: the command has left programs in the background, and they were killed]\n").await;
         }
         end.report = written.report(self.leader.status()?, &mut end.cut);
         if self.keeps_background && end.cause == Cause::Itself {
@@ -106,22 +107,34 @@ impl Group {
         };
         let filter_killed = !is_drained && self.awaits_filter();
         let cut = Cut { filter_killed, ..*open.borrow() };
-        if !self.keeps_background && self.leader.session().kill() {
+        let has_killed = !self.keeps_background && self.leader.session().kill();
+        if has_killed {
             self.kill(open).await;
         }
-        End { cut, ..End::default() }
+        End { cut, has_killed, ..End::default() }
     }
 
-    /// Waits for all filters, wherever they write, and briefly for other processes that hold the output.
+    /// Waits for all filters, wherever they write, and briefly for the other processes.
     async fn drain(&self, open: &Open) {
-        let _ = timeout(DRAIN / 2, closed(open)).await;
+        if timeout(DRAIN / 2, self.finished(open)).await.is_ok() {
+            return;
+        }
         let mut pause = LOOK;
         while self.awaits_filter() {
             sleep(pause).await;
             pause = (pause * 2).min(DRAIN / 4);
         }
         // The last output of a filter may still be in the pipe.
-        let _ = timeout(DRAIN / 2, closed(open)).await;
+        let _ = timeout(DRAIN / 2, self.finished(open)).await;
+    }
+
+    /// Waits until the output is read, and no process is known that would be killed with the command. A filter cannot
+    /// always be recognised: it may have closed its input, or read from a socket.
+    async fn finished(&self, open: &Open) {
+        closed(open).await;
+        while !self.keeps_background && !self.leader.session().members().is_empty() {
+            sleep(LOOK).await;
+        }
     }
 
     /// Returns true if a filter runs that would be killed with the command.
@@ -129,10 +142,10 @@ impl Group {
         !self.keeps_background && self.leader.has_filter()
     }
 
-    /// Sends SIGTERM to all processes, and waits until they have ended or the grace has passed.
+    /// Asks all processes to end, and waits until they have ended or the grace has passed.
     async fn terminate(&self, grace: Duration) {
         let ended = async {
-            self.leader.session().signal(Signal::SIGTERM);
+            self.leader.terminate();
             self.leader.ended().await;
             while self.leader.session().runs() {
                 sleep(LOOK).await;
@@ -195,6 +208,8 @@ pub(super) struct End {
     pub(super) cause: Cause,
     pub(super) report: Report,
     pub(super) cut: Cut,
+    /// True if other processes had to be killed after the command had ended by itself.
+    pub(super) has_killed: bool,
 }
 
 impl End {
@@ -245,6 +260,7 @@ pub(super) const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 #[cfg(test)]
 mod tests {
+    use nix::sys::signal::Signal;
     use nix::unistd::Pid;
     use tokio_util::sync::CancellationToken;
 

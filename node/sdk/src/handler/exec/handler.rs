@@ -235,7 +235,7 @@ fn written(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > EFFECTS_MAX {
         return Err(io::Error::other(format!("it has more than {EFFECTS_MAX} bytes")));
     }
-    String::from_utf8(bytes).map_err(io::Error::other)
+    String::from_utf8(api::parse::lines_of_file(&bytes).into_owned()).map_err(io::Error::other)
 }
 
 /// Opens the file that is at this path now. It need not be the original one, because commands replace files by renaming.
@@ -326,6 +326,13 @@ mod tests {
         let files = ExecHandler::new(false, None, None).unwrap().files().unwrap();
         fs::write(&files.effects, "\n".repeat(EFFECTS_MAX as usize + 1) + r#"{"add":"n"}"#).unwrap();
         assert!(files.effects().unwrap_err().to_string().contains("more than 2097152 bytes"));
+    }
+
+    #[test]
+    fn effects_may_have_a_byte_order_mark_and_any_line_end() {
+        let files = ExecHandler::new(false, None, None).unwrap().files().unwrap();
+        fs::write(&files.effects, "\u{feff}{}\r{}\r").unwrap();
+        assert_eq!(files.effects().unwrap(), "{}\n{}\n");
     }
 
     #[tokio::test]

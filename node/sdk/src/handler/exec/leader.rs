@@ -87,8 +87,12 @@ impl Leader {
     /// Returns true if the session has a filter, like `tee` or `sort`: a process whose stdin is a pipe other than the
     /// input of the command.
     pub(super) fn has_filter(&self) -> bool {
-        let mut pipes = self.session().members().into_iter().filter_map(|id| platform::system().input_pipe(id));
-        pipes.any(|pipe| pipe != self.input_pipe)
+        self.session().pipe_readers().iter().any(|(_, pipe)| *pipe != self.input_pipe)
+    }
+
+    /// Asks the processes of the command to end.
+    pub(super) fn terminate(&self) {
+        self.session().terminate(self.id);
     }
 
     /// Collects a child that has ended.

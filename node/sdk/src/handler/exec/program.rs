@@ -6,6 +6,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use api::trace_context::Span;
@@ -14,8 +15,8 @@ use bytes::Bytes;
 use protocol::{Attempt, TaskId};
 use serde_json::Value;
 
-use super::Order;
 use super::handler::{ExecHandler, Files};
+use super::{Cut, Order};
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::{AttemptLog, Limits, TaskLogs};
 use crate::handler::word::Word;
@@ -38,6 +39,7 @@ pub struct ProgramReports {
     logs: TaskLogs,
     log: AttemptLog,
     attempt: Attempt,
+    cut: OnceLock<Cut>,
 }
 
 impl ProgramReports {
@@ -53,6 +55,13 @@ impl ProgramReports {
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         self.files.is_waiting()
+    }
+
+    /// Returns the cut if the program has succeeded, but the end of its result may be missing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cut(&self) -> Option<Cut> {
+        self.cut.get().copied()
     }
 
     /// Waits for output after this position. Returns its position, the output, and true if nothing follows.
@@ -94,7 +103,7 @@ impl Program {
         // Only this process uses this name, so the fence is enough.
         let attempt = Attempt { task: TaskId(task.fence), number: 1 };
         let (files, logs) = (self.handler.files()?, self.logs.clone());
-        Ok(ProgramReports { files, log: logs.begin(attempt), logs, attempt })
+        Ok(ProgramReports { files, log: logs.begin(attempt), logs, attempt, cut: OnceLock::new() })
     }
 
     /// Runs an attempt that `node` has given to this worker, and returns the report for the node.
@@ -128,7 +137,7 @@ impl Program {
         task: &PolledTask,
         node: &str,
         checkpoint: &Path,
-        ProgramReports { files, log, .. }: &ProgramReports,
+        ProgramReports { files, log, cut, .. }: &ProgramReports,
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<CompleteAttempt, TaskError> {
         let env: [(&str, OsString); 2] = [("TENURE_NODES", node.into()), ("TENURE_CHECKPOINT", checkpoint.into())];
@@ -150,8 +159,11 @@ impl Program {
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
         let end = self.handler.runner.execute(order, command, input, log.clone(), stop).await?;
         // The result is stdout alone, so it has no place for the fact that it is cut.
-        if end.cut.stdout_bytes > 0 || (end.cut.stdout_open && end.cut.filter_killed) {
+        if end.cut.stdout_bytes > 0 || end.cut.filter_killed {
             return Err(TaskError::fatal(format!("the result is not whole: {}", end.cut)).with_output(end.to_output()));
+        }
+        if end.cut.stdout_open {
+            cut.get_or_init(|| end.cut);
         }
         let wrong = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
         let effects = files.effects().map_err(|error| wrong(error.to_string()))?;
