@@ -163,7 +163,9 @@ pub(crate) fn flaw(error: &Error) -> String {
     let inner = match error {
         Error::InvalidCertificate(CertificateError::BadEncoding) => return "it is damaged".into(),
         Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext { .. }) => {
-            return "it is signed with a weak or unknown algorithm, such as SHA-1; sign it with SHA-256".into();
+            return "it is signed with a weak or unknown algorithm, such as SHA-1, SHA-224 or a rare form of RSA-PSS; \
+                    sign it with SHA-256 and the usual padding"
+                .into();
         }
         Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }) => {
             return "it or its authority has an unsupported type of key; use RSA, P-256, P-384 or Ed25519".into();
@@ -197,8 +199,8 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileErr
     // The buffer never grows, because that would leave copies in memory.
     let mut text = Zeroizing::new(Vec::with_capacity(KEY_FILE_MAX + 1));
     file.take(KEY_FILE_MAX as u64).read_to_end(&mut text).map_err(failed)?;
-    PrivateKeyDer::from_pem_slice(without_mark(&text)).map_err(|error| {
-        if text.windows(ENCRYPTED.len()).any(|word| word == ENCRYPTED) {
+    PrivateKeyDer::from_pem_slice(&tidied(&text)).map_err(|error| {
+        if find(&text, ENCRYPTED).is_some() {
             return unusable(path, "the key is encrypted; `openssl pkey` writes it without its password");
         }
         unreadable(path, error, "private key")
@@ -209,14 +211,40 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileErr
 pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     // The file may contain the private key, too.
     let text = Zeroizing::new(std::fs::read(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?);
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_mark(&text)).collect();
+    let text = tidied(&text);
+    if find(&text, TRUSTED).is_some() {
+        return Err(unusable(path, "it has a TRUSTED CERTIFICATE; `openssl x509` writes it as a plain one"));
+    }
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     let all = all.and_then(|all| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) });
     all.map_err(|error| unreadable(path, error, "certificate"))
 }
 
-/// Removes a byte order mark, behind which the PEM reader would overlook the first block.
-fn without_mark(text: &[u8]) -> &[u8] {
-    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+/// Returns a PEM file with each marker at the beginning of a line, because the PEM reader overlooks any other block.
+/// Files that were joined by `cat` may have a byte order mark in the middle, or no line end between them.
+fn tidied(text: &[u8]) -> Zeroizing<Vec<u8>> {
+    // The buffer never grows, because that would leave copies in memory.
+    let mut tidy = Zeroizing::new(Vec::with_capacity(2 * text.len() + 2));
+    for line in text.split(|byte| b"\r\n".contains(byte)) {
+        let joint = find(line, b"-----BEGIN").filter(|_| line.trim_ascii_start().starts_with(b"-----END"));
+        let (first, second) = line.split_at(joint.unwrap_or(line.len()));
+        for part in [first, second].map(unmarked).into_iter().filter(|part| !part.is_empty()) {
+            tidy.push(b'\n');
+            tidy.extend_from_slice(part);
+        }
+    }
+    tidy.push(b'\n');
+    tidy
+}
+
+/// Removes white space and byte order marks from both ends of a line.
+fn unmarked(line: &[u8]) -> &[u8] {
+    str::from_utf8(line)
+        .map_or(line, |line| line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}').as_bytes())
+}
+
+fn find(text: &[u8], word: &[u8]) -> Option<usize> {
+    text.windows(word.len()).position(|part| part == word)
 }
 
 /// Converts an error of the PEM reader. Its own text could show a part of a private key.
@@ -235,6 +263,9 @@ pub(crate) fn unusable(path: &Path, why: impl ToString) -> FileError {
 
 /// The word in both PEM forms of a key with a password.
 const ENCRYPTED: &[u8] = b"ENCRYPTED";
+
+/// The beginning of a certificate with OpenSSL's settings for trust, which may also forbid its use.
+const TRUSTED: &[u8] = b"\n-----BEGIN TRUSTED CERTIFICATE";
 
 /// Number of bytes that are read of the file with a key. The file may contain the certificates, too.
 const KEY_FILE_MAX: usize = 256 * 1024;
@@ -398,10 +429,19 @@ mod tests {
     #[test]
     fn no_certificate_is_overlooked_however_an_editor_has_saved_the_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let two = crate::https::pem_block("CERTIFICATE", b"content").repeat(2);
-        for end in ["\n", "\r\n", "\r"] {
-            std::fs::write(file.path(), format!("\u{feff}{}", two.replace('\n', end))).unwrap();
-            assert_eq!(chain(file.path()).unwrap().len(), 2, "{end:?}");
+        let read = |text: String| {
+            std::fs::write(file.path(), text).unwrap();
+            chain(file.path()).map(|all| all.len()).map_err(|error| error.to_string())
+        };
+        let plain = pem_block("CERTIFICATE", b"content");
+        for end in ["\n", "\r\n", "\r", "\n    "] {
+            for mark in ["", "\u{feff}"] {
+                let one = format!("{mark}{}", plain.replace('\n', end));
+                assert_eq!(read(one.repeat(2)), Ok(2), "{one:?}");
+                assert_eq!(read(one.trim_end().repeat(3)), Ok(3), "{one:?}");
+            }
         }
+        assert_eq!(read(format!("{plain}# {}", plain.replace('\n', "\n# "))), Ok(1));
+        assert!(read(pem_block("TRUSTED CERTIFICATE", b"content") + &plain).unwrap_err().contains("TRUSTED"));
     }
 }
