@@ -70,12 +70,25 @@ class Networks(unittest.TestCase):
     def test_the_page_of_a_proxy_is_no_answer_with_any_status(self) -> None:
         proxy = self.serve(lambda call: call.answer(status, page, location="/login?state=secret"))
         node, alone = self.serve(Call.as_node), self.client(proxy)
-        for status in (200, 301, 302, 307, 401, 403, 404):
+        for status in (200, 301, 302, 307, 400, 401, 403, 404, 409, 451):
             for page in (b"<html>log in</html>", b"", b"{}", b'{"code": "not-found"}'):
                 with self.subTest(status=status, page=page), mock.patch("random.uniform", return_value=0):
                     for call in (alone.kv.get, alone.kv.delete, alone.schedules.remove):
                         self.assertRaisesRegex(tenure.Unavailable, f"a proxy answered {status}(?!.*secret)", call, "a")
                     assert self.client(proxy, node).kv.put("a", "1") == 7
+
+    def test_a_first_wait_for_a_result_outlasts_a_loss_of_contact(self) -> None:
+        def answer(call: Call) -> None:
+            if call.path.endswith("wait=0ms"):
+                call.as_node(is_final=False, state="pending")
+            elif next(redirects, None) is not None:
+                call.answer(302, b"")
+            else:
+                call.as_node(id="t1", is_final=True, state="cancelled", attempts=0)
+
+        redirects = iter(range(12))
+        with mock.patch("random.uniform", return_value=0), self.assertRaises(tenure.TaskFailed):
+            self.client(self.serve(answer)).task("t1").result()
 
     def test_a_proxy_may_pass_on_only_the_api(self) -> None:
         proxy = self.serve(lambda call: call.as_node() if call.path.startswith("/v1/") else call.answer(404, b""))

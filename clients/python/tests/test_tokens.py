@@ -65,7 +65,7 @@ class Tokens(Cluster):
         cluster, _ = self.start()
         client = tenure.Client(cluster.nodes, token=TOKEN, timeout=0.2)
         self.addCleanup(client.close)
-        cluster.fault = lambda method, path: (400, {"detail": f"bad header: Bearer {TOKEN}"})
+        cluster.fault = lambda method, path: (431, {"detail": f"bad header: Bearer {TOKEN}"})
         assert CODE not in shown(client.status, variables=False)
         cluster.fault = mock.Mock(side_effect=ConnectionError)
         assert CODE not in shown(lambda: client.kv.put("a", "1"))

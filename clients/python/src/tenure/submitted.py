@@ -75,6 +75,8 @@ class Task(Generic[R_co]):
         failing: float | None = None
         while True:
             left = 10.0 if end is None else max(0.0, min(10.0, end - time.monotonic()))
+            # Only a cluster that has answered is waited for, so the first answer must not wait for the task.
+            left = left if self._http.has_answered else 0.0
             path = f"/v1/tasks/{escape(self.id)}?wait={int(left * 1000)}ms"
             # Without a master, the node gives no answer. The caller gets the error soon after its own limit.
             patience = 30.0 if end is None else min(30.0, max(0.0, end - time.monotonic() - left) + 2.0)

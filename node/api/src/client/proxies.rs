@@ -50,9 +50,10 @@ pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> Failure {
         408 | 500.. => {
             Failure::Unreached(Unreached { is_late: head.status == StatusCode::GATEWAY_TIMEOUT, ..unreached(true) })
         }
+        // The request is too large, so it says nothing about this address.
+        413 | 414 | 431 => Failure::Final(refused(Code::Internal)),
         // A proxy may also answer like this after it has passed the request on, and lost the node.
-        ..=399 | 404 | 405 => Failure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(true) }),
-        _ => Failure::Final(refused(Code::Internal)),
+        _ => Failure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(true) }),
     }
 }
 

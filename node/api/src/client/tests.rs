@@ -25,7 +25,7 @@ fn further_addresses_follow_the_first_ones_and_none_is_asked_twice() {
 #[tokio::test]
 async fn the_page_of_a_proxy_is_no_answer_with_any_status() {
     let node = serve(Router::new().fallback(async || DOCUMENT)).await;
-    for status in [200, 204, 301, 302, 304, 307, 401, 403, 404] {
+    for status in [200, 204, 301, 302, 304, 307, 400, 401, 403, 404, 409, 451] {
         for page in ["<html>log in</html>", "", "{}", r#"{"code": "not-found"}"#] {
             let answer = (StatusCode::from_u16(status).unwrap(), [("location", "/login?state=secret")], page);
             let proxy = serve(Router::new().fallback(async move || answer)).await;

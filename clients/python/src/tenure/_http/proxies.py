@@ -44,7 +44,7 @@ def failure(node: str, answer: Response) -> Unreached | TenureError:
         return Unreached(_in_words(answer), sent=False, hint=REMEDY)
     if status == 408 or status >= 500:
         return Unreached(_in_words(answer), sent=True)
-    if status < 400 or status in (404, 405):
+    if status != 429 and status not in TOO_LARGE:
         # A proxy may also answer like this after it has passed the request on, and lost the node.
         return Unreached(_in_words(answer), sent=True, hint=REMEDY)
     why = f"{node} answered {status}: {_quoted(answer.body[:1000].decode('utf-8', 'replace'))}"
@@ -69,5 +69,8 @@ def _coding(answer: Response) -> str:
 def _quoted(text: str) -> str:
     return printable(masked(text)[:200])
 
+
+#: The refusals of a request for its size. They say nothing about the address.
+TOO_LARGE = (413, 414, 431)
 
 REMEDY = "use the HTTP address of a node, or of a proxy that passes requests on; write https://HOST:PORT for HTTPS"
