@@ -3,14 +3,14 @@
 mod room;
 
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::process::{Output, Stdio};
 
 use api::types::{NewTask, TaskState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{BINARY, TestCluster, comes_true, command, shell, sized};
+use crate::support::{BINARY, Running, TestCluster, comes_true, command, shell, sized};
 
 /// Runs `map` with these lines on stdin. Meanwhile calls `meanwhile` with its process id.
 fn map(
@@ -135,6 +135,22 @@ fn an_interrupted_map_counts_and_takes_also_what_nobody_waits_for_yet() {
     assert_eq!(output.status.code(), Some(130), "{}", text(&output.stderr));
     assert!(text(&output.stderr).contains("stopped: 4 unfinished tasks were cancelled"), "{}", text(&output.stderr));
     cluster.until("nothing is left to do", || cluster.is_idle());
+}
+
+#[test]
+fn a_further_ctrl_c_ends_a_map_whose_output_is_not_read() {
+    let cluster = TestCluster::of_any_size();
+    let node = cluster.processes.https().join(",");
+    let mut map = command(&["map", "--node", &node, "--", "seq", "150000"], cluster.processes.folder());
+    let mut map = Running(map.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the binary is there"));
+    writeln!(map.0.stdin.take().expect("it is piped"), "200000").expect("it reads");
+    // The output is larger than a pipe, so `map` is within its write from here on.
+    map.0.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("it prints");
+    cluster.until("it has ended", || {
+        map.signal(Signal::SIGINT);
+        map.0.try_wait().expect("it is a child").is_some()
+    });
+    assert_eq!(map.0.wait().expect("it has ended").code(), Some(130));
 }
 
 #[test]

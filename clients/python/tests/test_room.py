@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from typing import Any
+from unittest import mock
+
 from real_cluster import RealCluster
 
 import tenure
@@ -9,6 +12,16 @@ import tenure
 
 class Room(RealCluster):
     def test_an_executor_waits_for_room_and_its_results_give_way(self) -> None:
+        def send(method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+            if path.endswith(":acknowledge") and not is_upgraded:
+                refused.append(path)
+                raise tenure.Invalid("this needs cluster version 8")
+            return real(method, path, *args, **kwargs)
+
+        real, is_upgraded, refused = self.client._http.send, False, []
+        patch = mock.patch.object(self.client._http, "send", send)
+        patch.start()
+        self.addCleanup(patch.stop)
         self.tenure("quota", "64MiB")
         for key in range(67):
             self.client.kv.put(str(key), bytes(1_000_000))
@@ -20,4 +33,6 @@ class Room(RealCluster):
             self.until(lambda: logs.output)
         self.assertIn("waiting for room", logs.output[0])
         self.client.kv.delete("0")
+        self.until(lambda: refused)
+        is_upgraded = True
         self.assertTrue(list(results) == texts)

@@ -87,6 +87,8 @@ class Sender:
         self._batch: dict[TaskFuture[Any], dict[str, Any]] = {}
         #: The tasks whose results this process has, and has not acknowledged yet.
         self._received: list[str] = []
+        #: Those whose acknowledgement has failed, as before the end of an upgrade. It is repeated if room is short.
+        self._refused: deque[str] = deque(maxlen=REFUSED_MAX)
         self._acknowledge_at = 0.0
         self._warn_at = 0.0
         self._is_closed = False
@@ -233,14 +235,20 @@ class Sender:
             ids = self._received[:] if time.monotonic() >= self._acknowledge_at else []
         if not ids:
             return
-        # After an error, as from a cluster of an earlier release, the records stay until they expire.
-        with suppress(TenureError):
-            for first in range(0, len(ids), GROUP_MAX):
-                body = {"tasks": ids[first : first + GROUP_MAX]}
-                self._client._http.send("POST", "/v1/tasks:acknowledge", body, repeatable=True, timeout=PATIENCE)
+        self._refused.extend(self._acknowledge(ids))
         with self._changed:
             del self._received[: len(ids)]
             self._acknowledge_at = time.monotonic() + GATHERING
+
+    def _acknowledge(self, ids: list[str]) -> list[str]:
+        """Send acknowledgements until one request fails, and return those that are left."""
+        for first in range(0, len(ids), GROUP_MAX):
+            body = {"tasks": ids[first : first + GROUP_MAX]}
+            try:
+                self._client._http.send("POST", "/v1/tasks:acknowledge", body, repeatable=True, timeout=PATIENCE)
+            except TenureError:
+                return ids[first:]
+        return []
 
     def _wait_for_room(self, refusal: Exception, begin: float) -> None:
         """Pause before the next try of a submission that has been refused since ``begin``."""
@@ -249,6 +257,7 @@ class Sender:
             self._warn_at = now + WARNINGS_EVERY
             logging.getLogger("tenure").warning("waiting for room: %s", refusal)
         self._send_acknowledgements()
+        self._refused = deque(self._acknowledge(list(self._refused)), REFUSED_MAX)
         time.sleep(min(max(now - begin, GATHERING), PAUSE_MAX))
 
     def _take(self) -> dict[TaskFuture[Any], dict[str, Any]]:
@@ -326,6 +335,9 @@ GATHERING = 0.05
 
 #: Seconds for which the end of the program waits for them.
 LAST_ACKNOWLEDGEMENTS = 2.0
+
+#: Number of failed acknowledgements that are kept. The records of older ones stay until they expire.
+REFUSED_MAX = 100_000
 
 #: The longest pause between two submissions to a full cluster, in seconds. A shorter wait gets no warning.
 PAUSE_MAX = 1.0

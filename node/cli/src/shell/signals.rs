@@ -1,6 +1,7 @@
 //! Signals that ask this process to end, and the end of the reader of its output.
 
 use std::os::fd::AsFd as _;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -18,6 +19,24 @@ pub async fn interrupted() -> Exit {
         () = arrival(&mut term) => Exit::TERMINATED,
         () = arrival(&mut hup) => Exit::HUNG_UP,
     }
+}
+
+/// Waits for Ctrl-C in a process that is ending already. Other signals come twice from `timeout`, and from a closed terminal.
+pub(crate) async fn insisted() {
+    while interrupted().await != Exit::INTERRUPTED {}
+}
+
+/// Ends this process soon after a Ctrl-C that follows another signal, even if a write to stdout blocks. Uses a thread.
+pub(crate) fn exit_if_insisted() {
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            interrupted().await;
+            insisted().await;
+        });
+        std::thread::sleep(ORDERLY_END);
+        std::process::exit(Exit::INTERRUPTED.0.into());
+    });
 }
 
 /// Returns the signal for a closed terminal. `None` if this process was started to ignore it, as `nohup` does.
@@ -77,3 +96,6 @@ pub async fn arrival(signal: &mut Option<Signal>) {
         None => std::future::pending().await,
     }
 }
+
+/// Time in which a process that is not blocked can end by itself after the user has insisted.
+const ORDERLY_END: Duration = Duration::from_secs(1);

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::client::Cluster;
 use api::tasks::acknowledgements::ACKNOWLEDGE;
@@ -11,55 +11,106 @@ use api::types::AcknowledgeTasks;
 /// The tasks that the cluster must still be told of.
 pub(super) struct Acknowledgements {
     cluster: Cluster,
-    unsent: RefCell<VecDeque<String>>,
+    unsent: Queue,
+    /// The tasks of failed requests. A cluster refuses all of them until its upgrade is complete.
+    failed: Queue,
 }
 
 impl Acknowledgements {
     pub(super) fn new(cluster: Cluster) -> Self {
-        Self { cluster, unsent: RefCell::default() }
+        Self { cluster, unsent: Queue::default(), failed: Queue::default() }
     }
 
     /// Notes that the run no longer needs the record of a task.
     pub(super) fn add(&self, task: &str) {
-        let mut unsent = self.unsent.borrow_mut();
-        if !task.is_empty() && unsent.len() < UNSENT_MAX {
-            unsent.push_back(task.to_owned());
-        }
+        push(&self.unsent, (!task.is_empty()).then(|| task.to_owned()));
     }
 
     /// Sends the acknowledgements in batches. Never returns.
     pub(super) async fn keep_sending(&self) {
+        let mut retry_at = Instant::now();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            self.send().await;
+            self.send(&self.unsent).await;
+            if Instant::now() >= retry_at {
+                self.send(&self.failed).await;
+                retry_at = Instant::now() + RETRY_INTERVAL;
+            }
         }
     }
 
     /// Sends the last acknowledgements, as far as that is possible within a moment.
     pub(super) async fn finish(&self) {
-        let _ = tokio::time::timeout(FINISH_TIMEOUT, self.send()).await;
+        let _ = tokio::time::timeout(FINISH_TIMEOUT, self.send(&self.unsent)).await;
     }
 
-    async fn send(&self) {
-        let batches = self.unsent.borrow().len().div_ceil(BATCH_MAX);
+    /// Sends those of a queue until a request fails. Its tasks then move to the end of the failed ones.
+    async fn send(&self, queue: &Queue) {
+        let batches = queue.borrow().len().div_ceil(BATCH_MAX);
         for _ in 0..batches {
             let mut batch = AcknowledgeTasks::default();
-            batch.tasks = self.unsent.borrow().iter().take(BATCH_MAX).cloned().collect();
-            // A cluster of an earlier release refuses for good. Its records expire after their `keep` time.
-            if self.cluster.fetch(ACKNOWLEDGE.request((), &batch)).await.is_err_and(|error| error.code.is_retryable()) {
-                return;
+            batch.tasks = queue.borrow().iter().take(BATCH_MAX).cloned().collect();
+            let answer = self.cluster.fetch(ACKNOWLEDGE.request((), &batch)).await;
+            queue.borrow_mut().drain(..batch.tasks.len());
+            if answer.is_err() {
+                return push(&self.failed, batch.tasks);
             }
-            self.unsent.borrow_mut().drain(..batch.tasks.len());
         }
     }
+}
+
+/// The ids of tasks, oldest first.
+type Queue = RefCell<VecDeque<String>>;
+
+fn push(queue: &Queue, tasks: impl IntoIterator<Item = String>) {
+    let room = QUEUE_MAX - queue.borrow().len();
+    queue.borrow_mut().extend(tasks.into_iter().take(room));
 }
 
 /// Pause in which acknowledgements are gathered. Each request is an entry of the log.
 const INTERVAL: Duration = Duration::from_millis(50);
 
+/// Pause between two tries of the failed acknowledgements.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 const BATCH_MAX: usize = 500;
 
-/// Maximum number of unsent acknowledgements. The records of further tasks stay until they expire.
-const UNSENT_MAX: usize = 1_000_000;
+/// Maximum number of tasks in a queue. The records of further tasks stay until they expire.
+const QUEUE_MAX: usize = 1_000_000;
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refused_acknowledgement_is_sent_again() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let acknowledgements = Acknowledgements::new(Cluster::new([listener.local_addr().unwrap().to_string()]));
+        let refuse = move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let (mut request, mut part) = (Vec::new(), [0; 4096]);
+            while !request.ends_with(br#"["t7"]}"#) {
+                let read = stream.read(&mut part).unwrap();
+                assert!(read > 0, "the request names the task");
+                request.extend_from_slice(&part[..read]);
+            }
+            let refusal = r#"{"type": "about:blank#invalid", "code": "invalid"}"#;
+            write!(stream, "HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n{refusal}").unwrap();
+        };
+        let (told, twice) = tokio::sync::oneshot::channel();
+        std::thread::spawn(move || {
+            (0..2).for_each(|_| refuse());
+            told.send(())
+        });
+        acknowledgements.add("t7");
+        tokio::select! {
+            () = acknowledgements.keep_sending() => unreachable!("it never ends"),
+            twice = tokio::time::timeout(Duration::from_secs(60), twice) => twice.unwrap().unwrap(),
+        }
+    }
+}

@@ -63,7 +63,7 @@ use work::{Open, Submitter};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
-use crate::shell::signals::{interrupted, unread};
+use crate::shell::signals::{exit_if_insisted, insisted, interrupted, unread};
 use crate::tasks::attached::Presence;
 use crate::tasks::options::{TaskOptions, folder};
 
@@ -160,6 +160,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
         let mut collector = Collector { waiter: &waiter, recorded, waits, counts: &mut counts, output };
         let both = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
+        exit_if_insisted();
         let ended = tokio::select! {
             result = both => End::Itself(result),
             exit = interrupted() => End::Interrupted(exit),
@@ -174,10 +175,9 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             }
             waiter.acknowledgements.finish().await;
         };
-        // A second signal ends the program at once.
         tokio::select! {
             biased;
-            _ = interrupted() => {}
+            () = insisted() => {}
             () = wind_up => {}
         }
         ended
