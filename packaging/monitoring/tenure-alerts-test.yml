@@ -91,6 +91,8 @@ tests:
         values: "1x60"
       - series: 'tenure_singleton_hosts{cluster="photos", instance="b", singleton="planner"}'
         values: "0x60"
+      - series: 'tenure_shards_revoked{cluster="photos", instance="a", set="feeds"}'
+        values: "0x30 2x30"
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 50m
@@ -112,6 +114,8 @@ tests:
           - labels: '{alertname="TenureTasksFail"}'
             value: 1
           - labels: '{alertname="TenureDeadLetters"}'
+            value: 1
+          - labels: '{alertname="TenureShardsStuck"}'
             value: 1
           - labels: '{alertname="TenureMessagesWithoutHost"}'
             value: 2

@@ -110,6 +110,15 @@ groups:
           summary: "actors of the kind {{ $labels.kind }} in {{ $labels.cluster }} have {{ $value }} dead letters"
           description: "`GET /v1/dead-letters/KIND` lists them with their failures. The alert ends when they are retried or removed."
 
+      - alert: TenureShardsStuck
+        expr: max by (cluster, set) (tenure_shards_revoked) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "shards of the set {{ $labels.set }} in {{ $labels.cluster }} cannot move, because they are not released"
+          description: "`tenure shards SET` shows their holder. Stop that process, or end its session."
+
       - alert: TenureMessagesWithoutHost
         expr: |
           max by (cluster, kind) (tenure_actor_waiting_messages and tenure_actor_hosts == 0) > 0
