@@ -117,7 +117,20 @@ summarize() {
         has_passed "$name" || failed+=("$name")
     done <"$work/started"
     grep --no-filename --text --only-matching 'left out: .*' "$work"/*.log || true
-    ((${#failed[@]} == 0)) || { echo "to repeat what failed: .ci/run ${failed[*]}"; return 1; }
+    ((${#failed[@]} > 0)) || return 0
+    for name in "${failed[@]}"; do
+        recall "$name"
+    done
+    echo "to repeat what failed: .ci/run ${failed[*]}"
+    return 1
+}
+
+# Repeats why a step has failed, for readers who get only the end of a long output.
+recall() {
+    printf '\n== from the output of %s\n' "$1"
+    { grep --text --max-count 5 --after-context 4 -E '^(---- .* stdout ----|FAIL:|ERROR:)' "$work/$1.log" ||
+        tail --lines 15 "$work/$1.log"; } | cut --characters -400
+    grep --text --max-count 20 '^test .* FAILED$' "$work/$1.log" || true
 }
 
 clean_up() {
