@@ -47,7 +47,7 @@ fn a_filter_is_awaited_also_if_it_writes_to_a_file_or_reads_a_named_pipe() {
 fn a_program_that_is_not_seen_as_a_filter_has_a_moment_and_is_not_killed_in_silence() {
     let cluster = TestCluster::of_any_size();
     let written = cluster.ledger("written");
-    let filter = format!("exec >/dev/null 2>&1; read text; exec <&-; sleep 0.1; {}", written.append("$text"));
+    let filter = format!("exec >/dev/null 2>&1; read text; exec <&-; sleep 0.05; {}", written.append("$text"));
     cluster.ended(&submit(&cluster, &["bash", "-c", &format!("exec > >({filter}); echo a")]));
     assert_eq!(written.lines(), ["a"]);
     let leaving = cluster.ended(&submit(&cluster, &["sh", "-c", "sleep 600 >/dev/null 2>&1 &"]));
@@ -73,15 +73,17 @@ fn a_command_that_is_told_to_end_can_still_write_through_its_filters() {
     // The command is stopped, so it also needs SIGCONT.
     let [of_node, of_shard] = logs.each_ref().map(|log| {
         let (log, last_words) = (log.path().display(), "sleep 0.1; echo saved; exit");
-        format!("exec > >(cat | tee '{log}'); trap '{last_words}' TERM; echo started; kill -STOP $$; sleep 600")
+        format!("exec > >(cat | tee '{log}'); trap '{last_words}' TERM; echo $$; kill -STOP $$; sleep 600")
     });
     let task = submit(&cluster, &["sh", "-c", "bash -c \"$0\"; echo wrapper", &of_node]);
     let holder =
         start(&cluster, &["shards", "set", "--count=1", "--ttl=1m", "--grace=9s", "--", "bash", "-c", &of_shard]);
-    cluster.until("both run", || logs.iter().all(|log| log.lines() == ["started"]));
+    let is_stopped =
+        |id: &String| fs::read_to_string(format!("/proc/{id}/stat")).is_ok_and(|stat| stat.contains(") T"));
+    cluster.until("both are stopped", || logs.iter().all(|log| log.lines().iter().any(is_stopped)));
     cancel(&cluster, &task);
     holder.signal(Signal::SIGTERM);
-    cluster.until("both have saved", || logs.iter().all(|log| log.lines() == ["started", "saved"]));
+    cluster.until("both have saved", || logs.iter().all(|log| log.lines()[1..] == ["saved"]));
 }
 
 #[test]

@@ -116,16 +116,11 @@ impl Group {
 
     /// Waits for all filters, wherever they write, and briefly for the other processes.
     async fn drain(&self, open: &Open) {
-        if timeout(DRAIN / 2, self.finished(open)).await.is_ok() {
-            return;
+        // When a filter has ended, its last output may still be in the pipe. So one look without a filter is not enough.
+        let mut looks_without = 0;
+        while looks_without < 2 && timeout(DRAIN / 2, self.finished(open)).await.is_err() {
+            looks_without = if self.awaits_filter() { 0 } else { looks_without + 1 };
         }
-        let mut pause = LOOK;
-        while self.awaits_filter() {
-            sleep(pause).await;
-            pause = (pause * 2).min(DRAIN / 4);
-        }
-        // The last output of a filter may still be in the pipe.
-        let _ = timeout(DRAIN / 2, self.finished(open)).await;
     }
 
     /// Waits until the output is read, and no process is known that would be killed with the command. A filter cannot
