@@ -2,6 +2,7 @@
 //! log, the status and HTTP answers.
 
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
@@ -163,6 +164,10 @@ pub(crate) async fn say(node: Weak<dyn NodeAccess>) {
     loop {
         tokio::time::sleep(PAUSE).await;
         let Some(node) = node.upgrade().filter(|node| !node.is_leaving()) else { return };
+        // A node that was ready between two checks may meet an election, or the orderly stop of its cluster.
+        if node.readiness().has_been_ready.load(Ordering::Relaxed) {
+            return;
+        }
         let Some(status) = node.status().await else { continue };
         if status.waits_for.is_none() && status.leader.is_some() && status.master_fresh {
             return;
