@@ -70,7 +70,52 @@ const FILES_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::{Duration, Instant};
+
+    use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+
     use super::*;
+
+    /// A recorder in which all counters are one.
+    struct Total(Arc<AtomicU64>);
+
+    impl Recorder for Total {
+        fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+        fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+        fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+        fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+            assert_eq!(key.name(), "tenure_invariant_violations_total");
+            Counter::from_arc(self.0.clone())
+        }
+
+        fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+            Gauge::noop()
+        }
+
+        fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+            Histogram::noop()
+        }
+    }
+
+    #[test]
+    fn every_violation_is_counted_and_one_with_a_history_is_saved() {
+        let (data, total) = (tempfile::tempdir().unwrap(), Total(Arc::default()));
+        metrics::with_local_recorder(&total, || {
+            let violations = Violations::new(Some(data.path()));
+            for history in [vec![], vec!["t1 ended".to_owned()]] {
+                violations.report(Violation { rule: Rule::OneResult, evidence: "t1 ended twice".into(), history });
+            }
+        });
+        assert_eq!(total.0.load(Ordering::Relaxed), 2);
+        let begin = Instant::now();
+        while fs::read_dir(data.path().join("violations")).map_or(0, Iterator::count) != 1 {
+            assert!(begin.elapsed() < Duration::from_secs(60), "no file was written");
+            thread::sleep(Duration::from_millis(5));
+        }
+    }
 
     #[test]
     fn the_latest_histories_are_kept() {
@@ -83,7 +128,7 @@ mod tests {
         }
         let mut names: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         names.sort();
-        assert_eq!(names.len(), FILES_MAX);
+        assert_eq!(names.len(), 16);
         assert_eq!(names[0], "000000000000003-one-result.txt");
         let text = fs::read_to_string(folder.join(&names[0])).unwrap();
         assert_eq!(text, "one-result: t1 ended twice\n\nt1 ended\nt1 ended\n");

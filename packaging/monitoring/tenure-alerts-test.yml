@@ -15,11 +15,13 @@ tests:
       - series: 'tenure_invariant_violations_total{cluster="photos", instance="a", rule="one-master"}'
         values: "0x60"
       - series: 'tenure_elections_won_total{cluster="photos", instance="a"}'
-        values: "0 1x59"
-      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="0.01"}'
-        values: "0+100x60"
+        values: "0x40 1 2x19"
+      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="0.1"}'
+        values: "0+995x60"
+      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="0.25"}'
+        values: "0+1000x60"
       - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="+Inf"}'
-        values: "0+100x60"
+        values: "0+1000x60"
       - series: 'tenure_unchecked{cluster="photos", instance="a"}'
         values: "0x60"
       # This node is cut off from the others.
@@ -32,7 +34,7 @@ tests:
       - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="done"}'
         values: "0+10x60"
       - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="failed"}'
-        values: "0+1x60"
+        values: "0+9x60"
       - series: 'tenure_actor_dead_letters{cluster="photos", instance="a", kind="busy"}'
         values: "0x60"
       - series: 'tenure_actor_waiting_messages{cluster="photos", instance="a", kind="busy"}'
@@ -62,7 +64,7 @@ tests:
       - series: 'tenure_elections_won_total{cluster="photos", instance="b"}'
         values: "0+1x60"
       - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="0.1"}'
-        values: "0+50x60"
+        values: "0+98x60"
       - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="0.25"}'
         values: "0+100x60"
       - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="+Inf"}'
@@ -77,10 +79,16 @@ tests:
         values: "1x60"
       - series: 'tenure_problems{cluster="mail", instance="c", code="disk", severity="warning"}'
         values: "1x60"
+      - series: 'tenure_problems{cluster="mail", instance="c", code="certificate", severity="warning"}'
+        values: "1x60"
+      - series: 'tenure_problems{cluster="mail", instance="c", code="capacity", severity="warning"}'
+        values: "1x60"
       - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="done"}'
-        values: "0+1x60"
-      - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="lost"}'
         values: "0+9x60"
+      - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="failed"}'
+        values: "0+5x60"
+      - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="lost"}'
+        values: "0+5x60"
       - series: 'tenure_actor_dead_letters{cluster="photos", instance="b", kind="account"}'
         values: "0 1x59"
       - series: 'tenure_actor_waiting_messages{cluster="photos", instance="b", kind="account"}'
@@ -92,7 +100,7 @@ tests:
       - series: 'tenure_singleton_hosts{cluster="photos", instance="b", singleton="planner"}'
         values: "0x60"
       - series: 'tenure_shards_revoked{cluster="photos", instance="a", set="feeds"}'
-        values: "0x30 2x30"
+        values: "2x60"
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 50m
@@ -124,4 +132,30 @@ tests:
           - labels: '{alertname="TenureUnchecked"}'
             value: 1
           - labels: '{alertname="TenureRunsOut"}'
+            value: 3
+      # The minutes from the first sign of each problem to its alert.
+      - expr: max by (alertname) (count_over_time(ALERTS{alertstate="pending"}[1h]))
+        eval_time: 50m
+        exp_samples:
+          - labels: '{alertname="TenureNoMaster"}'
             value: 1
+          - labels: '{alertname="TenureNodeDown"}'
+            value: 2
+          - labels: '{alertname="TenureSlowDisk"}'
+            value: 10
+          - labels: '{alertname="TenureWorkStopped"}'
+            value: 5
+          - labels: '{alertname="TenureUnchecked"}'
+            value: 30
+          - labels: '{alertname="TenureRunsOut"}'
+            value: 5
+          - labels: '{alertname="TenureBacklogFull"}'
+            value: 5
+          - labels: '{alertname="TenureQuotaFull"}'
+            value: 5
+          - labels: '{alertname="TenureTasksFail"}'
+            value: 15
+          - labels: '{alertname="TenureShardsStuck"}'
+            value: 15
+          - labels: '{alertname="TenureMessagesWithoutHost"}'
+            value: 5

@@ -101,7 +101,7 @@ fn nodes_use_the_certificates_of_an_organisation_if_they_are_for_both_sides() {
     assert!(issue("serverAuth,clientAuth").expect("it has run before").status.success());
     let cluster = TestCluster::with(|settings| settings.flags = flags.into());
     cluster.put("linked", "yes").expect("a quorum is here");
-    let expiring = ["n1", "n2", "n3"].map(|node| format!("the certificate of {node} expires within 3 days"));
+    let expiring = ["n1", "n2", "n3"].map(|node| format!("warning: the certificate of {node} expires within 3 days"));
     cluster
         .until("one node reports the certificates of all", || cluster.problems(&ProblemCode::Certificate) == expiring);
 }

@@ -55,7 +55,7 @@ fn data_of_format_11_opens_whole() {
 fn data_of_format_12_opens_whole() {
     let Opened { cluster, .. } = &Opened::from("format-12.tar.gz");
     check_format_11(cluster);
-    assert_eq!(cluster.problems(&ProblemCode::ScheduleSkips).len(), 1);
+    assert!(matches!(&cluster.problems(&ProblemCode::ScheduleSkips)[..], [one] if one.starts_with("warning")));
 }
 
 /// Checks what the data folders since format 11 hold.

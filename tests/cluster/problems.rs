@@ -1,7 +1,7 @@
 //! Tests of the list of problems, with real processes.
 
-use api::client::Cluster;
-use api::types::{ClusterProblems, Part};
+use api::client::{Cluster, Request};
+use api::types::{ClusterProblems, Part, ProblemCode};
 use serde_json::Value;
 
 use crate::command_line::{ask, out};
@@ -32,9 +32,20 @@ fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
     ask(&cluster, &["kind", "drain", "resize"]);
     (0..4).for_each(|index| shows(&cluster, index, &["no-worker", "draining"]));
 
+    let text_of = |cluster: &TestCluster, index: usize, path: &str| {
+        let reply = cluster.wait(Cluster::new([addresses[index].clone()]).send(Request::get(path)));
+        String::from_utf8_lossy(&reply.expect("the node answers").body).into_owned()
+    };
+    let has_counts = |index| text_of(&cluster, index, "/metrics").contains("\ntenure_problems{");
+    cluster.until("only nodes with the log count problems", || has_counts(voters[0]) && !has_counts(member));
+
     voters[1..].iter().for_each(|index| cluster.processes.kill(*index));
     for index in [voters[0], member] {
         shows(&cluster, index, &["no-master", "voter-down", "voter-down", "no-worker", "draining"]);
+        cluster.until("the history and `top` work without a quorum", || {
+            let top = tenure(&["--node", &addresses[index], "top"], cluster.processes.folder());
+            text_of(&cluster, index, "/v1/history").contains("\"waiting\":1") && out(&top).contains("resize")
+        });
     }
 
     cluster.processes.kill(voters[0]);
@@ -43,4 +54,17 @@ fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
     assert!(top("table").contains("\nunchecked "));
     let document: Value = serde_json::from_str(&top("json")).expect("one document");
     assert!(document["unchecked"][0].is_string(), "{document}");
+}
+
+#[test]
+fn a_voter_that_is_down_is_critical_only_if_no_further_one_may_fail() {
+    let mut cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (5, vec!["--voters=5".into()]));
+    cluster.until("all vote", || (0..5).all(|index| cluster.answer(index).part == Part::Voter));
+    for (index, severities) in [(4, &["warning"][..]), (3, &["critical"; 2])] {
+        cluster.processes.kill(index);
+        cluster.until(&format!("it reports {severities:?}"), || {
+            let found = cluster.problems(&ProblemCode::VoterDown);
+            found.iter().filter_map(|problem| problem.split(':').next()).eq(severities.iter().copied())
+        });
+    }
 }

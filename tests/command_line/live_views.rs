@@ -85,6 +85,9 @@ fn without_a_terminal_top_prints_one_table() {
     assert!(!out(&output).contains('\x1b'), "{}", out(&output));
     let document: Value = serde_json::from_slice(&ask(&cluster, &["top", "-o", "json"]).stdout).expect("one document");
     assert_eq!(document["members"].as_array().map(Vec::len), Some(3), "{document}");
+    for field in ["status", "kinds", "limits", "problems", "omitted", "unchecked"] {
+        assert!(!document[field].is_null(), "{field}: {document}");
+    }
     assert_eq!((&document["schema"], &document["running"][0]["id"]), (&"tenure/v1".into(), &id.as_str().into()));
 }
 
@@ -114,4 +117,16 @@ fn a_watched_status_changes_in_place_on_a_terminal_and_line_by_line_elsewhere() 
         running.signal(Signal::SIGINT);
         assert_eq!(running.code(), Some(130));
     }
+}
+
+#[test]
+fn a_watched_status_prints_documents_until_no_node_answers() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let (printed, node) = (cluster.ledger("printed"), cluster.processes.http(0).to_string());
+    let args = ["--node", &node, "status", "--watch", "-o", "json", "--timeout=5s"];
+    let file = File::create(printed.path()).expect("the folder is there");
+    let mut watch = Running(command(&args, cluster.processes.folder()).stdout(file).spawn().expect("it starts"));
+    cluster.until("a document is printed", || printed.lines().iter().any(|line| line.starts_with('{')));
+    cluster.processes.kill_all();
+    assert_eq!(watch.code(), Some(3));
 }

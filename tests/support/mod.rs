@@ -191,10 +191,15 @@ impl TestCluster {
         self.status(index).is_some_and(|status| status.role == Role::Leader)
     }
 
-    /// Returns the messages of the problems with this code.
+    /// Returns the problems with this code, each as `SEVERITY: MESSAGE`.
     pub fn problems(&self, code: &ProblemCode) -> Vec<String> {
-        let all: ClusterProblems = self.wait(self.client.get("/v1/problems")).expect("a node answers");
-        all.problems.into_iter().filter(|problem| problem.code == *code).map(|problem| problem.message).collect()
+        let mut all = ClusterProblems::default();
+        self.until("no check runs out of time", || {
+            all = self.wait(self.client.get("/v1/problems")).expect("a node answers");
+            !all.unchecked.concat().contains("no answer within")
+        });
+        let found = all.problems.iter().filter(|problem| problem.code == *code);
+        found.map(|problem| format!("{}: {}", problem.severity, problem.message)).collect()
     }
 
     /// Returns true if the first node answers and knows no unfinished task.

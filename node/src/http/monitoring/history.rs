@@ -129,7 +129,7 @@ mod tests {
         history.note(Reading { at: now, totals: totals(5) });
 
         let samples = history.samples(now, Some(totals(1_000)));
-        assert_eq!(samples[0].ago_ms + samples[0].length_ms, millis(KEPT));
+        assert_eq!(samples[0].ago_ms + samples[0].length_ms, 3_600_000);
         let last = ActivitySample {
             ago_ms: 0,
             length_ms: 5_000,

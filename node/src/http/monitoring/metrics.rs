@@ -10,7 +10,6 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use api::cluster::monitoring;
-use api::types::ClusterProblems;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use protocol::effects::Part;
@@ -56,7 +55,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     // Thousands of nodes without the log would all ask the few that have it.
     if let Some(status) = status.filter(|status| status.part != Part::Outside) {
         let client = state.client(&headers).stale();
-        add_problems(&mut page, &problems::for_metrics(&state, &status, &client).await);
+        add_problems(&mut page, problems::for_metrics(&state, &status, &client).await);
     }
     Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response())
 }
@@ -102,14 +101,13 @@ fn add_status(page: &mut Page, status: &Status) {
     page.gauge("tenure_voters", status.voters.len() as u64);
 }
 
-fn add_problems(page: &mut Page, found: &ClusterProblems) {
+fn add_problems(page: &mut Page, (counts, unchecked): (problems::Counts, usize)) {
     if page.begin("tenure_problems") {
-        for alike in found.problems.chunk_by(|one, next| one.code == next.code && one.severity == next.severity) {
-            let labels = [("code", alike[0].code.as_str()), ("severity", alike[0].severity.as_str())];
-            page.sample("tenure_problems", &labels, alike.len());
+        for ((severity, code), count) in counts {
+            page.sample("tenure_problems", &[("code", code.as_str()), ("severity", severity.as_str())], count);
         }
     }
-    page.gauge("tenure_unchecked", found.unchecked.len() as u64);
+    page.gauge("tenure_unchecked", unchecked as u64);
 }
 
 fn add_members(page: &mut Page, members: &[Member]) {

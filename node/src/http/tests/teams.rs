@@ -297,7 +297,13 @@ async fn each_list_has_the_own_names_page_by_page() {
         }
         assert_eq!(seen.len(), count, "{list}: {seen:?}");
     }
-    for (path, name) in [("/metrics", "alpha.db"), ("/v1/status", "alpha.paused"), ("/v1/members", "alpha.job")] {
+    for (path, name) in [
+        ("/metrics", "alpha.db"),
+        ("/v1/status", "alpha.paused"),
+        ("/v1/members", "alpha.job"),
+        ("/v1/problems", "alpha."),
+        ("/v1/problems", "voter-down"),
+    ] {
         assert!(teams.send(Observer, &format!("GET {path}")).await.contains(name), "{path}");
     }
     let metrics = teams.send(Observer, "GET /metrics").await;

@@ -92,7 +92,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
-    use api::types::{Counts, WaitsFor};
+    use api::types::{Counts, Unready, WaitsFor};
 
     use super::*;
 
@@ -109,6 +109,8 @@ mod tests {
         let line = in_a_line(&status);
         assert_eq!(line, "n1  master n2  epoch 3  3 voters  4 waiting  1 running");
         assert_eq!(in_a_line(&Status { commit: 7, applied: 7, lease_ms: 80, ..status.clone() }), line);
+        let unready = vec![Unready { check: "disk".into(), why: "slow".into(), causes: vec![], hint: None }];
+        assert_eq!(in_a_line(&Status { unready, ..status.clone() }), format!("{line}  not ready: slow"));
         let why = WaitsFor { why: "no quorum".into(), ..WaitsFor::default() };
         let unled = Status { waits_for: Some(why), tasks: None, ..status };
         assert_eq!(in_a_line(&unled), "n1  no master: no quorum  epoch 3  3 voters");

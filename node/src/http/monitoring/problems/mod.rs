@@ -23,6 +23,7 @@ use protocol::access::NodeRequest;
 use protocol::replica::Status;
 use sdk::client::{Client, ClientInternals as _};
 
+pub(super) use self::report::Counts;
 use self::report::Report;
 use crate::http::HttpState;
 use crate::http::access::admission;
@@ -45,11 +46,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
     Ok(report.finish())
 }
 
-/// Returns the problems for a scrape. It leaves out dead tasks, because their search may visit all tasks.
-pub(super) async fn for_metrics(state: &HttpState, status: &Status, client: &Client) -> ClusterProblems {
+/// Returns the numbers of problems and of incomplete checks, for a scrape. It leaves out dead tasks, because their search
+/// may visit all tasks.
+pub(super) async fn for_metrics(state: &HttpState, status: &Status, client: &Client) -> (Counts, usize) {
     let report = Report::new(TIMEOUT);
     check_work(state, status, client, &report).await;
-    report.finish()
+    let counts = report.counts().clone();
+    (counts, report.finish().unchecked.len())
 }
 
 /// Runs the checks whose cost does not grow with the number of tasks.

@@ -25,7 +25,7 @@ pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &Report) {
 
 /// A rolling restart of three nodes may change the master three times.
 pub(super) fn master_changes(masters: &masters::Record, report: &Report) {
-    if let changes @ 4.. = masters.changes(Instant::now(), Duration::from_mins(15)) {
+    if let changes @ 4.. = masters.changes(Instant::now(), RECENT) {
         let message = format!("the master has changed {changes} times within 15 minutes");
         let hint =
             "`tenure events` says why; `tenure doctor` checks disks and links; busy machines need the profile `wan`";
@@ -84,6 +84,9 @@ fn certificate(name: &str, days: u8) -> ClusterProblem {
     critical_if(days <= 1, warning(ProblemCode::Certificate, name, message, hint))
 }
 
+/// The time for which a change of the master counts.
+const RECENT: Duration = Duration::from_mins(15);
+
 #[cfg(test)]
 mod tests {
     use api::types::Severity::{Critical, Warning};
@@ -101,6 +104,13 @@ mod tests {
             let found = report.finish().problems.pop().map(|problem| (problem.code, problem.severity));
             assert_eq!(found, (changes == 4).then_some((ProblemCode::MasterChanges, Warning)));
         }
+    }
+
+    #[test]
+    fn changes_of_the_master_count_for_fifteen_minutes() {
+        let (masters, begin) = (masters::Record::default(), Instant::now());
+        (0..=4).for_each(|epoch| masters.note(begin, Some((NodeId(1), Epoch(epoch)))));
+        assert_eq!([14, 16].map(|minutes| masters.changes(begin + Duration::from_mins(minutes), RECENT)), [4, 0]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The report into which all checks write their problems.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,13 +10,17 @@ use sdk::error::Error;
 /// The problems that were found so far.
 pub(super) struct Report {
     found: Mutex<ClusterProblems>,
+    counts: Mutex<Counts>,
     /// Time limit for each check.
     timeout: Duration,
 }
 
+/// The numbers of all problems, including those that a list omits.
+pub(in crate::http::monitoring) type Counts = BTreeMap<(Severity, ProblemCode), u64>;
+
 impl Report {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { found: Mutex::default(), timeout }
+        Self { found: Mutex::default(), counts: Mutex::default(), timeout }
     }
 
     /// Runs a check, and notes it if it does not complete.
@@ -32,9 +37,10 @@ impl Report {
     }
 
     pub(super) fn add(&self, problem: ClusterProblem) {
-        let mut found = self.found();
-        let is_alike = |other: &&ClusterProblem| other.code == problem.code && other.severity == problem.severity;
-        if found.problems.iter().filter(is_alike).count() < ALIKE_MAX {
+        let (mut found, mut counts) = (self.found(), self.counts());
+        let alike = counts.entry((problem.severity.clone(), problem.code.clone())).or_default();
+        *alike += 1;
+        if *alike <= ALIKE_MAX {
             found.problems.push(problem);
         } else {
             found.omitted += 1;
@@ -49,6 +55,10 @@ impl Report {
             .sort_by_cached_key(|problem| (problem.severity.clone(), problem.code.clone(), problem.subject.clone()));
         found.unchecked.sort();
         found
+    }
+
+    pub(super) fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn found(&self) -> MutexGuard<'_, ClusterProblems> {
@@ -68,4 +78,4 @@ pub(super) fn critical_if(is_critical: bool, problem: ClusterProblem) -> Cluster
 }
 
 /// The greatest number of problems with the same code and severity. More would hide the other ones.
-const ALIKE_MAX: usize = 10;
+const ALIKE_MAX: u64 = 10;

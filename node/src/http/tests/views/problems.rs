@@ -1,9 +1,13 @@
 //! Tests of the list of problems. One voter of the fixture is always down.
 
-use protocol::state::{ActorAction, ActorId, ActorOperation, NewMessage, Outside, Program, Sent, SetPurpose, TaskSpec};
+use protocol::state::{
+    ActorAction, ActorId, ActorOperation, Capacity, NewMessage, Outside, Program, Query, Resource, Sent, SetPurpose,
+    TaskSpec,
+};
 use sdk::client::ClientInternals as _;
 
 use super::*;
+use crate::cluster::node_access::NodeAccess;
 use crate::http::tests::actors::host::Host;
 use crate::http::tests::two_teams::unlimited;
 
@@ -33,6 +37,9 @@ async fn stuck_work_is_reported_with_its_reason_also_without_a_quorum() {
         "warning 1 task failed for good or got lost",
     ];
     assert_eq!(problems(&fixture).await, expected);
+    let named = rows(&fixture.get("/v1/problems").await["problems"], &["code", "subject", "task"]);
+    assert_eq!(named[1..], ["no-worker mail null", "no-worker render t3", "paused bill null", "dead-tasks  null"]);
+    assert!(!fixture.raw(asks("GET /metrics", "")).await.contains("code=\"dead-tasks\""));
 
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
     let unled = problems(&fixture).await;
@@ -55,10 +62,12 @@ async fn many_problems_of_one_sort_hide_no_full_quota() {
     let client = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
     client.set_quota(64 << 20).await.unwrap();
     for key in 0..59 {
+        assert_eq!(problems(&fixture).await.len(), if key < 58 { 11 } else { 12 }, "{key} of 64 MiB");
         client.kv().put(key.to_string(), vec![0; 1 << 20]).await.unwrap();
     }
     assert_eq!(problems(&fixture).await[11..], ["warning the data takes 92 % of the quota of 64 MiB"]);
     assert_eq!(fixture.get("/v1/problems").await["omitted"], 20);
+    assert!(fixture.raw(asks("GET /metrics", "")).await.contains("{code=\"no-worker\",severity=\"critical\"} 30\n"));
 }
 
 #[tokio::test]
@@ -115,7 +124,9 @@ async fn tasks_are_refused_only_after_a_warning_and_with_a_critical_problem() {
             if do_end {
                 client.write(Operation::Cancel { task: new[0].task, reason: String::new() }).await.unwrap();
             }
-            seen.extend(alarms(&fixture).await);
+            let (found, room) = (alarms(&fixture).await, client.quota().await.unwrap());
+            assert!(do_end || found.is_empty() == (room.backlog * 100 / room.backlog_limit < 80), "{room:?}");
+            seen.extend(found);
         }
         seen.dedup();
         assert_eq!(seen, [format!("warning {code}"), format!("critical {code}")]);
@@ -134,6 +145,65 @@ async fn refused_keys_sessions_and_kinds_are_reported() {
     }
     while let Answer::Registered(_) = fixture.toy.apply(&Command::Register { ttl: Duration::from_secs(3600) }) {}
     assert_eq!(alarms(&fixture).await, ["critical quota", "critical quota", "critical capacity", "warning draining"]);
+}
+
+#[tokio::test]
+async fn nine_tenths_of_a_fixed_limit_are_a_warning() {
+    let (fixture, client) = small().await;
+    let all: Vec<Capacity> = client.read(Query::Capacities).await.unwrap().try_into().unwrap();
+    let Capacity { taken, limit, .. } = *all.iter().find(|one| one.resource == Resource::Sessions).unwrap();
+    let open = |_| drop(fixture.toy.apply(&Command::Register { ttl: Duration::from_secs(3600) }));
+    (taken..limit * 89 / 100).for_each(open);
+    assert!(alarms(&fixture).await.is_empty());
+    (0..limit / 50).for_each(open);
+    assert_eq!(alarms(&fixture).await, ["warning capacity"]);
+}
+
+#[tokio::test]
+async fn a_lost_task_counts_as_dead() {
+    let fixture = fixture();
+    let session = fixture.toy.add_worker("render");
+    fixture.toy.upgrade();
+    fixture.post("/v1/tasks", json!({ "kind": "render", "delivery": "at-most-once" })).await.unwrap();
+    let attempt = protocol::Attempt { task: protocol::TaskId(1), number: 1 };
+    fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
+    fixture.toy.pass(Duration::from_secs(120));
+    assert_eq!(problems(&fixture).await[1..], ["warning 1 task failed for good or got lost"]);
+}
+
+#[tokio::test]
+async fn metrics_show_the_first_fifty_names_of_each_sort_while_they_exist() {
+    let (fixture, _) = small().await;
+    let sessions = [fixture.session().await, fixture.session().await, fixture.session().await];
+    let put =
+        async |path: String, body: Value| fixture.once(Request::new(Method::PUT, path).json(&body)).await.unwrap();
+    for name in (0..51).map(|number| format!("x{number:02}")) {
+        put(format!("/v1/limits/{name}"), json!({ "at_once": 1 })).await;
+        put(format!("/v1/shards/{name}/members/{}", sessions[2]), json!({ "count": 1 })).await;
+        for (purpose, session) in [SetPurpose::Actors, SetPurpose::Singleton].into_iter().zip(&sessions) {
+            Host::join(&fixture, purpose, &name, session).await;
+        }
+    }
+    let series = async || {
+        let text = fixture.raw(asks("GET /metrics", "")).await;
+        ["limit_permits", "actor_hosts", "singleton_hosts", "shards"]
+            .map(|name| text.matches(&format!("\ntenure_{name}{{")).count())
+    };
+    assert_eq!(series().await, [50; 4]);
+    for session in sessions {
+        fixture.once(Request::new(Method::DELETE, format!("/v1/sessions/{session}"))).await.unwrap();
+    }
+    assert_eq!(series().await, [50, 0, 0, 0]);
+}
+
+#[tokio::test]
+async fn a_node_that_has_been_ready_does_not_report_that_its_start_waits() {
+    let fixture = fixture();
+    fixture.toy.has_quorum.store(false, Ordering::SeqCst);
+    let node: Arc<dyn NodeAccess> = toy_node(&fixture.toy, &fixture.http_workers);
+    node.readiness().has_been_ready.store(true, Ordering::Relaxed);
+    let report = crate::cluster::waiting::say(Arc::downgrade(&node));
+    tokio::time::timeout(Duration::from_secs(60), report).await.expect("it ends without a master");
 }
 
 /// Sends batches of messages of this length until one is refused.
@@ -189,6 +259,6 @@ async fn a_check_that_takes_too_long_does_not_count_as_passed() {
     let (fixture, _) = small().await;
     fixture.toy.is_slow.store(true, Ordering::SeqCst);
     let (answer, metrics) = tokio::join!(fixture.get("/v1/problems"), fixture.raw(asks("GET /metrics", "")));
-    assert!(answer["unchecked"].to_string().contains("waiting tasks and schedules: no answer within"), "{answer}");
+    assert!(answer["unchecked"].to_string().contains("waiting tasks and schedules: no answer within 1s"), "{answer}");
     assert!(metrics.contains("\ntenure_unchecked ") && !metrics.contains("\ntenure_unchecked 0"), "{metrics}");
 }

@@ -237,4 +237,6 @@ fn a_schedule_skips_until_it_has_run_again_and_an_hour_has_passed() {
     world.lead(DATE + 4 * MINUTE);
     assert_eq!(skipping(&world), overlap, "it may skip every other run");
     assert_eq!(in_an_hour(&world).survey("").skipping, []);
+    world.client(Operation::Schedule(ScheduleOperation::Pause("s".into())));
+    assert_eq!(skipping(&world), []);
 }

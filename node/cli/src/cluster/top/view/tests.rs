@@ -109,6 +109,12 @@ fn tasks_are_sorted_selected_and_scrolled_into_view() {
     assert_eq!(shown(&view, None), ["t7", "t3", "t5"], "by node");
     view.take(News::Snapshot(Box::new(snapshot("a:1", 0))));
     assert_eq!((shown(&view, None), view.selected()), (["t7", "t3", "t5"].map(str::to_owned).into(), Some("t7")));
+    view.press(Key::Char('s'));
+    assert_eq!(shown(&view, None), ["t3", "t5", "t7"], "by time");
+    view.press(Key::Up);
+    assert_eq!(view.selected(), Some("t5"));
+    view.press(Key::PageUp);
+    assert_eq!(view.selected(), Some("t3"));
 }
 
 #[test]
@@ -117,6 +123,7 @@ fn the_view_says_that_another_node_answers_or_none() {
     view.take(News::Silence(Diagnostic::new(Code::Unreachable, "no node was reached")));
     let text = |view: &View| view.lines(Some(40), &output()).join("\n");
     assert!(text(&view).contains("trying again: no node was reached"), "{}", text(&view));
+    assert_eq!(shown(&view, Some(40)), ["t3", "t5", "t7"], "the last view stays");
     view.take(News::Snapshot(Box::new(snapshot("b:1", 30))));
     assert!(text(&view).contains("a:1 did not answer; b:1 answers instead"), "{}", text(&view));
     assert!(text(&view).contains(" done per second") && !text(&view).contains("trying again"), "{}", text(&view));
