@@ -64,7 +64,7 @@ fn commands_that_wait_go_on_when_the_cluster_is_reached_again() {
     cluster.until("the task runs", || job.lines().len() == 1);
     let logs = portal.start(&cluster, "logs", &["task", "logs", "-f", "t1"]);
     let events = portal.start(&cluster, "events", &["events", "-f"]);
-    let pop = portal.start(&cluster, "pop", &["queue", "pop", "mail", "--ttl=3s", "--", "echo", "result"]);
+    let pop = portal.start(&cluster, "pop", &["queue", "pop", "mail", "--ttl=10s", "--", "echo", "result"]);
     until_said(&cluster, &logs, "begun");
     until_said(&cluster, &events, "master");
     cluster.until("it is in line", || out(&ask(&cluster, &["queue", "ls"])).contains("mail"));

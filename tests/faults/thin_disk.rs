@@ -56,7 +56,9 @@ impl ThinDisk {
 
     /// Loses the page cache. A copy is mounted, because the namespace of another test may keep the old mount alive.
     pub fn reboot(&self) {
-        self.run("umount -l mounted; cp --sparse=always pool/volume copy; mount -o loop copy mounted");
+        // The old mount writes once more when it ends, possibly during a copy.
+        let copy = "for _ in 1 2 3; do cp --sparse=always pool/volume copy; cmp -s pool/volume copy && break; done";
+        self.run(&format!("umount -l mounted; {copy}; mount -o loop copy mounted"));
     }
 
     fn run(&self, script: &str) {

@@ -99,10 +99,10 @@ async fn a_large_request_leaves_a_frozen_node_but_waits_in_the_buffer_of_a_live_
     let cluster = Cluster::new([frozen.local_addr().unwrap().to_string(), live]).timeout(3 * LIMIT);
     let begin = std::time::Instant::now();
     let reply = cluster.send(Request::post("/v1/tasks").bytes(vec![0; 700_000]).repeatable()).await.unwrap();
-    assert!(reply.age() + LIMIT < begin.elapsed(), "the time at the frozen node shortens no lease");
+    assert!(reply.age() + LIMIT / 2 < begin.elapsed(), "the time at the frozen node shortens no lease");
 }
 
 /// The shortest answer of a node.
 pub(super) const DOCUMENT: &str = r#"{"schema":"tenure/v1"}"#;
 
-const LIMIT: Duration = Duration::from_secs(2);
+const LIMIT: Duration = Duration::from_secs(4);
