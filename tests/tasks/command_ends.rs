@@ -50,7 +50,7 @@ fn a_program_that_is_not_seen_as_a_filter_has_a_moment_and_is_not_killed_in_sile
     let filter = format!("exec >/dev/null 2>&1; read text; exec <&-; sleep 0.05; {}", written.append("$text"));
     cluster.ended(&submit(&cluster, &["bash", "-c", &format!("exec > >({filter}); echo a")]));
     assert_eq!(written.lines(), ["a"]);
-    let leaving = cluster.ended(&submit(&cluster, &["sh", "-c", "sleep 600 >/dev/null 2>&1 &"]));
+    let leaving = cluster.ended(&submit(&cluster, &["sh", "-c", "exec >/dev/null 2>&1; sleep 600 &"]));
     assert!(out(&ask(&cluster, &["task", "logs", &leaving.id])).contains("they were killed"));
 }
 

@@ -100,36 +100,45 @@ impl Group {
 
     /// Gives the rest of an ended child's processes time to finish their output. Then kills all, unless they are kept.
     async fn linger(&self, open: &Open, stop: impl Future<Output = Stop>) -> End {
-        let is_drained = tokio::select! {
+        let is_finished = tokio::select! {
             biased;
-            drained = timeout(FILTER_MAX, self.drain(open)) => drained.is_ok(),
+            drained = timeout(FILTER_MAX, self.drain(open)) => drained == Ok(true),
             () = stop.then(|(_, grace)| sleep(grace)) => false,
         };
-        let filter_killed = !is_drained && self.awaits_filter();
-        let cut = Cut { filter_killed, ..*open.borrow() };
-        let has_killed = !self.keeps_background && self.leader.session().kill();
-        if has_killed {
+        // The look comes before the signal, because a killed process may be gone at once.
+        let has_killed = !is_finished && self.has_leftovers();
+        let cut = Cut { filter_killed: !is_finished && self.awaits_filter(), ..*open.borrow() };
+        if !self.keeps_background && self.leader.session().kill() {
             self.kill(open).await;
         }
         End { cut, has_killed, ..End::default() }
     }
 
-    /// Waits for all filters, wherever they write, and briefly for the other processes.
-    async fn drain(&self, open: &Open) {
+    /// Waits for all filters, wherever they write, and briefly for the other processes. Returns true if all have finished.
+    async fn drain(&self, open: &Open) -> bool {
         // When a filter has ended, its last output may still be in the pipe. So one look without a filter is not enough.
         let mut looks_without = 0;
-        while looks_without < 2 && timeout(DRAIN / 2, self.finished(open)).await.is_err() {
+        while looks_without < 2 {
+            if timeout(DRAIN / 2, self.finished(open)).await.is_ok() {
+                return true;
+            }
             looks_without = if self.awaits_filter() { 0 } else { looks_without + 1 };
+        }
+        false
+    }
+
+    /// Waits until the output is read, and no process is left. A filter cannot always be recognised: it may have
+    /// closed its input, or read from a socket.
+    async fn finished(&self, open: &Open) {
+        closed(open).await;
+        while self.has_leftovers() {
+            sleep(LOOK).await;
         }
     }
 
-    /// Waits until the output is read, and no process is known that would be killed with the command. A filter cannot
-    /// always be recognised: it may have closed its input, or read from a socket.
-    async fn finished(&self, open: &Open) {
-        closed(open).await;
-        while !self.keeps_background && !self.leader.session().members().is_empty() {
-            sleep(LOOK).await;
-        }
+    /// Returns true if a process is known to run that would be killed with the command.
+    fn has_leftovers(&self) -> bool {
+        !self.keeps_background && !self.leader.session().members().is_empty()
     }
 
     /// Returns true if a filter runs that would be killed with the command.
