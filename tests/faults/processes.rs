@@ -153,8 +153,11 @@ fn a_task_that_kills_its_workers_fails_and_what_ran_beside_it_does_not() {
     let effects = cluster.ledger("effects");
     let script = format!("{}; {}", effects.until_open(), effects.append("$TENURE_TASK"));
     let mut innocent: Vec<String> = (0..6).map(|_| cluster.submit_script(&script)).collect();
-    let killer = cluster.submit_script("kill -9 $PPID; exec sleep 600");
+    // The killer waits for the last submission, because only the loop below restarts nodes.
+    let submitted = cluster.ledger("submitted");
+    let killer = cluster.submit_script(&format!("{}; kill -9 $PPID; exec sleep 600", submitted.until_open()));
     innocent.extend((0..3).map(|_| cluster.submit_script(&script)));
+    submitted.open();
     // While two nodes are dead, no node answers.
     let http = cluster.http().timeout(Duration::from_secs(1));
     let has_ended = comes_true(|| {

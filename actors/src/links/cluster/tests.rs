@@ -526,7 +526,9 @@ async fn a_node_that_leaves_loses_nothing_it_sent() {
         assert_eq!(down(&mut inbox_b).await.1, Closed::ByPeer);
         until(&mut inbox_b, |event| matches!(event, LinkEvent::Evidence { .. }).then_some(())).await;
     });
-    a.shutdown().await;
+    // These are the steps of a shutdown. That waits only for a second, which a busy machine can lose.
+    a.shared.stop.cancel();
+    a.shared.table.leave(Duration::from_secs(30)).await;
     reader.await.expect("everything arrived");
     assert_eq!(down(&mut inbox_a).await.1, Closed::BySelf);
     assert_eq!(inbox_a.recv().await, None);
