@@ -4,10 +4,11 @@
 //!
 //! * A command runs in a session of its own (`setsid`), so it has no terminal. Signals go to all process groups of the
 //!   session.
-//! * When the command itself has ended, processes that hold its output have a limited time to finish. Then the session
+//! * When the command itself has ended, its other processes have a limited time to finish. Then the session
 //!   is killed. With `keep_background`, it runs until it ends by itself, or the node does.
 //! * When the attempt's right ends or its time is up, the session gets SIGTERM, time to end, and then SIGKILL. When the
 //!   handler is dropped for any other reason, the session is killed at once.
+//! * The filters that a script has started for its own output get no SIGTERM.
 //! * Only a process that has left the session, or was kept, outlives the attempt.
 //! * On Linux, a command is also killed when the process of its node is killed. In the binary, so are all processes in
 //!   its session (see `janitor`).
