@@ -47,7 +47,7 @@ impl ProcessSession {
     /// Returns the processes whose stdin is a pipe, each with the inode of that pipe.
     #[must_use]
     pub fn pipe_readers(self) -> Vec<(Pid, u64)> {
-        self.members().into_iter().filter_map(|id| Some((id, system().pipe(id, STDIN_FILENO)?))).collect()
+        pipe_readers(&self.members())
     }
 
     /// Sends SIGTERM to the process group that `command` leads, and to all other groups except that of the leader.
@@ -55,10 +55,12 @@ impl ProcessSession {
     /// The filters of a script's output get no signal. They end with their input, and without them the last words of the
     /// script would kill it by SIGPIPE.
     pub fn terminate(self, command: Pid) {
-        let groups: BTreeSet<Pid> = self.groups().filter(|group| *group != self.leader).chain([command]).collect();
+        let members = self.members();
+        let groups: BTreeSet<Pid> =
+            groups(&members).into_iter().filter(|group| *group != self.leader).chain([command]).collect();
         // Each receiver of a signal may have ended already.
         let signal_groups = |signal| groups.iter().for_each(|group| _ = killpg(*group, signal));
-        let filters = self.filters();
+        let filters = filters(&members);
         if filters.is_empty() {
             signal_groups(Signal::SIGTERM);
         } else {
@@ -76,35 +78,37 @@ impl ProcessSession {
         // A process can create a group between the search and the signal.
         for _ in 0..SEARCHES_MAX {
             let known = killed.len();
-            killed.extend(self.groups().filter(|group| killpg(*group, Signal::SIGKILL).is_ok()));
+            killed.extend(groups(&self.members()).into_iter().filter(|group| killpg(*group, Signal::SIGKILL).is_ok()));
             if killed.len() == known {
                 break;
             }
         }
         !killed.is_empty()
     }
+}
 
-    /// Returns the processes that a script has started to pass on its own output, as by `exec > >(ts | tee log)`. The stages
-    /// of a plain pipeline are none, because any of them may do the main work.
-    fn filters(self) -> Vec<Pid> {
-        let feeds =
-            |writer, pipe| [STDOUT_FILENO, STDERR_FILENO].iter().any(|&fd| system().pipe(writer, fd) == Some(pipe));
-        let mut readers = self.pipe_readers();
-        let script_of = |&(id, input)| Some(system().process(id)?.parent).filter(|parent| feeds(*parent, input));
-        let (mut writers, mut filters) = (readers.iter().filter_map(script_of).collect::<Vec<_>>(), Vec::new());
-        while let Some(writer) = writers.pop() {
-            for (reader, _) in readers.extract_if(.., |(_, input)| feeds(writer, *input)) {
-                writers.push(reader);
-                filters.push(reader);
-            }
+/// Returns the processes that a script has started to pass on its own output, as by `exec > >(ts | tee log)`. The stages
+/// of a plain pipeline are none, because any of them may do the main work.
+fn filters(members: &[Pid]) -> Vec<Pid> {
+    let feeds = |writer, pipe| [STDOUT_FILENO, STDERR_FILENO].iter().any(|&fd| system().pipe(writer, fd) == Some(pipe));
+    let mut readers = pipe_readers(members);
+    let script_of = |&(id, input)| Some(system().process(id)?.parent).filter(|parent| feeds(*parent, input));
+    let (mut writers, mut filters) = (readers.iter().filter_map(script_of).collect::<Vec<_>>(), Vec::new());
+    while let Some(writer) = writers.pop() {
+        for (reader, _) in readers.extract_if(.., |(_, input)| feeds(writer, *input)) {
+            writers.push(reader);
+            filters.push(reader);
         }
-        filters
     }
+    filters
+}
 
-    fn groups(self) -> impl Iterator<Item = Pid> {
-        let groups = self.members().into_iter().filter_map(|member| getpgid(Some(member)).ok());
-        groups.collect::<BTreeSet<_>>().into_iter()
-    }
+fn pipe_readers(members: &[Pid]) -> Vec<(Pid, u64)> {
+    members.iter().filter_map(|&id| Some((id, system().pipe(id, STDIN_FILENO)?))).collect()
+}
+
+fn groups(members: &[Pid]) -> BTreeSet<Pid> {
+    members.iter().filter_map(|&member| getpgid(Some(member)).ok()).collect()
 }
 
 /// Maximum number of searches for new process groups during one kill.
