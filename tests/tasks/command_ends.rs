@@ -87,6 +87,21 @@ fn a_command_that_is_told_to_end_can_still_write_through_its_filters() {
 }
 
 #[test]
+fn sigterm_for_a_lock_spares_the_filters_of_its_command() {
+    let cluster = TestCluster::of_any_size();
+    for has_terminal in [false, true] {
+        let log = cluster.ledger(&format!("log-{has_terminal}"));
+        let (path, last_words) = (log.path().display(), "sleep 0.1; echo saved; exit 3");
+        let script = format!("exec > >(tee '{path}'); trap '{last_words}' TERM; echo up; {}", log.until_open());
+        let mut holder = under_lock(&cluster, has_terminal, &script);
+        cluster.until("the command runs", || !log.lines().is_empty());
+        holder.signal(Signal::SIGTERM);
+        assert_eq!(holder.code(), Some(3), "terminal: {has_terminal}");
+        assert_eq!(log.lines(), ["up", "saved"]);
+    }
+}
+
+#[test]
 fn a_command_that_was_stopped_for_a_late_renewal_is_reported_even_if_the_renewal_succeeds() {
     let cluster = TestCluster::of_any_size();
     let (steps, said) = (cluster.ledger("steps"), cluster.ledger("said"));
@@ -172,20 +187,12 @@ fn a_program_in_another_process_group_ends_with_its_command_node_or_worker() {
 #[test]
 fn a_command_has_no_terminal_but_the_other_files_of_its_worker() {
     let cluster = TestCluster::of_any_size();
-    let in_terminal = "import os, sys
-screen, terminal = os.openpty()
-os.set_inheritable(screen, True)
-os.setsid()
-os.set_inheritable(os.open(os.ttyname(terminal), os.O_RDWR), True)
-open('/dev/tty').close()
-os.dup2(1, 9)
-os.execv(sys.argv[1], sys.argv[1:])";
     let script = "if (: </dev/tty) 2>&-; then echo terminal; else echo none; fi >&9";
     ask(&cluster, &["submit", "asks", "--queue"]);
     for verb in [["worker", "exec", "asks"], ["shards", "set", "--count=1"]] {
         let seen = cluster.ledger(verb[0]);
-        let mut python = command_of("python3".as_ref(), &["-c", in_terminal, BINARY], cluster.processes.folder());
-        python.args(["--node", &cluster.processes.https().join(",")]).args(verb).args(["--", "sh", "-c", script]);
+        let mut python = in_terminal(&cluster, &verb);
+        python.args(["--", "sh", "-c", script]);
         let _running =
             Running(python.stdout(File::create(seen.path()).unwrap()).stderr(Stdio::null()).spawn().unwrap());
         cluster.until("the command has run", || !seen.lines().is_empty());
@@ -280,6 +287,28 @@ fn cancel(cluster: &TestCluster, task: &str) {
 
 fn at(cluster: &TestCluster, args: &[&str]) -> Command {
     command(&[&["--node", &cluster.processes.https().join(",")], args].concat(), cluster.processes.folder())
+}
+
+/// Returns a command like [`at`], whose process has a new terminal. Its descriptor 9 is a copy of its stdout.
+fn in_terminal(cluster: &TestCluster, args: &[&str]) -> Command {
+    let script = "import os, sys
+screen, terminal = os.openpty()
+os.set_inheritable(screen, True)
+os.setsid()
+os.set_inheritable(os.open(os.ttyname(terminal), os.O_RDWR), True)
+open('/dev/tty').close()
+os.dup2(1, 9)
+os.execv(sys.argv[1], sys.argv[1:])";
+    let mut python = command_of("python3".as_ref(), &["-c", script, BINARY], cluster.processes.folder());
+    python.args(["--node", &cluster.processes.https().join(",")]).args(args);
+    python
+}
+
+/// Starts a script for bash under a lock, with a long grace.
+fn under_lock(cluster: &TestCluster, has_terminal: bool, script: &str) -> Running {
+    let args = ["lock", "door", "--ttl=1m", "--grace=9s", "--", "bash", "-c", script];
+    let mut lock = if has_terminal { in_terminal(cluster, &args) } else { at(cluster, &args) };
+    Running(lock.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
 }
 
 /// Starts the binary. Its stdout goes to the ledger with the name of its verb.

@@ -2,6 +2,7 @@
 //!
 //! Programs like `timeout`, and shells with job control, leave their process group. Only daemons leave their session.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use nix::libc::{STDERR_FILENO, STDIN_FILENO, STDOUT_FILENO};
@@ -55,7 +56,12 @@ impl ProcessSession {
     /// The filters of a script's output get no signal. They end with their input, and without them the last words of the
     /// script would kill it by SIGPIPE.
     pub fn terminate(self, command: Pid) {
-        let members = self.members();
+        let processes = LazyCell::new(|| system().processes());
+        let mut members = self.members();
+        if members.is_empty() {
+            // A leader that keeps its terminal has no session of its own. Then only the group of the command is known.
+            members.extend(processes.iter().filter(|process| process.group == command).map(|process| process.id));
+        }
         let groups: BTreeSet<Pid> =
             groups(&members).into_iter().filter(|group| *group != self.leader).chain([command]).collect();
         // Each receiver of a signal may have ended already.
@@ -64,7 +70,7 @@ impl ProcessSession {
         if filters.is_empty() {
             signal_groups(Signal::SIGTERM);
         } else {
-            let others = system().processes().into_iter().filter(|process| !filters.contains(&process.id));
+            let others = processes.iter().filter(|process| !filters.contains(&process.id));
             others.filter(|process| groups.contains(&process.group)).for_each(|it| _ = kill(it.id, Signal::SIGTERM));
         }
         // A stopped process could not react.

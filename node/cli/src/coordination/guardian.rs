@@ -184,12 +184,17 @@ impl Guarded {
         self.command
     }
 
-    /// Sends a signal to the command's process group.
+    /// Sends a signal to the command's process group. SIGTERM is sent as by [`Self::terminate`].
     pub(crate) fn signal(&self, signal: Signal) {
-        let _ = killpg(self.command, signal); // It may have ended already.
+        if signal == Signal::SIGTERM {
+            self.terminate();
+        } else {
+            let _ = killpg(self.command, signal); // It may have ended already.
+        }
     }
 
-    /// Asks the command to end, with the programs that it runs in other process groups.
+    /// Asks the command to end, and spares the filters of its output. Unless the command may use a terminal, this also
+    /// reaches its programs in other process groups.
     pub(crate) fn terminate(&self) {
         if let Some(guardian) = self.guardian.id() {
             ProcessSession::led_by(Pid::from_raw(guardian.cast_signed())).terminate(self.command);
