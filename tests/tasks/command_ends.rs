@@ -24,7 +24,7 @@ fn a_filter_passes_on_all_output_after_its_command_has_ended() {
         let ended = ask(&cluster, &["task", "wait", &task]);
         assert_eq!((out(&ended), err(&ended)), ("whole".into(), String::new()));
     }
-    let _holder = start(&cluster, &["shards", "set", "--count=1", "--", "bash", "-c", &script("0.1")]);
+    let _holder = start(&cluster, &["shards", "set", "--count=1", "--", "bash", "-c", &script("2.5")]);
     cluster.until("the shard's output is there", || cluster.ledger("shards").lines().contains(&"whole".into()));
 }
 
@@ -99,6 +99,47 @@ fn sigterm_for_a_lock_spares_the_filters_of_its_command() {
         assert_eq!(holder.code(), Some(3), "terminal: {has_terminal}");
         assert_eq!(log.lines(), ["up", "saved"]);
     }
+}
+
+#[test]
+fn a_lock_waits_for_a_slow_filter_whatever_the_exit_code() {
+    let cluster = TestCluster::of_any_size();
+    for code in [0, 3] {
+        let script = format!("exec > >(read text; sleep 1.5; echo $text); echo whole; exit {code}");
+        let args = ["lock", "door", "--grace=100ms", "--", "bash", "-c", &script];
+        for mut lock in [at(&cluster, &args), in_terminal(&cluster, &args)] {
+            let ended = lock.output().unwrap();
+            assert_eq!(ended.status.code(), Some(code), "{}", err(&ended));
+            assert_eq!(ended.stdout, b"whole\n");
+        }
+    }
+}
+
+#[test]
+fn a_program_that_is_left_under_a_lock_can_write_its_last_words_through_a_filter() {
+    let cluster = TestCluster::of_any_size();
+    let log = cluster.ledger("log");
+    let (path, waits) = (log.path().display(), log.until_open());
+    let left = "trap 'sleep 0.1; echo saved; exit' TERM; echo up; while :; do sleep 0.05; done";
+    let mut holder = under_lock(&cluster, false, &format!("exec > >(tee '{path}'); ({left}) & {waits}; exit 3"));
+    cluster.until("the program runs", || !log.lines().is_empty());
+    log.open();
+    assert_eq!(holder.code(), Some(3));
+    assert_eq!(log.lines(), ["up", "saved"]);
+}
+
+#[test]
+fn a_filter_does_not_outlive_the_lock() {
+    let cluster = TestCluster::of_any_size();
+    let filter = cluster.ledger("filter");
+    let script = format!("exec > >(trap '' TERM; cat; {}; exec sleep 600)", filter.append("$BASHPID"));
+    let holder = start(&cluster, &["lock", "door", "--ttl=4s", "--", "bash", "-c", &script]);
+    cluster.until("only the filter is left", || !filter.lines().is_empty());
+    holder.signal(Signal::SIGSTOP);
+    let next = ask(&cluster, &["lock", "door", "--", "true"]);
+    let has_survived = runs(Pid::from_raw(filter.lines()[0].parse().unwrap()));
+    holder.signal(Signal::SIGCONT);
+    assert!(next.status.success() && !has_survived, "{}", err(&next));
 }
 
 #[test]

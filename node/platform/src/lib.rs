@@ -14,6 +14,7 @@
 
 mod abort;
 mod launch;
+mod linger;
 #[cfg(target_os = "linux")]
 mod linux;
 mod portable;
@@ -37,6 +38,7 @@ use tokio::net::TcpStream;
 
 pub use self::abort::Abort;
 pub use self::launch::{Command, Launch};
+pub use self::linger::Linger;
 pub use self::session::ProcessSession;
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]

@@ -5,9 +5,11 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
+use nix::libc::STDIN_FILENO;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use platform::Linger;
 
 /// The descendants of a command that this process can find.
 #[derive(Clone, Copy, Debug)]
@@ -37,19 +39,36 @@ impl Adoption {
 }
 
 impl Descendants {
+    /// Waits until all have ended, for as long as [`Linger`] allows. Returns true if they have.
+    pub(super) fn linger(self) -> bool {
+        let mut linger = Linger::default();
+        while !self.end_within(Linger::STEP) {
+            if !linger.step(self.has_filter()) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Returns true if a filter is known to have outlived the script that started it.
+    pub(super) fn has_filter(self) -> bool {
+        self.are_running() && self.targets().into_iter().any(is_filter)
+    }
+
     /// Waits until all have ended, for at most `limit`. Returns true if they have.
-    pub(super) fn end_within(self, limit: Duration) -> bool {
+    fn end_within(self, limit: Duration) -> bool {
         self.ask_to_end(limit, Duration::MAX);
         !self.are_running()
     }
 
     /// Waits until all have ended, or until `grace` has passed. After `silence`, sends SIGTERM to those that are left.
+    /// Filters get none: they end with their input, and the others may still write to them.
     pub(super) fn ask_to_end(self, grace: Duration, silence: Duration) {
         let begin = Instant::now();
-        let mut told = BTreeSet::new();
+        let mut seen = BTreeSet::new();
         while begin.elapsed() < grace && self.are_running() {
             if begin.elapsed() >= silence {
-                for target in self.targets().into_iter().filter(|target| told.insert(*target)) {
+                for target in self.targets().into_iter().filter(|target| seen.insert(*target) && !is_filter(*target)) {
                     let _ = self.signal(target, Signal::SIGTERM); // It may have ended already.
                 }
             }
@@ -103,6 +122,12 @@ impl Descendants {
             Self::Group(_) => killpg(target, signal),
         }
     }
+}
+
+/// Returns true if the stdin of a process is a pipe, and not the one that the command may have inherited from this process.
+fn is_filter(id: Pid) -> bool {
+    let input = |id| platform::system().pipe(id, STDIN_FILENO);
+    input(id).is_some_and(|pipe| Some(pipe) != input(Pid::this()))
 }
 
 /// Pause between two checks of the descendants.

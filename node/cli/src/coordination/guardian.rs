@@ -251,7 +251,8 @@ async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Resul
 pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     let failed = |error: std::io::Error| wrong(&format!("cannot supervise the command: {error}"));
     // In its own session, the guardian also outlives a parent that is killed as the command of a task.
-    if args.keep_stdin || File::open("/dev/tty").is_err() {
+    let has_terminal = !args.keep_stdin && File::open("/dev/tty").is_ok();
+    if !has_terminal {
         ProcessSession::detach();
     }
     let adoption = Adoption::request().map_err(failed)?;
@@ -282,18 +283,32 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
         std::process::exit(Exit::LOST.0.into());
     });
     let code = code_of(command);
-    // Processes that the command left behind must not outlive the right. If a signal interrupted a shell, the shell
-    // ends before the programs that it has started. They got the same signal, and have time to react to it.
-    let was_interrupted = code != 0;
-    let are_left = !was_interrupted && !descendants.end_within(LINGER);
-    // Only the guardian of a shard warns. Another one may have a terminal, which can stop it for writing.
-    if are_left && args.keep_stdin {
-        let text = "the command has left processes in the background; they are stopped, so their output may be cut";
-        Output::new(Format::Table, Color::Never, false, false).warning(text);
-    }
-    descendants.ask_to_end(args.grace, if was_interrupted { args.grace / 2 } else { Duration::ZERO });
-    descendants.kill();
+    end_leftovers(descendants, code, args, has_terminal);
     Ok(if is_told.load(Ordering::SeqCst) { Exit::LOST } else { Exit(code) })
+}
+
+/// Ends the processes that a command with this exit code has left. Meanwhile, another thread still watches the right.
+fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: bool) {
+    let warn = |text: &str| Output::new(Format::Table, Color::Never, false, false).warning(text);
+    if code == 0 {
+        if !descendants.linger() && args.keep_stdin {
+            warn("the command has left processes in the background; they are stopped, so their output may be cut");
+        }
+        descendants.ask_to_end(args.grace, Duration::ZERO);
+    } else {
+        // If a signal interrupted a shell, the shell ends before the programs that it has started. They got the same
+        // signal, and have time to react to it.
+        descendants.ask_to_end(args.grace, args.grace / 2);
+        if descendants.has_filter() {
+            descendants.linger();
+        }
+    }
+    let kills_filter = descendants.has_filter();
+    descendants.kill();
+    // A terminal can stop the guardian for writing.
+    if kills_filter && !has_terminal {
+        warn("a filter of the command did not finish in time and was killed, so its output may be cut");
+    }
 }
 
 /// The time limit of the command.
@@ -376,9 +391,6 @@ fn wrong(why: &str) -> Diagnostic {
 
 /// The byte with which a guardian tells its parent that it stops the command.
 const STOPPED: u8 = 1;
-
-/// Time in which processes like `tee` can finish after their command has succeeded.
-const LINGER: Duration = Duration::from_secs(1);
 
 /// Time limit for the start of a guardian.
 const DEADLINE: Duration = Duration::from_secs(10);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future};
+use platform::Linger;
 use protocol::worker::LAST_WORDS;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
@@ -102,7 +103,7 @@ impl Group {
     async fn linger(&self, open: &Open, stop: impl Future<Output = Stop>) -> End {
         let is_finished = tokio::select! {
             biased;
-            drained = timeout(FILTER_MAX, self.drain(open)) => drained == Ok(true),
+            is_drained = self.drain(open) => is_drained,
             () = stop.then(|(_, grace)| sleep(grace)) => false,
         };
         // The look comes before the signal, because a killed process may be gone at once.
@@ -116,15 +117,13 @@ impl Group {
 
     /// Waits for all filters, wherever they write, and briefly for the other processes. Returns true if all have finished.
     async fn drain(&self, open: &Open) -> bool {
-        // When a filter has ended, its last output may still be in the pipe. So one look without a filter is not enough.
-        let mut looks_without = 0;
-        while looks_without < 2 {
-            if timeout(DRAIN / 2, self.finished(open)).await.is_ok() {
-                return true;
+        let mut linger = Linger::default();
+        while timeout(Linger::STEP, self.finished(open)).await.is_err() {
+            if !linger.step(self.awaits_filter()) {
+                return false;
             }
-            looks_without = if self.awaits_filter() { 0 } else { looks_without + 1 };
         }
-        false
+        true
     }
 
     /// Waits until the output is read, and no process is left. A filter cannot always be recognised: it may have
@@ -167,7 +166,7 @@ impl Group {
             closed(open).await;
         };
         // A daemon may keep a pipe open for ever, and a killed process may hang in the kernel.
-        let _ = timeout(DRAIN, ended).await;
+        let _ = timeout(KILL_MAX, ended).await;
         self.leader.ended().await;
     }
 
@@ -253,11 +252,8 @@ const LOOK: Duration = Duration::from_millis(10);
 /// Pause between two checks of a group that goes on after its command.
 const LOOK_AT_KEPT: Duration = Duration::from_secs(5);
 
-/// Time for which the output is still read after a command has ended.
-const DRAIN: Duration = Duration::from_secs(1);
-
-/// Time for which the output is still read while a filter runs. A filter ends by itself when it has passed on its input.
-const FILTER_MAX: Duration = Duration::from_secs(10);
+/// Time limit for killed processes to end, and for the rest of their output to be read.
+const KILL_MAX: Duration = Duration::from_secs(1);
 
 /// A duration that stands for "no timeout".
 pub(super) const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
