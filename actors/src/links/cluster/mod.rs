@@ -104,6 +104,8 @@ pub struct ClusterLinks {
     shared: Arc<Shared>,
     /// The parent of the gateway. Without the gateway, the links would stay up and deliver nothing.
     supervisor: ActorRef<Stopping>,
+    /// Time for which a shutdown waits until the peers have received everything.
+    leave_timeout: Duration,
 }
 
 /// The data that the tasks of the links share.
@@ -202,7 +204,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
     if insecure && shared.tls.is_none() {
         shared.spawn(warn_for_ever());
     }
-    Ok((Arc::new(ClusterLinks { shared, supervisor }), inbox))
+    Ok((Arc::new(ClusterLinks { shared, supervisor, leave_timeout: TIMEOUT }), inbox))
 }
 
 impl ClusterLinks {
@@ -284,7 +286,7 @@ impl Links for ClusterLinks {
     fn shutdown(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async {
             self.shared.stop.cancel();
-            self.shared.table.leave(TIMEOUT).await;
+            self.shared.table.leave(self.leave_timeout).await;
             self.supervisor.stop(None);
         })
     }

@@ -518,7 +518,9 @@ async fn a_node_recognises_itself_behind_an_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_leaves_loses_nothing_it_sent() {
-    let [(a, mut inbox_a), (_b, mut inbox_b)] = two().await;
+    let [(mut a, mut inbox_a), (_b, mut inbox_b)] = two().await;
+    // A busy machine can lose the usual second.
+    Arc::get_mut(&mut a).expect("it has one owner").leave_timeout = Duration::from_secs(30);
     let long = Bytes::from(vec![7; wire::MAX_MESSAGE]);
     a.send(NodeId(2), Class::Data, long.clone()).unwrap();
     let reader = tokio::spawn(async move {
@@ -526,9 +528,7 @@ async fn a_node_that_leaves_loses_nothing_it_sent() {
         assert_eq!(down(&mut inbox_b).await.1, Closed::ByPeer);
         until(&mut inbox_b, |event| matches!(event, LinkEvent::Evidence { .. }).then_some(())).await;
     });
-    // These are the steps of a shutdown. That waits only for a second, which a busy machine can lose.
-    a.shared.stop.cancel();
-    a.shared.table.leave(Duration::from_secs(30)).await;
+    a.shutdown().await;
     reader.await.expect("everything arrived");
     assert_eq!(down(&mut inbox_a).await.1, Closed::BySelf);
     assert_eq!(inbox_a.recv().await, None);
