@@ -82,26 +82,16 @@ const QUEUE_MAX: usize = 1_000_000;
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
-    use std::net::TcpListener;
 
     use super::*;
+    use crate::tasks::map::mock_node::MockNode;
 
     #[tokio::test]
     async fn a_refused_acknowledgement_is_sent_again() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let acknowledgements = Acknowledgements::new(Cluster::new([listener.local_addr().unwrap().to_string()]));
-        let refuse = move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            let (mut request, mut part) = (Vec::new(), [0; 4096]);
-            while !request.ends_with(br#"["t7"]}"#) {
-                let read = stream.read(&mut part).unwrap();
-                assert!(read > 0, "the request names the task");
-                request.extend_from_slice(&part[..read]);
-            }
-            let refusal = r#"{"type": "about:blank#invalid", "code": "invalid"}"#;
-            write!(stream, "HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n{refusal}").unwrap();
-        };
+        let node = MockNode::bind();
+        let acknowledgements = Acknowledgements::new(Cluster::new([node.address()]));
+        let refusal = r#"{"type": "about:blank#invalid", "code": "invalid"}"#;
+        let refuse = move || node.receive(r#"["t7"]}"#).answer("400 Bad Request", refusal);
         let (told, twice) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             (0..2).for_each(|_| refuse());

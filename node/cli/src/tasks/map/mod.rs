@@ -27,6 +27,8 @@ mod collector;
 mod counts;
 mod ends;
 mod lines;
+#[cfg(test)]
+mod mock_node;
 mod progress;
 mod settings;
 mod shortage;

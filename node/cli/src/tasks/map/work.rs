@@ -216,15 +216,14 @@ const TURN_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
-    use std::net::TcpListener;
     use std::num::NonZeroU32;
 
     use super::*;
     use crate::shell::output::{Color, Format, Output};
+    use crate::tasks::map::mock_node::MockNode;
 
-    fn submitter(node: &TcpListener) -> Submitter {
-        let cluster = Cluster::new([node.local_addr().unwrap().to_string()]);
+    fn submitter(node: &MockNode) -> Submitter {
+        let cluster = Cluster::new([node.address()]);
         Submitter {
             presence: Presence::detached(cluster.clone()),
             cluster: cluster.timeout(Duration::from_secs(60)).patient(),
@@ -244,24 +243,13 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_on_its_way_when_nobody_wanted_more_is_known_by_its_name() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (submitter, (tasks, _recorded)) = (submitter(&listener), mpsc::unbounded_channel());
+        let node = MockNode::bind();
+        let (submitter, (tasks, _recorded)) = (submitter(&node), mpsc::unbounded_channel());
         let stopping = submitter.stopping.clone();
         let node = std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            let (mut request, mut part) = (Vec::new(), [0; 4096]);
-            while !request.ends_with(b"]}") {
-                let read = stream.read(&mut part).unwrap();
-                request.extend_from_slice(&part[..read]);
-            }
+            let request = node.receive("]}");
             stopping.cancel();
-            let body = r#"{"schema":"tenure/v1","tasks":[{"id":"t7"}]}"#;
-            let kind = "content-type: application/json";
-            let head = format!(
-                "HTTP/1.1 201 Created\r\n{kind}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
-                body.len()
-            );
-            stream.write_all((head + body).as_bytes()).unwrap();
+            request.answer("201 Created", r#"{"schema":"tenure/v1","tasks":[{"id":"t7"}]}"#);
         });
         let (lines, mut read) = mpsc::channel(2);
         for number in 1..=2 {
