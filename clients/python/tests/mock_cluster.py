@@ -105,7 +105,7 @@ class MockCluster:
 
     def view(self, id: str) -> dict[str, Any]:
         task = self.tasks[id]
-        fields = ("id", "state", "attempts", "output", "output_encoding", "message")
+        fields = ("id", "state", "attempts", "output", "output_encoding", "message", "warning")
         return {
             **{name: task.get(name) for name in fields},
             "is_final": task["state"] in ("done", "failed", "cancelled"),
@@ -155,7 +155,7 @@ class MockCluster:
         if verb == "checkpoint":
             task["checkpoint"] = body["checkpoint"]
             return 200, {}
-        if verb in ("undo", "log"):
+        if verb in ("undo", "log", "wait"):
             task.setdefault(verb, []).append(body)
             return 200, {}
         task.update(body, results=task["results"] + 1)

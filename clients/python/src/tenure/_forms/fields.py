@@ -5,11 +5,13 @@ from __future__ import annotations
 import base64
 import dataclasses
 import json
+import logging
 from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..errors import Invalid, TaskFailed
+from .text import printable
 from .values import from_json
 
 if TYPE_CHECKING:
@@ -43,6 +45,8 @@ def result_of(view: Mapping[str, Any]) -> Any:
     if view["state"] != "done":
         message = view.get("message") or f"the task is {view['state']}"
         raise TaskFailed(f"{view['id']}: {message}", task=view["id"], state=view["state"], output=output)
+    if warning := view.get("warning"):
+        logging.getLogger("tenure").warning("%s: %s", view["id"], printable(warning))
     if not output:
         return None
     try:
