@@ -140,6 +140,11 @@ def parent(number):
 
 
 @tenure.task
+def limited_parent(limit):
+    return tenure.Client().submit(same, 7, limits=limit).result()
+
+
+@tenure.task
 def decorated():
     """Return a coroutine, as a plain decorator around an ``async`` function does."""
     return asyncio.sleep(0, "awaited")

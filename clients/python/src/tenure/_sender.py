@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from ._ends import GROUP_MAX, PATIENCE
 from ._fork import OwnFuture, process
-from .attempts import lend_slot
+from .attempts import Wait
 from .client import Client
 from .errors import Invalid, NotFound, TaskFailed, TenureError, Unavailable
 
@@ -34,6 +34,9 @@ class TaskFuture(OwnFuture[T]):
         self._is_sent = False
         #: True if it should be cancelled unless it has begun.
         self._is_unwanted = False
+        # There are many ways to wait for a future, so a task lends its slot as long as it has open ones.
+        self._wait = Wait()
+        self.add_done_callback(self._wait.end)
 
     def cancel(self) -> bool:
         if not self.done() and not super().running():
@@ -108,13 +111,11 @@ class Sender:
 
     def add(self, new: dict[str, Any]) -> TaskFuture[Any]:
         """Return the future of a new task."""
-        future: TaskFuture[Any] = TaskFuture(self)
         with self._changed:
             if self._is_closed:
                 raise RuntimeError(CLOSED)
             self.start()
-            # There are many ways to wait for a future, so a task lends its slot as long as it has open ones.
-            future.add_done_callback(lend_slot())
+            future: TaskFuture[Any] = TaskFuture(self)
             self._new.append((future, new))
             self._open[future] = None
             self._changed.notify_all()
@@ -302,6 +303,7 @@ class Sender:
         with self._changed:
             for id, future in futures.items():
                 future._id = id
+                future._wait.name(id)
             unwanted = [future for future in futures.values() if future._is_unwanted]
         try:
             self._client._ends.add(futures.items())

@@ -73,6 +73,8 @@ class Attempt:
         self.reported: tuple[float | None, str] | None = None
         #: The number of its waits for other tasks. While there are any, its slot is lent.
         self._waits = 0
+        #: Those of them that concern one task.
+        self._awaited: dict[Wait, None] = {}
         self._counting = PerProcess(threading.Lock)
         self._on_wait: Callable[[bool], object] | None = None
         self._checkpoint = checkpoint
@@ -94,6 +96,10 @@ class Attempt:
             self._waits += change
             if self._on_wait is not None and was_waiting != (self._waits > 0):
                 self._on_wait(not was_waiting)
+
+    def _oldest_awaited(self) -> str | None:
+        number = min((wait.number for wait in self._awaited.copy() if wait.number), default=0)
+        return f"t{number}" if number else None
 
     def resume(self, default: T) -> T:
         """Return the last checkpoint of an earlier attempt, or ``default``."""
@@ -162,10 +168,26 @@ def current() -> Attempt:
     return attempt
 
 
-def lend_slot() -> Callable[..., None]:
-    """Lend the slot of the calling attempt, if there is one, until the returned function is called."""
-    attempt = CURRENT.get(None)
-    if attempt is None:
-        return lambda *_: None
-    attempt._count_wait(1)
-    return lambda *_: attempt._count_wait(-1)
+class Wait:
+    """A wait for a task. The calling attempt, if there is one, lends its slot until :meth:`end`."""
+
+    __slots__ = ("_attempt", "number")
+
+    def __init__(self, task: str = "") -> None:
+        self.name(task)
+        self._attempt = CURRENT.get(None)
+        if self._attempt is not None:
+            self._attempt._awaited[self] = None
+            self._attempt._count_wait(1)
+
+    def name(self, task: str) -> None:
+        """Note the id of the task. The future of an executor has none until its task is recorded."""
+        digits = task.removeprefix("t")
+        #: The number in the id, or zero.
+        self.number = int(digits) if digits.isdecimal() else 0
+
+    def end(self, *_: object) -> None:
+        """Take the slot back."""
+        if self._attempt is not None:
+            self._attempt._awaited.pop(self, None)
+            self._attempt._count_wait(-1)

@@ -14,7 +14,7 @@ from ._ends import PATIENCE, Ends
 from ._forms import arguments
 from ._forms.fields import millis, moment, result_of
 from ._http import escape
-from .attempts import lend_slot
+from .attempts import Wait
 from .errors import Unavailable
 from .tasks import Call, TaskFunction
 
@@ -45,7 +45,7 @@ class Task(Generic[R_co]):
     def __await__(self) -> Generator[Any, None, R_co]:
         # One thread waits for all tasks. So a long wait neither blocks the loop nor occupies its threads.
         future: Future[Any] = Future()
-        future.add_done_callback(lend_slot())
+        future.add_done_callback(Wait(self.id).end)
         self._ends.add([(self.id, future)])
         return asyncio.wrap_future(future).__await__()
 
@@ -63,12 +63,12 @@ class Task(Generic[R_co]):
         Raises :class:`TaskFailed` if it has none, and :class:`TimeoutError` after ``timeout`` seconds. A task that
         waits here lends its slot meanwhile.
         """
-        take_back = lend_slot()
+        wait = Wait(self.id)
         try:
             result: R_co = self._result(timeout)
             return result
         finally:
-            take_back()
+            wait.end()
 
     def _result(self, timeout: float | None) -> Any:
         end = None if timeout is None else time.monotonic() + timeout

@@ -42,7 +42,7 @@ class Start(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """No function may run after this time. Asks for the progress, too."""
+    """No function may run after this time. Asks for the progress and the awaited tasks, too."""
 
     until: float
 
@@ -110,6 +110,13 @@ class Waiting(NamedTuple):
     is_waiting: bool
 
 
+class Awaited(NamedTuple):
+    """The oldest task that an attempt waits for has changed."""
+
+    fence: int
+    task: str | None
+
+
 class Request(NamedTuple):
     """A checkpoint or an undo task for the node."""
 
@@ -155,6 +162,7 @@ Message = Union[
     Output,
     Progress,
     Waiting,
+    Awaited,
     Request,
     Done,
     Failed,

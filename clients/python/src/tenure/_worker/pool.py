@@ -20,6 +20,7 @@ from .capture import write_all
 from .children import EXIT_TIME, Child, Listener
 from .messages import (
     Answer,
+    Awaited,
     Broken,
     Done,
     Exit,
@@ -77,6 +78,8 @@ class Run:
     since: float = field(default_factory=now)
     progress: Progress | None = None
     is_waiting: bool = False
+    #: The oldest task that it waited for at the last heartbeat.
+    awaited: str | None = None
     #: The times of the next steps against a function that must stop.
     interrupt_at: float | None = None
     kill_at: float | None = None
@@ -271,6 +274,8 @@ class Pool:
             self._retire(child, state)
         elif isinstance(message, Progress) and message.fence in state.runs:
             state.runs[message.fence].progress = message
+        elif isinstance(message, Awaited) and message.fence in state.runs:
+            state.runs[message.fence].awaited = message.task
         elif isinstance(message, Waiting) and (run := state.runs.get(message.fence)):
             state.waiting += message.is_waiting - run.is_waiting
             run.is_waiting = message.is_waiting
@@ -281,6 +286,7 @@ class Pool:
         run = state.runs.pop(fence, None)
         if run is not None:
             state.waiting -= run.is_waiting
+            run.awaited = None
             self._stopping.pop(run, None)
             if state.is_retiring:
                 self._retire(child, state)

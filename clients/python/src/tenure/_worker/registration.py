@@ -21,6 +21,7 @@ from .link import Link
 from .messages import Start
 from .pool import Pool, Run
 from .reports import Notes, Reports
+from .waits import Waits
 
 
 class Registration:
@@ -53,6 +54,8 @@ class Registration:
     def serve(self, is_stopping: threading.Event) -> None:
         """Run attempts until the worker stops, or until it should register anew."""
         threading.Thread(target=self._keep, name="tenure-heartbeat", daemon=True).start()
+        waits = Waits(self.link, self._running, self._is_lost)
+        threading.Thread(target=waits.watch, name="tenure-waits", daemon=True).start()
         try:
             while not is_stopping.is_set() and not self._is_lost.is_set():
                 with self._changed:
@@ -72,6 +75,11 @@ class Registration:
         """Stop all attempts without a word to the node."""
         self._lose()
         self._polls.hang_up()
+
+    def _running(self) -> list[Run]:
+        """Return the attempts of this registration whose functions have not ended."""
+        with self._changed:
+            return [run for run in self._pool.runs() if run.owner is self._reports]
 
     def _next_poll(self) -> dict[str, Any] | None:
         """Return the body of the next poll, if there is room for attempts."""
@@ -193,9 +201,8 @@ class Registration:
         wait = min(1.0, self._ttl / 10)
         while not self._has_no_lease():
             asked = now()
-            with self._changed:
-                # The node lets others begin soon after a heartbeat has left an attempt out.
-                runs = {run.start.fence: run for run in self._pool.runs() if run.owner is self._reports}
+            # The node lets others begin soon after a heartbeat has left an attempt out.
+            runs = {run.start.fence: run for run in self._running()}
             progress = [run.progress._asdict() for run in runs.values() if run.progress]
             body = {"held": list(runs), "wait_ms": int(wait * 1000), "progress": progress}
             try:

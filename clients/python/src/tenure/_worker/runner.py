@@ -30,6 +30,7 @@ from ..tasks import START_HOOKS, TaskFunction
 from .loop import LoopThread
 from .messages import (
     Answer,
+    Awaited,
     Broken,
     Channel,
     Done,
@@ -55,6 +56,8 @@ class Job:
     attempt: Attempt
     #: The thread that is in the function, unless that is an ``async`` one.
     thread: int | None = None
+    #: The awaited task that the supervisor knows of.
+    awaited: str | None = None
 
 
 class Runner:
@@ -112,6 +115,7 @@ class Runner:
             for fence, now in reported:
                 if now is not None:
                     self.channel.send(Progress(fence, *_plain_progress(*now)))
+            self._send_awaited()
         elif isinstance(message, Answer) and (request := self._requests.pop(message.number, None)):
             if message.problem is None:
                 request.set_result(None)
@@ -121,6 +125,15 @@ class Runner:
     def end(self, outcome: Done | Failed) -> None:
         """Tell the supervisor that a function has ended."""
         self.channel.send(outcome)
+
+    def _send_awaited(self) -> None:
+        changes = []
+        for fence, job in self.jobs.copy().items():
+            if (task := job.attempt._oldest_awaited()) != job.awaited:
+                job.awaited = task
+                changes.append(Awaited(fence, task))
+        if changes:
+            self.channel.send(*changes)
 
     def _prepare(self) -> bool:
         functions = [*START_HOOKS, *(one.function for one in self._functions.values())]

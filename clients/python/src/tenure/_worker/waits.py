@@ -1,0 +1,81 @@
+"""Reports of the tasks that attempts wait for, from which the cluster finds deadlocks.
+
+Each report is a write to the log. So a task is reported only if it was the oldest one that the attempt waited for at
+two looks in a row. One thread sends one report at a time, so that many waiting attempts cannot crowd out results.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from .._http import may_pass
+from ..errors import TenureError
+from .link import Link
+from .pool import Run
+
+
+@dataclass
+class _State:
+    """The state of the reports about one attempt."""
+
+    #: The oldest awaited task at the last look.
+    seen: str | None = None
+    #: The task that the cluster should have, and the one that it has.
+    wanted: str | None = None
+    stored: str | None = None
+    #: The last refused value, with the number of moves before it. The next node may accept it.
+    refused: tuple[str | None, int] | None = None
+
+
+class Waits:
+    """The waits of one registration. ``running`` returns its attempts."""
+
+    def __init__(self, link: Link, running: Callable[[], list[Run]], is_lost: threading.Event) -> None:
+        self._link = link
+        self._running = running
+        self._is_lost = is_lost
+        self._states: dict[Run, _State] = {}
+
+    def watch(self) -> None:
+        """Report waits until the registration has ended."""
+        while not self._is_lost.wait(LOOK):
+            self.look()
+
+    def look(self) -> None:
+        """Send the changes since the last look."""
+        self._states = {run: self._states.get(run) or _State() for run in self._running()}
+        for run, state in self._states.items():
+            task = run.awaited
+            state.wanted, state.seen = task if task == state.seen else None, task
+        for run, state in self._states.items():
+            if state.wanted != run.awaited:
+                state.wanted = None  # The wait has ended during the earlier requests.
+            if state.wanted != state.stored and not self._send(run, state):
+                break
+
+    def _send(self, run: Run, state: _State) -> bool:
+        """Send a report unless the node has refused it. Returns false if all reports must wait for the next look."""
+        report = (state.wanted, self._link.moves)
+        if self._is_lost.is_set() or not self._link.is_settled.is_set():
+            return False
+        if report == state.refused:
+            return True
+        try:
+            body = {"fence": run.start.fence, "task": state.wanted}
+            self._link.ask("wait", body, timeout=self._link.ttl / 2, once=True)
+            state.stored, state.refused = state.wanted, None
+        except TenureError as error:
+            if may_pass(error):
+                state.stored = UNKNOWN
+                return False
+            state.refused = report  # The node or the cluster is too old, or the attempt has ended.
+        return True
+
+
+#: Time in seconds between two looks.
+LOOK = 2.0
+
+#: The stored task after a request that may have been executed. It differs from every wanted value.
+UNKNOWN = "?"
