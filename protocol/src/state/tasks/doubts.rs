@@ -20,7 +20,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::encodings::replay_key;
-use super::{Delivery, TaskFilter, TaskOption, TaskRange, TaskStage, Tasks};
+use super::{Delivery, StoredTask, TaskFilter, TaskOption, TaskRange, TaskStage, Tasks};
 use crate::state::bounds::{MAX_FORGOTTEN, MAX_KEY, check_size};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
@@ -148,11 +148,10 @@ impl Tasks {
     /// Returns the doubts that a successor of this state has.
     pub(in crate::state) fn doubts_of_successor(&self) -> impl Iterator<Item = (TaskId, Doubt)> {
         let undone = self.undo.owners_of(Delivery::AtMostOnce).map(|id| (id, Doubt::Undo));
-        self.records.keys().filter_map(|&id| Some((id, self.doubt_of_successor(id)?))).chain(undone)
+        self.records.iter().filter_map(|(&id, stored)| Some((id, self.doubt_of_successor(id, stored)?))).chain(undone)
     }
 
-    fn doubt_of_successor(&self, id: TaskId) -> Option<Doubt> {
-        let stored = self.records.get(&id)?;
+    fn doubt_of_successor(&self, id: TaskId, stored: &StoredTask) -> Option<Doubt> {
         let doubt = match stored.stage() {
             TaskStage::Pending => Doubt::Start,
             TaskStage::Assigned => Doubt::Attempt,
@@ -228,12 +227,14 @@ impl Tasks {
 
     /// Lets a pending task outlast the session of its submitter, if it has one.
     fn detach(&mut self, id: TaskId) {
-        let mut record = self.remove(id).expect("a held task has a record");
-        record.reopen();
-        if record.options.owner(record.spec().once_key.as_deref()).is_some() {
-            record.options.add(TaskOption::Detached);
-            record.seal(&mut self.digest);
+        let record = self.records.get(&id).expect("a held task has a record").record();
+        if record.options.owner(record.spec().once_key.as_deref()).is_none() {
+            return;
         }
+        let mut record = self.remove(id).expect("it was found above");
+        record.reopen();
+        record.options.add(TaskOption::Detached);
+        record.seal(&mut self.digest);
         self.insert(id, record);
     }
 
