@@ -341,7 +341,7 @@ impl Judge<'_> {
             Query::FindTasks { filter, .. } => {
                 self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
             }
-            Query::Progress(tasks) => self.tasks(Observer, tasks),
+            Query::Progress(tasks) | Query::Details(tasks) => self.tasks(Observer, tasks),
             // The inputs are for clients that may submit such tasks again.
             Query::Describe { tasks, with_input } => {
                 self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
@@ -376,10 +376,12 @@ impl Judge<'_> {
             Query::Actors(query @ (ActorQuery::Actor(_) | ActorQuery::Actors { .. } | ActorQuery::Kinds(_))) => {
                 self.need(Observer, Scope::Name(query.name()))
             }
-            Query::Counters { prefix, .. } | Query::Survey { prefix } => self.need(Observer, Scope::Name(prefix)),
-Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
-// The tasks of others are left out of the answer.
-Query::Held(HeldQuery::Find { .. } | HeldQuery::Among(_)) => self.need(Observer, Scope::Common),
+            Query::Counters { prefix, .. }
+            | Query::Survey { prefix }
+            | Query::Stalls { prefix }
+            | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
+            // The tasks of others are left out of the answer.
+            Query::Held(HeldQuery::Find { .. } | HeldQuery::Among(_)) => self.need(Observer, Scope::Common),
             Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
             Query::Nodes
             | Query::AwaitNodes { .. }
@@ -391,7 +393,8 @@ Query::Held(HeldQuery::Find { .. } | HeldQuery::Among(_)) => self.need(Observer,
             | Query::Workers
             | Query::Pauses
             | Query::Room
-| Query::Capacities | Query::BareNodes
+            | Query::Capacities
+            | Query::BareNodes
             | Query::Calendar
             | Query::Version
             | Query::OutsideWorkers { .. }

@@ -12,7 +12,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Command, MasterCommand, Offer, Operation, TaskSpec};
+use crate::state::{AttemptReport, Command, MasterCommand, Offer, Operation, TaskSpec};
 use crate::wire;
 
 /// The version of a cluster, counted from 1.
@@ -48,7 +48,8 @@ impl Version {
     /// The first version in which schedules remember their last skip, and clients can list counters and read a survey.
     pub const V7: Self = Self(7);
 
-    /// The first version in which a restore or a recovery holds back the tasks that run at most once.
+    /// The first version in which a restore or a recovery holds back the tasks that run at most once. Attempts report
+    /// their waits and warnings, and revoked shards have a time.
     pub const V8: Self = Self(8);
 
     /// The newest version that this build speaks.
@@ -86,7 +87,13 @@ impl Command {
     pub fn since(&self) -> Version {
         match self {
             Self::Raise { version } => *version,
-            Self::Client { operation: Operation::DecideHeld(..) | Operation::Acknowledge(_), .. } => Version::V8,
+            Self::Client {
+                operation:
+                    Operation::DecideHeld(..)
+                    | Operation::Acknowledge(_)
+                    | Operation::Report { report: AttemptReport::Awaits(_) | AttemptReport::Warning(_), .. },
+                ..
+            } => Version::V8,
             Self::Client { operation: Operation::SubmitWith { options, .. }, .. }
                 if options.values().any(|options| options.is_detached()) =>
             {

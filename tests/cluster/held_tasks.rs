@@ -39,6 +39,7 @@ fn a_command_that_ran_after_the_backup_does_not_run_again() {
     run(&cluster, &["task", "held", "drop", &paid]);
     let partly = ask(&cluster, &["task", "held", "release", &paid, &unpaid]);
     assert!(!partly.status.success() && err(&partly).contains("not held: 1"), "{}", err(&partly));
+    assert!(!run(&cluster, &["task", "get", &unpaid]).contains("ends with session"));
     assert_eq!([paid, unpaid].map(|task| cluster.ended(&task).state), [TaskState::Cancelled, TaskState::Done]);
     assert_eq!(fs::read_to_string(&ledger).expect("it was written"), "ada\nbob\n");
     assert!(cluster.problems(&ProblemCode::HeldTasks).is_empty());

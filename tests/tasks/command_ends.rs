@@ -63,7 +63,7 @@ fn a_worker_reports_no_cut_result_in_silence() {
     let tasks = ["exec > >(exec sleep 600 >/dev/null 2>&1)", "sleep 600 &"]
         .map(|script| out(&ask(&cluster, &["submit", "script", script, "--queue"])));
     assert_eq!(tasks.each_ref().map(|task| cluster.ended(task).state), [TaskState::Failed, TaskState::Done]);
-    assert!(said.lines().iter().any(|line| line.contains(&format!("the output of {} is cut", tasks[1]))));
+    assert!(said.lines().iter().any(|line| line.contains(&format!("{}: the output is cut", tasks[1]))));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_filter_does_not_outlive_the_lock() {
     let holder = start(&cluster, &["lock", "door", "--ttl=4s", "--", "bash", "-c", &script]);
     cluster.until("only the filter is left", || !filter.lines().is_empty());
     holder.signal(Signal::SIGSTOP);
-    let next = ask(&cluster, &["lock", "door", "--", "true"]);
+    let next = ask(&cluster, &["lock", "door", "--wait", "--", "true"]);
     let has_survived = runs(Pid::from_raw(filter.lines()[0].parse().unwrap()));
     holder.signal(Signal::SIGCONT);
     assert!(next.status.success() && !has_survived, "{}", err(&next));
@@ -178,6 +178,24 @@ fn every_command_that_prints_a_cut_output_says_so() {
     let task = cluster.ended(&out(&ask(&cluster, &["submit", "long", "--queue"])));
     assert_eq!((&task.state, task.attempts), (&TaskState::Failed, 1));
     assert!(Cut::parse(&task.output().unwrap()).is_some_and(|cut| cut.stdout_bytes > 0));
+}
+
+#[test]
+fn every_reader_of_a_result_is_told_that_its_program_has_left_stdout_open() {
+    let cluster = TestCluster::of_any_size();
+    let _worker = start(&cluster, &["worker", "exec", "open", "--", "sh", "-c", "echo begin; sleep 600 &"]);
+    let warning = "the output is cut: a background process kept stdout and stderr open, so the end may be missing";
+    let library = cluster.library();
+    let handle = cluster.wait(library.submit_raw("open", "").into_future()).unwrap();
+    let id = handle.id().to_string();
+    for args in [&["submit", "open", "--queue", "--wait"][..], &["task", "wait", &id], &["task", "get", &id]] {
+        let told = ask(&cluster, args);
+        assert!(told.status.success() && out(&told).ends_with("begin") && err(&told).contains(warning), "{told:?}");
+    }
+    for path in ["/v1/tasks".to_owned(), format!("/v1/tasks?ended={id}")] {
+        assert_eq!(cluster.wait(cluster.client.get::<Value>(&path)).unwrap()["tasks"][0]["warning"], warning);
+    }
+    assert_eq!(cluster.wait(handle.warning()), Ok(Some(warning.into())));
 }
 
 #[test]

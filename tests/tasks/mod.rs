@@ -6,6 +6,7 @@ mod commands;
 mod crontabs;
 mod dates;
 mod dead_tasks;
+mod deadlocks;
 mod life;
 mod limits;
 mod map;

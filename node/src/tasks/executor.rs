@@ -37,6 +37,7 @@ use sdk::handler::task_cx::{Ending, TaskCx, TaskCxInternals as _};
 use sdk::handler::task_error::TaskError;
 use sdk::handler::task_logs::TaskLogs;
 use sdk::handler::traces::AttemptSpan;
+use sdk::handler::waits;
 use sdk::tasks::attached::Attachments;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
@@ -224,7 +225,7 @@ async fn attend(
     limit: Duration,
     at_once: CancellationToken,
 ) -> End {
-    let work = AssertUnwindSafe(slot.scope(async { handler.run(cx, payload).await })).catch_unwind();
+    let work = AssertUnwindSafe(slot.clone().scope(async { handler.run(cx, payload).await })).catch_unwind();
     let deadline = async {
         cx.cancelled().await;
         let hurry = async {
@@ -257,12 +258,14 @@ async fn attend(
     };
     let (mut has_limit, mut is_late) = (!limit.is_zero(), false);
     let (mut work, mut deadline, mut late) = (pin!(work), pin!(deadline), pin!(late));
+    let mut waits = pin!(waits::follow_in(cx, || slot.awaited()));
     let result = loop {
         tokio::select! {
             biased;
             result = &mut work => break Some(result),
             () = &mut deadline => break None,
             late = &mut late, if has_limit => (has_limit, is_late) = (false, late),
+            never = &mut waits => match never {},
         }
     };
     if is_late {

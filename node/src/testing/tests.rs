@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use protocol::Revision;
-use protocol::state::{Answer, TaskState};
+use protocol::state::{Answer, Query, Stalls, TaskState};
 use sdk::client::ClientInternals as _;
 use sdk::keys::kv::{held, put};
 
@@ -291,4 +291,35 @@ async fn a_master_far_from_its_peers_stays_and_nothing_runs_twice() {
         .assert_single_master_per_epoch()
         .assert_commits_at_most_once()
         .assert_no_task_lost();
+}
+
+/// Waits for a child that needs the key of its parent.
+struct Parent;
+
+impl TaskHandler for Parent {
+    const NAME: &'static str = "parent";
+    type Input = ();
+    type Output = ();
+
+    async fn run(&self, cx: &TaskCx, (): ()) -> Result<(), TaskError> {
+        Ok(cx.client().submit::<Quick>(()).one_per("key").await?.result().await?)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_that_waits_for_its_own_key_is_a_deadlock() {
+    let cluster = TestCluster::builder().nodes(1).register(Quick).register(Parent).start().await.unwrap();
+    let client = cluster.client(0);
+    client.require_shards().await.unwrap();
+    let parent = client.submit::<Parent>(()).one_per("key").await.unwrap();
+    let found = tokio::time::timeout(Duration::from_secs(120), async {
+        loop {
+            let answer = client.read(Query::Stalls { prefix: String::new() }).await.unwrap();
+            if let Some(found) = Stalls::try_from(answer).unwrap().deadlocks.pop() {
+                break found.task;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+    assert_eq!(found.await, Ok(parent.id()));
 }

@@ -117,6 +117,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
         }
         Query::Counters { prefix: asked, .. }
         | Query::Survey { prefix: asked }
+        | Query::Stalls { prefix: asked }
         | Query::Held(HeldQuery::Count(asked))
             if prefix.starts_with(&**asked) =>
         {

@@ -6,7 +6,9 @@
 //! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
 
 use super::Access;
-use crate::state::{Answer, Description, Failing, LimitWait, Offer, ScheduleView, TaskLimits, TaskView};
+use crate::state::{
+    Answer, Deadlock, DeadlockCause, Description, Failing, LimitWait, Offer, ScheduleView, TaskLimits, TaskView,
+};
 use crate::worker::Share;
 
 impl Access {
@@ -25,6 +27,7 @@ impl Access {
             }
             Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
             Answer::LimitWait(wait) => wait.iter_mut().for_each(|wait| self.hide_in_wait(wait)),
+            Answer::Stalls(stalls) => stalls.deadlocks.iter_mut().for_each(|found| self.hide_in_deadlock(found)),
             Answer::Schedules(schedules) => {
                 schedules.retain(|view| self.covers(&view.name));
                 schedules.iter_mut().for_each(|view| self.hide_in_schedule(view));
@@ -53,6 +56,7 @@ impl Access {
             | Answer::Path(_)
             | Answer::Tokens(_)
             | Answer::Progress(_)
+            | Answer::Details(_)
             | Answer::Runners(_)
             | Answer::Shards(_)
             | Answer::Actors(_)
@@ -112,6 +116,12 @@ impl Access {
 
     fn hide_in_wait(&self, wait: &mut LimitWait) {
         wait.limits.iter_mut().map(|view| &mut view.name).chain(&mut wait.one_per).for_each(|name| self.hide(name));
+    }
+
+    fn hide_in_deadlock(&self, deadlock: &mut Deadlock) {
+        if let DeadlockCause::Limit(name) | DeadlockCause::OnePer(name) = &mut deadlock.cause {
+            self.hide(name);
+        }
     }
 
     fn hide_in_schedule(&self, view: &mut ScheduleView) {

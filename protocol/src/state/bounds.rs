@@ -526,7 +526,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Counters { prefix, after, .. } => check_size(prefix.len().max(after.len()), MAX_KEY),
         Query::Counter(name) => check_size(name.len(), MAX_KEY),
         Query::Held(query) => query.check(),
-        Query::Survey { prefix } => check_size(prefix.len(), MAX_KEY),
+        Query::Survey { prefix } | Query::Stalls { prefix } => check_size(prefix.len(), MAX_KEY),
         Query::Schedule(name) | Query::Limit(name) => check_size(name.len(), MAX_KIND),
         Query::Schedules { after, .. } | Query::Limits { after, .. } | Query::Kinds { after, .. } => {
             check_size(after.as_ref().map_or(0, String::len), MAX_KIND)
@@ -543,7 +543,9 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Skips(names) => {
             check_size(names.len(), MAX_PAGE).and(names.iter().try_for_each(|name| check_size(name.len(), MAX_KIND)))
         }
-        Query::Describe { tasks, .. } | Query::Progress(tasks) => check_size(tasks.len(), MAX_PAGE),
+        Query::Describe { tasks, .. } | Query::Progress(tasks) | Query::Details(tasks) => {
+            check_size(tasks.len(), MAX_PAGE)
+        }
         Query::FindTasks { filter, .. } => check_size(filter.stages.len(), STAGES)
             .and(check_size(filter.kind.as_ref().map_or(0, String::len), MAX_KIND)),
         Query::Task(_)

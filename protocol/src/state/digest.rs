@@ -159,6 +159,12 @@ pub(super) enum Tag {
     Acknowledged,
     /// The once key of a record that has given way.
     SpentKey,
+    /// The task for which an attempt waits.
+    Awaited,
+    /// The warning about a result.
+    Warning,
+    /// The times at which the shards of a set were revoked.
+    Revocations,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -9,7 +9,7 @@
 //! 4. sessions of nodes and outside workers, tasks, stopping attempts, the date, the plans, undo records, unmet needs,
 //!    runners, reports, doubts and acknowledgements of tasks, spent keys, limits, the tasks that name limits,
 //!    the date of the tree, and keys;
-//! 5. rights, each with its items and claims, and then the sets of shards;
+//! 5. rights, each with its items and claims, and then the sets of shards and their revocations;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
 //! 8. tokens of clients, and their dates;
@@ -40,6 +40,7 @@ use super::counters::{Counted, Mark};
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
 use super::nodes::Run;
+use super::rights::shards::Revocations;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::schedules::{LastSkip, ScheduleRecord, Tally};
 use super::tasks::{Conditions, Doubt, LimitedTask, PackedTask, Record, Seat, Totals, Undoing, Unmet, Window};
@@ -257,6 +258,12 @@ pub(super) enum Item {
     Acknowledged(TaskId),
     /// The once key of a record that has given way, and the time at which it expires.
     SpentKey(TaskId, Arc<str>, ClusterTime),
+    /// A task, and the task for which its live attempt waits. The tasks come before.
+    Awaits(TaskId, TaskId),
+    /// The warning about the result of a task. The tasks come before.
+    Warning(TaskId, String),
+    /// The times at which shards were revoked. Their set comes before.
+    Revocations(SetId, Revocations),
 }
 
 /// A record on its way into an image.
@@ -347,6 +354,7 @@ impl Restore {
             Item::Version(version) => {
                 state.version = version;
                 state.tasks.begin_version(version);
+                state.rights.shards.begin_version(version, state.time);
                 version > Version::FIRST
             }
             Item::Quota(quota) => {
@@ -380,6 +388,8 @@ impl Restore {
             Item::TaskWith(record, options) => state.tasks.restore(record, options, self.payload.take()),
             Item::Checkpoint(task, revision, value) => state.tasks.restore_checkpoint(task, revision, value),
             Item::Progress(task, progress) => state.tasks.restore_progress(task, progress),
+            Item::Awaits(task, other) => state.tasks.restore_wait(task, other),
+            Item::Warning(task, text) => state.tasks.restore_warning(task, text),
             Item::Key(key, value) => state.keys.restore(key, (value, None), state.revision, &state.clients),
             Item::TreeDate(ahead_ms) => state.keys.restore_date(ahead_ms),
             Item::TreeKey(key, value, attributes) => {
@@ -438,6 +448,7 @@ impl Restore {
                 set.members.iter().all(|member| state.clients.require(member.session).is_ok())
                     && state.rights.shards.restore(&id, set)
             }
+            Item::Revocations(id, times) => state.rights.shards.restore_revocations(&id, times),
             Item::Actor(item) => state.actors.restore(item, state.revision),
         };
         if !is_placed || state.bytes() > CONTENT_MAX {

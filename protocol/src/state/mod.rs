@@ -68,7 +68,7 @@ pub use owners::{About, Host, OpenSession, SessionView};
 pub use query::Query;
 pub use rights::shards::{
     Holding, SetId, SetLine, SetPurpose, SetRange, ShardAction, ShardAnswer, ShardChange, ShardGrant, ShardMember,
-    ShardOperation, ShardQuery, ShardSet, shard_of,
+    ShardOperation, ShardQuery, ShardSet, StuckShards, shard_of,
 };
 pub use rights::{
     Claim, ClaimState, Claimed, Grant, Holder, Item, Mode, RightChange, RightId, RightKind, RightLine, RightOperation,
@@ -77,14 +77,17 @@ pub use rights::{
 pub use roster::{MAX_EXCLUDED, MAX_VOTERS, Roster};
 pub use stats::StateStats;
 pub use stats::capacity::{Capacity, Resource};
+pub use stats::stalls::Stalls;
 pub use succession::InDoubt;
 pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
 pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
+pub use tasks::reports::details::TaskDetails;
 pub use tasks::schedules::{
     Agenda, DueDates, MAX_TICKS, Missed, NextDate, NextTick, Overlap, Schedule, ScheduleOperation, ScheduleView,
     SkipReason, SkippingSchedule, Skips, Timing,
 };
+pub use tasks::survey::deadlocks::{Deadlock, DeadlockCause};
 pub use tasks::survey::{Demand, Survey};
 pub use tokens::{NewToken, TokenOperation, TokenView};
 pub use tree::{
@@ -258,6 +261,8 @@ impl State {
             Query::Actors(query) => Answer::Actors(self.query_actors(query)),
             Query::Counters { prefix, after, limit } => Answer::Counters(self.counters.page(prefix, after, *limit)),
             Query::Survey { prefix } => Answer::Survey(self.survey(prefix)),
+            Query::Stalls { prefix } => Answer::Stalls(self.stalls(prefix)),
+            Query::Details(tasks) => Answer::Details(self.tasks.details(tasks)),
             Query::Held(query) => self.tasks.query_held(query),
             Query::Version => Answer::Version(self.version),
         }

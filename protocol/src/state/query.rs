@@ -248,6 +248,13 @@ pub enum Query {
     /// The nodes without the slots, kinds and attempts of their outside workers. Answered with [`Answer::Nodes`]. Since
     /// [`Version::V8`].
     BareNodes,
+    /// Deadlocks, and shards that are not released. Answered with [`Answer::Stalls`]. Since [`Version::V8`].
+    Stalls {
+        /// Only kinds and sets whose names begin with this.
+        prefix: String,
+    },
+    /// The details of these tasks. Answered with [`Answer::Details`]. Since [`Version::V8`].
+    Details(Vec<TaskId>),
 }
 
 impl Query {

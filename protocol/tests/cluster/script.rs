@@ -241,11 +241,12 @@ impl Stage {
                 self.call(&words, |_| Work::Write(Operation::Roster(change)));
             }
             "submit" => self.submit(&words),
-            "checkpoint" => {
+            "checkpoint" | "await" => {
                 let task = self.named(words.plain[1]);
                 let fences = &self.world.check.oracle.task(task).expect("a recorded task").fences;
                 let fence = fences[words.number("attempt", 1) as usize - 1];
-                let report = |call| AttemptReport::Checkpoint(value(call, 0));
+                let wait = words.named.get("for").map(|other| AttemptReport::Awaits(Some(self.named(other))));
+                let report = |call| wait.unwrap_or_else(|| AttemptReport::Checkpoint(value(call, 0)));
                 self.call(&words, |call| Work::Write(Operation::Report { task, fence, report: report(call) }));
             }
             "clock" => {
@@ -322,6 +323,11 @@ impl Stage {
             "versions" => {
                 let key = words.plain[1];
                 format!("{key} has been written {} times", self.world.check.oracle.versions(key).len() - 1)
+            }
+            "deadlocks" => {
+                let answer = self.world.check.oracle.state.query(&Query::Stalls { prefix: String::new() });
+                let found = state::Stalls::try_from(answer).expect("the answer fits").deadlocks;
+                format!("deadlocks: {:?}", Vec::from_iter(found.iter().map(|it| (&self.tasks[&it.task], &it.cause))))
             }
             "records" => {
                 let kept = self.tasks.iter().filter(|(id, _)| self.world.check.oracle.state.task_stage(**id).is_some());
@@ -430,6 +436,9 @@ impl Stage {
         let (call, work) = self.world.history.scripted(at, self.world.time, work);
         let name = match &work {
             Work::Write(Operation::Submit(_) | Operation::SubmitPlanned { .. }) => "submit".to_owned(),
+            Work::Write(Operation::Report { report: AttemptReport::Awaits(_), .. }) => {
+                format!("wait of {}", words.plain[1])
+            }
             Work::Write(Operation::Report { .. }) => format!("checkpoint of {}", words.plain[1]),
             Work::Write(Operation::DecideHeld(..)) => format!("release {}", words.plain[1]),
             Work::Write(Operation::Cancel { .. }) => format!("cancel {}", words.plain[1]),

@@ -36,7 +36,7 @@ pub struct ClusterProblem {
     pub code: ProblemCode,
     /// The urgency.
     pub severity: Severity,
-    /// The name of the node, kind or schedule, as the code says. Empty if the problem concerns the whole cluster.
+    /// The name of the node, kind, schedule or set, as the code says. Empty if the problem concerns the whole cluster.
     pub subject: String,
     /// The problem, for people.
     pub message: String,
@@ -78,6 +78,8 @@ words! {
         Capacity = "capacity",
         /// Tasks wait, and no worker can run them. The subject is their kind.
         NoWorker = "no-worker",
+        /// Tasks wait for each other, or for permits that they hold. The subject is the kind of one that runs.
+        Deadlock = "deadlock",
         /// Tasks wait, because their kind is paused. The subject is the kind.
         Paused = "paused",
         /// A kind accepts no new tasks. The subject is the kind.
@@ -88,6 +90,8 @@ words! {
         DeadTasks = "dead-tasks",
         /// Tasks wait for an operator, because they may have run before a restore or a recovery.
         HeldTasks = "held-tasks",
+        /// A live member has not released revoked shards. The subject is the set, the kind of actor, or the singleton.
+        ShardsStuck = "shards-stuck",
         /// Messages wait, and no node hosts their actors. The subject is the kind of actor, or the singleton.
         NoHost = "no-host",
         /// A mailbox refuses messages. The subject is the kind of actor, or the singleton.

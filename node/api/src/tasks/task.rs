@@ -424,6 +424,15 @@ pub struct Task {
     /// The progress of the present attempt, if it reports any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<TaskProgress>,
+    /// The id of the oldest task for which the present attempt has waited for some seconds. Not in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaits: Option<String>,
+    /// The worker's warning about the output of a task that is done, for example that its end may be missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+    /// True if an operator has released the task, so that it does not end with the session in its once key. Not in lists.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_detached: bool,
     /// The output of the task. It may also exist if the task has failed or was cancelled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<String>,

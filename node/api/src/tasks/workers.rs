@@ -51,6 +51,9 @@ endpoints! {
     CHECKPOINT: Endpoint<Name, Body<NewCheckpoint>, ChangedWorker> =
         POST "/v1/workers/{id}/checkpoint", "storeCheckpoint", repeatable;
 
+    /// Name the task for which an attempt waits, so that a deadlock is reported.
+    WAIT: Endpoint<Name, Body<AttemptWait>, ChangedWorker> = POST "/v1/workers/{id}/wait", "reportWait", repeatable;
+
     /// Record a task that runs if the attempt ends without a result.
     UNDO: Endpoint<Name, Body<NewUndo>, ChangedWorker> = POST "/v1/workers/{id}/undo", "addUndo", repeatable;
 
@@ -368,6 +371,9 @@ pub struct CompleteAttempt {
     /// Changes that are written together with the result, in the form of the lines of `TENURE_EFFECTS`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<Value>,
+    /// A flaw of the output, which its readers are told. The first 256 bytes are kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The results of several attempts.
@@ -469,6 +475,18 @@ pub struct NewCheckpoint {
     /// The encoding of `checkpoint`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint_encoding: Option<Encoding>,
+}
+
+/// The wait of an attempt for another task.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AttemptWait {
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The id of the oldest task for which it waits. Null if the wait has ended.
+    pub task: Option<String>,
 }
 
 /// A task that runs only if an attempt ends without a result, and then undoes a side effect.

@@ -96,7 +96,7 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     words.extend(limits.iter().map(|name| format!("limit {name}")));
     words.extend(one_per.iter().map(|key| format!("one per {key}")));
     words.extend(task.tenant.iter().map(|tenant| format!("tenant {tenant}")));
-    words.extend(task.once_key.iter().map(|key| match attached_to(key) {
+    words.extend(task.once_key.iter().map(|key| match attached_to(key).filter(|_| !task.is_detached) {
         Some(session) => format!("ends with session {session}"),
         None => format!("once key {key}"),
     }));

@@ -104,7 +104,8 @@ pub(crate) async fn end_of(
     frame: &Frame,
 ) -> Result<Document<Task>, Diagnostic> {
     let cluster = frame.cluster()?.timeout(Duration::from_secs(10));
-    let _waiting = Waiting::begin();
+    let mut waiting = Waiting::begin();
+    waiting.name(Some(id));
     let begin = wait_state.begin;
     let left = || frame.timeout.map_or(SLICE, |timeout| timeout.saturating_sub(begin.elapsed()).min(SLICE));
     let ask = |wait| cluster.poll(task::GET.document().request(&id, &TaskQuery { wait: Some(wait) }), wait);
@@ -206,6 +207,9 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
             }
             if !task.after.is_empty() {
                 output.line(format!("  waits for the end of {}", task.after.join(", ")));
+            }
+            if let Some(other) = &task.awaits {
+                output.line(format!("  its attempt waits for {other}"));
             }
             if let Some(message) = task.message.as_ref().filter(|_| task.state != TaskState::Failed) {
                 output.line(format!("  {message}"));

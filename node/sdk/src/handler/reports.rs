@@ -33,6 +33,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::report_keys;
+use crate::handler::task_cx::TaskCx;
 use crate::handler::task_logs::AttemptLog;
 
 /// The reports of one attempt. Cheap to clone.
@@ -140,6 +141,12 @@ impl Reports {
 /// Stores a report of the attempt with this fence.
 async fn store(client: &Client, task: TaskId, fence: Fence, report: AttemptReport) -> Result<(), Error> {
     Ok(client.write(Operation::Report { task, fence, report }).await?.try_into()?)
+}
+
+/// Stores a wait or a warning of an attempt.
+pub async fn store_detail(client: &Client, cx: &TaskCx, report: AttemptReport) -> Result<(), Error> {
+    client.require(Version::V8).await?;
+    store(client, cx.task(), cx.fence(), report).await
 }
 
 /// Stores the progress of an attempt until it ends.

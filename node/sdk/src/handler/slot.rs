@@ -1,22 +1,30 @@
 //! The slot of an attempt. A handler lends it while it waits for another task, which may need that very slot.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use protocol::TaskId;
 
 /// The slot of an attempt. The default is one that no worker knows.
 #[derive(Clone, Default)]
 pub struct Slot(Option<Arc<Lender>>);
 
 struct Lender {
-    /// The number of waits in progress.
-    waits: Mutex<usize>,
+    waits: Mutex<Waits>,
     /// Tells the worker whether the slot is lent.
     tell: Box<dyn Fn(bool) + Send + Sync>,
 }
 
+/// The numbers of waits in progress, by their task if it is known. No number is zero.
+type Waits = BTreeMap<Option<TaskId>, usize>;
+
 /// A wait in progress.
-struct Wait(Arc<Lender>);
+struct Wait {
+    lender: Arc<Lender>,
+    task: Option<TaskId>,
+}
 
 tokio::task_local! {
     static CURRENT: Slot;
@@ -25,7 +33,7 @@ tokio::task_local! {
 impl Slot {
     /// Creates a slot. `tell` is called with true when it is lent, and with false when its handler goes on.
     pub fn new(tell: impl Fn(bool) + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(Lender { waits: Mutex::new(0), tell: Box::new(tell) })))
+        Self(Some(Arc::new(Lender { waits: Mutex::default(), tell: Box::new(tell) })))
     }
 
     /// Runs a handler. Its waits lend this slot, whichever client they use.
@@ -33,41 +41,53 @@ impl Slot {
         CURRENT.scope(self, handler)
     }
 
-    /// Waits for something. Meanwhile this slot is lent, or else that of the calling handler, if there is one.
-    pub(crate) async fn lend_during<T>(&self, wait: impl Future<Output = T>) -> T {
+    /// Returns the oldest task for which the handler waits.
+    pub fn awaited(&self) -> Option<TaskId> {
+        self.0.as_ref()?.waits().keys().find_map(|task| *task)
+    }
+
+    /// Waits for a task. Meanwhile this slot is lent, or else that of the calling handler, if there is one.
+    pub(crate) async fn lend_during<T>(&self, task: Option<TaskId>, wait: impl Future<Output = T>) -> T {
         let lender = self.0.clone().or_else(|| CURRENT.try_with(|slot| slot.0.clone()).ok()?);
         let Some(lender) = lender else { return wait.await };
         let mut wait = pin!(wait);
         if let Ok(done) = tokio::time::timeout(SHORT_WAIT, &mut wait).await {
             return done;
         }
-        let _lent = Wait::begin(lender);
+        let _lent = Wait::begin(lender, task);
         wait.await
     }
 }
 
 impl Lender {
-    fn count(&self, change: isize) {
+    fn count(&self, task: Option<TaskId>, change: isize) {
         // The lock keeps the messages in order.
-        let mut waits = self.waits.lock().unwrap_or_else(PoisonError::into_inner);
-        let was_lent = *waits > 0;
-        *waits = waits.saturating_add_signed(change);
-        if was_lent != (*waits > 0) {
-            (self.tell)(!was_lent);
+        let mut waits = self.waits();
+        let had_none = waits.is_empty();
+        let count = waits.remove(&task).unwrap_or(0).saturating_add_signed(change);
+        if count > 0 {
+            waits.insert(task, count);
         }
+        if had_none != waits.is_empty() {
+            (self.tell)(had_none);
+        }
+    }
+
+    fn waits(&self) -> MutexGuard<'_, Waits> {
+        self.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Wait {
-    fn begin(lender: Arc<Lender>) -> Self {
-        lender.count(1);
-        Self(lender)
+    fn begin(lender: Arc<Lender>, task: Option<TaskId>) -> Self {
+        lender.count(task, 1);
+        Self { lender, task }
     }
 }
 
 impl Drop for Wait {
     fn drop(&mut self) {
-        self.0.count(-1);
+        self.lender.count(self.task, -1);
     }
 }
 

@@ -3,6 +3,7 @@
 mod acknowledgements;
 pub mod attached;
 pub mod dead_tasks;
+pub mod details;
 pub mod explanation;
 pub mod held_tasks;
 pub mod limits;

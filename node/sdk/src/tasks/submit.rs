@@ -17,6 +17,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::{Error, TaskEnd};
 use crate::handler::task;
 use crate::handler::task::TaskHandler;
+use crate::tasks::details;
 use crate::tasks::schedules::unix_time;
 
 /// A task that is about to be recorded. Await it to record the task. Created by [`Client::submit`] and
@@ -378,7 +379,7 @@ impl<T> Handle<T> {
     ///
     /// A handler that waits here lends its slot meanwhile, so the task can run even if all other slots are taken.
     pub async fn result(&self) -> Result<T, Error> {
-        self.client.slot.lend_during(self.end()).await
+        self.client.slot.lend_during(Some(self.task), self.end()).await
     }
 
     async fn end(&self) -> Result<T, Error> {
@@ -399,7 +400,7 @@ impl<T> Handle<T> {
     /// See [`Error`].
     pub async fn wait(&self, timeout: Duration) -> Result<TaskView, Error> {
         let wait = self.client.wait(self.task, timeout);
-        if timeout.is_zero() { wait.await } else { self.client.slot.lend_during(wait).await }
+        if timeout.is_zero() { wait.await } else { self.client.slot.lend_during(Some(self.task), wait).await }
     }
 
     /// Returns the current state of the task.
@@ -409,6 +410,16 @@ impl<T> Handle<T> {
     /// See [`Error`].
     pub async fn view(&self) -> Result<TaskView, Error> {
         self.wait(Duration::ZERO).await
+    }
+
+    /// Returns the worker's warning about the result of a task that is done, for example that its end may be missing.
+    /// Only workers outside of the nodes give warnings.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn warning(&self) -> Result<Option<String>, Error> {
+        Ok(details::read(&self.client, vec![self.task]).await?.pop().and_then(|details| details.warning))
     }
 
     /// Cancels the task if it has not ended.

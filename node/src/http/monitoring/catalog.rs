@@ -57,8 +57,11 @@ pub const SUBJECTS: [(&str, &[Metric]); 7] = [
 ];
 
 const CLUSTER: &[Metric] = &[
-    gauge("tenure_problems", "Problems that `/v1/problems` lists, except `dead-tasks`. Only at nodes with the log.")
-        .by(&["code", "severity"]),
+    gauge(
+        "tenure_problems",
+        "Problems that `/v1/problems` lists or omits, except `dead-tasks`. Only at nodes with the log.",
+    )
+    .by(&["code", "severity"]),
     gauge("tenure_unchecked", "Checks for these problems that the node could not complete."),
     gauge("tenure_has_master", "1 if this node knows a working master, otherwise 0."),
     gauge("tenure_is_master", "1 if this node is the master, otherwise 0."),

@@ -16,11 +16,12 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::TaskId;
 use protocol::state::{Calendar, TaskState, TaskView};
-use sdk::client::{Client, ClientInternals as _};
+use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 
 use super::task;
 use super::task_dates::add_dates;
+use super::task_details::add_warnings;
 use crate::http::HttpState;
 use crate::http::server::routes::Answer;
 
@@ -43,7 +44,7 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
         {
             found.add(id, task)?;
         }
-        return Ok(found.respond(state, &client, begin).await);
+        return found.respond(state, headers, begin).await;
     }
     tokio::select! {
         first = tasks.next() => first.into_iter().try_for_each(|(id, task)| found.add(id, task))?,
@@ -69,7 +70,7 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     {
         found.add(id, task)?;
     }
-    Ok(found.respond(state, &client, begin).await)
+    found.respond(state, headers, begin).await
 }
 
 /// The tasks that have ended, and those that do not exist.
@@ -105,11 +106,13 @@ impl Found {
         self.size >= OUTPUTS_MAX
     }
 
-    async fn respond(self, state: &HttpState, client: &Client, begin: Instant) -> axum::response::Response {
+    async fn respond(self, state: &HttpState, headers: &HeaderMap, begin: Instant) -> Answer {
+        let client = &state.client(headers);
         let mut tasks = join_all(self.ended.iter().map(|task| task::with_output(state, client, task, begin))).await;
+        state.answer(add_warnings(&state.report_reader(headers), &mut tasks)).await?;
         let calendar = if begin.elapsed() < CALENDAR_AGE_MAX { self.calendar } else { state.calendar().await };
         tasks.iter_mut().for_each(|task| add_dates(task, &calendar));
-        Json(EndedTasks { schema: Schema, tasks, missing: self.missing }).into_response()
+        Ok(Json(EndedTasks { schema: Schema, tasks, missing: self.missing }).into_response())
     }
 }
 

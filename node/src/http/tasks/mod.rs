@@ -15,6 +15,7 @@ pub(crate) mod schedules;
 pub(crate) mod task;
 pub(crate) mod task_answer;
 mod task_dates;
+mod task_details;
 pub(crate) mod task_input;
 pub(crate) mod task_logs;
 mod withdrawal;

@@ -29,6 +29,7 @@ use serde_json::value::RawValue;
 
 use super::task_answer;
 use super::task_dates::add_dates;
+use super::task_details::{add_details, add_warnings};
 use super::worker_sessions::add_runners;
 use crate::http::HttpState;
 use crate::http::access::admission;
@@ -137,12 +138,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     let tasks = tasks.iter().map(|task| Task { tenant: tenants.remove(&task.id), ..task_answer::task(task, &members) });
     let mut tasks: Vec<Task> = tasks.collect();
     state.answer(super::held_tasks::mark(&client, &mut tasks)).await?;
+    state.answer(add_warnings(&state.report_reader(&headers), &mut tasks)).await?;
     let calendar = state.calendar().await;
     tasks.iter_mut().for_each(|task| add_dates(task, &calendar));
     let running = tasks.iter().filter(|task| task.attempt.is_some()).filter_map(|task| task_id(&task.id).ok());
     let running: Vec<TaskId> = running.collect();
     if !running.is_empty() {
-        let mut known = reports::progress_of(&state.progress_reader(&headers), running).await;
+        let mut known = reports::progress_of(&state.report_reader(&headers).timeout(PROGRESS_TIMEOUT), running).await;
         for task in &mut tasks {
             task.progress = task.attempt.as_ref().and_then(|attempt| known.remove(attempt));
         }
@@ -181,10 +183,15 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
             add_dates(&mut task, &calendar);
         }
     }
+    if wait.is_zero() || task.state == TaskState::Done {
+        state.answer(add_details(&state.report_reader(&headers), &mut task)).await?;
+    }
     // A wait must not fail for this detail.
     let _ = super::held_tasks::mark(&client, std::slice::from_mut(&mut task)).await;
     if let Some(attempt) = &task.attempt {
-        task.progress = reports::progress_of(&state.progress_reader(&headers), vec![id]).await.remove(attempt);
+        task.progress = reports::progress_of(&state.report_reader(&headers).timeout(PROGRESS_TIMEOUT), vec![id])
+            .await
+            .remove(attempt);
     }
     Ok(task)
 }
@@ -258,9 +265,9 @@ async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTas
 }
 
 impl HttpState {
-    /// Returns a client that reads the progress of tasks. The request may read these tasks, but perhaps no such keys.
-    fn progress_reader(&self, headers: &HeaderMap) -> Client {
-        let client = self.node.client().timeout(PROGRESS_TIMEOUT);
+    /// Returns a client that reads the reports of tasks that the request has read. It does not check each task again.
+    pub(super) fn report_reader(&self, headers: &HeaderMap) -> Client {
+        let client = self.node.client().timeout(self.client(headers).call_timeout());
         if stale::is_asked(headers) { client.stale() } else { client }
     }
 

@@ -15,25 +15,26 @@ use api::endpoint::{Body, Name};
 use api::parse;
 use api::tasks::workers;
 use api::types::{
-    AttemptResult, AttemptResults, ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewUndo,
-    PollTasks, PolledTask, PolledTasks, RecordedAttempt, RecordedResults, ReleaseAttempt, Schema, TaskEventKind,
-    TaskProgress, WorkerHeartbeat, WorkerOrders, encoded, given, millis,
+    AttemptResult, AttemptResults, AttemptWait, ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput,
+    NewUndo, PollTasks, PolledTask, PolledTasks, RecordedAttempt, RecordedResults, ReleaseAttempt, Schema,
+    TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders, encoded, given, millis,
 };
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use protocol::state::{HistoryEvent, HistoryLine, TaskSpec, TaskState, TaskView};
+use protocol::state::{AttemptReport, HistoryEvent, HistoryLine, TaskSpec, TaskState, TaskView};
 use protocol::{Attempt, Fence};
 use sdk::client::ClientInternals as _;
 use sdk::handler::effects::Effects;
 use sdk::handler::exec::EffectLine;
-use sdk::handler::reports::CHECKPOINT_MAX;
+use sdk::handler::reports::{CHECKPOINT_MAX, store_detail};
 use sdk::handler::task_cx::TaskCxInternals as _;
 use sdk::handler::task_error::TaskError;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
+use super::task::task_id;
 use super::task_answer;
 use crate::http::HttpState;
 use crate::http::access::admission;
@@ -50,6 +51,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(workers::RELEASE, release);
     routes.add(workers::FAIL, fail);
     routes.add(workers::CHECKPOINT, checkpoint);
+    routes.add(workers::WAIT, wait);
     routes.add(workers::UNDO, undo);
     routes.add(workers::LOG, log);
     routes.add(workers::DRAIN, drain);
@@ -110,11 +112,15 @@ async fn complete(
     body: Body<CompleteAttempt>,
 ) -> Answer<RecordedAttempt> {
     let refuse = state.refusing(&id, &body.bytes);
-    let Completion { attempt, fence, output, output_encoding, effects } =
+    let Completion { attempt, fence, output, output_encoding, effects, warning } =
         read(body.read_as(), r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&refuse)?;
     let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
     let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&refuse)?;
-    let is_new = state.held(&id, attempt, fence).is_some_and(|held| {
+    let held = state.held(&id, attempt, fence);
+    if let Some((held, warning)) = held.as_ref().zip(warning.filter(|warning| !warning.is_empty())) {
+        state.warn(&headers, held, &warning).await?;
+    }
+    let is_new = held.is_some_and(|held| {
         let result = add_effects(&held, &effects).map(|()| output);
         state.node.http_workers().finish(&id, fence, result)
     });
@@ -192,6 +198,15 @@ async fn checkpoint(state: HttpState, _: HeaderMap, id: Name, body: Body<NewChec
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
+async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<AttemptWait>) -> Answer<ChangedWorker> {
+    let AttemptWait { fence, task, .. } = read(body, r#"{"fence": 7, "task": "t43"}"#)?;
+    state.node.http_workers().touch(&id, admission::token())?;
+    let report = AttemptReport::Awaits(task.as_deref().map(task_id).transpose()?);
+    let held = state.live(&id, Fence(fence), "wait")?;
+    state.answer(store_detail(&state.client(&headers), &held.cx, report)).await?;
+    Ok(ChangedWorker { schema: Schema, worker: id })
+}
+
 /// Records a task that undoes a side effect if the attempt ends without a result. The token of the worker must allow to
 /// submit the task.
 async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo>) -> Answer<ChangedWorker> {
@@ -249,6 +264,15 @@ impl HttpState {
                 let fence = body::from_json(&report).ok().map(|Refused { fence }| Fence(fence));
                 workers.refuse(id, fence, &why.message);
             }
+        }
+    }
+
+    /// Stores the warning about a result before the result, so that no reader misses it.
+    async fn warn(&self, headers: &HeaderMap, held: &Outside, warning: &str) -> Result<(), Diagnostic> {
+        match self.answer(store_detail(&self.client(headers), &held.cx, AttemptReport::warning(warning))).await {
+            // An older cluster takes the result alone. For a late result, the judgement gives the better reason.
+            Err(why) if matches!(why.code, Code::Invalid | Code::Fenced) => Ok(()),
+            stored => stored,
         }
     }
 

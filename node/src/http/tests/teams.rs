@@ -64,6 +64,8 @@ const REQUESTS: &[(May, &str)] = &[
     (WRITE, r#"POST /v1/workers/@worker/fail {"attempt": "$running#1", "fence": $fence, "message": "no"}"#),
     (WRITE, r#"POST /v1/workers/$worker/checkpoint {"fence": $fence, "checkpoint": "row 1"}"#),
     (WRITE, r#"POST /v1/workers/@worker/checkpoint {"fence": $fence, "checkpoint": "row 1"}"#),
+    (WRITE, r#"POST /v1/workers/$worker/wait {"fence": $fence, "task": null}"#),
+    (WRITE, r#"POST /v1/workers/@worker/wait {"fence": $fence, "task": null}"#),
     (WRITE, r#"POST /v1/workers/$worker/results {"results": [{"attempt": "$running#1", "fence": $fence}]}"#),
     (WRITE, r#"POST /v1/workers/$worker/release {"fence": $fence, "message": ""}"#),
     (WRITE, r#"POST /v1/workers/@worker/undo {"fence": $fence, "kind": "@pjob"}"#),

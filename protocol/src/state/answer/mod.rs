@@ -16,7 +16,7 @@ use crate::state::{
     ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
     FrozenState, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView,
     PauseView, PlanView, Progress, RightLine, RightView, Roster, Runner, ScheduleView, SessionView, ShardAnswer, Skips,
-    StoppingAttempt, Submitted, Survey, TaskView, TokenView, Transacted, TreeResults, Value,
+    Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
@@ -169,6 +169,10 @@ pub enum Answer {
     Survey(Survey),
     /// The bounds at which work is refused.
     Capacities(Vec<Capacity>),
+    /// The work that has stopped although its processes live.
+    Stalls(Stalls),
+    /// The details of some tasks.
+    Details(Vec<TaskDetails>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

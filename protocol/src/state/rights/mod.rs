@@ -403,7 +403,7 @@ impl Rights {
 
     /// Returns the hash of all rights.
     pub(super) fn digest(&self) -> u64 {
-        self.totals.digest.value().wrapping_add(self.shards.sets().digest())
+        self.totals.digest.value().wrapping_add(self.shards.digest())
     }
 
     /// Returns the grant of this claim, if the claim belongs to this session and holds the right.
@@ -528,6 +528,7 @@ impl Rights {
     /// Computes size, hash and indexes again from the records, and compares them.
     pub(super) fn assert_coherent(&self) {
         let mut fresh = Self::default();
+        fresh.shards.keeps_times = self.shards.keeps_times;
         for part in self.clone().into_items().scan(None, |right, part| {
             if let Part::Right(id, _) = &part {
                 *right = Some(id.clone());
@@ -538,6 +539,7 @@ impl Rights {
                 (_, Part::Right(right, head)) => fresh.restore(right, head),
                 (Some(right), Part::Queued(key, value)) => fresh.restore_item(&right, key, value),
                 (_, Part::Shards(id, set)) => fresh.shards.restore(&id, set),
+                (_, Part::Revocations(id, times)) => fresh.shards.restore_revocations(&id, times),
                 (Some(right), Part::Claim(id, claim)) => fresh.restore_claim(&right, id, claim),
                 (_, other) => panic!("no part of a right: {other:?}"),
             };

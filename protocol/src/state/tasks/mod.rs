@@ -34,7 +34,7 @@ mod options;
 pub(super) mod pauses;
 mod plans;
 mod record;
-mod reports;
+pub(super) mod reports;
 mod returned;
 mod runners;
 pub(super) mod schedules;
@@ -531,10 +531,7 @@ impl Tasks {
         let is_set_aside = self.permits.holds_back(id) || self.doubts.holds_back(id);
         match old {
             TaskState::Assigned { session, .. } => {
-                self.reports.forget_progress(id);
-                if record.state().stage() == TaskStage::Done {
-                    self.reports.forget_checkpoint(id);
-                }
+                self.reports.end_attempt(id, record.state().stage());
                 if let Some(tasks) = self.held.get_mut(&session) {
                     tasks.remove(&id);
                     if tasks.is_empty() {
@@ -612,7 +609,7 @@ impl Tasks {
         self.unmet.forget(id);
         self.doubts.forget(id);
         self.runners.forget(id);
-        self.reports.forget_checkpoint(id);
+        self.reports.forget(id);
         self.counts.change(record.state(), |count| *count -= 1);
         self.digest.remove(record.digest());
     }
@@ -733,6 +730,8 @@ impl Tasks {
                 Item::Stopping(stopping) => fresh.restore_stopping(stopping),
                 Item::Checkpoint(task, revision, value) => fresh.restore_checkpoint(task, revision, value),
                 Item::Progress(task, progress) => fresh.restore_progress(task, progress),
+                Item::Awaits(task, other) => fresh.restore_wait(task, other),
+                Item::Warning(task, text) => fresh.restore_warning(task, text),
                 Item::Runner(attempt, runner) => fresh.restore_runner(attempt, runner),
                 Item::Acknowledged(task) => fresh.add_acknowledged(task),
                 Item::SpentKey(task, key, end) => fresh.add_spent_key(task, key, end),

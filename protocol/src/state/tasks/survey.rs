@@ -4,6 +4,8 @@
 //!
 //! * One survey visits a limited number of records, and its size is limited. It says if it has left something out.
 
+pub(in crate::state) mod deadlocks;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

@@ -125,7 +125,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let settings = settings(&args.options, &frame.output)?;
     let mut counts = Counts::new(settings.retries.unwrap_or_default());
     let asked = frame.cluster()?;
-    let _waiting = Waiting::begin();
+    let mut waiting = Waiting::begin();
     // Only here is an unreachable cluster an error. Later, the run waits for it.
     if let Err(error) = asked.send(status::STATUS.at(())).await
         && error.code == Code::Unreachable
@@ -169,6 +169,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             exit = unread() => End::Interrupted(exit),
             () = expiry(frame.timeout) => End::Expired,
             () = progress::follow(watched, &submitter.open, &progress, &frame.output) => unreachable!("it never ends"),
+            () = progress::name_first(&submitter.open, &mut waiting) => unreachable!("it never ends"),
             () = waiter.acknowledgements.keep_sending() => unreachable!("it never ends"),
         };
         let wind_up = async {

@@ -4,8 +4,10 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use api::client::Cluster;
+use api::parse;
 use api::tasks::task;
 use api::types::{ReasonCode, Task, TaskState};
+use sdk::handler::exec::Waiting;
 
 use super::work::Open;
 use crate::shell::output::Output;
@@ -25,6 +27,14 @@ pub(super) async fn follow(cluster: Cluster, open: &Open, shown: &RefCell<Option
             output.note(format!("{} waits: {why}", task.id));
             noted = Some(why);
         }
+    }
+}
+
+/// Keeps telling the worker of this process, if it belongs to a task, for which task it waits. Never returns.
+pub(super) async fn name_first(open: &Open, waiting: &mut Waiting) {
+    loop {
+        tokio::time::sleep(INTERVAL / 2).await;
+        waiting.name(open.oldest().and_then(|id| parse::task(&id).ok()));
     }
 }
 

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use api::tasks::workers;
-use api::types::{FailAttempt, NewCheckpoint, NewOutput, PolledTask, decoded, encoded};
+use api::types::{AttemptWait, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, PolledTask, decoded, encoded};
 use futures_util::FutureExt as _;
 use futures_util::future::FusedFuture as _;
+use protocol::TaskId;
 use sdk::handler::exec::{Program, ProgramReports};
+use sdk::handler::waits;
 use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 
@@ -62,9 +64,12 @@ pub(super) async fn run(
             }
         }
     };
+    let waits = waits::follow(|| reports.awaited(), |awaited| report_wait(link, task.fence, awaited));
     // A checkpoint that waits for an unreachable node must not delay the stop of the program.
-    let (ended, ()) = tokio::join!(run, watch);
-    reports.cut().into_iter().for_each(|found| cut::warn(&task.id, found, &link.output));
+    let (ended, ..) = tokio::join!(run, watch, has_ended.run_until_cancelled(waits));
+    if let Ok(CompleteAttempt { warning: Some(warning), .. }) = &ended {
+        cut::pass_on(&task.id, warning, &link.output);
+    }
     // The next attempt may follow a stop soon, so the checkpoint goes before the rest of the log.
     if ended.is_err() {
         let saved = save(link, task.fence, file.path(), &mut known);
@@ -81,6 +86,13 @@ pub(super) async fn run(
         return Ok(());
     }
     link.report(ended).await
+}
+
+/// Tells the node for which task a program waits. Returns true if that has succeeded.
+async fn report_wait(link: &Link, fence: u64, awaited: Option<TaskId>) -> bool {
+    let mut wait = AttemptWait::default();
+    (wait.fence, wait.task) = (fence, awaited.map(|task| task.to_string()));
+    link.ask(workers::WAIT, &wait).await.is_ok()
 }
 
 /// Sends the output of a program to the node, for the log of the attempt, until the program has ended.

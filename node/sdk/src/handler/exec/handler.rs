@@ -18,6 +18,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use nix::fcntl::OFlag;
 use platform::Command;
+use protocol::TaskId;
 use serde::Deserialize;
 use tempfile::TempDir;
 
@@ -28,6 +29,7 @@ use crate::handler::slot::Slot;
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::TaskError;
+use crate::handler::waits;
 
 /// The handler of `exec` tasks.
 #[doc(hidden)]
@@ -128,6 +130,7 @@ impl RawHandler for ExecHandler {
             let end = tokio::select! {
                 end = reporting(work, &files, cx) => end?,
                 never = lend_slot(&files) => match never {},
+                never = waits::follow_in(cx, || files.awaited()) => match never {},
             };
             let gathered = gather(&files.effects, cx.effects());
             // Checked afterwards, because the files may give way while they are read.
@@ -162,7 +165,12 @@ impl Files {
 
     /// Returns true if the command waits for other tasks.
     pub(super) fn is_waiting(&self) -> bool {
-        open(&self.waiting).is_ok_and(|file| waiting::is_locked(&file))
+        waiting::is_locked(&self.waiting)
+    }
+
+    /// Returns the oldest task for which the command waits.
+    pub(super) fn awaited(&self) -> Option<TaskId> {
+        waiting::awaited(&self.waiting)
     }
 
     /// Reads the effects that the command has written.
@@ -210,7 +218,7 @@ async fn lend_slot(files: &Files) -> Infallible {
     };
     loop {
         until(true).await;
-        Slot::default().lend_during(until(false)).await;
+        Slot::default().lend_during(None, until(false)).await;
     }
 }
 
@@ -239,7 +247,7 @@ fn written(path: &Path) -> io::Result<String> {
 }
 
 /// Opens the file that is at this path now. It need not be the original one, because commands replace files by renaming.
-fn open(path: &Path) -> io::Result<File> {
+pub(super) fn open(path: &Path) -> io::Result<File> {
     // A command may have put a link or a pipe there. The link is not followed, and the pipe does not block.
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
     let file = OpenOptions::new().read(true).custom_flags(flags.bits()).open(path)?;

@@ -6,7 +6,6 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use api::trace_context::Span;
@@ -15,8 +14,8 @@ use bytes::Bytes;
 use protocol::{Attempt, TaskId};
 use serde_json::Value;
 
+use super::Order;
 use super::handler::{ExecHandler, Files};
-use super::{Cut, Order};
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::{AttemptLog, Limits, TaskLogs};
 use crate::handler::word::Word;
@@ -39,7 +38,6 @@ pub struct ProgramReports {
     logs: TaskLogs,
     log: AttemptLog,
     attempt: Attempt,
-    cut: OnceLock<Cut>,
 }
 
 impl ProgramReports {
@@ -57,11 +55,11 @@ impl ProgramReports {
         self.files.is_waiting()
     }
 
-    /// Returns the cut if the program has succeeded, but the end of its result may be missing.
+    /// Returns the oldest task for which the program waits.
     #[doc(hidden)]
     #[must_use]
-    pub fn cut(&self) -> Option<Cut> {
-        self.cut.get().copied()
+    pub fn awaited(&self) -> Option<TaskId> {
+        self.files.awaited()
     }
 
     /// Waits for output after this position. Returns its position, the output, and true if nothing follows.
@@ -103,7 +101,7 @@ impl Program {
         // Only this process uses this name, so the fence is enough.
         let attempt = Attempt { task: TaskId(task.fence), number: 1 };
         let (files, logs) = (self.handler.files()?, self.logs.clone());
-        Ok(ProgramReports { files, log: logs.begin(attempt), logs, attempt, cut: OnceLock::new() })
+        Ok(ProgramReports { files, log: logs.begin(attempt), logs, attempt })
     }
 
     /// Runs an attempt that `node` has given to this worker, and returns the report for the node.
@@ -137,7 +135,7 @@ impl Program {
         task: &PolledTask,
         node: &str,
         checkpoint: &Path,
-        ProgramReports { files, log, cut, .. }: &ProgramReports,
+        ProgramReports { files, log, .. }: &ProgramReports,
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<CompleteAttempt, TaskError> {
         let env: [(&str, OsString); 2] = [("TENURE_NODES", node.into()), ("TENURE_CHECKPOINT", checkpoint.into())];
@@ -158,20 +156,18 @@ impl Program {
         let command = self.handler.command(&order, about, task.previous.as_ref(), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
         let end = self.handler.runner.execute(order, command, input, log.clone(), stop).await?;
-        // The result is stdout alone, so it has no place for the fact that it is cut.
         if end.cut.stdout_bytes > 0 || end.cut.filter_killed {
             return Err(TaskError::fatal(format!("the result is not whole: {}", end.cut)).with_output(end.to_output()));
         }
-        if end.cut.stdout_open {
-            cut.get_or_init(|| end.cut);
-        }
+        // Many scripts leave a program behind that prints nothing, so this is no failure.
+        let warning = end.cut.stdout_open.then(|| format!("the output is cut: {}", end.cut));
         let wrong = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
         let effects = files.effects().map_err(|error| wrong(error.to_string()))?;
         let lines = effects.lines().filter(|line| !line.trim().is_empty()).map(serde_json::from_str);
         let effects: Vec<Value> = lines.collect::<Result<_, _>>().map_err(|error| wrong(error.to_string()))?;
         let (output, output_encoding) = encoded(&end.report.stdout);
         let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
-        Ok(CompleteAttempt { attempt, fence, output, output_encoding, effects })
+        Ok(CompleteAttempt { attempt, fence, output, output_encoding, effects, warning })
     }
 }
 

@@ -1,9 +1,16 @@
 //! How a command tells its worker that it waits for other tasks, so that it lends its slot.
 //!
 //! Each process that waits holds a shared lock on a file of the attempt. The system frees the lock when the process
-//! ends, so a process that is killed leaves no wait behind.
+//! ends, so a process that is killed leaves no wait behind. It names the awaited task by a locked file in a folder beside
+//! that one.
 
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, TryLockError};
+use std::path::Path;
+
+use protocol::TaskId;
+use tempfile::NamedTempFile;
+
+use super::handler::open;
 
 /// The variable with the path of the file.
 pub(super) const VARIABLE: &str = "TENURE_WAITING";
@@ -13,6 +20,7 @@ pub(super) const VARIABLE: &str = "TENURE_WAITING";
 #[must_use]
 pub struct Waiting {
     _lock: Option<File>,
+    awaited: Option<(TaskId, NamedTempFile)>,
 }
 
 impl Waiting {
@@ -20,12 +28,37 @@ impl Waiting {
     #[doc(hidden)]
     pub fn begin() -> Self {
         let file = std::env::var_os(VARIABLE).and_then(|path| File::open(path).ok());
-        Self { _lock: file.filter(|file| file.lock_shared().is_ok()) }
+        Self { _lock: file.filter(|file| file.lock_shared().is_ok()), awaited: None }
+    }
+
+    /// Names the oldest task for which this process waits.
+    #[doc(hidden)]
+    pub fn name(&mut self, task: Option<TaskId>) {
+        if task != self.awaited.as_ref().map(|(known, _)| *known) {
+            self.awaited = task.and_then(|task| Some((task, marker(task)?)));
+        }
     }
 }
 
+/// Creates and locks a file whose name is the number of a task, a dot and random letters.
+fn marker(task: TaskId) -> Option<NamedTempFile> {
+    let folder = Path::new(&std::env::var_os(VARIABLE)?).with_file_name(MARKERS);
+    // An earlier wait may have created it.
+    let _ = fs::create_dir(&folder);
+    let file = NamedTempFile::with_prefix_in(format!("{}.", task.0), folder).ok()?;
+    file.as_file().lock_shared().is_ok().then_some(file)
+}
+
+/// Returns the oldest task for which a process waits. `path` is the value of its [`VARIABLE`].
+pub(super) fn awaited(path: &Path) -> Option<TaskId> {
+    let markers = fs::read_dir(path.with_file_name(MARKERS)).ok()?.take(MARKERS_MAX).flatten();
+    let live = markers.filter(|marker| is_locked(&marker.path()));
+    live.filter_map(|marker| marker.file_name().to_str()?.split_once('.')?.0.parse().ok()).min().map(TaskId)
+}
+
 /// Returns true if some process holds a lock on this file.
-pub(super) fn is_locked(file: &File) -> bool {
+pub(super) fn is_locked(path: &Path) -> bool {
+    let Ok(file) = open(path) else { return false };
     match file.try_lock() {
         Ok(()) => {
             let _ = file.unlock();
@@ -34,3 +67,9 @@ pub(super) fn is_locked(file: &File) -> bool {
         Err(error) => matches!(error, TryLockError::WouldBlock),
     }
 }
+
+/// The folder with a file for each wait.
+const MARKERS: &str = ".waits";
+
+/// The number of files in that folder that one look reads.
+const MARKERS_MAX: usize = 1_024;

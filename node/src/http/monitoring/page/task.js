@@ -15,7 +15,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  *   submitted_ms: number, submitted_at?: string, ended_ms?: number, ended_at?: string, not_before_at?: string,
  *   deadline_at?: string, progress?: {fraction: number | null, text: string}, message?: string, output?: string,
  *   output_encoding?: string, replay?: string, replay_of?: string, after?: string[], tenant?: string,
- *   once_key: string | null, options?: TaskOptions, is_held?: boolean,
+ *   once_key: string | null, options?: TaskOptions, is_held?: boolean, awaits?: string, warning?: string,
  * }} Task
  * @typedef {{
  *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,
@@ -47,6 +47,7 @@ export async function oneTask({ query, now, act }, id) {
     back,
     h("div", { class: "row spread" },
       h("div", {}, h("h1", {}, `${id} · ${task.kind} · `, badge(task.state)), summary(task, now)), action(task, act)),
+    task.warning && section("Warning", h("p", { class: "error" }, task.warning)),
     task.state === "done" ? result(task) : task.is_final ? failure(task, why) : activity(task, why),
     given,
     task.attempts > 0 && section("Attempts", timeline(task, now)),
@@ -62,6 +63,7 @@ export const submitted = (task, now) =>
 /** @param {Task} task @param {number} now */
 const summary = (task, now) => h("p", { class: "dim summary" }, "Submitted ", submitted(task, now),
   task.attempts > 0 && ` · ${task.attempts > 1 ? counted(task.attempts, "attempt") : `ran ${durationOf(task, now)}`}`,
+  task.awaits && [" · waits for ", taskLink(task.awaits)],
   task.replay_of && [" · replays ", taskLink(task.replay_of)],
   task.replay && [" · replayed as ", taskLink(task.replay)]);
 

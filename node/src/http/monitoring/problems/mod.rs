@@ -12,6 +12,7 @@ mod data;
 mod held;
 mod nodes;
 mod report;
+mod stalls;
 mod tasks;
 
 use std::time::Duration;
@@ -51,8 +52,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
 pub(super) async fn for_metrics(state: &HttpState, status: &Status, client: &Client) -> (Counts, usize) {
     let report = Report::new(TIMEOUT);
     check_work(state, status, client, &report).await;
-    let counts = report.counts().clone();
-    (counts, report.finish().unchecked.len())
+    (report.counts(), report.finish().unchecked.len())
 }
 
 /// Runs the checks whose cost does not grow with the number of tasks.
@@ -65,6 +65,7 @@ async fn check_work(state: &HttpState, status: &Status, client: &Client, report:
         report.check("quota", data::room(client, report)),
         report.check("waiting tasks and schedules", tasks::stuck(client, report)),
         report.check("held tasks", held::tasks(client, report)),
+        report.check(stalls::NAME, stalls::all(client, report)),
         report.check("actors", actors::all(client, report)),
     );
 }

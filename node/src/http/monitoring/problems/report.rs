@@ -9,10 +9,15 @@ use sdk::error::Error;
 
 /// The problems that were found so far.
 pub(super) struct Report {
-    found: Mutex<ClusterProblems>,
-    counts: Mutex<Counts>,
+    found: Mutex<Found>,
     /// Time limit for each check.
     timeout: Duration,
+}
+
+#[derive(Default)]
+struct Found {
+    list: ClusterProblems,
+    counts: Counts,
 }
 
 /// The numbers of all problems, including those that a list omits.
@@ -20,7 +25,7 @@ pub(in crate::http::monitoring) type Counts = BTreeMap<(Severity, ProblemCode), 
 
 impl Report {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { found: Mutex::default(), counts: Mutex::default(), timeout }
+        Self { found: Mutex::default(), timeout }
     }
 
     /// Runs a check, and notes it if it does not complete.
@@ -33,23 +38,23 @@ impl Report {
     }
 
     pub(super) fn unchecked(&self, what: &str, why: &str) {
-        self.found().unchecked.push(format!("{what}: {why}"));
+        self.found().list.unchecked.push(format!("{what}: {why}"));
     }
 
     pub(super) fn add(&self, problem: ClusterProblem) {
-        let (mut found, mut counts) = (self.found(), self.counts());
+        let Found { list, counts } = &mut *self.found();
         let alike = counts.entry((problem.severity.clone(), problem.code.clone())).or_default();
         *alike += 1;
         if *alike <= ALIKE_MAX {
-            found.problems.push(problem);
+            list.problems.push(problem);
         } else {
-            found.omitted += 1;
+            list.omitted += 1;
         }
     }
 
     /// Returns the problems, the most urgent first.
     pub(super) fn finish(self) -> ClusterProblems {
-        let mut found = std::mem::take(&mut *self.found());
+        let mut found = std::mem::take(&mut self.found().list);
         found
             .problems
             .sort_by_cached_key(|problem| (problem.severity.clone(), problem.code.clone(), problem.subject.clone()));
@@ -57,11 +62,11 @@ impl Report {
         found
     }
 
-    pub(super) fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn counts(&self) -> Counts {
+        self.found().counts.clone()
     }
 
-    fn found(&self) -> MutexGuard<'_, ClusterProblems> {
+    fn found(&self) -> MutexGuard<'_, Found> {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

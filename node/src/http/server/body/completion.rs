@@ -22,6 +22,7 @@ pub(crate) struct Completion {
     /// The effects, up to the first one beyond the limit.
     #[serde(default, deserialize_with = "first_effects")]
     pub(crate) effects: Vec<Box<RawValue>>,
+    pub(crate) warning: Option<String>,
 }
 
 fn first_effects<'de, D: Deserializer<'de>>(source: D) -> Result<Vec<Box<RawValue>>, D::Error> {
@@ -64,6 +65,7 @@ mod tests {
                 output: "done".into(),
                 output_encoding: Some(Encoding::Utf8),
                 effects: vec![json!({ "add": "a" }); sent],
+                warning: Some("cut".into()),
             };
             let read: Completion = serde_json::from_slice(&serde_json::to_vec(&complete).unwrap()).unwrap();
             assert_eq!((read.fence, read.effects.len(), read.effects[0].get()), (7, kept, r#"{"add":"a"}"#));

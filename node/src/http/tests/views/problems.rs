@@ -1,5 +1,6 @@
 //! Tests of the list of problems. One voter of the fixture is always down.
 
+use api::coordination::shards::{self, NewShardMember};
 use protocol::state::{
     ActorAction, ActorId, ActorOperation, Capacity, NewMessage, Outside, Program, Query, Resource, Sent, SetPurpose,
     TaskSpec,
@@ -261,4 +262,20 @@ async fn a_check_that_takes_too_long_does_not_count_as_passed() {
     let (answer, metrics) = tokio::join!(fixture.get("/v1/problems"), fixture.raw(asks("GET /metrics", "")));
     assert!(answer["unchecked"].to_string().contains("waiting tasks and schedules: no answer within 1s"), "{answer}");
     assert!(metrics.contains("\ntenure_unchecked ") && !metrics.contains("\ntenure_unchecked 0"), "{metrics}");
+}
+
+#[tokio::test]
+async fn a_live_member_that_keeps_a_revoked_shard_is_named() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    for value in ["old", "new"] {
+        let session = fixture.post("/v1/sessions", json!({ "ttl_ms": 300_000 })).await.unwrap();
+        let place = ("regions", session["session"].as_str().unwrap());
+        fixture.cluster.call(shards::JOIN, place, &NewShardMember { count: 4, value: value.into() }).await.unwrap();
+    }
+    assert!(alarms(&fixture).await.is_empty());
+    fixture.toy.pass(Duration::from_secs(60));
+    assert_eq!(alarms(&fixture).await, ["critical shards-stuck"]);
+    let told = problems(&fixture).await.remove(1);
+    assert!(told.contains("the set of shards `regions` cannot move 2 shards: `old` (s"), "{told}");
 }

@@ -9,6 +9,7 @@
 //! * A grant ends only when its holder releases it or leaves, or with its session (H1 in `docs/internals/rules.md`).
 
 mod balance;
+mod revocations;
 mod types;
 
 use std::collections::BTreeSet;
@@ -16,6 +17,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+pub(in crate::state) use self::revocations::Revocations;
+pub use self::revocations::StuckShards;
 pub use self::types::*;
 use crate::state::bounds::{
     CLAIM_BYTES, MAX_JOINED_SETS, MAX_KIND, MAX_SHARD_MEMBERS, MAX_SHARDS, RIGHT_BYTES, SHARD_BYTES, check_size, full,
@@ -32,6 +35,9 @@ pub(in crate::state) struct Shards {
     sets: Table<Arc<ShardSet>>,
     /// The sets of each session.
     joined: OrdMap<SessionId, BTreeSet<SetId>>,
+    revocations: Table<Revocations>,
+    /// True if the version of the cluster has the times of revocations.
+    pub(super) keeps_times: bool,
 }
 
 impl Shards {
@@ -140,6 +146,7 @@ impl Shards {
     fn settle(&mut self, id: &SetId, mut set: ShardSet, session: SessionId, step: &mut Step<'_>) {
         let first = *step.revision;
         set.balance(step);
+        self.note_revocations(id, &set, step.time);
         let others = set.members.iter().filter(|member| member.holding.revision >= first && member.session != session);
         let members = others.map(|member| member.session).chain([session]).collect();
         step.changes.push(ClusterChange::Shards(Box::new(ShardChange { set: id.clone(), members })));
@@ -171,6 +178,11 @@ impl Shards {
         &self.sets
     }
 
+    /// Returns the hash of all sets.
+    pub(super) fn digest(&self) -> u64 {
+        self.sets.digest().wrapping_add(self.revocations.digest())
+    }
+
     /// Returns a member of a set.
     pub(in crate::state) fn member(&self, id: &SetId, session: SessionId) -> Option<&ShardMember> {
         self.sets.get(id)?.members.iter().find(|member| member.session == session)
@@ -200,7 +212,8 @@ impl Shards {
 
     /// Returns all sets as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.sets.into_rows().map(|(id, set)| Item::Shards(id, set))
+        let revocations = self.revocations.into_rows().map(|(id, times)| Item::Revocations(id, times));
+        self.sets.into_rows().map(|(id, set)| Item::Shards(id, set)).chain(revocations)
     }
 
     /// Adds a set from a snapshot image. Returns false if it is invalid or a duplicate.

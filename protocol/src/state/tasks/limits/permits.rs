@@ -21,6 +21,7 @@
 //!   is not exceeded if many tasks wait for a worker that comes later. Only a lower limit makes an exception.
 
 mod needs;
+mod obstacles;
 mod recall;
 mod turns;
 

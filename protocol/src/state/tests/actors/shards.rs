@@ -71,6 +71,28 @@ fn after_a_restoration_shards_wait_for_the_sessions_of_their_former_holders() {
 }
 
 #[test]
+fn a_shard_is_stuck_a_minute_after_its_revocation_or_after_the_upgrade() {
+    let mut world = World::new();
+    let holder = world.join_set(&regions(), 6, 0);
+    let stuck_after = |world: &mut World, seconds| {
+        world.advance(Duration::from_secs(seconds));
+        world.client = world.register(Duration::from_secs(600));
+        world.assert_restorable();
+        world.state.stalls("reg").shards.pop().map(|stuck| (stuck.session, stuck.count, stuck.ago.as_secs()))
+    };
+    world.join_set(&regions(), 6, 0);
+    assert_eq!(stuck_after(&mut world, 100), None);
+    (2..=Version::V8.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+    assert_eq!(stuck_after(&mut world, 59), None);
+    world.join_set(&regions(), 6, 0);
+    assert_eq!(stuck_after(&mut world, 1), Some((holder, 3, 60)));
+    assert_eq!(stuck_after(&mut world, 60), Some((holder, 4, 120)));
+    assert_eq!(world.state.stalls("other"), Stalls::default());
+    settle(&mut world);
+    assert_eq!(stuck_after(&mut world, 0), None);
+}
+
+#[test]
 fn the_shard_of_a_key_never_changes() {
     assert_eq!(shard_of(b"123456789", 1000), 0xe306_9283 % 1000);
 }

@@ -2,6 +2,7 @@
 //! turns under a limit.
 
 mod dates;
+mod deadlocks;
 mod doubts;
 mod lineages;
 mod options;

@@ -39,3 +39,26 @@ fn a_checkpoint_of_version_3_counts_until_a_newer_one_is_stored() {
     world.client(Operation::Report { task, fence, report: AttemptReport::Checkpoint("new".into()) });
     assert_eq!(checkpoint(&world, task), Some("new".into()));
 }
+
+#[test]
+fn a_warning_stays_only_with_the_result_of_its_own_attempt() {
+    let mut world = World::dated();
+    world.upgrade();
+    let [(kept, fence), (repeated, lost)] = [(); 2].map(|()| {
+        let task = world.submit(task());
+        let fence = world.assign(task, 1);
+        world.client(Operation::Report { task, fence, report: AttemptReport::Warning("é".repeat(1_000)) });
+        (task, fence)
+    });
+    let warning = |world: &World, task| world.state.tasks.details(&[task]).remove(0).warning;
+    assert_eq!(warning(&world, kept), None);
+    world.finish(kept, fence, done(""));
+    world.release(repeated, lost, ReleaseCause::NotHeld);
+    let fence = world.assign(repeated, 2);
+    world.finish(repeated, fence, done(""));
+    world.reload();
+    assert_eq!((warning(&world, kept), warning(&world, repeated)), (Some("é".repeat(128)), None));
+    world.advance(Duration::from_millis(48 * HOUR));
+    world.expire();
+    assert_eq!(world.state.bytes(), 0);
+}

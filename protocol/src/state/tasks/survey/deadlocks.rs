@@ -1,0 +1,170 @@
+//! Deadlocks: tasks that wait for each other, directly or through the permits that they hold.
+//!
+//! The search builds a wait-for graph. It begins at the attempts that wait for a task, because plans and lines alone form
+//! no cycle. It removes each vertex that can go on, and then those that waited only for such ones. Every vertex that is
+//! left leads to a cycle.
+//!
+//! # Invariants
+//!
+//! * The tasks of a reported cycle go on only if one of them gives up or is ended, or if a limit or a line changes (D23 in
+//!   `docs/internals/rules.md`). A vertex that was not visited counts as one that can go on.
+//! * One search follows a limited number of edges. It says if it has left something out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::tasks::Tasks;
+use crate::types::TaskId;
+
+/// A cycle of waits, described by one of its running tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Deadlock {
+    /// The running task.
+    pub task: TaskId,
+    /// Its kind.
+    pub kind: String,
+    /// The task for which it waits.
+    pub awaited: TaskId,
+    /// The reason why that task cannot end.
+    pub cause: DeadlockCause,
+}
+
+/// The link that closes a cycle of waits.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum DeadlockCause {
+    /// The tasks wait for each other's ends.
+    Ends,
+    /// Waiting tasks hold all permits of this limit.
+    Limit(String),
+    /// A waiting task holds this [key](crate::state::tasks::TaskLimits::one_per).
+    OnePer(String),
+}
+
+/// A thing for which a task can wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::state::tasks) enum Vertex<'a> {
+    Task(TaskId),
+    Limit(&'a str),
+    Key(&'a str),
+}
+
+/// The vertices for which one vertex waits.
+struct Edges<'a> {
+    to: Vec<Vertex<'a>>,
+    /// The number of them that may go on while this vertex is still stuck.
+    spare: usize,
+}
+
+/// The vertices that may be stuck.
+#[derive(Default)]
+struct Graph<'a> {
+    edges: BTreeMap<Vertex<'a>, Edges<'a>>,
+    is_cut: bool,
+}
+
+impl Tasks {
+    /// Returns the deadlocks of running tasks whose kinds begin with the prefix, and true if there may be more.
+    pub(in crate::state) fn deadlocks(&self, prefix: &str) -> (Vec<Deadlock>, bool) {
+        let mut graph = self.wait_graph();
+        graph.reduce();
+        let mut all = graph.cycles().filter_map(|cycle| self.deadlock_of(&cycle, prefix));
+        (all.by_ref().take(DEADLOCKS_MAX).collect(), graph.is_cut || all.next().is_some())
+    }
+
+    fn wait_graph(&self) -> Graph<'_> {
+        // Only a holder that waits can be stuck.
+        let (mut holders, mut open) = (BTreeMap::<&str, Vec<Vertex<'_>>>::new(), Vec::new());
+        for task in self.reports.waiters().take(EDGES_MAX) {
+            self.permits.names_of(task).for_each(|name| holders.entry(name).or_default().push(Vertex::Task(task)));
+            open.push(Vertex::Task(task));
+        }
+        let (mut graph, mut seen, mut followed) = (Graph::default(), BTreeSet::new(), 0);
+        while let Some(vertex) = open.pop().filter(|_| !graph.is_cut) {
+            if !seen.insert(vertex) {
+                continue;
+            }
+            // The vertex is stuck if `needed` of the others are.
+            let (to, needed) = match vertex {
+                Vertex::Task(task) => (self.obstacles(task), 1),
+                Vertex::Key(key) => (self.permits.turn_of_key(key).map(Vertex::Task).into_iter().collect(), 1),
+                Vertex::Limit(name) => {
+                    let at_once = self.permits.limit(name).and_then(|limit| limit.at_once);
+                    (holders.remove(name).unwrap_or_default(), at_once.map_or(usize::MAX, |most| most as usize))
+                }
+            };
+            if let Some(spare) = to.len().checked_sub(needed) {
+                followed += to.len();
+                open.extend(&to);
+                graph.edges.insert(vertex, Edges { to, spare });
+                graph.is_cut = followed >= EDGES_MAX;
+            }
+        }
+        graph
+    }
+
+    /// Returns the things for which a task waits. It needs each of them.
+    fn obstacles(&self, task: TaskId) -> Vec<Vertex<'_>> {
+        let earlier = self.plan_of(task).into_iter().flat_map(|plan| plan.after);
+        let tasks = self.reports.awaited_by(task).into_iter().chain(earlier).map(Vertex::Task);
+        tasks.chain(self.permits.obstacles(task)).collect()
+    }
+
+    fn deadlock_of(&self, cycle: &[Vertex<'_>], prefix: &str) -> Option<Deadlock> {
+        let cause = cycle.iter().find_map(|vertex| match *vertex {
+            Vertex::Task(_) => None,
+            Vertex::Limit(name) => Some(DeadlockCause::Limit(name.into())),
+            Vertex::Key(key) => Some(DeadlockCause::OnePer(key.into())),
+        });
+        let (task, awaited, kind) = cycle.iter().find_map(|vertex| {
+            let &Vertex::Task(task) = vertex else { return None };
+            Some((task, self.reports.awaited_by(task)?, self.kind_of(task).filter(|kind| kind.starts_with(prefix))?))
+        })?;
+        Some(Deadlock { task, kind, awaited, cause: cause.unwrap_or(DeadlockCause::Ends) })
+    }
+}
+
+impl<'a> Graph<'a> {
+    /// Removes all vertices that can go on.
+    fn reduce(&mut self) {
+        let mut waiters = BTreeMap::<Vertex<'_>, Vec<Vertex<'_>>>::new();
+        for (from, edges) in &self.edges {
+            edges.to.iter().for_each(|to| waiters.entry(*to).or_default().push(*from));
+        }
+        let mut free: Vec<_> = waiters.keys().copied().filter(|vertex| !self.edges.contains_key(vertex)).collect();
+        while let Some(vertex) = free.pop() {
+            for waiter in waiters.remove(&vertex).unwrap_or_default() {
+                match self.edges.get_mut(&waiter) {
+                    Some(Edges { spare: 0, .. }) => {
+                        self.edges.remove(&waiter);
+                        free.push(waiter);
+                    }
+                    Some(edges) => edges.spare -= 1,
+                    None => {}
+                }
+            }
+        }
+    }
+
+    /// Returns the cycles of a reduced graph. It follows one edge of each vertex, so a limit is in one cycle at most.
+    fn cycles(&self) -> impl Iterator<Item = Vec<Vertex<'a>>> {
+        let mut seen = BTreeSet::new();
+        self.edges.keys().filter_map(move |start| {
+            let (mut path, mut vertex) = (Vec::new(), *start);
+            while seen.insert(vertex) {
+                path.push(vertex);
+                vertex = *self.edges[&vertex].to.iter().find(|next| self.edges.contains_key(next))?;
+            }
+            let begin = path.iter().position(|visited| *visited == vertex)?;
+            Some(path.split_off(begin))
+        })
+    }
+}
+
+/// The number of edges that one search follows. A parent and its child under one limit have up to four.
+const EDGES_MAX: usize = 65_536;
+
+/// The number of deadlocks in one answer.
+const DEADLOCKS_MAX: usize = 256;
