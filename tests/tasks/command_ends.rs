@@ -87,16 +87,17 @@ fn a_command_that_is_told_to_end_can_still_write_through_its_filters() {
 }
 
 #[test]
-fn sigterm_for_a_lock_spares_the_filters_of_its_command() {
+fn a_signal_for_a_lock_spares_the_filters_of_its_command() {
     let cluster = TestCluster::of_any_size();
-    for has_terminal in [false, true] {
-        let log = cluster.ledger(&format!("log-{has_terminal}"));
+    let others = [Signal::SIGTERM, Signal::SIGUSR1].map(|signal| (signal, false));
+    for (signal, has_terminal) in others.into_iter().chain([(Signal::SIGTERM, true)]) {
+        let log = cluster.ledger(&format!("log-{signal}-{has_terminal}"));
         let (path, last_words) = (log.path().display(), "sleep 0.1; echo saved; exit 3");
-        let script = format!("exec > >(tee '{path}'); trap '{last_words}' TERM; echo up; {}", log.until_open());
+        let script = format!("exec > >(tee '{path}'); trap '{last_words}' {signal}; echo up; {}", log.until_open());
         let mut holder = under_lock(&cluster, has_terminal, &script);
         cluster.until("the command runs", || !log.lines().is_empty());
-        holder.signal(Signal::SIGTERM);
-        assert_eq!(holder.code(), Some(3), "terminal: {has_terminal}");
+        holder.signal(signal);
+        assert_eq!(holder.code(), Some(3), "{signal}, terminal: {has_terminal}");
         assert_eq!(log.lines(), ["up", "saved"]);
     }
 }

@@ -51,11 +51,18 @@ impl ProcessSession {
         pipe_readers(&self.members())
     }
 
-    /// Sends SIGTERM to the process group that `command` leads, and to all other groups except that of the leader.
+    /// Asks the processes of a command to end, as by [`Self::signal`].
+    pub fn terminate(self, command: Pid) {
+        self.signal(command, Signal::SIGTERM);
+    }
+
+    /// Sends a signal to the process group that `command` leads. SIGTERM also goes to all other groups except that of the
+    /// leader.
     ///
     /// The filters of a script's output get no signal. They end with their input, and without them the last words of the
     /// script would kill it by SIGPIPE.
-    pub fn terminate(self, command: Pid) {
+    pub fn signal(self, command: Pid, signal: Signal) {
+        let is_end = signal == Signal::SIGTERM;
         let processes = LazyCell::new(|| system().processes());
         let mut members = self.members();
         if members.is_empty() {
@@ -63,18 +70,20 @@ impl ProcessSession {
             members.extend(processes.iter().filter(|process| process.group == command).map(|process| process.id));
         }
         let groups: BTreeSet<Pid> =
-            groups(&members).into_iter().filter(|group| *group != self.leader).chain([command]).collect();
+            groups(&members).into_iter().filter(|group| is_end && *group != self.leader).chain([command]).collect();
         // Each receiver of a signal may have ended already.
         let signal_groups = |signal| groups.iter().for_each(|group| _ = killpg(*group, signal));
         let filters = filters(&members);
         if filters.is_empty() {
-            signal_groups(Signal::SIGTERM);
+            signal_groups(signal);
         } else {
             let others = processes.iter().filter(|process| !filters.contains(&process.id));
-            others.filter(|process| groups.contains(&process.group)).for_each(|it| _ = kill(it.id, Signal::SIGTERM));
+            others.filter(|process| groups.contains(&process.group)).for_each(|it| _ = kill(it.id, signal));
         }
-        // A stopped process could not react.
-        signal_groups(Signal::SIGCONT);
+        if is_end {
+            // A stopped process could not react.
+            signal_groups(Signal::SIGCONT);
+        }
     }
 
     /// Kills all processes. Returns true if some of them may not have ended yet.

@@ -184,20 +184,11 @@ impl Guarded {
         self.command
     }
 
-    /// Sends a signal to the command's process group. SIGTERM is sent as by [`Self::terminate`].
+    /// Sends a signal to the command's process group, and spares the filters of its output. Unless the command may use a
+    /// terminal, SIGTERM also reaches its programs in other process groups.
     pub(crate) fn signal(&self, signal: Signal) {
-        if signal == Signal::SIGTERM {
-            self.terminate();
-        } else {
-            let _ = killpg(self.command, signal); // It may have ended already.
-        }
-    }
-
-    /// Asks the command to end, and spares the filters of its output. Unless the command may use a terminal, this also
-    /// reaches its programs in other process groups.
-    pub(crate) fn terminate(&self) {
         if let Some(guardian) = self.guardian.id() {
-            ProcessSession::led_by(Pid::from_raw(guardian.cast_signed())).terminate(self.command);
+            ProcessSession::led_by(Pid::from_raw(guardian.cast_signed())).signal(self.command, signal);
         }
     }
 
@@ -221,7 +212,7 @@ impl Guarded {
 
     /// Kills all processes of the command, and waits until none is left.
     pub(crate) async fn kill(&mut self) -> Result<Ended, Diagnostic> {
-        self.signal(Signal::SIGKILL);
+        let _ = killpg(self.command, Signal::SIGKILL); // It may have ended already.
         self.link = None;
         self.ended().await
     }

@@ -128,7 +128,7 @@ impl<'a> Runner<'a> {
                     if *orders.borrow() == Order::Kill {
                         break guarded.kill().await?;
                     }
-                    guarded.terminate();
+                    guarded.signal(Signal::SIGTERM);
                     grace.set(sleep(self.grace));
                     is_stopping = true;
                 }
