@@ -39,7 +39,9 @@ fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
     let has_counts = |index| text_of(&cluster, index, "/metrics").contains("\ntenure_problems{");
     cluster.until("only nodes with the log count problems", || has_counts(voters[0]) && !has_counts(member));
 
-    voters[1..].iter().for_each(|index| cluster.processes.kill(*index));
+    cluster.processes.kill(voters[1]);
+    shows(&cluster, member, &["voter-down", "no-worker", "draining"]);
+    cluster.processes.kill(voters[2]);
     for index in [voters[0], member] {
         shows(&cluster, index, &["no-master", "voter-down", "voter-down", "no-worker", "draining"]);
         cluster.until("the history and `top` work without a quorum", || {

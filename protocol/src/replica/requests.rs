@@ -52,6 +52,11 @@ impl Replica {
             return self.respond(waiter, Ok(Answer::Refused(why)), effects);
         }
         match request.body {
+            RequestBody::Read { query: Query::Roster, consistency: Consistency::Stale }
+                if self.consensus.role() == Role::Leader =>
+            {
+                self.answer_roster_at_once(now, waiter, effects);
+            }
             RequestBody::Read { query, consistency: Consistency::Stale } if !self.is_outside() => {
                 self.answer(waiter, &query, effects)
             }

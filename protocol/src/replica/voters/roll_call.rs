@@ -3,7 +3,8 @@
 //! An operator asks for the roster before the next voter is removed or its machine is replaced. The leader's knowledge
 //! may be an election timeout old, so a voter that has just died would still count as present. So a query waits until
 //! every voter and learner has answered a message that was sent after the query arrived. After half an election
-//! timeout, the leader answers without the missing ones.
+//! timeout, the leader answers without the missing ones. A stale read does not wait: it counts those that were heard
+//! within that time.
 //!
 //! # Invariants
 //!
@@ -37,6 +38,13 @@ impl Replica {
         self.roll_calls.push(RollCall { waiter, view, since: self.now });
     }
 
+    /// Answers a stale read of the roster at the leader.
+    pub(in crate::replica) fn answer_roster_at_once(&mut self, now: Nanos, waiter: Waiter, effects: &mut Effects) {
+        let view = RosterView { roster: self.state.roster().clone(), ..RosterView::default() };
+        let since = Nanos(now.0.saturating_sub((self.profile.election_timeout / 2).as_nanos() as u64));
+        self.end_roll_call(now, RollCall { waiter, view, since }, effects);
+    }
+
     /// Answers the queries for which all nodes were heard or the time has ended.
     pub(in crate::replica) fn end_roll_calls(&mut self, now: Nanos, effects: &mut Effects) {
         if self.roll_calls.is_empty() {
@@ -47,19 +55,21 @@ impl Replica {
         let is_over =
             |call: &mut RollCall| now >= call.since + timeout || oldest_answer.is_none_or(|acked| acked > call.since);
         let over: Vec<RollCall> = self.roll_calls.extract_if(.., is_over).collect();
-        for RollCall { waiter, mut view, since } in over {
-            // The node that asks whether a seat waits for it may be the successor of the node to which the seat was
-            // promised.
-            view.roster.preferred = self.known_nodes.inherited(&view.roster).preferred;
-            (view.seats, view.waits_for) = self.known_nodes.seats(
-                now,
-                since,
-                &self.consensus,
-                &self.snapshot_sender,
-                (&self.state, self.needed_version()),
-            );
-            self.respond(waiter, Ok(Answer::Roster(Box::new(view))), effects);
-        }
+        over.into_iter().for_each(|call| self.end_roll_call(now, call, effects));
+    }
+
+    fn end_roll_call(&mut self, now: Nanos, RollCall { waiter, mut view, since }: RollCall, effects: &mut Effects) {
+        // The node that asks whether a seat waits for it may be the successor of the node to which the seat was
+        // promised.
+        view.roster.preferred = self.known_nodes.inherited(&view.roster).preferred;
+        (view.seats, view.waits_for) = self.known_nodes.seats(
+            now,
+            since,
+            &self.consensus,
+            &self.snapshot_sender,
+            (&self.state, self.needed_version()),
+        );
+        self.respond(waiter, Ok(Answer::Roster(Box::new(view))), effects);
     }
 
     /// Refuses all waiting queries, because this node no longer leads.

@@ -481,7 +481,8 @@ fn a_voter_that_has_just_died_is_not_here_for_whoever_asks_for_the_roster() {
     let leader = town.leader();
     let victim = if leader == 3 { 2 } else { 3 };
     town.kill(victim);
-    let Ok(Answer::Roster(view)) = town.ask(leader, RequestBody::Read { query: Query::Roster, consistency: STALE })
+    let Ok(Answer::Roster(view)) =
+        town.ask(leader, RequestBody::Read { query: Query::Roster, consistency: Consistency::Linearizable })
     else {
         panic!("no roster")
     };
