@@ -19,7 +19,7 @@ use cli::coordination::{fence, guardian, rights, sentinel, session, shards};
 use cli::keys::{kv, zookeeper};
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
-use cli::shell::output::{self, Output};
+use cli::shell::output::Output;
 use cli::shell::words;
 use cli::tasks::{explain, kind, limit, map, schedule, submit, task_verb, worker};
 use lab::{bench, demo, dev};
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
     }
     let is_node = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
     let command = if is_node { CommandLine::<NodeVerb>::command() } else { Cli::command() };
-    let form = help::Form::of(std::env::args_os(), output::has_terminal());
+    let form = help::Form::of(std::env::args_os());
     let mut command = form.apply(words::forgiving(command));
     let mut words = words::arguments(&command, std::env::args_os());
     let settings = config::Settings::load(&command, &words);

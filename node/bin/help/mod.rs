@@ -43,10 +43,10 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    /// Returns the form for these arguments. `--help` in a pipe is full, because programs such as `grep` read it.
-    pub(crate) fn of(words: impl Iterator<Item = OsString>, has_terminal: bool) -> Self {
+    /// Returns the form for these arguments. Only `--help` is full, so that a search in it finds every option.
+    pub(crate) fn of(words: impl Iterator<Item = OsString>) -> Self {
         let is_long = words.take_while(|word| word != "--").any(|word| word == "--help");
-        if is_long && !has_terminal { Self::Full } else { Self::Concise }
+        if is_long { Self::Full } else { Self::Concise }
     }
 
     /// Gives this form to the help of all commands.

@@ -53,14 +53,9 @@ fn the_overview_has_every_command_once_and_fits_a_screen() {
 }
 
 #[test]
-fn only_the_long_flag_in_a_pipe_prints_the_full_form() {
-    for (line, has_terminal, is_full) in [
-        ("tenure", false, false),
-        ("tenure -h", false, false),
-        ("tenure --help", true, false),
-        ("tenure --help", false, true),
-    ] {
-        let form = Form::of(words(line).into_iter().map(Into::into), has_terminal);
+fn only_the_long_flag_prints_the_full_form() {
+    for (line, is_full) in [("tenure", false), ("tenure -h", false), ("tenure --help", true)] {
+        let form = Form::of(words(line).into_iter().map(Into::into));
         let printed = form.apply(Cli::command()).try_get_matches_from(words(line)).unwrap_err();
         assert_eq!(printed.to_string(), help("", is_full), "{line}");
     }

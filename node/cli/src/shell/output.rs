@@ -384,8 +384,7 @@ pub(crate) fn json_in_a_line(text: &str) -> String {
 }
 
 /// Returns true if stdout is a terminal.
-#[must_use]
-pub fn has_terminal() -> bool {
+fn has_terminal() -> bool {
     std::io::stdout().is_terminal()
 }
 
