@@ -230,6 +230,21 @@ fn the_rust_examples_of_the_docs_are_compiled() {
     assert_eq!(pages, NONE, "add the page to `mod guides` in node/src/lib.rs");
 }
 
+/// Without `--locked`, Cargo ignores `Cargo.lock` and installs with versions of dependencies that no test has seen.
+#[test]
+fn docs_and_messages_install_with_the_lock_file() {
+    let mut unlocked = Vec::new();
+    for file in pages().into_iter().chain(sources(&FOLDERS)).filter(|file| name_of(file) != "tidy.rs") {
+        for (number, line) in (1..).zip(read(&file).lines()) {
+            let mut arguments = line.split("cargo install").skip(1).filter_map(|rest| rest.split(['`', '#']).next());
+            if arguments.any(|arguments| !arguments.contains("--locked")) {
+                unlocked.push(format!("{file}:{number}: {}", line.trim()));
+            }
+        }
+    }
+    assert_eq!(unlocked, NONE, "write `cargo install --locked`");
+}
+
 /// Comments that begin with a question word hide their subject, and riddles about "somebody" hide the actor.
 #[test]
 fn comments_name_their_subject() {
