@@ -38,25 +38,27 @@ pub(crate) fn complete(command: Command) -> Command {
 pub(crate) enum Form {
     /// The commands fit one screen, and each command only refers to the global options.
     Concise,
+    /// The commands fit one screen, and each command lists the global options.
+    WithOptions,
     /// Each command has a line, and lists the global options.
     Full,
 }
 
 impl Form {
-    /// Returns the form for these arguments. Only `--help` is full, so that a search in it finds every option.
+    /// Returns the form for these arguments. A search in the output of `--help` finds every option.
     pub(crate) fn of(words: impl Iterator<Item = OsString>) -> Self {
         let is_long = words.take_while(|word| word != "--").any(|word| word == "--help");
-        if is_long { Self::Full } else { Self::Concise }
+        if is_long { Self::WithOptions } else { Self::Concise }
     }
 
     /// Gives this form to the help of all commands.
     pub(crate) fn apply(self, tenure: Command) -> Command {
-        let (overview, options) = match self {
-            Self::Concise => (overview::concise(tenure.get_styles()), REFERENCE.to_owned()),
-            Self::Full => {
-                let options = global_options(&tenure);
-                (format!("{}\n\n{options}\n{OWN_OPTIONS}", overview::full(tenure.get_styles())), options)
-            }
+        let commands = if self == Self::Full { overview::full } else { overview::concise }(tenure.get_styles());
+        let (overview, options) = if self == Self::Concise {
+            (commands, REFERENCE.to_owned())
+        } else {
+            let options = global_options(&tenure);
+            (format!("{commands}\n\n{options}\n{OWN_OPTIONS}"), options)
         };
         // The examples come last, where they stay on the screen.
         let template = [TEMPLATE_HEAD, &options, "{after-help}"].concat();
