@@ -1,0 +1,13 @@
+name: Tools
+description: Installs Rust, Python and micromamba. The scripts install everything else.
+runs:
+  using: composite
+  steps:
+    - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
+      shell: bash
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.11"
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none

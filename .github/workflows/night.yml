@@ -1,0 +1,29 @@
+name: Night
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  linux:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/tools
+      # Root installs packages and makes network namespaces.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run all
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/tools
+      - run: cargo build --locked && packaging/test-binary target/debug/tenure
+      # The excluded crates have tests that need Linux.
+      - run: cargo test --locked --no-fail-fast --workspace --exclude tenure --exclude tenure-actors --exclude tenure-sdk
