@@ -150,9 +150,9 @@ impl World {
     /// (R9a).
     pub fn one_slow_disk_delays_no_write(&self) -> Verdict {
         let Some(disks) = self.options.slow_disks.filter(|_| self.options.has_only_slow_disks) else { return Ok(()) };
-        // Messages may overtake each other here. An append that was refused for that reason may wait for a heartbeat.
-        let bound = (disks.sync.0 / 2).max(100 * MS);
-        if disks.hosts.count_ones() > 1 || disks.sync.0 < 100 * MS || self.history.slowest <= bound {
+        // A write needs six messages of at most 5 ms and a fast sync. The slow sync takes at least twice the bound.
+        let bound = disks.sync.0 / 2;
+        if disks.hosts.count_ones() > 1 || bound < 50 * MS || self.history.slowest <= bound {
             return Ok(());
         }
         Err(format!("R9a a write took {} ms because of one slow disk", self.history.slowest / MS))

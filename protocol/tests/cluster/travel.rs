@@ -44,6 +44,11 @@ impl World {
         if self.net.side(from, to).cut.is_some() || (!self.is_calm && self.dice.happens(self.options.loss)) {
             return;
         }
+        // An append that overtakes another one is refused, and costs as much time as a lost one. That would be a second
+        // fault, and real links keep the order.
+        if self.options.has_only_slow_disks && matches!(body, Body::Consensus(_)) {
+            return self.transmit_in_order(from, to, body);
+        }
         // Links never repeat a request. Otherwise no answer could be certain about the effect of the other copy (D9).
         let may_repeat = !self.is_calm && !matches!(body, Body::Request(_));
         if may_repeat && self.options.twice > 0 && self.dice.happens(self.options.twice) {
