@@ -74,7 +74,10 @@ impl PendingHandshakes {
 /// Exchanges hellos. If both sides want a link, it gets a task of its own.
 async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr) {
     let why = match timeout(hello::DEADLINE, exchange(&shared, stream, from)).await {
-        Ok(Ok(Some((stream, ours, theirs)))) => return shared.begin(stream, from, &ours, theirs, false),
+        Ok(Ok(Some((stream, ours, theirs)))) => {
+            let _admission = shared.admission.lock().await;
+            return shared.begin(stream, from, &ours, theirs, false);
+        }
         Ok(Ok(None)) => return,
         Ok(Err(error)) => match hello::refusal(&error) {
             Some(why) => why.to_string(),

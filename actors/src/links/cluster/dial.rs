@@ -14,6 +14,8 @@
 //!   starting is found soon after it listens.
 //! * While there is no answer, a new connection is tried every quarter of a second. The kernel repeats the first packet
 //!   of a connection only after 1, 3 and 7 seconds, which is too slow after a network failure.
+//! * No other link is admitted between the decision for a link and its admission. So if both nodes dial at once, the
+//!   link that gives way was never up.
 //! * Each refusal is reported once per address and reason.
 
 use std::net::SocketAddr;
@@ -161,14 +163,16 @@ async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> Outcome {
         shared.refused(addr, why);
         return if is_foreign { Outcome::Foreign } else { Outcome::Failed };
     }
-    let node = theirs.node;
-    if shared.table.link(node).is_some_and(|link| link.peer.incarnation >= theirs.incarnation) {
-        let _ = hello::write(&mut stream, &Decision::Leave).await;
-        return Outcome::Settled(node);
-    }
     if let Some(why) = shared.refuse_copy(&theirs, addr).await {
         shared.refused(addr, why);
         return Outcome::Failed;
+    }
+    let node = theirs.node;
+    // The decision is a few bytes on an idle stream, so no peer can make its write wait under this lock.
+    let _admission = shared.admission.lock().await;
+    if shared.table.link(node).is_some_and(|link| link.peer.incarnation >= theirs.incarnation) {
+        let _ = hello::write(&mut stream, &Decision::Leave).await;
+        return Outcome::Settled(node);
     }
     if hello::write(&mut stream, &Decision::Link).await.is_err() {
         return Outcome::Failed;

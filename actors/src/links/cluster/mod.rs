@@ -123,6 +123,8 @@ struct Shared {
     /// The callers that were logged because they got no link, with the reason.
     turned_away: Mutex<Warnings>,
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
+    /// Held while a link is admitted. A dialler takes it before it looks for an existing link.
+    admission: tokio::sync::Mutex<()>,
     suspects: Mutex<evidence::Suspects>,
     /// Counts the changes that may give the diallers something to do.
     changes: watch::Sender<u64>,
@@ -190,6 +192,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         output: output::Exchange::default(),
         turned_away: Mutex::default(),
         targets: Mutex::default(),
+        admission: tokio::sync::Mutex::new(()),
         suspects: Mutex::default(),
         changes: watch::channel(0).0,
         stop: CancellationToken::new(),

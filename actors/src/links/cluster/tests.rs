@@ -272,6 +272,22 @@ async fn both_dialling_at_once_makes_one_link() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_link_comes_up_while_a_dialler_decides() {
+    let (a, mut inbox_a) = start(identity(1)).await;
+    let (b, mut inbox_b) = start(identity(2)).await;
+    let decision = b.shared.admission.lock().await;
+    a.set_targets(vec![target(&b)]);
+    b.set_targets(vec![target(&a)]);
+    assert_eq!(next(&mut inbox_a).await, LinkEvent::Identified { addr: b.address(), node: NodeId(2) });
+    // Two other nodes make a whole link meanwhile, so there was time for this one.
+    let _others = two().await;
+    assert!(b.shared.table.links().is_empty());
+    drop(decision);
+    assert_eq!([up(&mut inbox_a).await], a.peers()[..]);
+    assert_eq!([up(&mut inbox_b).await], b.peers()[..]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn five_nodes_that_all_dial_all_get_one_link_per_pair_and_no_flap() {
     let mut nodes = Vec::new();
     for node in 1..=5 {
