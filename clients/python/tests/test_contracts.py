@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import subprocess
 import threading
 from concurrent.futures import CancelledError, wait
 from unittest import mock
@@ -12,6 +11,13 @@ from unittest import mock
 from real_cluster import RealCluster
 
 import tenure
+
+# A shell starts its background jobs with SIGINT ignored, and Python then installs no handler.
+CALLER = """import signal, tenure
+signal.signal(signal.SIGINT, signal.default_int_handler)
+with tenure.Executor() as ex:
+    future = ex.submit("nobody runs this")
+    """
 
 
 class Futures(RealCluster):
@@ -49,17 +55,20 @@ class Futures(RealCluster):
         assert type(caught.exception).__name__ == "TimeoutError"
 
     def test_ctrl_c_cancels_what_waits(self) -> None:
-        program = "with __import__('tenure').Executor() as ex:\n  future = ex.submit('nobody runs this')\n"
-        for rest in ("  future.result()", ""):
-            caller = self.python("-c", program + rest)
-            self.until(lambda: self.client.status()["tasks"]["pending"] == 1)
-            caller.send_signal(signal.SIGINT)
-            try:
-                caller.wait(20)
-            except subprocess.TimeoutExpired:  # CPython misses a signal that comes just before it waits for a lock.
-                caller.send_signal(signal.SIGINT)
-            assert caller.wait(60) != 0
-            self.until(lambda: self.client.status()["tasks"]["pending"] == 0)
+        for rest in ("future.result()", ""):
+            self.interrupt(CALLER + rest)
+
+    def test_a_ctrl_c_that_interrupts_no_system_call_is_not_lost(self) -> None:
+        # Another thread takes the signal. That has the same effect as a signal just before the main thread blocks.
+        for rest in ("future.result()", "future.exception()", ""):
+            self.interrupt(f"{CALLER}signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT]); {rest}")
+
+    def interrupt(self, program: str) -> None:
+        caller = self.python("-c", program)
+        self.until(lambda: self.client.status()["tasks"]["pending"] == 1)
+        caller.send_signal(signal.SIGINT)
+        assert caller.wait(60) != 0
+        self.until(lambda: self.client.status()["tasks"]["pending"] == 0)
 
     def test_a_result_does_not_wait_for_the_requests_of_other_futures(self) -> None:
         self.worker()

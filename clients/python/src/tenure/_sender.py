@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import atexit
 import logging
+import math
 import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures._base import CANCELLED, PENDING, RUNNING
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -48,6 +49,16 @@ class TaskFuture(OwnFuture[T]):
             with self._condition:
                 self._state = RUNNING if self._state == PENDING else self._state
         return super().running()
+
+    def result(self, timeout: float | None = None) -> T:
+        with self._condition:
+            _wait_for(self._condition, self.done, timeout)
+        return super().result(0)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        with self._condition:
+            _wait_for(self._condition, self.done, timeout)
+        return super().exception(0)
 
     def set_result(self, result: T) -> None:
         if self._id is not None:
@@ -182,7 +193,7 @@ class Sender:
     def join(self) -> None:
         """Wait until all futures have ended, after :meth:`close`."""
         with self._changed:
-            self._changed.wait_for(lambda: not self._open)
+            _wait_for(self._changed, lambda: not self._open, None)
 
     def _withdraw(self, futures: Sequence[TaskFuture[Any]]) -> None:
         for first in range(0, len(futures), GROUP_MAX):
@@ -312,6 +323,16 @@ class Sender:
         self._withdraw(unwanted)
 
 
+def _wait_for(changed: threading.Condition, is_met: Callable[[], bool], timeout: float | None) -> None:
+    """Wait like ``changed.wait_for``, but never miss Ctrl-C.
+
+    If a signal arrives just before CPython blocks on a lock, its handler runs only after that wait.
+    """
+    end = math.inf if timeout is None else time.monotonic() + timeout
+    while not is_met() and (left := end - time.monotonic()) > 0:
+        changed.wait(min(left, SIGNAL_DELAY_MAX))
+
+
 def _is_full(error: Exception) -> bool:
     code = error.code if isinstance(error, TenureError) else None
     # A draining kind has the same code. The text is a part of the replicated state, so all releases have it.
@@ -343,6 +364,9 @@ REFUSED_MAX = 100_000
 
 #: The longest pause between two submissions to a full cluster, in seconds. A shorter wait gets no warning.
 PAUSE_MAX = 1.0
+
+#: Seconds after which a wait for futures lets the handlers of pending signals run.
+SIGNAL_DELAY_MAX = 0.25
 
 #: Seconds between two warnings about a full cluster.
 WARNINGS_EVERY = 60.0
