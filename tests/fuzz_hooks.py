@@ -14,8 +14,7 @@ from typing import Any
 import schemathesis
 
 NODE = "http://127.0.0.1:7480/v1"
-# A claim gets 504 if its entry is not stored within `wait_ms`.
-WAITS = {"wait": "10ms", "wait_ms": 500}
+WAITS = {"wait": "10ms", "wait_ms": 10}
 KIND = "fuzz"
 ACTOR = "demo.counter"
 TASK = {"kind": KIND, "queue": True}
@@ -28,6 +27,7 @@ MODES: dict[str, dict[str, int]] = {
     "semaphores": {"limit": 2},
     "barriers": {"parties": 1},
 }
+CLAIMS = {"/v1/elections/{name}/campaign", *(f"/v1/{family}/{{name}}" for family in MODES)}
 NARROW = {"retries", "max", "count", "limit", "parties", "at_once", "starts", "version", "access_version"}
 SIGNED = {"priority": 2**31 - 1, "by": 2**63 - 1}
 # The slots of all workers have a limit, beyond which 507 is the correct answer.
@@ -48,6 +48,19 @@ def before_call(_context: Any, case: Any, _arguments: Any = None) -> None:
     if turn > 0:
         use_real_ids(case)
     shorten(case)
+
+
+@schemathesis.check
+def no_unexpected_server_error(_context: Any, response: Any, case: Any) -> None:
+    if response.status_code >= 500 and not is_late_claim(response, case):
+        raise AssertionError(f"server error {response.status_code}")
+
+
+def is_late_claim(response: Any, case: Any) -> bool:
+    """Returns true if a claim was not stored within its `wait_ms`. The correct answer is then `no-quorum`."""
+    is_claim = case.method.upper() == "POST" and case.path in CLAIMS
+    waits = isinstance(case.body, dict) and "wait_ms" in case.body and not case.body.get("stay")
+    return is_claim and waits and response.status_code in (503, 504) and response.json()["code"] == "no-quorum"
 
 
 def use_real_ids(case: Any) -> None:
