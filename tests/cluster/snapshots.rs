@@ -19,9 +19,10 @@ fn log_and_file_stay_bounded_under_endless_writes() {
     let writer = Writer::start(&cluster);
     let mut late = early;
     for first in (100..500).step_by(STAGE) {
-        // A busy machine delays snapshots, and the log grows meanwhile. That must not count as space that is not reused.
-        let applied = cluster.answer(0).applied;
         late = fill(&cluster, first..first + STAGE);
+        // A follower that falls behind fetches a snapshot. The leader then keeps up to 64 MiB of log for it
+        // (`Compaction::while_served`). This wait limits the log to one stage.
+        let applied = (0..3).map(|index| cluster.answer(index).applied).max().expect("there are three nodes");
         until_compacted(&cluster, &[0, 1, 2], applied);
     }
     writer.finish(&cluster);
@@ -44,6 +45,19 @@ fn log_and_file_stay_bounded_under_endless_writes() {
         assert_eq!(cluster.get(&format!("fill-{index}")).map(|value| value.len()), Some(value_bytes()));
     }
     until_equal(&cluster);
+}
+
+#[test]
+fn the_file_stays_bounded_without_pauses_if_no_follower_fetches_a_snapshot() {
+    let cluster = TestCluster::heavy(|settings| {
+        settings.nodes = 1;
+        settings.flags = vec![format!("--snapshot-every={EVERY}")];
+    });
+    let early = fill(&cluster, 0..100);
+    let before = file_bytes(&cluster, 0);
+    let written = fill(&cluster, 100..500) - early;
+    let grown = file_bytes(&cluster, 0).saturating_sub(before);
+    assert!(grown < written / 2, "it grew by {grown} bytes while {written} were written");
 }
 
 #[test]
@@ -229,7 +243,8 @@ const EVERY: u64 = 20;
 /// while.
 const SHORT: u64 = 15 * EVERY;
 
-/// Number of rounds of writes that make at least two snapshots due.
+/// Number of rounds between two waits for a compaction: an eighth of the measured writes. The file may need four times
+/// their size, because redb rounds both an entry and the file up to a power of two.
 const STAGE: usize = 50;
 
 /// Number of keys that are written at a time.
