@@ -2,6 +2,9 @@
 # Runs the steps of `.ci/run`. A step is a function `step_NAME`. It ends at its first failing command, and has an empty
 # folder in `$scratch`. The other steps go on after a failure, and the summary at the end names all that failed.
 
+# The command that repeats this run, with its seed.
+invocation=.ci/run
+
 # Runs the named steps, or the function `everything`. Fails if a step has failed.
 run() {
     local name
@@ -12,6 +15,7 @@ run() {
     trap clean_up EXIT
     trap 'exit 130' INT TERM HUP
     touch "$work/started" "$work/unprinted"
+    echo "== $invocation" "$@"
     if (($#)); then in_turn "$@"; else everything; fi
     wait
     print_finished
@@ -21,7 +25,7 @@ run() {
 usage() {
     local status=0
     [[ $1 = -h || $1 = --help ]] || { echo "there is no step \`$1\`" >&2; status=2; }
-    echo "usage: .ci/run [STEP...]"
+    echo "usage: .ci/run [all] [STEP...]"
     echo "steps: $(compgen -A function step_ | sed 's/^step_//' | xargs)"
     exit $status
 }
@@ -49,6 +53,15 @@ beside() {
     [[ $1 != --idle ]] || { niceness=19; shift; }
     printf '%s\n' "$@" | tee --append "$work/started" >>"$work/unprinted"
     start_job execute_all $niceness "$@"
+}
+
+# Waits until these steps of the background have ended, or no job is left that could end them.
+await() {
+    local name
+    for name in "$@"; do
+        until [[ -f $work/$name.result || -z $(jobs -pr) ]]; do sleep 0.5; done
+        print_finished
+    done
 }
 
 # Starts a command in a process group of its own, so that `clean_up` can end it with all of its children.
@@ -111,7 +124,7 @@ print_finished() {
 
 summarize() {
     local name failed=()
-    printf '\n== summary after %d s\n' $SECONDS
+    printf '\n== summary of %s after %d s\n' "$invocation" $SECONDS
     while read -r name; do
         outcome "$name"
         has_passed "$name" || failed+=("$name")
@@ -121,7 +134,7 @@ summarize() {
     for name in "${failed[@]}"; do
         recall "$name"
     done
-    echo "to repeat what failed: .ci/run ${failed[*]}"
+    echo "to repeat what failed: $invocation ${failed[*]}"
     return 1
 }
 

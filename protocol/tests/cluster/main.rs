@@ -2,7 +2,7 @@
 //! clocks. All invariants are checked after every step.
 //!
 //! `TENURE_SEEDS=500 cargo test -p tenure-protocol --test cluster swarm -- --nocapture` runs that many seeds. The
-//! default is a quick part of what `.ci/run` asks for.
+//! default is a quick part of what `.ci/run all` asks for.
 //! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster replay -- --nocapture` prints the events of one seed.
 //! With `TENURE_TRACE=1` the output includes every heartbeat.
 //! `TENURE_ZOOKEEPER=1` replays a seed with ZooKeeper's clients, `TENURE_ACTORS=1` one with shards and actors, and

@@ -595,7 +595,7 @@ pub fn words(panic: Box<dyn Any + Send>) -> String {
     }
 }
 
-/// Returns the seeds in `TENURE_SEEDS`, or `default`. The defaults are a quick part of what `.ci/run` asks for.
+/// Returns the seeds in `TENURE_SEEDS`, or `default`. The defaults are a quick part of what `.ci/run all` asks for.
 pub fn seeds(default: Range<u64>) -> Range<u64> {
     let Ok(asked) = std::env::var("TENURE_SEEDS") else { return default };
     let number = |word: &str| word.trim().parse::<u64>().expect("TENURE_SEEDS is a number or a range like 0..100");

@@ -26,12 +26,13 @@ fn run(seed: u64) -> World {
 
 #[test]
 fn everything_asked_for_is_done_once_whatever_breaks() {
-    if let Some(seed) = env::var("TENURE_SEED").ok().and_then(|seed| seed.parse().ok()) {
+    let number = |name| env::var(name).ok()?.parse::<u64>().ok();
+    if let Some(seed) = number("TENURE_SEED") {
         println!("{}", run(seed).summary());
         return;
     }
-    let seeds = env::var("TENURE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(20);
-    for seed in 1..=seeds {
+    let first = number("TENURE_FIRST_SEED").unwrap_or(1);
+    for seed in first..first + number("TENURE_SEEDS").unwrap_or(20) {
         if let Err(cause) = panic::catch_unwind(|| run(seed)) {
             println!(
                 "seed {seed} fails: TENURE_SEED={seed} cargo test -p tenure-protocol --test machines -- --nocapture"
