@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::{self, Method, header};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::connect::capture_connection;
 
@@ -72,19 +73,28 @@ impl Unreached {
 impl Cluster {
     /// Asks one node. A client with several secrets proves one after the other, because the node may have only one of
     /// them while the secret is replaced.
-    pub(super) async fn ask(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
-        let Some(keyring) = self.credentials.keyring() else { return self.reach(node, request, left).await };
-        let (begin, mut tried) = (Instant::now(), 0);
-        loop {
-            let keys = keyring.keys();
-            let answer = self.reach(node, request, left.saturating_sub(begin.elapsed())).await;
-            tried += 1;
-            let is_refused = matches!(&answer, Err(Failure::Final(why)) if why.code == Code::Unauthorized);
-            if !is_refused || tried >= keys.ids().len() {
-                return answer;
+    ///
+    /// The future is boxed, because each crate that awaits an `async fn` compiles it again, with the whole HTTP client.
+    pub(super) fn ask<'a>(
+        &'a self,
+        node: &'a str,
+        request: &'a Request,
+        left: Duration,
+    ) -> BoxFuture<'a, Result<Reply, Failure>> {
+        Box::pin(async move {
+            let Some(keyring) = self.credentials.keyring() else { return self.reach(node, request, left).await };
+            let (begin, mut tried) = (Instant::now(), 0);
+            loop {
+                let keys = keyring.keys();
+                let answer = self.reach(node, request, left.saturating_sub(begin.elapsed())).await;
+                tried += 1;
+                let is_refused = matches!(&answer, Err(Failure::Final(why)) if why.code == Code::Unauthorized);
+                if !is_refused || tried >= keys.ids().len() {
+                    return answer;
+                }
+                keyring.try_next_secret(&keys);
             }
-            keyring.try_next_secret(&keys);
-        }
+        })
     }
 
     /// Asks one node at its address, or on the way that its signpost names.

@@ -6,6 +6,7 @@ use std::cell::OnceCell;
 use std::io;
 
 use actors::Fatal;
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -59,7 +60,13 @@ impl Drop for ServiceThread {
 }
 
 /// Runs a task on a service thread, and stops the node if the task panics. `name` is the subject of the reason.
-pub async fn vital(name: &'static str, task: impl Future<Output = ()>) {
+///
+/// All such tasks have one type, because tokio's code for a task is compiled for each type.
+pub fn vital(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
+    Box::pin(guarded(name, Box::pin(task)))
+}
+
+async fn guarded(name: &'static str, task: BoxFuture<'static, ()>) {
     FATAL.with(|own| own.get_or_init(Fatal::default).guard(name, task)).await;
 }
 

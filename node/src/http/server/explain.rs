@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use axum::http::{HeaderMap, HeaderName};
+use futures_util::future::BoxFuture;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
@@ -25,12 +26,21 @@ impl HttpState {
     pub(crate) async fn answer<T>(&self, call: impl IntoFuture<Output = Result<T, Error>>) -> Result<T, Diagnostic> {
         match call.await {
             Ok(answer) => Ok(answer),
-            Err(Error::NoQuorum { maybe_applied, waited, .. }) => {
-                Err(Box::pin(self.no_quorum(waited)).await.maybe_applied(maybe_applied))
-            }
-            Err(Error::Busy) => Err(self.node.client().busy()),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(self.explained(error).await),
         }
+    }
+
+    /// Explains an error. This part of [`Self::answer`] is compiled once, and not for each of its callers.
+    fn explained(&self, error: Error) -> BoxFuture<'_, Diagnostic> {
+        Box::pin(async move {
+            match error {
+                Error::NoQuorum { maybe_applied, waited, .. } => {
+                    self.no_quorum(waited).await.maybe_applied(maybe_applied)
+                }
+                Error::Busy => self.node.client().busy(),
+                error => error.into(),
+            }
+        })
     }
 
     /// Returns the reason why there is no working master, as far as this node knows it.
