@@ -62,7 +62,7 @@ pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>, limit: usize) -> 
 /// Returns the encoding of an enum's variant that contains one value, from the encoding of this value. `place` is the
 /// number of the variant, from 0.
 pub(crate) fn encode_variant(place: u8, value: &[u8]) -> Vec<u8> {
-    debug_assert!(place < 251, "greater numbers have more bytes");
+    assert!(place < 251, "greater numbers have more bytes");
     [&[FORMAT, place], &value[1..]].concat()
 }
 

@@ -42,7 +42,7 @@ impl Page {
 
     /// Adds a sample of the metric that was described last.
     pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
-        debug_assert!(fits_catalog(name, labels), "the catalog has other labels for {name}");
+        assert!(!cfg!(test) || fits_catalog(name, labels), "the catalog has other labels for {name}");
         self.text.push_str(name);
         for (place, (label, content)) in labels.iter().enumerate() {
             let _ = write!(self.text, "{}{label}=\"", if place == 0 { '{' } else { ',' });

@@ -45,7 +45,7 @@ impl Replica {
                 Err(later) => {
                     let blocked = BlockingQuery { waiter, query: Query::Events(later), until };
                     let has_room = self.blocking_queries.insert(Subject::Events, blocked);
-                    debug_assert!(has_room, "it was taken out above");
+                    assert!(has_room, "it was taken out above");
                 }
             }
         }
