@@ -287,8 +287,19 @@ async fn no_link_comes_up_while_a_dialler_decides() {
     assert_eq!([up(&mut inbox_b).await], b.peers()[..]);
 }
 
+/// Each session of ractor_cluster mirrors all gateways of its process, and each mirror is announced to all sessions. Beside
+/// the nodes of other tests, twenty handshakes at once would exceed their time limit. So they get a process of their own.
+#[test]
+fn five_nodes_that_all_dial_all_get_one_link_per_pair_and_no_flap() {
+    let mut alone = Command::new(std::env::current_exe().expect("a test knows its program"));
+    let ended = alone.args(["--exact", "links::cluster::tests::the_five_nodes", "--ignored"]).output().unwrap();
+    let said = String::from_utf8_lossy(&ended.stdout);
+    assert!(said.contains("ok. 1 passed"), "{said}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn five_nodes_that_all_dial_all_get_one_link_per_pair_and_no_flap() {
+#[ignore = "another test runs it in a process of its own"]
+async fn the_five_nodes() {
     let mut nodes = Vec::new();
     for node in 1..=5 {
         nodes.push(start(identity(node)).await);
@@ -308,7 +319,7 @@ async fn five_nodes_that_all_dial_all_get_one_link_per_pair_and_no_flap() {
         }
         assert_eq!((ups, identified, links.peers().len()), (4, 5, 4));
     }
-    assert!(nodes.iter_mut().all(|(_, inbox)| inbox.try_recv().is_none()));
+    assert_eq!(nodes.iter_mut().find_map(|(_, inbox)| inbox.try_recv()), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
