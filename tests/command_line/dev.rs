@@ -1,7 +1,9 @@
 //! Tests of `tenure dev`, a cluster that keeps running, and of the figures that `bench` prints.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
 use api::types::Status;
@@ -10,7 +12,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::command_line::{err, out};
-use crate::support::{Running, Turn, comes_true, command, is_long, sized, skipped, tenure};
+use crate::support::{Running, Turn, comes_true, command, has_context, is_long, sized, skipped, tenure};
 
 #[test]
 fn a_dev_cluster_is_found_without_flags_and_brings_killed_nodes_back() {
@@ -58,6 +60,25 @@ fn a_dev_cluster_of_one_node_works_too() {
     assert!(hint.contains("one voter") && hint.contains("--join 127.0.0.1:"), "{hint}");
     dev.signal(Signal::SIGTERM);
     assert_eq!(dev.code(), Some(143));
+}
+
+#[test]
+fn a_ctrl_c_that_comes_while_a_dev_cluster_lists_its_nodes_is_not_lost() {
+    let _turn = Turn::take();
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    // Its stdout is full, so it does not get past the list before the signal has come.
+    let (mut reader, mut stdout) = UnixStream::pair().expect("two sockets");
+    stdout.set_nonblocking(true).expect("it is a socket");
+    while stdout.write(b" ").is_ok() {}
+    stdout.set_nonblocking(false).expect("it is a socket");
+    let dev = command(&["dev", "-n", "1"], folder.path()).stdout(OwnedFd::from(stdout)).stderr(Stdio::null()).spawn();
+    let mut dev = Running(dev.expect("the binary is there"));
+    assert!(comes_true(|| has_context(folder.path())), "it does not become ready");
+
+    dev.signal(Signal::SIGINT);
+    assert!(tenure(&["status"], folder.path()).status.success(), "it is still blocked");
+    std::thread::spawn(move || std::io::copy(&mut reader, &mut std::io::sink()));
+    assert_eq!(dev.code(), Some(0));
 }
 
 #[test]

@@ -388,7 +388,12 @@ impl Running {
     }
 
     /// Waits for the end of the process. Returns the exit code, or `None` if a signal ended it.
+    #[track_caller]
     pub fn code(&mut self) -> Option<i32> {
+        drop(self.0.stdin.take());
+        // Some processes run a whole job, so they get several timeouts.
+        let has_ended = (0..5).any(|_| comes_true(|| self.0.try_wait().expect("it is our child").is_some()));
+        assert!(has_ended, "the process does not end");
         self.0.wait().expect("it ends").code()
     }
 }

@@ -19,7 +19,7 @@ use cli::shell::context::Context;
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
 use cli::shell::output::{Format, Output, Paint};
-use cli::shell::signals::interrupted;
+use cli::shell::signals::Interrupts;
 use serde_json::json;
 
 use crate::process_table::table;
@@ -76,17 +76,18 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if let Some(first) = args.http {
         check_http(first, args.n)?;
     }
+    let mut interrupts = Interrupts::listen();
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(START_TIMEOUT + NODE_TIMEOUT * u32::from(args.n));
     let started = tokio::select! {
         started = Processes::start(settings, timeout) => started,
-        exit = interrupted() => return Ok(exit),
+        exit = interrupts.next() => return Ok(exit),
     };
     let mut processes = started?;
     tokio::select! {
         // If a node has just died, the cluster works without the newest features until that node is back.
         _ = processes.upgraded(UPGRADE_TIMEOUT) => {}
-        exit = interrupted() => return Ok(exit),
+        exit = interrupts.next() => return Ok(exit),
     }
     let context = Context::new(&args.cluster, processes.https());
     if let Err(why) = context.save() {
@@ -100,13 +101,14 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     introduce(&mut processes, begin.elapsed(), output).await;
     let result = tokio::select! {
         result = watch(&mut processes, &context, args.no_restart, output) => result,
-        exit = interrupted() => Ok(exit),
+        exit = interrupts.next() => Ok(exit),
     };
     Context::remove_own();
+    interrupts.skip_repeats().await;
     output.note("stopping; Ctrl-C again to stop at once");
     tokio::select! {
         _ = processes.terminate(STOP_TIMEOUT) => {}
-        _ = interrupted() => {}
+        _ = interrupts.next() => {}
     }
     match result {
         // The user ends this verb with Ctrl-C, so an interrupt is a success.

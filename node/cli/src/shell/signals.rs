@@ -10,29 +10,58 @@ use tokio::sync::oneshot;
 
 use crate::shell::exit::Exit;
 
-/// Waits for a signal that asks this process to end, and returns the exit code for it.
-pub async fn interrupted() -> Exit {
-    let listen = |kind| signal(kind).ok();
-    let (mut int, mut term, mut hup) = (listen(SignalKind::interrupt()), listen(SignalKind::terminate()), hangup());
-    tokio::select! {
-        () = arrival(&mut int) => Exit::INTERRUPTED,
-        () = arrival(&mut term) => Exit::TERMINATED,
-        () = arrival(&mut hup) => Exit::HUNG_UP,
+/// The signals that ask this process to end.
+///
+/// Their handlers stay for the life of the process, so a signal is lost if it arrives while no listener exists. A
+/// command that waits for them in several places keeps one listener from its start to its end.
+pub struct Interrupts {
+    interrupt: Option<Signal>,
+    terminate: Option<Signal>,
+    hangup: Option<Signal>,
+}
+
+impl Interrupts {
+    /// Begins to listen.
+    pub fn listen() -> Self {
+        let (interrupt, terminate) = (signal(SignalKind::interrupt()).ok(), signal(SignalKind::terminate()).ok());
+        Self { interrupt, terminate, hangup: hangup() }
+    }
+
+    /// Waits for the next signal, and returns the exit code for it.
+    pub async fn next(&mut self) -> Exit {
+        tokio::select! {
+            () = arrival(&mut self.interrupt) => Exit::INTERRUPTED,
+            () = arrival(&mut self.terminate) => Exit::TERMINATED,
+            () = arrival(&mut self.hangup) => Exit::HUNG_UP,
+        }
+    }
+
+    /// Ignores the signals of the next moment, because `timeout` and a closed terminal send theirs twice.
+    pub async fn skip_repeats(&mut self) {
+        tokio::time::sleep(REPEAT).await;
+        *self = Self::listen();
+    }
+
+    /// Waits for Ctrl-C in a process that is ending already.
+    pub(crate) async fn insisted(&mut self) {
+        arrival(&mut self.interrupt).await;
     }
 }
 
-/// Waits for Ctrl-C in a process that is ending already. Other signals come twice from `timeout`, and from a closed terminal.
-pub(crate) async fn insisted() {
-    while interrupted().await != Exit::INTERRUPTED {}
+/// Waits for a signal that asks this process to end, and returns the exit code for it. This is for commands that wait
+/// for it in one place; others need [`Interrupts`].
+pub async fn interrupted() -> Exit {
+    Interrupts::listen().next().await
 }
 
 /// Ends this process soon after a Ctrl-C that follows another signal, even if a write to stdout blocks. Uses a thread.
 pub(crate) fn exit_if_insisted() {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
+    let mut interrupts = Interrupts::listen();
     std::thread::spawn(move || {
         runtime.block_on(async {
-            interrupted().await;
-            insisted().await;
+            interrupts.next().await;
+            interrupts.insisted().await;
         });
         std::thread::sleep(ORDERLY_END);
         std::process::exit(Exit::INTERRUPTED.0.into());
@@ -96,6 +125,9 @@ pub async fn arrival(signal: &mut Option<Signal>) {
         None => std::future::pending().await,
     }
 }
+
+/// Time within which a second signal is taken for a copy of the first.
+const REPEAT: Duration = Duration::from_millis(50);
 
 /// Time in which a process that is not blocked can end by itself after the user has insisted.
 const ORDERLY_END: Duration = Duration::from_secs(1);

@@ -40,7 +40,7 @@ use api::parse;
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
 use cli::shell::output::{Format, Output, Paint};
-use cli::shell::signals::interrupted;
+use cli::shell::signals::{Interrupts, interrupted};
 use figure::Figure;
 use rig::Rig;
 use serde_json::{Value, json};
@@ -132,11 +132,12 @@ async fn on_networks(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         .hint("run `tenure bench failover --netns`"));
     }
     let output = frame.output.clone();
+    let mut interrupts = Interrupts::listen();
     let measure = move || match args.name {
-        Name::Secure => {
-            netns::inside(3, async |network| secure::measure(args.rounds, args.length, Some(network), &output).await)
-        }
-        _ => netns::measure(args.rounds, &output),
+        Name::Secure => netns::inside(3, &mut interrupts, async |network| {
+            secure::measure(args.rounds, args.length, Some(network), &output).await
+        }),
+        _ => netns::measure(args.rounds, &mut interrupts, &output),
     };
     let measured = tokio::task::spawn_blocking(measure).await;
     match measured.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?? {

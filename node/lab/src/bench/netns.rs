@@ -26,7 +26,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::types::Role;
 use cli::shell::exit::Exit;
 use cli::shell::output::{Output, ms};
-use cli::shell::signals::interrupted;
+use cli::shell::signals::Interrupts;
 use sdk::client::Client;
 use tokio::task::JoinHandle;
 
@@ -36,11 +36,15 @@ use crate::processes::Network;
 
 /// Measures all figures, with every fault `rounds` times. If the process was interrupted, returns its exit code
 /// instead.
-pub(super) fn measure(rounds: u32, output: &Output) -> Result<Result<Vec<Figure>, Exit>, Diagnostic> {
+pub(super) fn measure(
+    rounds: u32,
+    interrupts: &mut Interrupts,
+    output: &Output,
+) -> Result<Result<Vec<Figure>, Exit>, Diagnostic> {
     let mut figures = Vec::new();
     let parts: [(u8, Part); 2] = [(3, Part::Three), (5, Part::Five)];
     for (nodes, part) in parts {
-        match inside(nodes, async |network| part.measure(network, rounds, output).await)? {
+        match inside(nodes, interrupts, async |network| part.measure(network, rounds, output).await)? {
             Ok(more) => figures.extend(more),
             Err(exit) => return Ok(Err(exit)),
         }
@@ -51,6 +55,7 @@ pub(super) fn measure(rounds: u32, output: &Output) -> Result<Result<Vec<Figure>
 /// Measures inside of a new network for so many nodes. If the process was interrupted, returns its exit code instead.
 pub(super) fn inside(
     nodes: u8,
+    interrupts: &mut Interrupts,
     measure: impl AsyncFnOnce(&Arc<Network>) -> Result<Vec<Figure>, Diagnostic> + Send,
 ) -> Result<Result<Vec<Figure>, Exit>, Diagnostic> {
     let network = Arc::new(Network::new(nodes)?);
@@ -61,7 +66,7 @@ pub(super) fn inside(
         runtime.block_on(async {
             tokio::select! {
                 figures = measure(&network) => figures.map(Ok),
-                exit = interrupted() => Ok(Err(exit)),
+                exit = interrupts.next() => Ok(Err(exit)),
             }
         })
     })?

@@ -32,7 +32,7 @@ use cli::shell::context::Context;
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame as CliFrame;
 use cli::shell::output::{Output, Paint};
-use cli::shell::signals::interrupted;
+use cli::shell::signals::Interrupts;
 use faults::{Failover, Fault, Faults, Late};
 use job::{Job, Open};
 use render::{FRAMES, picture};
@@ -90,9 +90,12 @@ struct Verdict {
 /// If the cluster does not start, or breaks so that the job cannot go on.
 pub async fn run(args: Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
     // A signal drops the work that is in progress, and the processes with it.
+    let mut interrupts = Interrupts::listen();
     tokio::select! {
+        // With `--keep`, a finished demo waits for the signal, too, and exits with its verdict.
+        biased;
         result = demo(&args, frame) => result,
-        exit = interrupted() => {
+        exit = interrupts.next() => {
             Context::remove_own();
             Ok(exit)
         }
@@ -136,8 +139,9 @@ async fn demo(args: &Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
     }
     let passed = result.inspect_err(|_| Context::remove_own())?;
     if args.keep {
+        let mut interrupts = Interrupts::listen();
         output.note(format!("the cluster stays up until Ctrl-C; logs and data in {}", processes.folder().display()));
-        interrupted().await;
+        interrupts.next().await;
     }
     Context::remove_own();
     if is_shown && passed && !args.keep {

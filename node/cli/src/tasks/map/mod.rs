@@ -65,7 +65,7 @@ use work::{Open, Submitter};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
-use crate::shell::signals::{exit_if_insisted, insisted, interrupted, unread};
+use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
 use crate::tasks::attached::Presence;
 use crate::tasks::options::{TaskOptions, folder};
 
@@ -162,10 +162,11 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
         let mut collector = Collector { waiter: &waiter, recorded, waits, counts: &mut counts, output };
         let both = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
+        let mut interrupts = Interrupts::listen();
         exit_if_insisted();
         let ended = tokio::select! {
             result = both => End::Itself(result),
-            exit = interrupted() => End::Interrupted(exit),
+            exit = interrupts.next() => End::Interrupted(exit),
             exit = unread() => End::Interrupted(exit),
             () = expiry(frame.timeout) => End::Expired,
             () = progress::follow(watched, &submitter.open, &progress, &frame.output) => unreachable!("it never ends"),
@@ -180,7 +181,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         };
         tokio::select! {
             biased;
-            () = insisted() => {}
+            () = interrupts.insisted() => {}
             () = wind_up => {}
         }
         ended

@@ -29,7 +29,7 @@ use super::running::{Added, Running};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::retry::PAUSE;
-use crate::shell::signals::interrupted;
+use crate::shell::signals::Interrupts;
 
 /// `tenure worker exec KIND -- CMD`
 #[derive(Debug, clap::Args)]
@@ -70,11 +70,12 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
         can_move: true,
         resume: None,
     };
+    let mut interrupts = Interrupts::listen();
     let mut is_known = false;
     loop {
         let link = tokio::select! {
             link = Link::open(&cluster, &new, &frame.output) => link,
-            _ = interrupted() => return Ok(Exit::OK),
+            _ = interrupts.next() => return Ok(Exit::OK),
         };
         match link {
             Ok(link) => {
@@ -82,7 +83,7 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
                 frame.output.note(format!("runs tasks of kind `{}` for the node at {}", new.kinds[0], link.node()));
                 let (link, program, running) = (Arc::new(link), program.clone(), Running::default());
                 let mut worker = Worker { link, program, running, attempts: JoinSet::new(), answers: 0 };
-                if let Some(exit) = worker.serve(slots as usize).await {
+                if let Some(exit) = worker.serve(slots as usize, &mut interrupts).await {
                     return Ok(exit);
                 }
             }
@@ -106,10 +107,9 @@ struct Worker {
 impl Worker {
     /// Runs attempts until a signal ends this process, and returns its exit code. Returns `None` if the process should
     /// register anew.
-    async fn serve(&mut self, slots: usize) -> Option<Exit> {
+    async fn serve(&mut self, slots: usize, interrupts: &mut Interrupts) -> Option<Exit> {
         let (link, running) = (self.link.clone(), self.running.clone());
         let mut lease = pin!(link.keep(&running).fuse());
-        let mut signal = pin!(interrupted());
         // A poll is never given up for another event, because its answer may be in flight with attempts.
         let mut polling = pin!(Fuse::terminated());
         let (mut is_ending, mut is_leaving) = (false, false);
@@ -123,8 +123,7 @@ impl Worker {
                 polling.set(poll(&link, &running, (slots, self.answers), std::mem::take(&mut pause)).fuse());
             }
             tokio::select! {
-                exit = &mut signal => {
-                    signal.set(interrupted());
+                exit = interrupts.next() => {
                     if is_ending {
                         running.stop_all();
                         while self.attempts.join_next().await.is_some() {}
@@ -132,6 +131,7 @@ impl Worker {
                         return Some(exit);
                     }
                     is_ending = true;
+                    interrupts.skip_repeats().await;
                     link.output.note("ends when its running tasks have ended; a second signal stops them");
                     link.drain().await;
                 }
