@@ -9,14 +9,15 @@ use crate::error::Error;
 
 /// Returns the details of up to 1,000 tasks. An older cluster has none.
 pub async fn read(client: &Client, tasks: Vec<TaskId>) -> Result<Vec<TaskDetails>, Error> {
-    let near = client.clone().stale();
-    if tasks.is_empty() || !near.speaks(Version::V8).await? {
+    if tasks.is_empty() || !client.clone().stale().speaks(Version::V8).await? {
         return Ok(Vec::new());
     }
-    // A task that is done never changes, so a result seldom waits for a round trip to the master.
-    let found: Vec<TaskDetails> = near.read(Query::Details(tasks.clone())).await?.try_into()?;
-    if found.iter().filter(|details| details.stage == TaskStage::Done).count() == tasks.len() {
-        return Ok(found);
-    }
     Ok(client.read(Query::Details(tasks)).await?.try_into()?)
+}
+
+/// Does the same as [`read`] for tasks that are done. They never change, so this seldom needs a round trip to the master.
+pub async fn read_done(client: &Client, tasks: Vec<TaskId>) -> Result<Vec<TaskDetails>, Error> {
+    let near = read(&client.clone().stale(), tasks.clone()).await?;
+    let is_whole = near.iter().filter(|details| details.stage == TaskStage::Done).count() == tasks.len();
+    if is_whole { Ok(near) } else { read(client, tasks).await }
 }

@@ -419,7 +419,7 @@ impl<T> Handle<T> {
     ///
     /// See [`Error`].
     pub async fn warning(&self) -> Result<Option<String>, Error> {
-        Ok(details::read(&self.client, vec![self.task]).await?.pop().and_then(|details| details.warning))
+        Ok(details::read_done(&self.client, vec![self.task]).await?.pop().and_then(|details| details.warning))
     }
 
     /// Cancels the task if it has not ended.
