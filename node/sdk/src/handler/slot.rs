@@ -21,7 +21,7 @@ struct Lender {
 type Waits = BTreeMap<Option<TaskId>, usize>;
 
 /// A wait in progress.
-struct Wait {
+pub(crate) struct Wait {
     lender: Arc<Lender>,
     task: Option<TaskId>,
 }
@@ -46,20 +46,29 @@ impl Slot {
         self.0.as_ref()?.waits().keys().find_map(|task| *task)
     }
 
+    /// Lends the slot of the calling handler, if there is one, until the result is dropped.
+    pub(crate) fn lend_current(task: Option<TaskId>) -> Option<Wait> {
+        Some(Wait::begin(Lender::current()?, task))
+    }
+
     /// Waits for a task. Meanwhile this slot is lent, or else that of the calling handler, if there is one.
-    pub(crate) async fn lend_during<T>(&self, task: Option<TaskId>, wait: impl Future<Output = T>) -> T {
-        let lender = self.0.clone().or_else(|| CURRENT.try_with(|slot| slot.0.clone()).ok()?);
+    pub(crate) async fn lend_during<T>(&self, task: TaskId, wait: impl Future<Output = T>) -> T {
+        let lender = self.0.clone().or_else(Lender::current);
         let Some(lender) = lender else { return wait.await };
         let mut wait = pin!(wait);
         if let Ok(done) = tokio::time::timeout(SHORT_WAIT, &mut wait).await {
             return done;
         }
-        let _lent = Wait::begin(lender, task);
+        let _lent = Wait::begin(lender, Some(task));
         wait.await
     }
 }
 
 impl Lender {
+    fn current() -> Option<Arc<Self>> {
+        CURRENT.try_with(|slot| slot.0.clone()).ok()?
+    }
+
     fn count(&self, task: Option<TaskId>, change: isize) {
         // The lock keeps the messages in order.
         let mut waits = self.waits();

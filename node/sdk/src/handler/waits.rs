@@ -6,15 +6,16 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
+use api::diagnostic::{Code, Diagnostic};
+use futures_util::TryFutureExt as _;
 use protocol::TaskId;
 use protocol::state::AttemptReport;
 
 use super::reports::store_detail;
 use super::task_cx::TaskCx;
 
-/// Follows the waits of an attempt. `oldest` returns the awaited task, and `store` returns true if it has succeeded.
-pub async fn follow<F: Future<Output = bool>>(
+/// Follows the waits of an attempt. `oldest` returns the awaited task, and `store` reports it.
+pub async fn follow<F: Future<Output = Result<(), Diagnostic>>>(
     oldest: impl Fn() -> Option<TaskId>,
     store: impl Fn(Option<TaskId>) -> F,
 ) -> Infallible {
@@ -23,14 +24,15 @@ pub async fn follow<F: Future<Output = bool>>(
         tokio::time::sleep(LOOK).await;
         if looks.needs_report(oldest()) {
             // Few attempts get here, so the others need no memory for this future.
-            looks.has_failed = !Box::pin(store(looks.lasting)).await;
+            let stored = Box::pin(store(looks.lasting)).await;
+            looks.note(stored.map_err(|error| error.code));
         }
     }
 }
 
 /// Follows the waits of an attempt that runs in a node.
 pub async fn follow_in(cx: &TaskCx, oldest: impl Fn() -> Option<TaskId>) -> Infallible {
-    follow(oldest, |task| store_detail(cx.client(), cx, AttemptReport::Awaits(task)).map(|stored| stored.is_ok())).await
+    follow(oldest, |task| store_detail(cx.client(), cx, AttemptReport::Awaits(task)).err_into()).await
 }
 
 /// The results of the looks at the waits of one attempt.
@@ -40,7 +42,7 @@ struct Looks {
     seen: Option<TaskId>,
     /// The same task, if the look before saw it, too.
     lasting: Option<TaskId>,
-    /// True if the last report may not be stored.
+    /// True if the last report must be repeated.
     has_failed: bool,
 }
 
@@ -50,6 +52,15 @@ impl Looks {
         let reported = self.lasting;
         (self.seen, self.lasting) = (awaited, awaited.filter(|_| awaited == self.seen));
         self.has_failed || self.lasting != reported
+    }
+
+    /// Notes the result of a report. An old cluster refuses all reports, but may be upgraded while a wait lasts.
+    fn note(&mut self, stored: Result<(), Code>) {
+        self.has_failed = match stored {
+            Ok(()) => false,
+            Err(Code::Invalid | Code::NotFound) => self.lasting.is_some(),
+            Err(_) => true,
+        };
     }
 }
 
@@ -65,7 +76,18 @@ mod tests {
         let mut looks = Looks::default();
         let sent = [1, 2, 2, 2, 3, 4].map(|task| looks.needs_report(Some(TaskId(task))).then_some(looks.lasting));
         assert_eq!(sent, [None, None, Some(Some(TaskId(2))), None, Some(None), None]);
-        looks.has_failed = true;
+        looks.note(Err(Code::Timeout));
         assert!(looks.needs_report(None));
+    }
+
+    #[test]
+    fn a_refused_report_is_repeated_only_while_the_wait_lasts() {
+        let (mut looks, task) = (Looks::default(), Some(TaskId(1)));
+        let sent = [task, task, task, None, None].map(|awaited| {
+            let is_sent = looks.needs_report(awaited);
+            looks.note(if is_sent { Err(Code::Invalid) } else { Ok(()) });
+            is_sent
+        });
+        assert_eq!(sent, [false, true, true, true, false]);
     }
 }

@@ -379,7 +379,7 @@ impl<T> Handle<T> {
     ///
     /// A handler that waits here lends its slot meanwhile, so the task can run even if all other slots are taken.
     pub async fn result(&self) -> Result<T, Error> {
-        self.client.slot.lend_during(Some(self.task), self.end()).await
+        self.client.slot.lend_during(self.task, self.end()).await
     }
 
     async fn end(&self) -> Result<T, Error> {
@@ -400,7 +400,7 @@ impl<T> Handle<T> {
     /// See [`Error`].
     pub async fn wait(&self, timeout: Duration) -> Result<TaskView, Error> {
         let wait = self.client.wait(self.task, timeout);
-        if timeout.is_zero() { wait.await } else { self.client.slot.lend_during(Some(self.task), wait).await }
+        if timeout.is_zero() { wait.await } else { self.client.slot.lend_during(self.task, wait).await }
     }
 
     /// Returns the current state of the task.

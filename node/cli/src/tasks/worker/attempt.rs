@@ -88,11 +88,11 @@ pub(super) async fn run(
     link.report(ended).await
 }
 
-/// Tells the node for which task a program waits. Returns true if that has succeeded.
-async fn report_wait(link: &Link, fence: u64, awaited: Option<TaskId>) -> bool {
+/// Tells the node for which task a program waits.
+async fn report_wait(link: &Link, fence: u64, awaited: Option<TaskId>) -> Result<(), Diagnostic> {
     let mut wait = AttemptWait::default();
     (wait.fence, wait.task) = (fence, awaited.map(|task| task.to_string()));
-    link.ask(workers::WAIT, &wait).await.is_ok()
+    link.ask(workers::WAIT, &wait).await.map(drop)
 }
 
 /// Sends the output of a program to the node, for the log of the attempt, until the program has ended.

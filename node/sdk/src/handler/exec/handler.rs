@@ -29,7 +29,6 @@ use crate::handler::slot::Slot;
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::TaskError;
-use crate::handler::waits;
 
 /// The handler of `exec` tasks.
 #[doc(hidden)]
@@ -130,7 +129,6 @@ impl RawHandler for ExecHandler {
             let end = tokio::select! {
                 end = reporting(work, &files, cx) => end?,
                 never = lend_slot(&files) => match never {},
-                never = waits::follow_in(cx, || files.awaited()) => match never {},
             };
             let gathered = gather(&files.effects, cx.effects());
             // Checked afterwards, because the files may give way while they are read.
@@ -208,17 +206,11 @@ async fn reporting<T>(work: impl Future<Output = T> + Send, files: &Files, cx: &
 
 /// Lends the slot of the calling handler whenever its command waits for other tasks.
 async fn lend_slot(files: &Files) -> Infallible {
-    let until = |is_waiting| async move {
-        loop {
-            tokio::time::sleep(WAITING_EVERY).await;
-            if files.is_waiting() == is_waiting {
-                break;
-            }
-        }
-    };
+    let mut _lent = None;
     loop {
-        until(true).await;
-        Slot::default().lend_during(None, until(false)).await;
+        tokio::time::sleep(WAITING_EVERY).await;
+        // The next wait begins before the last one ends, so the slot stays lent.
+        _lent = files.is_waiting().then(|| Slot::lend_current(files.awaited()));
     }
 }
 
