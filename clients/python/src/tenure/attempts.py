@@ -71,10 +71,8 @@ class Attempt:
         self.on_stop: Callable[[], object] | None = None
         #: The last reported progress: a fraction from 0 to 1, and a text.
         self.reported: tuple[float | None, str] | None = None
-        #: The number of its waits for other tasks. While there are any, its slot is lent.
-        self._waits = 0
-        #: Those of them that concern one task.
-        self._awaited: dict[Wait, None] = {}
+        #: Its waits in progress. While there are any, its slot is lent.
+        self._waits: set[Wait] = set()
         self._counting = PerProcess(threading.Lock)
         self._on_wait: Callable[[bool], object] | None = None
         self._checkpoint = checkpoint
@@ -90,15 +88,18 @@ class Attempt:
         if self.on_stop is not None:
             self.on_stop()
 
-    def _count_wait(self, change: int) -> None:
+    def _set_wait(self, wait: Wait, *, lasts: bool) -> None:
         with self._counting.get():
-            was_waiting = self._waits > 0
-            self._waits += change
-            if self._on_wait is not None and was_waiting != (self._waits > 0):
+            was_waiting = bool(self._waits)
+            if lasts:
+                self._waits.add(wait)
+            else:
+                self._waits.discard(wait)
+            if self._on_wait is not None and was_waiting != bool(self._waits):
                 self._on_wait(not was_waiting)
 
     def _oldest_awaited(self) -> str | None:
-        number = min((wait.number for wait in self._awaited.copy() if wait.number), default=0)
+        number = min((wait.number for wait in self._waits.copy() if wait.number), default=0)
         return f"t{number}" if number else None
 
     def resume(self, default: T) -> T:
@@ -169,16 +170,15 @@ def current() -> Attempt:
 
 
 class Wait:
-    """A wait for a task. The calling attempt, if there is one, lends its slot until :meth:`end`."""
+    """A wait for a task. The attempt, by default the calling one, lends its slot until :meth:`end`."""
 
     __slots__ = ("_attempt", "number")
 
-    def __init__(self, task: str = "") -> None:
+    def __init__(self, task: str = "", attempt: Attempt | None = None) -> None:
         self.name(task)
-        self._attempt = CURRENT.get(None)
+        self._attempt = attempt or CURRENT.get(None)
         if self._attempt is not None:
-            self._attempt._awaited[self] = None
-            self._attempt._count_wait(1)
+            self._attempt._set_wait(self, lasts=True)
 
     def name(self, task: str) -> None:
         """Note the id of the task. The future of an executor has none until its task is recorded."""
@@ -189,5 +189,4 @@ class Wait:
     def end(self, *_: object) -> None:
         """Take the slot back."""
         if self._attempt is not None:
-            self._attempt._awaited.pop(self, None)
-            self._attempt._count_wait(-1)
+            self._attempt._set_wait(self, lasts=False)

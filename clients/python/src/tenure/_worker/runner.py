@@ -23,7 +23,7 @@ from .._forms.fields import encoded
 from .._forms.text import sendable
 from .._forms.values import dumps
 from .._tokens import masked
-from ..attempts import CURRENT, Attempt, Fatal, Stopped
+from ..attempts import CURRENT, Attempt, Fatal, Stopped, Wait
 from ..errors import TenureError, of_problem
 from ..submitted import call_of, describe
 from ..tasks import START_HOOKS, TaskFunction
@@ -220,7 +220,7 @@ class Runner:
         for job, has_lent in list(itertools.islice(self._awaiting.items(), self._async_max)):
             if not has_lent:
                 self._awaiting[job] = True
-                job.attempt._count_wait(1)
+                Wait(attempt=job.attempt)  # It lasts as long as the attempt.
 
     def _finish_async(self, job: Job, running: asyncio.Future[Done | Failed]) -> None:
         # A coroutine that is cancelled before its first step has no outcome.
