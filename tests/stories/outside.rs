@@ -33,7 +33,7 @@ impl Crate {
     fn like_the_workspace(self) -> Self {
         self.write("Cargo.lock", &read(&workspace().join("Cargo.lock")));
         let manifest = read(&self.0.join("Cargo.toml"));
-        self.write("Cargo.toml", &format!("{manifest}\n{}", profile(&read(&workspace().join("Cargo.toml")))));
+        self.write("Cargo.toml", &format!("{manifest}\n{}", profile()));
         self
     }
 
@@ -74,15 +74,8 @@ fn read(path: &Path) -> String {
 }
 
 /// Returns the dev profile of the workspace.
-fn profile(manifest: &str) -> String {
-    let sections = manifest.split_inclusive('\n').fold(Vec::new(), |mut sections: Vec<String>, line| {
-        if line.starts_with('[') {
-            sections.push(String::new());
-        }
-        if let Some(section) = sections.last_mut() {
-            section.push_str(line);
-        }
-        sections
-    });
-    sections.into_iter().filter(|section| section.starts_with("[profile.dev")).collect()
+fn profile() -> String {
+    let output = Command::new(workspace().join(".ci/dev-profile")).output().expect("the script is there");
+    assert!(output.status.success(), "{}", err(&output));
+    out(&output)
 }
