@@ -36,7 +36,7 @@ fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
         let reply = cluster.wait(Cluster::new([addresses[index].clone()]).send(Request::get(path)));
         String::from_utf8_lossy(&reply.expect("the node answers").body).into_owned()
     };
-    let has_counts = |index| text_of(&cluster, index, "/metrics").contains("\ntenure_problems{");
+    let has_counts = |index| cluster.metrics(index).expect("the node answers").contains("\ntenure_problems{");
     cluster.until("only nodes with the log count problems", || has_counts(voters[0]) && !has_counts(member));
 
     cluster.processes.kill(voters[1]);

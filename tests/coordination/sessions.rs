@@ -58,13 +58,7 @@ fn a_process_that_holds_a_session() {
 
 /// Returns the number of sessions on this machine that the nodes watch.
 pub fn witnessed(cluster: &TestCluster) -> u64 {
-    let count = |index: usize| {
-        let http = api::client::Cluster::new(vec![cluster.processes.https()[index].clone()]);
-        let reply = cluster.wait(http.send(api::client::Request::get("/metrics"))).ok()?;
-        let text = String::from_utf8_lossy(&reply.body).into_owned();
-        text.lines().find_map(|line| line.strip_prefix("tenure_sessions_witnessed ")?.parse::<f64>().ok())
-    };
-    (0..cluster.processes.len()).filter_map(count).map(|count| count as u64).sum()
+    (0..cluster.processes.len()).filter_map(|index| cluster.metric(index, "tenure_sessions_witnessed")).sum()
 }
 
 #[test]

@@ -6,6 +6,8 @@ mod files;
 mod first_release;
 mod ledger;
 mod lockers;
+#[path = "../../node/src/http/tests/views/metric_labels.rs"]
+mod metric_labels;
 pub mod sockets;
 mod submitters;
 mod turn;
@@ -26,6 +28,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tenure::builtin::exec::{self, Exec};
 use tenure::diagnostic::Diagnostic;
+use tenure::http::monitoring::catalog::Metric;
 
 pub use brake::Brake;
 pub use clients::Clients;
@@ -189,6 +192,21 @@ impl TestCluster {
     /// Returns true if this node answers and is the leader.
     pub fn is_leader(&self, index: usize) -> bool {
         self.status(index).is_some_and(|status| status.role == Role::Leader)
+    }
+
+    /// Returns the metrics of this node, if it answers. Their labels must be those of the catalog.
+    pub fn metrics(&self, index: usize) -> Option<String> {
+        let node = Cluster::new([self.processes.http(index).to_string()]);
+        let reply = self.wait(node.send(Request::get("/metrics"))).ok()?;
+        let page = String::from_utf8_lossy(&reply.body).into_owned();
+        metric_labels::check(&page);
+        Some(page)
+    }
+
+    /// Returns the value of one series at this node, if the node answers and has the series.
+    pub fn metric(&self, index: usize, series: &str) -> Option<u64> {
+        let page = self.metrics(index)?;
+        page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
     }
 
     /// Returns the problems with this code, each as `SEVERITY: MESSAGE`.

@@ -42,7 +42,6 @@ impl Page {
 
     /// Adds a sample of the metric that was described last.
     pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
-        assert!(!cfg!(test) || fits_catalog(name, labels), "the catalog has other labels for {name}");
         self.text.push_str(name);
         for (place, (label, content)) in labels.iter().enumerate() {
             let _ = write!(self.text, "{}{label}=\"", if place == 0 { '{' } else { ',' });
@@ -85,12 +84,6 @@ impl Page {
     pub(crate) fn finish(self) -> String {
         self.text + &self.recorded
     }
-}
-
-/// Returns true unless the catalog has this metric with other labels.
-fn fits_catalog(name: &str, labels: &[(&str, &str)]) -> bool {
-    let names = labels.iter().map(|(label, _)| *label).filter(|label| *label != "quantile");
-    Metric::find(name).is_none_or(|metric| names.eq(metric.labels.iter().copied()))
 }
 
 fn seconds(ms: u64) -> String {

@@ -156,8 +156,7 @@ async fn a_stopping_server_ends_long_waits() {
 #[tokio::test]
 async fn metrics_are_prometheus_text() {
     let fixture = fixture();
-    let reply = fixture.once(Request::get("/metrics")).await.unwrap();
-    let text = String::from_utf8(reply.body.to_vec()).unwrap();
+    let text = fixture.metrics().await;
     assert!(text.contains("\ntenure_epoch 3\n") && text.contains("tenure_members{state=\"alive\"} 2"), "{text}");
 }
 
@@ -175,8 +174,7 @@ async fn metrics_show_tasks_by_kind_and_limits_by_name() {
     let kinds = numbered.chain(["a\"b".to_owned(), "other".to_owned()]);
     let tasks = kinds.map(|kind| protocol::state::TaskSpec::new(kind, "")).collect();
     fixture.toy.call(Work::Write(Operation::Submit(tasks)), Duration::from_secs(1)).await.unwrap();
-    let reply = fixture.once(Request::get("/metrics")).await.unwrap();
-    let text = String::from_utf8(reply.body.to_vec()).unwrap();
+    let text = fixture.metrics().await;
     for line in [
         r#"tenure_tasks{kind="a\"b",state="pending"} 1"#,
         r#"tenure_tasks{kind="k048",state="pending"} 1"#,

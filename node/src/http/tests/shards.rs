@@ -34,9 +34,7 @@ async fn a_shard_moves_when_its_holder_has_released_it() {
     assert!(joined.unwrap().grants.is_empty() && is_held(revoked.fence).await);
     let row = json!({ "name": SET, "count": 2, "members": 2, "held": 2, "revoked": 1 });
     assert_eq!(fixture.get("/v1/shards").await["sets"], json!([row]));
-    assert!(
-        fixture.raw(asks("GET /metrics", "")).await.contains(&format!("tenure_shards_revoked{{set=\"{SET}\"}} 1\n"))
-    );
+    assert!(fixture.metrics().await.contains(&format!("tenure_shards_revoked{{set=\"{SET}\"}} 1\n")));
 
     let before = cluster.call(shards::GET, SET, &ShardsQuery::default()).await.unwrap();
     let (set, kept) = tokio::join!(

@@ -137,7 +137,7 @@ async fn dead_letters_are_counted_listed_retried_and_removed() {
         ids.push(cluster.deliver(messages::SEND, ALICE, message(json)).await.unwrap().id);
         host.fail_for_good().await;
     }
-    let metrics = fixture.raw(asks("GET /metrics", "")).await;
+    let metrics = fixture.metrics().await;
     assert!(metrics.contains("tenure_actor_dead_letters{kind=\"bank/account\"} 2\n"), "{metrics}");
     let rest = PageQuery { after: Some(ids[0].clone()), limit: None };
     let page = cluster.pages_of(dead_letters::LIST, KIND, rest, 10).next().await.unwrap().unwrap();

@@ -1,9 +1,20 @@
 //! Tests of the routes that sum up the cluster for its page and its command line.
 
 mod folders;
+mod metric_labels;
 mod problems;
 
 use super::*;
+use crate::http::monitoring::catalog::Metric;
+
+impl Fixture {
+    /// Returns the metrics, after it has compared their labels with the catalog.
+    pub(super) async fn metrics(&self) -> String {
+        let page = self.raw(asks("GET /metrics", "")).await;
+        metric_labels::check(&page);
+        page
+    }
+}
 
 /// Returns these fields of each row, as one line of text per row.
 fn rows(list: &Value, fields: &[&str]) -> Vec<String> {

@@ -40,7 +40,7 @@ async fn stuck_work_is_reported_with_its_reason_also_without_a_quorum() {
     assert_eq!(problems(&fixture).await, expected);
     let named = rows(&fixture.get("/v1/problems").await["problems"], &["code", "subject", "task"]);
     assert_eq!(named[1..], ["no-worker mail null", "no-worker render t3", "paused bill null", "dead-tasks  null"]);
-    assert!(!fixture.raw(asks("GET /metrics", "")).await.contains("code=\"dead-tasks\""));
+    assert!(!fixture.metrics().await.contains("code=\"dead-tasks\""));
 
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
     let unled = problems(&fixture).await;
@@ -68,7 +68,7 @@ async fn many_problems_of_one_sort_hide_no_full_quota() {
     }
     assert_eq!(problems(&fixture).await[11..], ["warning the data takes 92 % of the quota of 64 MiB"]);
     assert_eq!(fixture.get("/v1/problems").await["omitted"], 20);
-    assert!(fixture.raw(asks("GET /metrics", "")).await.contains("{code=\"no-worker\",severity=\"critical\"} 30\n"));
+    assert!(fixture.metrics().await.contains("{code=\"no-worker\",severity=\"critical\"} 30\n"));
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn checks_that_an_older_cluster_cannot_answer_are_named() {
 
 /// Returns the problems beside that of the voter, after it has found each of them in the metrics.
 async fn alarms(fixture: &Fixture) -> Vec<String> {
-    let metrics = fixture.raw(asks("GET /metrics", "")).await;
+    let metrics = fixture.metrics().await;
     let mut answer = fixture.get("/v1/problems").await;
     for problem in answer["problems"].as_array().unwrap() {
         let series = format!("tenure_problems{{code={},severity={}}} ", problem["code"], problem["severity"]);
@@ -186,7 +186,7 @@ async fn metrics_show_the_first_fifty_names_of_each_sort_while_they_exist() {
         }
     }
     let series = async || {
-        let text = fixture.raw(asks("GET /metrics", "")).await;
+        let text = fixture.metrics().await;
         ["limit_permits", "actor_hosts", "singleton_hosts", "shards"]
             .map(|name| text.matches(&format!("\ntenure_{name}{{")).count())
     };
@@ -259,7 +259,7 @@ async fn a_node_keeps_its_kind_beside_an_outside_worker_that_has_it_too() {
 async fn a_check_that_takes_too_long_does_not_count_as_passed() {
     let (fixture, _) = small().await;
     fixture.toy.is_slow.store(true, Ordering::SeqCst);
-    let (answer, metrics) = tokio::join!(fixture.get("/v1/problems"), fixture.raw(asks("GET /metrics", "")));
+    let (answer, metrics) = tokio::join!(fixture.get("/v1/problems"), fixture.metrics());
     assert!(answer["unchecked"].to_string().contains("waiting tasks and schedules: no answer within 1s"), "{answer}");
     assert!(metrics.contains("\ntenure_unchecked ") && !metrics.contains("\ntenure_unchecked 0"), "{metrics}");
 }
