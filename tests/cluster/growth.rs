@@ -123,6 +123,16 @@ fn a_voter_that_is_killed_for_good_is_replaced() {
 }
 
 #[test]
+fn the_roster_says_that_the_seat_of_a_lost_voter_waits_for_a_member() {
+    let mut cluster = cluster(3, 3, &["--replace-after=2s"]);
+    until_voters(&cluster, &["n1", "n2", "n3"]);
+    cluster.processes.kill(2);
+    cluster.until("the change waits", || roster(&cluster).waits_for.is_some_and(|what| what.contains("1 more member")));
+    cluster.processes.restart(2).expect("it starts again");
+    cluster.until("no change waits", || roster(&cluster).waits_for.is_none());
+}
+
+#[test]
 fn a_node_whose_disk_was_wiped_comes_back_as_another_one_and_votes_again() {
     let mut cluster = cluster(3, 3, &[]);
     let writer = Writer::start(&cluster);

@@ -1,7 +1,7 @@
 //! Tests of the list of problems, with real processes.
 
 use api::client::{Cluster, Request};
-use api::types::{ClusterProblems, Part, ProblemCode};
+use api::types::{Activity, ClusterProblems, Part, ProblemCode};
 use serde_json::Value;
 
 use crate::command_line::{ask, out};
@@ -28,6 +28,7 @@ fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
         });
     };
     shows(&cluster, member, &[]);
+    only_the_master_counts_a_task(&cluster, &voters);
     ask(&cluster, &["submit", "resize", "1", "--queue"]);
     ask(&cluster, &["kind", "drain", "resize"]);
     (0..4).for_each(|index| shows(&cluster, index, &["no-worker", "draining"]));
@@ -49,6 +50,11 @@ fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
             text_of(&cluster, index, "/v1/history").contains("\"waiting\":1") && out(&top).contains("resize")
         });
     }
+    cluster.until("the node without the log has recorded an interval of 15 seconds", || {
+        let history: Activity = cluster.wait(cluster.processes.get(member, "/v1/history")).unwrap_or_default();
+        // The last interval is still open.
+        history.samples.iter().rev().skip(1).any(|sample| sample.length_ms >= 15_000)
+    });
 
     cluster.processes.kill(voters[0]);
     let context = tempfile::tempdir().expect("there is room");
@@ -56,6 +62,24 @@ fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
     assert!(top("table").contains("\nunchecked "));
     let document: Value = serde_json::from_str(&top("json")).expect("one document");
     assert!(document["unchecked"][0].is_string(), "{document}");
+}
+
+/// Runs the first task of a cluster, and compares the counts of the voters.
+fn only_the_master_counts_a_task(cluster: &TestCluster, voters: &[usize]) {
+    let (master, epoch) = cluster.master_after(0);
+    cluster.ended(&cluster.submit_script("true"));
+    let counted = ["ends_total{state=\"done\"}", "wait_seconds_count", "run_seconds_count"];
+    for &index in voters {
+        let value = |series: &str| cluster.metric(index, series);
+        cluster.until("the voter has applied the end", || value("tenure_ended_tasks{state=\"done\"}") == Some(1));
+        for series in counted.map(|end| format!("tenure_task_{end}")) {
+            cluster.until(&format!("only the master counts {series}"), || {
+                // A busy machine may change the master, and then either one may have counted.
+                value(&series).is_some_and(|count| (count > 0) == (index == master))
+                    || cluster.master_after(0).1 != epoch
+            });
+        }
+    }
 }
 
 #[test]
