@@ -135,7 +135,7 @@ fn with_small_disk(name: &str, mib: u32) -> Option<(TempDir, PathBuf)> {
     // Each step replaces the process of the one before, so the node keeps its process id.
     let script = format!(
         "case \"$1 $5\" in \"node \"*/{name}) mkdir -p \"$5\" && exec unshare -m sh -c \
-         'mount -t tmpfs -o size={mib}m tenure \"$0\" && exec \"$@\"' \"$5\" {BINARY} \"$@\";; esac\n\
+         'mount -t tmpfs -o size={mib}m,nr_inodes=4096 tenure \"$0\" && exec \"$@\"' \"$5\" {BINARY} \"$@\";; esac\n\
          exec {BINARY} \"$@\""
     );
     let wrapper = write_script(tools.path(), &script);
@@ -217,6 +217,15 @@ fn the_files_of_tasks_give_way_to_the_log() {
     cluster.until("the node reports its disk", || !cluster.problems(&ProblemCode::Disk).is_empty());
     drop(filler);
     cluster.until("the report has ended", || cluster.problems(&ProblemCode::Disk).is_empty());
+
+    let empty_files = tempfile::tempdir_in(&data).expect("there is an inode");
+    for number in 20..statvfs(&data).expect("it is mounted").files_available() {
+        fs::write(empty_files.path().join(number.to_string()), "").expect("20 inodes stay free");
+    }
+    let full = ["critical: the disk of n1 is 100 % full"];
+    cluster.until("the node reports its inodes", || cluster.problems(&ProblemCode::Disk) == full);
+    drop(empty_files);
+    cluster.until("that report has ended", || cluster.problems(&ProblemCode::Disk).is_empty());
 
     talk();
     let filler = fill(1 << 20);

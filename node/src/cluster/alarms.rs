@@ -63,7 +63,12 @@ fn is_nearly_full(percent: u8, free_bytes: u64) -> bool {
 }
 
 fn certificate_days(keyring: &Keyring) -> Option<u8> {
-    let is_refused = |days: &u8| keyring.refusal(unix_time() + u64::from(*days) * 86_400).is_some();
+    days_until_refusal(unix_time(), |at| keyring.refusal(at).is_some())
+}
+
+/// Returns the number of days within which a certificate is refused, if there are few. Times are Unix seconds.
+fn days_until_refusal(now: u64, is_refused_at: impl Fn(u64) -> bool) -> Option<u8> {
+    let is_refused = |days: &u8| is_refused_at(now + u64::from(*days) * 86_400);
     // Each check verifies signatures, and two of them settle the common case.
     [0, NOTICE_DAYS].into_iter().find(is_refused).and_then(|latest| (0..=latest).find(is_refused))
 }
@@ -85,6 +90,15 @@ const NOTICE_DAYS: u8 = 14;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_certificate_is_reported_in_its_last_fourteen_days_and_while_it_is_invalid() {
+        let day = 86_400;
+        let valid = day..100 * day;
+        let days_at = |now: u64| days_until_refusal(now, |at| !valid.contains(&at));
+        assert_eq!([86 * day - 1, 86 * day, 100 * day - 1].map(days_at), [None, Some(14), Some(1)]);
+        assert_eq!([0, 100 * day].map(days_at), [Some(0); 2]);
+    }
 
     #[test]
     fn a_large_disk_with_much_room_is_not_nearly_full() {
