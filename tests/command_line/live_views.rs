@@ -4,9 +4,11 @@ use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
+use api::types::{NewTask, NewTasks, RecordedTasks};
 use nix::sys::signal::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Running, Terminal, TestCluster, command};
@@ -92,6 +94,23 @@ fn without_a_terminal_top_prints_one_table() {
 }
 
 #[test]
+fn top_lists_the_first_300_running_tasks_and_reads_once_a_second() {
+    let cluster = TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 301));
+    let tasks = (0..301).map(|_| NewTask::new("tenure.sleep", &json!({ "ms": 600_000 }))).collect();
+    let batch = NewTasks { tasks };
+    let recorded: RecordedTasks = cluster.wait(cluster.client.post("/v1/tasks:batch", &batch)).expect("it is recorded");
+    cluster.until("all run", || cluster.answer(0).tasks.is_some_and(|tasks| tasks.assigned == 301));
+    let first: Vec<&str> = recorded.tasks[..300].iter().map(|task| task.id.as_str()).collect();
+    cluster.until("the first 300 are listed", || out(&ask(&cluster, &["top", "-o", "name"])) == first.join("\n"));
+
+    let begin = Instant::now();
+    let top = OnTerminal::start(&cluster, &["--node", &cluster.processes.http(0).to_string(), "top"]);
+    // The first two readings and the age of the epoch are drawn without a pause.
+    cluster.until("it has drawn three more views", || top.text().matches("\x1b[H").count() >= 3 + 3);
+    assert!(begin.elapsed() >= Duration::from_secs(3), "it took {:?}", begin.elapsed());
+}
+
+#[test]
 fn a_watched_status_changes_in_place_on_a_terminal_and_line_by_line_elsewhere() {
     let mut cluster = TestCluster::start();
     let (master, epoch) = cluster.master_after(0);
@@ -127,6 +146,13 @@ fn a_watched_status_prints_documents_until_no_node_answers() {
     let file = File::create(printed.path()).expect("the folder is there");
     let mut watch = Running(command(&args, cluster.processes.folder()).stdout(file).spawn().expect("it starts"));
     cluster.until("a document is printed", || printed.lines().iter().any(|line| line.starts_with('{')));
+    let begin = Instant::now();
+    let mut by_default = OnTerminal::start(&cluster, &["--node", &node, "status", "--watch", "-o", "json"]);
+    by_default.until(&cluster, "epoch");
     cluster.processes.kill_all();
     assert_eq!(watch.code(), Some(3));
+    cluster.until("the default timeout ends the other one", || matches!(by_default.running.0.try_wait(), Ok(Some(_))));
+    assert_eq!(by_default.running.code(), Some(3));
+    // The last retry comes a little before the ten seconds have passed.
+    assert!(begin.elapsed() >= Duration::from_secs(9), "it ended after {:?}", begin.elapsed());
 }
