@@ -75,6 +75,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+    use tracing::{Event, Level, Subscriber, span};
 
     use super::*;
 
@@ -100,8 +101,32 @@ mod tests {
         }
     }
 
+    /// A log that counts its errors.
+    struct Errors(AtomicU64);
+
+    impl Subscriber for Errors {
+        fn enabled(&self, _: &tracing::Metadata<'_>) -> bool {
+            true
+        }
+
+        fn event(&self, event: &Event<'_>) {
+            self.0.fetch_add(u64::from(*event.metadata().level() == Level::ERROR), Ordering::Relaxed);
+        }
+
+        fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+            span::Id::from_u64(1)
+        }
+
+        fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+        fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+        fn enter(&self, _: &span::Id) {}
+        fn exit(&self, _: &span::Id) {}
+    }
+
     #[test]
-    fn every_violation_is_counted_and_one_with_a_history_is_saved() {
+    fn every_violation_is_counted_and_one_with_a_history_is_logged_and_saved() {
+        let errors = Arc::new(Errors(AtomicU64::new(0)));
+        let _log = tracing::subscriber::set_default(Arc::clone(&errors));
         let (data, total) = (tempfile::tempdir().unwrap(), Total(Arc::default()));
         metrics::with_local_recorder(&total, || {
             let violations = Violations::new(Some(data.path()));
@@ -110,6 +135,7 @@ mod tests {
             }
         });
         assert_eq!(total.0.load(Ordering::Relaxed), 2);
+        assert_eq!(errors.0.load(Ordering::Relaxed), 1);
         let begin = Instant::now();
         while fs::read_dir(data.path().join("violations")).map_or(0, Iterator::count) != 1 {
             assert!(begin.elapsed() < Duration::from_secs(60), "no file was written");

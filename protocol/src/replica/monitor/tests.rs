@@ -208,11 +208,11 @@ fn the_memory_is_bounded() {
     assert_eq!([taken_back.order.len(), taken_back.known.len()], [RECENT_MAX; 2]);
     assert_eq!([ended_tasks.known.len(), ended_sessions.known.len()], [RECENT_MAX; 2]);
 
-    let mut with_history = 0;
+    let mut with_history = Vec::new();
     for _ in 0..HISTORIES_MAX * 2 {
         let mut effects = Effects::new();
         bench.monitor.skip_to(Revision(1), &mut effects);
-        with_history += violations(effects).iter().filter(|violation| !violation.history.is_empty()).count();
+        with_history.extend(violations(effects).iter().map(|violation| !violation.history.is_empty()));
     }
-    assert_eq!(with_history, HISTORIES_MAX);
+    assert_eq!(with_history, [[true; 8], [false; 8]].concat());
 }
