@@ -2,8 +2,8 @@
 
 use api::coordination::shards::{self, NewShardMember};
 use protocol::state::{
-    ActorAction, ActorId, ActorOperation, Capacity, NewMessage, Outside, Program, Query, Resource, Sent, SetPurpose,
-    TaskSpec,
+    ActorAction, ActorId, ActorOperation, Capacity, KeyOperation, NewMessage, Outside, Program, Query, Resource, Sent,
+    SetPurpose, TaskSpec, Transaction,
 };
 use sdk::client::ClientInternals as _;
 
@@ -158,6 +158,66 @@ async fn nine_tenths_of_a_fixed_limit_are_a_warning() {
     assert!(alarms(&fixture).await.is_empty());
     (0..limit / 50).for_each(open);
     assert_eq!(alarms(&fixture).await, ["warning capacity"]);
+}
+
+#[tokio::test]
+async fn nodes_workers_and_their_kinds_are_refused_only_after_a_warning() {
+    for (resource, kinds, per_step) in [
+        (Resource::Nodes, 0, 40),
+        (Resource::Workers, 0, 40),
+        (Resource::NodeOffers, 50, 1),
+        (Resource::WorkerOffers, 50, 20),
+    ] {
+        let fixture = fixture();
+        fixture.toy.add_worker("render");
+        fixture.toy.upgrade();
+        let offer = Offer { kinds: (0..kinds).map(|kind| format!("{kind:0>256}")).collect(), ..Offer::default() };
+        let open = |node: NodeId| {
+            let (offer, ttl) = (offer.clone(), Duration::from_secs(60));
+            let command = if matches!(resource, Resource::Nodes | Resource::NodeOffers) {
+                MasterCommand::OpenNode { node, incarnation: Incarnation(1), offer, ttl }
+            } else {
+                let outside = Box::new(Outside { via: NodeId(2), program: Program::default() });
+                MasterCommand::OpenOutside { worker: node, moves: Incarnation(0), offer, ttl, outside }
+            };
+            matches!(fixture.toy.apply(&Command::Master(command)), Answer::Registered(_))
+        };
+        let mut accepted = (100..).map(NodeId).map(open);
+        exhaust(&fixture, resource, || accepted.by_ref().take(per_step).all(|is_accepted| is_accepted)).await;
+    }
+}
+
+#[tokio::test]
+async fn stored_replies_stop_writes_only_after_a_warning() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    unlimited(&fixture).kv().put("large".to_owned(), vec![0; 200_000]).await.unwrap();
+    let read_without_confirming = || {
+        let opened = fixture.toy.apply(&Command::Register { ttl: Duration::from_secs(3600) });
+        let Answer::Registered(session) = opened else { return false };
+        let then = vec![KeyOperation::Get("large".into())];
+        let operation = Operation::Transact(Transaction { when: vec![], then, or_else: vec![] });
+        let read = Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation };
+        !matches!(fixture.toy.apply(&read), Answer::Refused(_))
+    };
+    exhaust(&fixture, Resource::Replies, read_without_confirming).await;
+}
+
+/// Uses up a fixed limit, and checks its problem on the way. `take` adds less than 2 %, or returns false if refused.
+async fn exhaust(fixture: &Fixture, resource: Resource, mut take: impl FnMut() -> bool) {
+    let used_percent = || {
+        let answer = fixture.toy.state.lock().unwrap().0.query(&Query::Capacities);
+        let all: Vec<Capacity> = answer.try_into().unwrap();
+        all.iter().find(|one| one.resource == resource).unwrap().percent()
+    };
+    for (percent, expected) in [(88, ""), (90, "warning capacity")] {
+        while used_percent() < percent {
+            assert!(take(), "{resource:?} is refused below {percent} %");
+        }
+        assert_eq!(alarms(fixture).await.concat(), expected, "{resource:?}");
+    }
+    while take() {}
+    assert_eq!(alarms(fixture).await, ["critical capacity"], "{resource:?}");
 }
 
 #[tokio::test]
