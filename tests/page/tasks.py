@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from browser import Browser
-from cluster import LARGE, MARKUP, Cluster, ended, post
+from cluster import LARGE, MARKUP, Cluster, ended, post, send
 from nginx import running
 
 HERE = Path(__file__).resolve().parent
@@ -28,6 +28,7 @@ def check(browser: Browser, cluster: Cluster, node: str) -> None:
         browser.go(f"tasks/{ended(node, named)}")
         browser.expect('thumbnail("b.jpg", 64, crop=True)')
     failed_script(browser, cluster, node)
+    wait_and_warning(browser, node)
     other_inputs(browser, node)
     browser.go("tasks/t999999")
     browser.expect("no task t999999")
@@ -75,6 +76,21 @@ def progress(browser: Browser, task: str) -> None:
     browser.look("running-tasks")
     browser.click(task)
     browser.expect("export()", "photo 450 of 900")
+
+
+def wait_and_warning(browser: Browser, node: str) -> None:
+    """The test is the worker: its attempt waits for another task, and then ends with a warning."""
+    worker = "/v1/workers/" + post(node, "/v1/workers", kinds=["report"], ttl_ms=60_000)["worker"]
+    awaited = post(node, "/v1/tasks", kind="tenure.echo", start_in_ms=600_000)["id"]
+    task = post(node, "/v1/tasks", kind="report", queue=True)["id"]
+    (polled,) = post(node, f"{worker}/poll", wait_ms=15_000)["tasks"]
+    post(node, f"{worker}/wait", fence=polled["fence"], task=awaited)
+    browser.go(f"tasks/{task}")
+    browser.expect(f"waits for {awaited}", within=".summary")
+    post(node, f"{worker}/complete", attempt=polled["attempt"], fence=polled["fence"], warning=MARKUP)
+    browser.expect("Warning", MARKUP, within="main section")
+    assert "waits for" not in browser.text(".summary"), browser.text()
+    send(node, "DELETE", worker)
 
 
 def other_inputs(browser: Browser, node: str) -> None:
