@@ -99,6 +99,13 @@ leave_out() {
 
 has_passed() { grep --quiet --no-messages '^0 ' "$work/$1.result"; }
 
+# Succeeds if a step has passed. Otherwise the summary says that the steps which need it have not run.
+can_follow() {
+    has_passed "$1" && return
+    echo "left out: the steps that need the step $1" >>"$work/unreached.log"
+    return 1
+}
+
 outcome() {
     local status=killed seconds=0 user=0 system=0 verdict=passed
     [[ ! -f $work/$1.result ]] || read -r status seconds user system <"$work/$1.result"
