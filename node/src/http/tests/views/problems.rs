@@ -5,6 +5,7 @@ use protocol::state::{
     ActorAction, ActorId, ActorOperation, Capacity, KeyOperation, NewMessage, Outside, Program, Query, Resource, Sent,
     SetPurpose, TaskSpec, Transaction,
 };
+use protocol::version::Build;
 use sdk::client::ClientInternals as _;
 
 use super::*;
@@ -171,7 +172,9 @@ async fn nodes_workers_and_their_kinds_are_refused_only_after_a_warning() {
         let fixture = fixture();
         fixture.toy.add_worker("render");
         fixture.toy.upgrade();
-        let offer = Offer { kinds: (0..kinds).map(|kind| format!("{kind:0>256}")).collect(), ..Offer::default() };
+        let kinds = (0..kinds).map(|kind| format!("{kind:0>256}")).collect();
+        let labels = [(Build::LABEL.to_owned(), format!("{} test", Version::NEWEST))].into();
+        let offer = Offer { kinds, labels, ..Offer::default() };
         let open = |node: NodeId| {
             let (offer, ttl) = (offer.clone(), Duration::from_secs(60));
             let command = if matches!(resource, Resource::Nodes | Resource::NodeOffers) {
