@@ -18,32 +18,39 @@ pub struct Interrupts {
     interrupt: Option<Signal>,
     terminate: Option<Signal>,
     hangup: Option<Signal>,
+    is_interrupted: bool,
 }
 
 impl Interrupts {
     /// Begins to listen.
     pub fn listen() -> Self {
         let (interrupt, terminate) = (signal(SignalKind::interrupt()).ok(), signal(SignalKind::terminate()).ok());
-        Self { interrupt, terminate, hangup: hangup() }
+        Self { interrupt, terminate, hangup: hangup(), is_interrupted: false }
     }
 
     /// Waits for the next signal, and returns the exit code for it.
     pub async fn next(&mut self) -> Exit {
-        tokio::select! {
+        let exit = tokio::select! {
             () = arrival(&mut self.interrupt) => Exit::INTERRUPTED,
             () = arrival(&mut self.terminate) => Exit::TERMINATED,
             () = arrival(&mut self.hangup) => Exit::HUNG_UP,
-        }
+        };
+        self.is_interrupted = true;
+        exit
     }
 
     /// Ignores the signals of the next moment, because `timeout` and a closed terminal send theirs twice.
     pub async fn skip_repeats(&mut self) {
         tokio::time::sleep(REPEAT).await;
-        *self = Self::listen();
+        *self = Self { is_interrupted: self.is_interrupted, ..Self::listen() };
     }
 
-    /// Waits for Ctrl-C in a process that is ending already.
+    /// Waits for a Ctrl-C that follows another signal, and is no copy of it.
     pub(crate) async fn insisted(&mut self) {
+        if !self.is_interrupted {
+            self.next().await;
+        }
+        self.skip_repeats().await;
         arrival(&mut self.interrupt).await;
     }
 }
@@ -59,10 +66,7 @@ pub(crate) fn exit_if_insisted() {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
     let mut interrupts = Interrupts::listen();
     std::thread::spawn(move || {
-        runtime.block_on(async {
-            interrupts.next().await;
-            interrupts.insisted().await;
-        });
+        runtime.block_on(interrupts.insisted());
         std::thread::sleep(ORDERLY_END);
         std::process::exit(Exit::INTERRUPTED.0.into());
     });
@@ -131,3 +135,30 @@ const REPEAT: Duration = Duration::from_millis(50);
 
 /// Time in which a process that is not blocked can end by itself after the user has insisted.
 const ORDERLY_END: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use nix::sys::signal::{SIGINT, raise};
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn neither_a_first_signal_nor_its_copy_insists() {
+        let mut interrupts = Interrupts::listen();
+        let mut insisted = std::pin::pin!(interrupts.insisted());
+        deliver().await;
+        assert!(insisted.as_mut().now_or_never().is_none());
+        deliver().await;
+        assert!(timeout(REPEAT * 2, &mut insisted).await.is_err());
+        deliver().await;
+        insisted.await;
+    }
+
+    async fn deliver() {
+        let mut witness = Interrupts::listen();
+        raise(SIGINT).unwrap();
+        witness.next().await;
+    }
+}
