@@ -91,19 +91,21 @@ struct Verdict {
 pub async fn run(args: Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
     // A signal drops the work that is in progress, and the processes with it.
     let mut interrupts = Interrupts::listen();
-    tokio::select! {
-        // With `--keep`, a finished demo waits for the signal, too, and exits with its verdict.
-        biased;
+    let mut expiry = std::pin::pin!(expiry(frame.timeout));
+    let ended = tokio::select! {
         result = demo(&args, frame) => result,
-        exit = interrupts.next() => {
-            Context::remove_own();
-            Ok(exit)
-        }
-        () = expiry(frame.timeout) => {
-            Context::remove_own();
-            Err(Diagnostic::new(Code::Timeout, "stopped by --timeout before the demo had finished"))
+        exit = interrupts.next() => Ok((exit, None)),
+        () = &mut expiry => Err(Diagnostic::new(Code::Timeout, "stopped by --timeout before the demo had finished")),
+    };
+    if let Ok((_, Some(kept))) = &ended {
+        frame.output.note(format!("the cluster stays up until Ctrl-C; logs and data in {}", kept.folder().display()));
+        tokio::select! {
+            _ = interrupts.next() => {}
+            () = expiry => {}
         }
     }
+    Context::remove_own();
+    ended.map(|(exit, _)| exit)
 }
 
 async fn expiry(timeout: Option<Duration>) {
@@ -113,7 +115,8 @@ async fn expiry(timeout: Option<Duration>) {
     }
 }
 
-async fn demo(args: &Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
+/// Plays the demo. Returns its verdict, and with `--keep` the running cluster.
+async fn demo(args: &Args, frame: &CliFrame) -> Result<(Exit, Option<Processes>), Diagnostic> {
     let output = &frame.output;
     let is_shown = !output.is_json();
     let begin = Instant::now();
@@ -137,19 +140,13 @@ async fn demo(args: &Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
         processes.keep_folder();
         output.note(format!("the nodes' logs are kept in {}", processes.folder().display()));
     }
-    let passed = result.inspect_err(|_| Context::remove_own())?;
-    if args.keep {
-        let mut interrupts = Interrupts::listen();
-        output.note(format!("the cluster stays up until Ctrl-C; logs and data in {}", processes.folder().display()));
-        interrupts.next().await;
-    }
-    Context::remove_own();
+    let passed = result?;
     if is_shown && passed && !args.keep {
         output.line("");
         output.line("Next:  tenure dev          start a cluster that runs until Ctrl-C");
         output.line("       tenure map --help   run your own commands on it");
     }
-    Ok(if passed { Exit::OK } else { Exit::FAILED })
+    Ok((if passed { Exit::OK } else { Exit::FAILED }, args.keep.then_some(processes)))
 }
 
 async fn introduce(processes: &mut Processes, ready: Duration, output: &Output) {
