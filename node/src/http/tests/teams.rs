@@ -309,6 +309,7 @@ async fn each_list_has_the_own_names_page_by_page() {
         assert!(teams.send(Observer, &format!("GET {path}")).await.contains(name), "{path}");
     }
     let metrics = teams.send(Observer, "GET /metrics").await;
+    views::metric_labels::check(&metrics);
     for (list, name) in [("shards", "alpha.regions"), ("singletons", "alpha.planner"), ("actors", "alpha.account")] {
         assert_eq!(teams.ask(&format!("GET /v1/{list}?limit=1")).await["next"], name);
         assert!(metrics.contains(name), "{name}");

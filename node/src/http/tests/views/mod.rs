@@ -1,7 +1,7 @@
 //! Tests of the routes that sum up the cluster for its page and its command line.
 
 mod folders;
-mod metric_labels;
+pub(super) mod metric_labels;
 mod problems;
 
 use super::*;

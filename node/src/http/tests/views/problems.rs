@@ -173,7 +173,8 @@ async fn nodes_workers_and_their_kinds_are_refused_only_after_a_warning() {
         fixture.toy.add_worker("render");
         fixture.toy.upgrade();
         let kinds = (0..kinds).map(|kind| format!("{kind:0>256}")).collect();
-        let labels = [(Build::LABEL.to_owned(), format!("{} test", Version::NEWEST))].into();
+        let labels =
+            [(Build::LABEL.to_owned(), Build { speaks: Version::NEWEST, release: "test".into() }.to_label())].into();
         let offer = Offer { kinds, labels, ..Offer::default() };
         let open = |node: NodeId| {
             let (offer, ttl) = (offer.clone(), Duration::from_secs(60));
