@@ -43,7 +43,7 @@ struct Looks {
     /// The same task, if the look before saw it, too.
     lasting: Option<TaskId>,
     /// True if the last report must be repeated.
-    has_failed: bool,
+    must_repeat: bool,
 }
 
 impl Looks {
@@ -51,12 +51,12 @@ impl Looks {
     fn needs_report(&mut self, awaited: Option<TaskId>) -> bool {
         let reported = self.lasting;
         (self.seen, self.lasting) = (awaited, awaited.filter(|_| awaited == self.seen));
-        self.has_failed || self.lasting != reported
+        self.must_repeat || self.lasting != reported
     }
 
     /// Notes the result of a report. An old cluster refuses all reports, but may be upgraded while a wait lasts.
     fn note(&mut self, stored: Result<(), Code>) {
-        self.has_failed = match stored {
+        self.must_repeat = match stored {
             Ok(()) => false,
             Err(Code::Invalid | Code::NotFound) => self.lasting.is_some(),
             Err(_) => true,
