@@ -73,8 +73,8 @@ class Runner:
         self._functions = functions
         self._process = process()
         self._loop: LoopThread | None = None
-        #: The ``async`` functions that wait, each with true if it has lent its slot. The first ``async_max`` ones have.
-        self._awaiting: dict[Job, bool] = {}
+        #: The ``async`` functions that wait, each with the wait that lends its slot. The first ``async_max`` have one.
+        self._awaiting: dict[Job, Wait | None] = {}
         self._async_max = async_max
         #: The queues of the threads without a job. The last one gets the next job.
         self._idle: list[SimpleQueue[Job | None]] = []
@@ -213,19 +213,19 @@ class Runner:
 
     def _note_wait(self, job: Job, running: asyncio.Future[Done | Failed]) -> None:
         if not running.done():
-            self._awaiting[job] = False
+            self._awaiting[job] = None
             self._lend_awaiting()
 
     def _lend_awaiting(self) -> None:
-        for job, has_lent in list(itertools.islice(self._awaiting.items(), self._async_max)):
-            if not has_lent:
-                self._awaiting[job] = True
-                Wait(attempt=job.attempt)  # It lasts as long as the attempt.
+        for job, wait in list(itertools.islice(self._awaiting.items(), self._async_max)):
+            if wait is None:
+                self._awaiting[job] = Wait(attempt=job.attempt)
 
     def _finish_async(self, job: Job, running: asyncio.Future[Done | Failed]) -> None:
         # A coroutine that is cancelled before its first step has no outcome.
         self._finish(_failed(job.attempt, Stopped()) if running.cancelled() else running.result())
-        if self._awaiting.pop(job, False):
+        if wait := self._awaiting.pop(job, None):
+            job.attempt._waits.discard(wait)  # The pool needs no message about an ended attempt.
             self._lend_awaiting()
 
     async def _call_async(self, job: Job) -> Done | Failed:
