@@ -12,7 +12,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{AttemptReport, Command, MasterCommand, Offer, Operation, TaskSpec};
+use crate::state::{AttemptReport, Command, MasterCommand, Offer, Operation, Query, TaskSpec};
 use crate::wire;
 
 /// The version of a cluster, counted from 1.
@@ -87,75 +87,116 @@ impl Command {
     pub fn since(&self) -> Version {
         match self {
             Self::Raise { version } => *version,
-            Self::Client {
-                operation:
-                    Operation::DecideHeld(..)
-                    | Operation::Acknowledge(_)
-                    | Operation::Report { report: AttemptReport::Awaits(_) | AttemptReport::Warning(_), .. },
-                ..
-            } => Version::V8,
-            Self::Client { operation: Operation::SubmitWith { options, .. }, .. }
-                if options.values().any(|options| options.is_detached()) =>
-            {
-                Version::V8
-            }
-            Self::Client { operation: Operation::Shards(_) | Operation::Actors(_), .. } => Version::V6,
-            Self::Client { operation: Operation::SubmitWith { options, .. }, .. }
-                if options.values().any(|options| options.trace_state().is_some()) =>
-            {
-                Version::V5
-            }
+            Self::Client { operation, .. } => operation.since(),
             Self::Date(_)
             | Self::Ticks(_)
-            | Self::Master(MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. })
-            | Self::Client {
-                operation: Operation::Report { .. } | Operation::RemoveEnded(_) | Operation::SubmitWith { .. },
-                ..
-            } => Version::V4,
-            Self::Client {
-                operation:
-                    Operation::Purge(_)
-                    | Operation::SetQuota(_)
-                    | Operation::CreateJoinToken(_)
-                    | Operation::Join(_)
-                    | Operation::Token(_)
-                    | Operation::ForgetTasks(_)
-                    | Operation::SubmitPlanned { .. }
-                    | Operation::SetDate(_)
-                    | Operation::Schedule(_)
-                    | Operation::Undo { .. }
-                    | Operation::Limit(_)
-                    | Operation::Pause(_),
-                ..
+            | Self::Master(MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. }) => Version::V4,
+            Self::RegisterWorker { .. } => Version::V3,
+            Self::Register { .. } | Self::Renew { .. } | Self::Heard { .. } | Self::Expire { .. } | Self::Master(_) => {
+                Version::FIRST
             }
-            | Self::RegisterWorker { .. } => Version::V3,
-            Self::Client { operation: Operation::Tree(_), .. } => Version::TREE,
+        }
+    }
+}
+
+impl Operation {
+    /// Returns the first cluster version that has this operation.
+    #[must_use]
+    pub fn since(&self) -> Version {
+        match self {
+            Self::DecideHeld(..)
+            | Self::Acknowledge(_)
+            | Self::Report { report: AttemptReport::Awaits(_) | AttemptReport::Warning(_), .. } => Version::V8,
+            Self::SubmitWith { options, .. } if options.values().any(|it| it.is_detached()) => Version::V8,
+            Self::Shards(_) | Self::Actors(_) => Version::V6,
+            Self::SubmitWith { options, .. } if options.values().any(|it| it.trace_state().is_some()) => Version::V5,
+            Self::Report { .. } | Self::RemoveEnded(_) | Self::SubmitWith { .. } => Version::V4,
+            Self::Purge(_)
+            | Self::SetQuota(_)
+            | Self::CreateJoinToken(_)
+            | Self::Join(_)
+            | Self::Token(_)
+            | Self::ForgetTasks(_)
+            | Self::SubmitPlanned { .. }
+            | Self::SetDate(_)
+            | Self::Schedule(_)
+            | Self::Undo { .. }
+            | Self::Limit(_)
+            | Self::Pause(_) => Version::V3,
+            Self::Tree(_) => Version::TREE,
             // An older master would look for a worker with the label that stores the tenant or the trace.
-            Self::Client { operation: Operation::Submit(tasks), .. }
-                if tasks.iter().any(TaskSpec::has_encoded_labels) =>
-            {
-                Version::V3
-            }
-            Self::Register { .. }
-            | Self::Client {
-                operation:
-                    Operation::Submit(_)
-                    | Operation::Cancel { .. }
-                    | Operation::Put(_)
-                    | Operation::Delete(_)
-                    | Operation::Transact(_)
-                    | Operation::Close
-                    | Operation::OpenSession(_)
-                    | Operation::EndSession { .. }
-                    | Operation::Right(_)
-                    | Operation::Counter(_)
-                    | Operation::Roster(_),
-                ..
-            }
-            | Self::Renew { .. }
-            | Self::Heard { .. }
-            | Self::Expire { .. }
-            | Self::Master(_) => Version::FIRST,
+            Self::Submit(tasks) if tasks.iter().any(TaskSpec::has_encoded_labels) => Version::V3,
+            Self::Submit(_)
+            | Self::Cancel { .. }
+            | Self::Put(_)
+            | Self::Delete(_)
+            | Self::Transact(_)
+            | Self::Close
+            | Self::OpenSession(_)
+            | Self::EndSession { .. }
+            | Self::Right(_)
+            | Self::Counter(_)
+            | Self::Roster(_) => Version::FIRST,
+        }
+    }
+}
+
+impl Query {
+    /// Returns the first cluster version in which every node answers this query.
+    #[must_use]
+    pub fn since(&self) -> Version {
+        match self {
+            Self::Held(_) | Self::Capacities | Self::BareNodes | Self::Stalls { .. } | Self::Details(_) => Version::V8,
+            Self::Counters { .. } | Self::Survey { .. } => Version::V7,
+            Self::Shards(_) | Self::Actors(_) | Self::Version => Version::V6,
+            Self::Calendar
+            | Self::Skips(_)
+            | Self::Unmet(_)
+            | Self::Stopping(_)
+            | Self::Runners(_)
+            | Self::OutsideWorkers { .. }
+            | Self::OutsideAttempts(_)
+            | Self::Checkpoint(_)
+            | Self::Progress(_) => Version::V4,
+            Self::Path(_) => Version::TREE,
+            Self::FindTasks { .. }
+            | Self::Room
+            | Self::Freeze { .. }
+            | Self::FrozenChunk { .. }
+            | Self::Workers
+            | Self::Tokens { .. }
+            | Self::Describe { .. }
+            | Self::Plan(_)
+            | Self::Schedules { .. }
+            | Self::Schedule(_)
+            | Self::Agenda
+            | Self::Limits { .. }
+            | Self::Limit(_)
+            | Self::LimitWait(_)
+            | Self::Kinds { .. }
+            | Self::Pauses
+            | Self::Events(_)
+            | Self::Waiters(_) => Version::V3,
+            Self::Task(_)
+            | Self::Await(_)
+            | Self::Tasks { .. }
+            | Self::Get(_)
+            | Self::List(_)
+            | Self::Watch(_)
+            | Self::Nodes
+            | Self::Sessions { .. }
+            | Self::Summary
+            | Self::Right { .. }
+            | Self::AwaitRight { .. }
+            | Self::AwaitClaim { .. }
+            | Self::AwaitEnd { .. }
+            | Self::Counter(_)
+            | Self::Roster
+            | Self::Rights { .. }
+            | Self::AwaitNodes { .. }
+            | Self::NewestTasks { .. }
+            | Self::Claim { .. }
+            | Self::Cancelled => Version::FIRST,
         }
     }
 }
