@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use protocol::access::Access;
 use protocol::state::TokenView;
-use protocol::version::Version;
 use security::Token;
 
 use crate::client::{Client, ClientInternals as _};
@@ -46,7 +45,6 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn tokens(&self) -> Result<Vec<TokenView>, Error> {
-        self.require(Version::V3).await?;
         self.tokens_with(None).await
     }
 

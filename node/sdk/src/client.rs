@@ -12,9 +12,9 @@
 //! * Dropping a future of a client ends the wait, but does not cancel the write.
 
 mod internals;
+mod version;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use actors::KeptSession;
@@ -23,14 +23,15 @@ use futures_util::future::BoxFuture;
 use protocol::client::{Consistency, Work};
 use protocol::state::bounds::Quota;
 use protocol::state::{
-    Answer, ClientEnd, LimitWait, NodeView, OpenSession, Operation, Query, RightId, RightLine, Room, SessionView,
-    Summary, TaskView, UnexpectedAnswer,
+    Answer, ClientEnd, NodeView, OpenSession, Operation, Query, RightId, RightLine, Room, SessionView, Summary,
+    TaskView, UnexpectedAnswer,
 };
 use protocol::version::Version;
 use protocol::{Profile, SessionId, TaskId};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 pub use self::internals::ClientInternals;
+use self::version::SeenVersion;
 use crate::actors::Received;
 use crate::coordination::session::Session;
 use crate::error::{self, Error};
@@ -71,11 +72,10 @@ pub struct Client {
     memo: Arc<Memo>,
 }
 
-/// The data about actors that all clients of one backend share.
+/// The data that all clients of one backend share.
 #[derive(Default)]
 struct Memo {
-    /// True if the cluster is known to have the version of shards and actors.
-    has_shards: AtomicBool,
+    version: SeenVersion,
     received: Received,
     #[cfg(feature = "ractor-0-16")]
     proxies: crate::actors::singleton::Proxies,
@@ -100,8 +100,7 @@ pub trait Backend: Send + Sync + 'static {
         0
     }
 
-    /// Returns the version of the cluster, as far as this process has applied the log. A process without the log does
-    /// not know the version.
+    /// Returns the version of the cluster, as far as this process has applied the log. `None` if it has no log.
     fn version(&self) -> BoxFuture<'_, Option<Version>> {
         Box::pin(std::future::ready(None))
     }
@@ -149,12 +148,6 @@ impl Client {
         self
     }
 
-    /// Returns the limits for which a task waits, if it waits for nothing else. The caller has checked the version of
-    /// the cluster.
-    pub(crate) async fn limit_wait(&self, task: TaskId) -> Result<Option<LimitWait>, Error> {
-        Ok(self.read(Query::LimitWait(task)).await?.try_into()?)
-    }
-
     /// Lists tasks with ids greater than `after`, at most `limit`, oldest first.
     ///
     /// ```no_run
@@ -193,7 +186,6 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn quota(&self) -> Result<Room, Error> {
-        self.require(Version::V3).await?;
         Ok(self.read(Query::Room).await?.try_into()?)
     }
 
@@ -205,13 +197,11 @@ impl Client {
     /// [`Error::Invalid`] if the quota is too small or too large, or while a node of an earlier release is in the
     /// cluster; see [`Error`].
     pub async fn set_quota(&self, bytes: u64) -> Result<(), Error> {
-        self.require(Version::V3).await?;
         Ok(self.write(Operation::SetQuota(Quota(bytes))).await?.try_into()?)
     }
 
     /// Returns a report about an error of this client, for users. If a submission failed with [`Error::Busy`] because
-    /// the cluster is full, the report says how many tasks wait, and how much room they take. For this, the client must
-    /// run in a node that holds the log.
+    /// the cluster is full, the report says how many tasks wait, and how much room they take.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -229,14 +219,11 @@ impl Client {
         self.full().await.unwrap_or_else(|| self.busy())
     }
 
-    /// Returns the report about a cluster without room for further tasks. `None` if there is room, or if this process
-    /// cannot know the figures.
+    /// Returns the report about a cluster without room for further tasks. `None` if there is room, or if the figures
+    /// cannot be read.
     async fn full(&self) -> Option<Diagnostic> {
         let client = self.clone().timeout(STATS_TIMEOUT);
-        if !client.has_reached(Version::V3).await {
-            return None;
-        }
-        let Ok(Answer::Room(room)) = client.read(Query::Room).await else { return None };
+        let room = client.quota().await.ok()?;
         error::full(&room, client.status().await.ok()?.pending)
     }
 
@@ -311,6 +298,12 @@ impl Client {
     }
 
     async fn call(&self, work: Work, timeout: Duration) -> Result<Answer, Error> {
+        version::check(self, &work).await?;
+        self.send(work, timeout).await
+    }
+
+    /// Sends work whatever the version of the cluster is. A refusal is an error.
+    async fn send(&self, work: Work, timeout: Duration) -> Result<Answer, Error> {
         match self.backend.call(work, timeout).await? {
             Answer::Refused(refused) => Err(refused.into()),
             answer => Ok(answer),

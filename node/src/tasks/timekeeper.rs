@@ -28,7 +28,7 @@ pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Re
         let epoch = mastership.borrow().epoch;
         let is_same_term = |now: &Mastership| now.epoch == epoch && now.is_master(node);
         while is_same_term(&mastership.borrow()) {
-            if client.has_reached(Version::V4).await {
+            if client.has_reached(Version::V4).await == Ok(true) {
                 return;
             }
             let pause = keeper.work().await.unwrap_or(LOOK);
@@ -49,9 +49,6 @@ struct Timekeeper {
 impl Timekeeper {
     /// Does everything that is due. Returns the time until the next look.
     async fn work(&mut self) -> Result<Duration, Error> {
-        if !self.client.has_reached(Version::V3).await {
-            return Ok(LOOK);
-        }
         let Agenda { has_dates, ticks } = self.client.read(Query::Agenda).await?.try_into()?;
         if has_dates {
             self.tell_date().await?;

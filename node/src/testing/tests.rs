@@ -53,7 +53,7 @@ async fn the_longest_duration_means_for_ever_or_is_refused() {
     }
     client.lock("a").wait(endless).await.unwrap().release().await.unwrap();
 
-    while !client.has_reached(protocol::version::Version::V3).await {
+    while client.has_reached(protocol::version::Version::V3).await != Ok(true) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     quick().start_in(endless).await.unwrap();

@@ -131,7 +131,7 @@ async fn a_failed_attempt_is_undone_before_the_next_one_recovers() {
     let diary = Arc::<Mutex<Vec<String>>>::default();
     let node = single().register(Charge(diary.clone())).register(Refund(diary.clone())).start().await.unwrap();
     let client = node.client();
-    while !client.has_reached(Version::V3).await {
+    while client.has_reached(Version::V3).await != Ok(true) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let charge = client.submit::<Charge>("ada".into()).backoff(Duration::ZERO).await.unwrap();

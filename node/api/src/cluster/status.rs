@@ -109,7 +109,7 @@ pub struct Status {
     pub log_base: u64,
     /// The index of the last entry in the snapshot of the node, or zero if it has none.
     pub snapshot: u64,
-    /// The version of the cluster, or null if the node does not hold the log. It decides which forms of data the nodes
+    /// The version of the cluster, or null if the node cannot find it out. It decides which forms of data the nodes
     /// write, and rises by itself when all nodes run a newer release.
     pub version: Option<u16>,
     /// The snapshot that the node receives at the moment, or null.

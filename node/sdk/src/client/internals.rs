@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
@@ -11,14 +10,14 @@ use protocol::client::{Consistency, Work};
 use protocol::events::{EventId, EventPage, EventsAfter};
 use protocol::state::{
     Answer, Changes, Description, NewToken, OpenSession, Operation, PlanView, Query, Submitted, TaskPlan, TaskSpec,
-    TaskView, TokenHash, TokenOperation, TokenView, Watch,
+    TaskView, TokenHash, TokenOperation, TokenView, UnexpectedAnswer, Watch,
 };
-use protocol::version::{Build, Version};
+use protocol::version::Version;
 use protocol::{Epoch, Fence, NodeId, Profile, Revision, SessionId, TaskId};
 use security::{Token, audit};
 use tokio::time::Instant;
 
-use super::{Backend, Client, unexpected};
+use super::{Backend, Client, unexpected, version};
 use crate::error::Error;
 use crate::handler::traces::SubmitSpan;
 use crate::tasks::submission;
@@ -46,11 +45,18 @@ pub trait ClientInternals {
     /// Executes an operation once. A refusal is an error.
     async fn write(&self, operation: Operation) -> Result<Answer, Error>;
 
-    /// Returns true if the cluster has certainly reached this version. A process without the log does not know it.
-    async fn has_reached(&self, version: Version) -> bool;
+    /// Does the same as [`Self::read`], but returns `None` if the cluster is too old for the query.
+    async fn read_if_known<T>(&self, query: Query) -> Result<Option<T>, Error>
+    where
+        T: TryFrom<Answer, Error = UnexpectedAnswer>;
 
-    /// Returns an error if the cluster does not understand the requests of this version. A node of an earlier release
-    /// would drop them without an answer.
+    /// Returns the version of the cluster. `None` if this process has no log, and the nodes are too old to tell it.
+    async fn version(&self) -> Result<Option<Version>, Error>;
+
+    /// Returns true if the cluster has certainly reached this version. This decides between two encodings.
+    async fn has_reached(&self, version: Version) -> Result<bool, Error>;
+
+    /// Returns an error if the cluster is too old for a feature. Each query and operation is checked without this.
     async fn require(&self, version: Version) -> Result<(), Error>;
 
     /// Does the same as [`Self::require`] for shards and actors, but gives a new cluster the time to raise its version.
@@ -62,8 +68,7 @@ pub trait ClientInternals {
     /// Returns the report about too many calls, with the number of calls that this process makes.
     fn busy(&self) -> Diagnostic;
 
-    /// Returns the plan of a task, if it has one that is not fulfilled. The caller has checked the version of the
-    /// cluster.
+    /// Returns the plan of a task, if it has one that is not fulfilled.
     async fn plan_of(&self, task: TaskId) -> Result<Option<PlanView>, Error>;
 
     /// Opens a session that the caller must renew.
@@ -94,7 +99,7 @@ pub trait ClientInternals {
     /// Revokes a token for a client whose own token has the name `by`, if it needs one.
     async fn revoke_token_by(&self, by: Option<String>, name: String) -> Result<(), Error>;
 
-    /// Returns the valid token with this hash, or all tokens. The caller has checked the version of the cluster.
+    /// Returns the valid token with this hash, or all tokens.
     async fn tokens_with(&self, with: Option<TokenHash>) -> Result<Vec<TokenView>, Error>;
 
     /// Does the same as [`Client::events`] for the events that a client with this prefix may see.
@@ -103,8 +108,7 @@ pub trait ClientInternals {
     /// Adds an undo record to a live attempt.
     async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskSpec) -> Result<(), Error>;
 
-    /// Returns the descriptions of tasks without their inputs, in the same order. The caller has checked the version of
-    /// the cluster.
+    /// Returns the descriptions of tasks without their inputs, in the same order.
     async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error>;
 
     /// Returns true if the cluster has this version, as far as [`Self::require`] can tell.
@@ -146,42 +150,35 @@ impl ClientInternals for Client {
         self.call(Work::Write(operation), self.timeout).await
     }
 
-    async fn has_reached(&self, version: Version) -> bool {
-        self.backend.version().await.is_some_and(|reached| reached >= version)
+    async fn read_if_known<T>(&self, query: Query) -> Result<Option<T>, Error>
+    where
+        T: TryFrom<Answer, Error = UnexpectedAnswer>,
+    {
+        if !self.speaks(query.since()).await? {
+            return Ok(None);
+        }
+        Ok(Some(self.send(Work::Read(query, self.consistency), self.timeout).await?.try_into()?))
+    }
+
+    async fn version(&self) -> Result<Option<Version>, Error> {
+        self.speaks(Version::NEWEST).await?;
+        Ok(self.memo.version.get())
+    }
+
+    async fn has_reached(&self, version: Version) -> Result<bool, Error> {
+        Ok(self.speaks(version).await? && self.memo.version.covers(version))
     }
 
     async fn require(&self, version: Version) -> Result<(), Error> {
-        let is_understood = match self.backend.version().await {
-            Some(reached) => reached >= version,
-            // A process without the log knows only the builds of the nodes. If all of them are new enough and the
-            // version has not risen yet, the leader refuses what it must.
-            None => all_speak(self, version).await?,
-        };
-        if is_understood { Ok(()) } else { Err(too_early(version)) }
+        if self.speaks(version).await? { Ok(()) } else { Err(version::too_early(version)) }
     }
 
     async fn speaks(&self, version: Version) -> Result<bool, Error> {
-        match self.require(version).await {
-            Err(Error::Invalid(_)) => Ok(false),
-            required => required.map(|()| true),
-        }
+        version::is_spoken(self, version, self.consistency).await
     }
 
     async fn require_shards(&self) -> Result<(), Error> {
-        let began = Instant::now();
-        while !self.memo.has_shards.load(Ordering::Relaxed) && !self.has_reached(Version::V6).await {
-            // A node of an earlier release would not answer the query for the version.
-            let is_new = all_speak(self, Version::V6).await?;
-            if is_new && Version::try_from(self.read(Query::Version).await?)? >= Version::V6 {
-                break;
-            }
-            if !is_new || began.elapsed() >= self.timeout {
-                return Err(too_early(Version::V6));
-            }
-            tokio::time::sleep(VERSION_POLL).await;
-        }
-        self.memo.has_shards.store(true, Ordering::Relaxed);
-        Ok(())
+        version::await_rise(self, Version::V6).await
     }
 
     fn behind(&self, backend: Arc<dyn Backend>) -> Client {
@@ -237,7 +234,6 @@ impl ClientInternals for Client {
         access: Access,
         ttl: Option<Duration>,
     ) -> Result<Token, Error> {
-        self.require(Version::V3).await?;
         let token = Token::generate();
         let (role, prefix) = (access.role.to_string(), access.prefix.clone());
         let new = NewToken { name: name.clone(), hash: TokenHash(Token::hash(token.as_str())), access, ttl };
@@ -247,7 +243,6 @@ impl ClientInternals for Client {
     }
 
     async fn revoke_token_by(&self, by: Option<String>, name: String) -> Result<(), Error> {
-        self.require(Version::V3).await?;
         let () = self.write(Operation::Token(TokenOperation::Revoke(name.clone()))).await?.try_into()?;
         audit::record(&audit::Event::ClientTokenRevoked { name, by });
         Ok(())
@@ -258,19 +253,17 @@ impl ClientInternals for Client {
     }
 
     async fn events_of(&self, prefix: &str, mut after: EventId, wait: Duration) -> Result<EventPage, Error> {
-        self.require(Version::V3).await?;
         let began = Instant::now();
         loop {
             let left = wait.saturating_sub(began.elapsed());
             let waits = !left.is_zero();
             let query = Query::Events(EventsAfter { after, prefix: prefix.to_owned(), waits });
             let timeout = if waits { left } else { self.call_timeout() };
-            match self.backend().call(Work::Read(query, Consistency::Stale), timeout).await {
+            match self.call(Work::Read(query, Consistency::Stale), timeout).await {
                 Ok(Answer::Events(page)) if waits && page.events.is_empty() && page.missing_up_to.is_none() => {
                     after = page.next;
                 }
                 Ok(Answer::Events(page)) => return Ok(*page),
-                Ok(Answer::Refused(refused)) => return Err(refused.into()),
                 Ok(other) => return Err(unexpected(&other)),
                 // The wait has expired. The last query, which does not wait, reports any real problem.
                 Err(Error::NoQuorum { .. }) if waits => {}
@@ -280,7 +273,6 @@ impl ClientInternals for Client {
     }
 
     async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskSpec) -> Result<(), Error> {
-        self.require(Version::V3).await?;
         Ok(self.write(Operation::Undo { task, fence, by: Box::new(by) }).await?.try_into()?)
     }
 
@@ -297,25 +289,10 @@ impl ClientInternals for Client {
         tasks: Vec<TaskSpec>,
         plans: BTreeMap<u32, TaskPlan>,
     ) -> Result<Vec<Submitted>, Error> {
-        if !plans.is_empty() || tasks.iter().any(|task| task.tenant().is_some()) {
-            self.require(Version::V3).await?;
-        }
         let span = SubmitSpan::begin(&tasks);
-        let operation = submission::of(self, tasks, plans, span.exported()).await;
-        let result = self.write(operation).await.and_then(|answer| Ok(answer.try_into()?));
+        let operation = submission::of(self, tasks, plans, span.exported());
+        let result = async { Ok(self.write(operation.await?).await?.try_into()?) }.await;
         span.end(&result);
         result
     }
 }
-
-/// Returns true if the builds of all nodes with a session speak this version.
-async fn all_speak(client: &Client, version: Version) -> Result<bool, Error> {
-    Ok(client.nodes().await?.iter().all(|node| Build::of(&node.offer).speaks >= version))
-}
-
-fn too_early(version: Version) -> Error {
-    Error::Invalid(format!("this needs cluster version {version}; the version rises when all nodes run this release"))
-}
-
-/// Interval between two checks while a new cluster raises its version.
-const VERSION_POLL: Duration = Duration::from_millis(20);

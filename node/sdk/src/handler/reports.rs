@@ -118,7 +118,7 @@ impl Reports {
         if attempt.number == 1 && !self.has_checkpoint.load(Ordering::SeqCst) {
             return Ok(None);
         }
-        let query = match client.has_reached(Version::V4).await {
+        let query = match client.has_reached(Version::V4).await? {
             true => Query::Checkpoint(attempt.task),
             false => Query::Get(checkpoint_key(attempt.task)),
         };
@@ -145,7 +145,6 @@ async fn store(client: &Client, task: TaskId, fence: Fence, report: AttemptRepor
 
 /// Stores a wait or a warning of an attempt.
 pub async fn store_detail(client: &Client, cx: &TaskCx, report: AttemptReport) -> Result<(), Error> {
-    client.require(Version::V8).await?;
     store(client, cx.task(), cx.fence(), report).await
 }
 
@@ -154,7 +153,7 @@ async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut c
     let mut in_key = None;
     loop {
         let progress = changes.borrow_and_update().clone();
-        if client.require(Version::V4).await.is_ok() {
+        if client.speaks(Version::V4).await != Ok(false) {
             let progress = state::Progress::new(progress.fraction, &progress.text);
             let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;
         } else {
@@ -176,14 +175,14 @@ async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut c
 /// Returns the progress that the attempts of these tasks have reported, as far as it can be read. The keys look like
 /// `t42#1`.
 pub async fn progress_of(client: &Client, tasks: Vec<TaskId>) -> HashMap<String, TaskProgress> {
-    if client.require(Version::V4).await.is_err() {
-        return report_keys::all_progress(client).await;
-    }
-    let found: Option<Vec<(Attempt, state::Progress)>> =
-        client.read(Query::Progress(tasks)).await.ok().and_then(|answer| answer.try_into().ok());
+    let found: Vec<(Attempt, state::Progress)> = match client.read_if_known(Query::Progress(tasks)).await {
+        Ok(Some(found)) => found,
+        Ok(None) => return report_keys::all_progress(client).await,
+        Err(_) => Vec::new(),
+    };
     let shown =
         |(attempt, it): (Attempt, state::Progress)| (attempt.to_string(), TaskProgress::new(it.fraction(), it.text()));
-    found.into_iter().flatten().map(shown).collect()
+    found.into_iter().map(shown).collect()
 }
 
 /// The shortest time between two writes of the progress of a task.

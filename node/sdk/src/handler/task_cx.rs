@@ -311,7 +311,7 @@ impl TaskCxInternals for TaskCx {
 
     async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error> {
         // A cluster of version 3 cannot tell if another attempt has begun.
-        if self.is_cancelled() && self.client.require(Version::V4).await.is_err() {
+        if self.is_cancelled() && !self.client.speaks(Version::V4).await? {
             return Err(Error::NotHeld { current: Fence(0) });
         }
         self.reports.store_checkpoint(&self.client, (self.task(), self.fence), state).await

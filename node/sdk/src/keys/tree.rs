@@ -95,7 +95,6 @@ impl Tree {
     ///
     /// As [`Tree::read`].
     pub async fn read_after(&self, key: impl Into<String>, next: impl Into<String>) -> Result<PathView, Error> {
-        self.client.require(Version::TREE).await?;
         let read = ReadPath { key: key.into(), caller: self.caller.clone(), after: next.into() };
         Ok(self.client.read(Query::Path(read)).await?.try_into()?)
     }
@@ -136,8 +135,9 @@ impl Tree {
 
     async fn write(&self, operation: TreeOperation) -> Result<Answer, Error> {
         // A node of an earlier release would close the link that brings it a larger message.
-        let is_large = operation.size() > protocol::wire::MAX_COMMAND;
-        self.client.require(if is_large { Version::V5 } else { Version::TREE }).await?;
+        if operation.size() > protocol::wire::MAX_COMMAND {
+            self.client.require(Version::V5).await?;
+        }
         self.client.write(Operation::Tree(operation)).await
     }
 }

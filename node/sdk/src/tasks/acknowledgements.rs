@@ -3,7 +3,6 @@
 use protocol::TaskId;
 use protocol::state::Operation;
 use protocol::state::bounds::MAX_FORGOTTEN;
-use protocol::version::Version;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
@@ -25,7 +24,6 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`]. The call can be repeated.
     pub async fn acknowledge_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
-        self.require(Version::V8).await?;
         let mut count = 0;
         for part in tasks.chunks(MAX_FORGOTTEN) {
             count += u64::try_from(self.write(Operation::Acknowledge(part.to_vec())).await?)?;

@@ -89,7 +89,6 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn drop_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
-        self.require(Version::V3).await?;
         let (mut all, mut followed) = (tasks.to_vec(), 0);
         while followed < all.len() {
             let known = self.describe(&all[followed..]).await?;

@@ -11,7 +11,6 @@ use protocol::state::{
     Description, Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, NodeView, PauseView,
     PlanView, Query, Rate, ReleaseCause, StoppingAttempt, TaskState, TaskView,
 };
-use protocol::version::Version;
 use protocol::{ClusterTime, NodeId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
@@ -70,20 +69,14 @@ impl Facts {
 
     async fn read_from(client: &Client, task: TaskId) -> Result<Self, Error> {
         let view = client.wait(task, Duration::ZERO).await?;
-        let (description, plan, limits, mut pauses) = match client.require(Version::V3).await {
-            Ok(()) => {
-                let description = client.describe(&[task]).await?.pop().flatten();
-                let (plan, limits) = (client.plan_of(task).await?, client.limit_wait(task).await?);
-                (description, plan, limits, client.pauses().await?)
-            }
-            Err(_) => (None, None, None, PauseView::default()),
-        };
+        let described: Option<Vec<Option<Description>>> =
+            client.read_if_known(Query::Describe { tasks: vec![task], with_input: false }).await?;
+        let description = described.and_then(|mut described| described.pop()?);
+        let plan = client.read_if_known(Query::Plan(task)).await?.flatten();
+        let limits = client.read_if_known(Query::LimitWait(task)).await?.flatten();
+        let mut pauses: PauseView = client.read_if_known(Query::Pauses).await?.unwrap_or_default();
         let is_undated = view.state == TaskState::Pending { not_before: ClusterTime::NEVER };
-        let stopping = if is_undated && client.require(Version::V4).await.is_ok() {
-            client.read(Query::Stopping(task)).await?.try_into()?
-        } else {
-            None
-        };
+        let stopping = if is_undated { client.read_if_known(Query::Stopping(task)).await?.flatten() } else { None };
         let is_pending = matches!(view.state, TaskState::Pending { .. });
         let is_held = is_pending && held_tasks::among(client, [task].into()).await?.contains(&task);
         let nodes = if is_pending { outside::beside_nodes(client, &mut pauses).await? } else { client.nodes().await? };

@@ -57,7 +57,6 @@ impl Client {
 
 /// Releases or drops the held ones of these tasks. Returns their number.
 pub async fn decide(client: &Client, verdict: HeldVerdict, tasks: &[TaskId]) -> Result<u64, Error> {
-    client.require(Version::V8).await?;
     let mut decided = 0;
     for part in tasks.chunks(DECIDED_AT_ONCE) {
         let mut rest: BTreeSet<TaskId> = part.iter().copied().collect();
@@ -82,7 +81,6 @@ pub async fn find(
     limit: u32,
     timeout: Duration,
 ) -> Result<Found, Error> {
-    client.require(Version::V8).await?;
     let query = |range, limit| Query::Held(HeldQuery::Find { filter: filter.clone(), range, limit });
     collect_pages(client, query, range, limit, timeout).await
 }
@@ -102,10 +100,7 @@ pub async fn among(client: &Client, tasks: BTreeSet<TaskId>) -> Result<BTreeSet<
 
 /// Returns the number of held tasks.
 pub async fn count(client: &Client) -> Result<u64, Error> {
-    if !client.speaks(Version::V8).await? {
-        return Ok(0);
-    }
-    Ok(client.read(Query::Held(HeldQuery::Count(String::new()))).await?.try_into()?)
+    Ok(client.read_if_known(Query::Held(HeldQuery::Count(String::new()))).await?.unwrap_or(0))
 }
 
 /// Returns the reason why a lost task cannot run any more, if its plan has ended it after a restore or a recovery.

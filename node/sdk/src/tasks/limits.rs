@@ -1,7 +1,6 @@
 //! Limits by name in the library: how many tasks run at once, and how many start in a time.
 
 use protocol::state::{Limit, LimitOperation, LimitView, Operation, Query};
-use protocol::version::Version;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
@@ -37,7 +36,6 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn limits(&self, after: Option<String>, count: u32) -> Result<Vec<LimitView>, Error> {
-        self.require(Version::V3).await?;
         Ok(self.read(Query::Limits { after, limit: count }).await?.try_into()?)
     }
 
@@ -47,7 +45,6 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such limit, and no task names it; see [`Error`].
     pub async fn limit(&self, name: impl Into<String>) -> Result<LimitView, Error> {
-        self.require(Version::V3).await?;
         Vec::try_from(self.read(Query::Limit(name.into())).await?)?.pop().ok_or(Error::NotFound)
     }
 
@@ -61,7 +58,6 @@ impl Client {
     }
 
     async fn change_limit(&self, operation: LimitOperation) -> Result<(), Error> {
-        self.require(Version::V3).await?;
         self.write(Operation::Limit(operation)).await.map(drop)
     }
 }

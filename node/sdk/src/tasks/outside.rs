@@ -1,7 +1,6 @@
 //! Queries about outside workers, for the code of the node.
 
 use protocol::state::{NodeView, Offer, OutsidePage, OutsideView, PauseView, Query, Runner};
-use protocol::version::Version;
 use protocol::{NodeId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
@@ -9,10 +8,7 @@ use crate::error::Error;
 
 /// Returns at most `limit` outside workers with greater ids than `after`. A cluster of version 3 knows none.
 pub async fn page(client: &Client, after: NodeId, limit: u32) -> Result<OutsidePage, Error> {
-    if !client.speaks(Version::V4).await? {
-        return Ok(OutsidePage::default());
-    }
-    Ok(client.read(Query::OutsideWorkers { after, limit }).await?.try_into()?)
+    Ok(client.read_if_known(Query::OutsideWorkers { after, limit }).await?.unwrap_or_default())
 }
 
 /// Returns all outside workers.
@@ -37,10 +33,9 @@ pub async fn open_offers(client: &Client) -> Result<Vec<Offer>, Error> {
 /// Returns the nodes and then the outside workers, each with its own offer. Adds the drained workers to `pauses`.
 pub(super) async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec<NodeView>, Error> {
     let workers = all(client).await?;
-    let mut nodes = if client.speaks(Version::V8).await? {
-        client.read(Query::BareNodes).await?.try_into()?
-    } else {
-        without(client.nodes().await?, &workers, pauses)
+    let mut nodes = match client.read_if_known(Query::BareNodes).await? {
+        Some(nodes) => nodes,
+        None => without(client.nodes().await?, &workers, pauses),
     };
     pauses.workers.extend(workers.iter().filter(|view| view.is_drained).map(|view| view.worker.node));
     nodes.extend(workers.into_iter().map(|view| view.worker));
@@ -71,8 +66,5 @@ pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
 
 /// Returns the outside workers of a task, by the numbers of their attempts.
 pub async fn runners(client: &Client, task: TaskId) -> Result<Vec<(u32, Runner)>, Error> {
-    if !client.speaks(Version::V4).await? {
-        return Ok(Vec::new());
-    }
-    Ok(client.read(Query::Runners(task)).await?.try_into()?)
+    Ok(client.read_if_known(Query::Runners(task)).await?.unwrap_or_default())
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use protocol::NodeId;
 use protocol::state::{KindView, Operation, PauseOperation, PauseView, Query};
-use protocol::version::Version;
 use tokio::time::Instant;
 
 use crate::client::{Client, ClientInternals as _};
@@ -19,7 +18,6 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn kinds(&self, after: Option<String>, limit: u32) -> Result<Vec<KindView>, Error> {
-        self.require(Version::V3).await?;
         Ok(self.read(Query::Kinds { after, limit }).await?.try_into()?)
     }
 
@@ -98,12 +96,10 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn pauses(&self) -> Result<PauseView, Error> {
-        self.require(Version::V3).await?;
         Ok(self.read(Query::Pauses).await?.try_into()?)
     }
 
     async fn pause(&self, operation: PauseOperation) -> Result<(), Error> {
-        self.require(Version::V3).await?;
         Ok(self.write(Operation::Pause(operation)).await?.try_into()?)
     }
 }

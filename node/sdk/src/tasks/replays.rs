@@ -12,7 +12,6 @@ use protocol::TaskId;
 use protocol::state::{
     Description, PlanView, Query, Submitted, TaskPlan, TaskSpec, TaskStage, replay_key, replayed_task,
 };
-use protocol::version::Version;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
@@ -37,11 +36,9 @@ pub enum Replay {
 
 /// Replays dead tasks, and returns the result for each. None is replayed if one of them is not dead.
 pub async fn replay(client: &Client, tasks: &[TaskId], choice: Choice) -> Result<BTreeMap<TaskId, Replay>, Error> {
-    client.require(Version::V3).await?;
     for (&task, known) in tasks.iter().zip(client.describe(tasks).await?) {
         dead(task, known)?;
     }
-    let has_order = client.require(Version::V4).await.is_ok();
     let tasks: Vec<TaskId> = tasks.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
     let mut replays = Replays { client, gathered: Vec::new(), done: BTreeMap::new() };
     while replays.done.len() < tasks.len() {
@@ -49,8 +46,8 @@ pub async fn replay(client: &Client, tasks: &[TaskId], choice: Choice) -> Result
         for (&task, known) in rest.iter().zip(client.describe_part(rest, true).await?) {
             let known = dead(task, known)?;
             // A task that has had an attempt waits for no other one.
-            let may_have_waited = has_order && known.failures + known.deaths == 0 && known.replay.is_none();
-            let unmet = if may_have_waited { client.read(Query::Unmet(task)).await?.try_into()? } else { None };
+            let may_have_waited = known.failures + known.deaths == 0 && known.replay.is_none();
+            let unmet = if may_have_waited { client.read_if_known(Query::Unmet(task)).await?.flatten() } else { None };
             replays.add(known, unmet, choice).await?;
         }
         replays.submit().await?;

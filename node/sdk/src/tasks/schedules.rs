@@ -5,7 +5,6 @@ use std::time::SystemTime;
 use api::cron;
 use api::cron::Cron;
 use protocol::state::{Answer, Operation, Query, Schedule, ScheduleOperation, ScheduleView, Timing};
-use protocol::version::Version;
 use protocol::{TaskId, UnixTime};
 
 use crate::client::{Client, ClientInternals as _, unexpected};
@@ -33,7 +32,6 @@ impl Client {
     /// [`Error::Invalid`] if the expression, the time zone or the interval is invalid, or while a node of an earlier
     /// release is in the cluster; see [`Error`].
     pub async fn set_schedule(&self, name: impl Into<String>, schedule: Schedule) -> Result<(), Error> {
-        self.require(Version::V3).await?;
         let next = first_tick(&schedule.timing)?;
         self.order(ScheduleOperation::Set { name: name.into(), schedule: Box::new(schedule), next }).await.map(drop)
     }
@@ -44,7 +42,6 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn schedules(&self, after: Option<String>, limit: u32) -> Result<Vec<ScheduleView>, Error> {
-        self.require(Version::V3).await?;
         Ok(self.read(Query::Schedules { after, limit }).await?.try_into()?)
     }
 
@@ -54,7 +51,6 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn schedule(&self, name: impl Into<String>) -> Result<ScheduleView, Error> {
-        self.require(Version::V3).await?;
         Vec::try_from(self.read(Query::Schedule(name.into())).await?)?.pop().ok_or(Error::NotFound)
     }
 
@@ -100,7 +96,6 @@ impl Client {
     }
 
     async fn order(&self, operation: ScheduleOperation) -> Result<Answer, Error> {
-        self.require(Version::V3).await?;
         self.write(Operation::Schedule(operation)).await
     }
 }

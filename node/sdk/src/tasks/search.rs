@@ -130,8 +130,7 @@ pub async fn find(
         // The cluster accepts no task of such a kind.
         return Ok(Found::default());
     }
-    // A cluster with tokens has this version, even if this process cannot see that.
-    if has_prefix(client) || client.has_reached(Version::V3).await {
+    if client.speaks(Version::V3).await? {
         return find_in_replica(client, filter, range, limit, timeout).await;
     }
     // Without a condition, every task matches, so pages of the requested size are enough.

@@ -8,6 +8,7 @@ use protocol::state::{Operation, Options, TaskOption, TaskPlan, TaskSpec, encodi
 use protocol::version::Version;
 
 use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
 
 /// Returns the operation for these tasks. Their trace is left out if it would make the operation too large.
 pub(crate) async fn of(
@@ -15,10 +16,10 @@ pub(crate) async fn of(
     mut tasks: Vec<TaskSpec>,
     plans: BTreeMap<u32, TaskPlan>,
     span: Option<Span>,
-) -> Operation {
+) -> Result<Operation, Error> {
     let (trace, state) = span.map_or((None, None), |span| (Some(span.parent), span.state));
     let state = match state.as_deref().and_then(storable) {
-        Some(state) if client.has_reached(Version::V5).await => Some(TaskOption::TraceState(state.to_owned())),
+        Some(state) if client.has_reached(Version::V5).await? => Some(TaskOption::TraceState(state.to_owned())),
         _ => None,
     };
     let options_of = |task: &TaskSpec| {
@@ -30,12 +31,12 @@ pub(crate) async fn of(
     };
     let options: BTreeMap<u32, Options> =
         (0..).zip(tasks.iter().map(options_of)).filter(|(_, it)| !it.is_empty()).collect();
-    if !options.is_empty() && has_room(&tasks, &plans, &options) && client.has_reached(Version::V4).await {
+    if !options.is_empty() && has_room(&tasks, &plans, &options) && client.has_reached(Version::V4).await? {
         tasks.iter_mut().for_each(encodings::strip);
-        return Operation::SubmitWith { tasks, plans, options };
+        return Ok(Operation::SubmitWith { tasks, plans, options });
     }
     if let Some(trace) = trace
-        && client.require(Version::V3).await.is_ok()
+        && client.speaks(Version::V3).await?
     {
         tasks
             .iter_mut()
@@ -45,7 +46,7 @@ pub(crate) async fn of(
             tasks.iter_mut().for_each(|task| drop(encodings::take_trace(task)));
         }
     }
-    if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } }
+    Ok(if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } })
 }
 
 /// Returns as many entries of a `tracestate` as a task can store. W3C Trace Context allows to drop the last ones.

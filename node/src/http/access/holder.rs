@@ -9,7 +9,6 @@
 //! * Invalid tokens cost the cluster little: see `refusals`.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
@@ -17,7 +16,6 @@ use api::diagnostic::{Code, Diagnostic};
 use protocol::access::Access;
 use protocol::state::bounds::MAX_TOKENS;
 use protocol::state::{TokenHash, TokenView};
-use protocol::version::Version;
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 use sdk::os::service_thread::vital;
@@ -32,8 +30,6 @@ use crate::cluster::node_access::NodeAccess;
 pub(crate) struct KnownTokens {
     node: Arc<dyn NodeAccess>,
     keyring: Option<Arc<Keyring>>,
-    /// True after the cluster has reached the version that has tokens. The version never falls.
-    is_supported: AtomicBool,
     /// The valid tokens that this node has looked up, each with the end of [`REMEMBERED`].
     found: Mutex<HashMap<TokenHash, (ValidToken, Instant)>>,
     /// The holders of the tokens that are in use.
@@ -67,8 +63,8 @@ pub(crate) struct Holder {
 
 impl KnownTokens {
     pub(crate) fn new(node: Arc<dyn NodeAccess>, keyring: Option<Arc<Keyring>>) -> Self {
-        let (is_supported, found, holders) = (AtomicBool::new(false), Mutex::default(), Mutex::default());
-        Self { node, keyring, is_supported, found, holders, refusals: Refusals::default() }
+        let (found, holders) = (Mutex::default(), Mutex::default());
+        Self { node, keyring, found, holders, refusals: Refusals::default() }
     }
 
     /// Returns true if a client that sends this text has the secret of the cluster.
@@ -153,10 +149,6 @@ impl KnownTokens {
     /// Asks the cluster for a valid token. Also returns the time for which it is still valid.
     async fn ask(&self, hash: TokenHash) -> Result<Option<(ValidToken, Duration)>, Error> {
         let client = self.node.client().timeout(TIMEOUT);
-        if !self.is_supported.load(Ordering::Relaxed) {
-            client.require(Version::V3).await?;
-            self.is_supported.store(true, Ordering::Relaxed);
-        }
         // A read-only node has the newest tokens, but the time of its cluster stands still.
         let (client, passed) = match self.node.read_only_since() {
             Some(since) => (client.stale(), since.elapsed()),

@@ -11,7 +11,6 @@ use api::types::{JoinToken, Schema, WantedJoinToken};
 use axum::http::HeaderMap;
 use protocol::effects::Part;
 use protocol::state::{NewJoinToken, Operation, TokenHash};
-use protocol::version::Version;
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 use security::audit;
@@ -49,7 +48,6 @@ async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedJ
             .hint("use a node that has the secret and no certificate from `tenure node --tls-cert`")
     })?;
     let client = state.client(&headers);
-    state.answer(client.require(Version::V3)).await?;
     let hash = TokenHash(security::token_hash(&token.secret()));
     let wanted = NewJoinToken { hash, ttl };
     <()>::try_from(state.answer(client.write(Operation::CreateJoinToken(wanted))).await?).map_err(Error::from)?;

@@ -20,7 +20,6 @@ use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use protocol::state::{FrozenId, FrozenState, Query};
-use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use tokio::time::Instant;
@@ -62,7 +61,6 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
 
 /// Freezes the state of a replica.
 async fn freeze(client: &Client) -> Result<FrozenState, Error> {
-    client.require(Version::V3).await?;
     Ok(client.read(Query::Freeze { number: rand::random() }).await?.try_into()?)
 }
 

@@ -17,7 +17,6 @@ use protocol::founding::Wait;
 use protocol::state::{
     Answer as StateAnswer, JoinedWorker, MAX_VOTERS, NodeView, Operation, Query, Roster, RosterChange, RosterView,
 };
-use protocol::version::Version;
 use protocol::{ClusterId, NodeId};
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
@@ -133,11 +132,7 @@ impl HttpState {
     /// Returns the workers that have joined with a token, with their names. They may be away.
     async fn workers(&self, headers: &HeaderMap) -> Result<Vec<(NodeId, String)>, Diagnostic> {
         let client = self.client(headers);
-        if !client.has_reached(Version::V3).await {
-            return Ok(Vec::new());
-        }
-        let workers: Vec<JoinedWorker> =
-            self.answer(client.read(Query::Workers)).await?.try_into().map_err(Error::from)?;
+        let workers: Vec<JoinedWorker> = self.answer(client.read_if_known(Query::Workers)).await?.unwrap_or_default();
         Ok(workers.into_iter().filter(|worker| !worker.is_removed).map(|worker| (worker.node, worker.name)).collect())
     }
 

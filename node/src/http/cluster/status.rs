@@ -35,7 +35,8 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Status
     let members = state.node.members();
     let nodes = |list: &[NodeId]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
     let checks = readiness::checks(&*state.node, Duration::ZERO);
-    let (conf, checks, pauses) = futures_util::join!(conf(&state, &status), checks, state.pauses());
+    let (conf, version, checks, pauses) =
+        futures_util::join!(conf(&state, &status), version(&state, &status), checks, state.pauses());
     let (voters, learners) = conf;
     let unready: Vec<Unready> = checks.into_iter().filter_map(unready).collect();
     let is_led = status.leader.is_some() && status.master_fresh && status.waits_for.is_none();
@@ -67,7 +68,7 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Status
         heard: nodes(&status.heard),
         log_base: status.log_base,
         snapshot: status.snapshot,
-        version: (status.part != Part::Outside).then_some(status.version.0),
+        version,
         fetching: status.fetching.map(Fetching::from),
         waits_for: waits_for.map(WaitsFor::from),
         tasks,
@@ -112,6 +113,15 @@ async fn conf(state: &HttpState, status: &replica::Status) -> (Vec<NodeId>, Vec<
             (view.roster.voters.into_iter().collect(), view.roster.learners.into_iter().collect())
         }
         _ => (Vec::new(), Vec::new()),
+    }
+}
+
+/// Returns the version of the cluster. A node without the log asks the master.
+async fn version(state: &HttpState, status: &replica::Status) -> Option<u16> {
+    match status.part {
+        Part::Outside if status.cluster == ClusterId::NONE || !status.master_fresh => None,
+        Part::Outside => Some(state.node.client().timeout(ROSTER_TIMEOUT).version().await.ok()??.0),
+        _ => Some(status.version.0),
     }
 }
 

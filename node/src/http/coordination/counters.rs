@@ -4,7 +4,6 @@ use api::coordination::counters::{self, CountersQuery};
 use api::types::{Counter, Counters, Schema};
 use axum::http::HeaderMap;
 use protocol::state::{Counted, Query};
-use protocol::version::Version;
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 
@@ -17,7 +16,6 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: CountersQuery) -> Answer<Counters> {
     let client = state.client(&headers);
-    state.answer(client.require(Version::V7)).await?;
     let limit = query.limit.unwrap_or(LIST_MAX).clamp(1, LIST_MAX);
     let query =
         Query::Counters { prefix: query.prefix.unwrap_or_default(), after: query.after.unwrap_or_default(), limit };

@@ -26,7 +26,6 @@ use protocol::state::{
     Add, Answer as Said, ClaimState, Counted, CounterOperation, Grant, Mode, Operation, Query as Question, RightId,
     RightKind, RightLine, RightOperation, RightView,
 };
-use protocol::version::Version;
 use protocol::{ClaimId, Fence, Revision, SessionId};
 use sdk::client::{Client, ClientInternals as _, long};
 use sdk::coordination::claim::{ClaimHandle, ClaimRequest, WaitLimit, forget as forget_all, release, written};
@@ -121,7 +120,7 @@ async fn show(state: HttpState, headers: HeaderMap, right: RightId, query: Right
         _ => state.answer(first).await?,
     };
     let mut answer = right_answer(&right, view);
-    if query.waiters && answer.waiting > 0 && client.require(Version::V3).await.is_ok() {
+    if query.waiters && answer.waiting > 0 {
         answer.waiters = waiters(&state, &client, right.clone()).await?;
     }
     Ok(Reply::new(answer))
@@ -129,8 +128,8 @@ async fn show(state: HttpState, headers: HeaderMap, right: RightId, query: Right
 
 /// Returns the first claims that wait for a right.
 async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
-    let said = state.answer(client.read(Question::Waiters(right))).await?;
-    let claims: Vec<(ClaimId, SessionId)> = said.try_into().map_err(Error::from)?;
+    let said = state.answer(client.read_if_known(Question::Waiters(right))).await?;
+    let claims: Vec<(ClaimId, SessionId)> = said.unwrap_or_default();
     let times = state.revision_times.lock().unwrap_or_else(PoisonError::into_inner);
     let waiter = |(claim, session): (ClaimId, SessionId)| Waiter {
         claim: claim.to_string(),

@@ -15,7 +15,6 @@ use jiff::tz::TimeZone;
 use protocol::UnixTime;
 use protocol::access::ClientRole;
 use protocol::state::{self, Query, ScheduleView, Skips, TaskPlan, TaskSpec, Timing};
-use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::exec::{self, Order};
@@ -108,11 +107,11 @@ async fn add_last_states(
 /// Adds the reasons to the schedules that have skipped dates, if the cluster counts them.
 async fn add_skips(client: &Client, schedules: &mut [Schedule]) -> Result<(), Error> {
     let skipping: Vec<_> = schedules.iter_mut().filter(|schedule| schedule.skipped > 0).collect();
-    if skipping.is_empty() || client.require(Version::V4).await.is_err() {
+    if skipping.is_empty() {
         return Ok(());
     }
     let names = skipping.iter().map(|schedule| schedule.name.clone()).collect();
-    let all: Vec<Skips> = client.read(Query::Skips(names)).await?.try_into()?;
+    let all: Vec<Skips> = client.read_if_known(Query::Skips(names)).await?.unwrap_or_default();
     for (schedule, skips) in skipping.into_iter().zip(all) {
         // The reasons were read later than the total.
         schedule.skipped =

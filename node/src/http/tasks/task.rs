@@ -166,7 +166,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     let mut task = with_output(&state, &client, &task, begin).await;
     let calendar = state.calendar().await;
     add_dates(&mut task, &calendar);
-    if (wait.is_zero() || !task.is_final) && client.has_reached(Version::V3).await {
+    if wait.is_zero() || !task.is_final {
         // The rest of the answer is useful without this.
         if wait.is_zero() {
             let known = client.describe(&[id]).await.ok().and_then(|mut known| known.pop()?);

@@ -6,7 +6,6 @@ use api::types::{Task, TaskEventKind};
 use jiff::Timestamp;
 use protocol::ClusterTime;
 use protocol::state::{Calendar, Query};
-use protocol::version::Version;
 use sdk::client::ClientInternals as _;
 
 use crate::http::HttpState;
@@ -16,9 +15,6 @@ impl HttpState {
     /// is empty if it cannot be read.
     pub(super) async fn calendar(&self) -> Calendar {
         let client = self.node.client().timeout(TIMEOUT).stale();
-        if client.require(Version::V4).await.is_err() {
-            return Calendar::default();
-        }
         client.read(Query::Calendar).await.ok().and_then(|answer| answer.try_into().ok()).unwrap_or_default()
     }
 }

@@ -10,7 +10,6 @@ use api::types::TaskInput;
 use axum::http::HeaderMap;
 use protocol::TaskId;
 use protocol::state::{Description, Query, TaskStage};
-use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
@@ -33,7 +32,6 @@ async fn input(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer
 }
 
 async fn with_input(client: &Client, task: TaskId) -> Result<Description, Error> {
-    client.require(Version::V3).await?;
     let mut found: Vec<Option<Description>> =
         client.read(Query::Describe { tasks: vec![task], with_input: true }).await?.try_into()?;
     found.pop().flatten().ok_or(Error::NotFound)

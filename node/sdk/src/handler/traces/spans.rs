@@ -11,7 +11,6 @@ use opentelemetry_sdk::propagation::TraceContextPropagator;
 use protocol::TaskId;
 use protocol::state::encodings::take_trace;
 use protocol::state::{Outcome, Submitted, TaskSpec, TaskState};
-use protocol::version::Version;
 use protocol::worker::Run;
 
 use crate::client::{Client, ClientInternals as _};
@@ -56,10 +55,7 @@ impl AttemptSpan {
     pub async fn begin(client: &Client, run: &Run) -> Self {
         let (grant, client) = (&run.grant, client.clone().timeout(LABEL_TIMEOUT));
         let id = grant.attempt.task;
-        let in_label = async {
-            client.require(Version::V3).await.ok()?;
-            take_trace(&mut client.describe(&[id]).await.ok()?.pop()??.spec)
-        };
+        let in_label = async { take_trace(&mut client.describe(&[id]).await.ok()?.pop()??.spec) };
         let label = match run.options.trace() {
             Some(trace) => Some(trace.to_owned()),
             None => in_label.await,

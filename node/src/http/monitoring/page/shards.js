@@ -10,7 +10,7 @@ export const SINCE = 6;
 /** Maximum number of sets that are shown. */
 const PAGE = 100;
 
-/** Returns true if the cluster has an earlier version. A node without the log does not know that. @param {any} status */
+/** Returns true if the cluster is known to have an earlier version. @param {any} status */
 export const lacksShards = (status) => (status.version ?? SINCE) < SINCE;
 
 /**

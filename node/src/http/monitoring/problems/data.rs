@@ -2,15 +2,14 @@
 
 use api::types::{ClusterProblem, ProblemCode, Severity};
 use protocol::state::{Capacity, Query, Resource};
-use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::report::{Report, critical_if, warning};
 
 pub(super) async fn room(client: &Client, report: &Report) -> Result<(), Error> {
-    let all: Vec<Capacity> = if client.speaks(Version::V8).await? {
-        client.read(Query::Capacities).await?.try_into()?
+    let all: Vec<Capacity> = if let Some(all) = client.read_if_known(Query::Capacities).await? {
+        all
     } else {
         let room = client.quota().await?;
         if room.taken >= room.quota.0 / 2 {

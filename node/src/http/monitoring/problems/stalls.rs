@@ -6,7 +6,6 @@ use api::parse::duration_text;
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::state::{Deadlock, DeadlockCause, Query, Stalls, StuckShards};
-use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
@@ -16,11 +15,10 @@ use super::report::{Report, critical_if, warning};
 pub(super) const NAME: &str = "tasks in a deadlock, and revoked shards";
 
 pub(super) async fn all(client: &Client, report: &Report) -> Result<(), Error> {
-    if !client.speaks(Version::V8).await? {
+    let Some(stalls) = client.read_if_known::<Stalls>(Query::Stalls { prefix: String::new() }).await? else {
         report.unchecked(NAME, "some nodes run an older release");
         return Ok(());
-    }
-    let stalls: Stalls = client.read(Query::Stalls { prefix: String::new() }).await?.try_into()?;
+    };
     if stalls.is_cut {
         report.unchecked(NAME, "there are too many to look at all");
     }

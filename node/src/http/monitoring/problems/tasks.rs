@@ -7,7 +7,6 @@ use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::TaskId;
 use protocol::state::{Demand, KindPause, KindView, Need, Offer, Query, SkipReason, SkippingSchedule, Survey};
-use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::exec;
@@ -45,13 +44,12 @@ pub(super) async fn stuck(client: &Client, report: &Report) -> Result<(), Error>
 
 /// Returns the survey, and reports if it is cut. That of an older cluster is empty and cut.
 async fn survey(client: &Client, report: &Report) -> Result<Survey, Error> {
-    if !client.speaks(Version::V7).await? {
+    let Some(survey) = client.read_if_known::<Survey>(Query::Survey { prefix: String::new() }).await? else {
         report.unchecked(SURVEYED, "some nodes run an older release");
         let mut empty = Survey::default();
         empty.is_cut = true;
         return Ok(empty);
-    }
-    let survey: Survey = client.read(Query::Survey { prefix: String::new() }).await?.try_into()?;
+    };
     if survey.is_cut {
         report.unchecked(SURVEYED, "there are too many to look at all");
     }

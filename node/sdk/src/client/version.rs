@@ -1,0 +1,198 @@
+//! The client's knowledge of the cluster version.
+//!
+//! A node of an earlier release drops a request that it does not know, without an answer. So the client checks each
+//! request before it sends it. A process with the log reads the version there, and any other one asks the cluster.
+//!
+//! # Invariants
+//!
+//! * A version never falls, so the client asks only while the one that it remembers is too low.
+//! * A failed request for the version is an error. It is never taken for an old cluster.
+
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::client::{Consistency, Work};
+use protocol::state::{NodeView, Query};
+use protocol::version::{Build, Version};
+use tokio::time::Instant;
+
+use super::Client;
+use crate::error::Error;
+
+/// The highest cluster version that the clients of one backend have seen.
+#[derive(Default)]
+pub(super) struct SeenVersion(AtomicU16);
+
+impl SeenVersion {
+    pub(super) fn get(&self) -> Option<Version> {
+        Some(Version(self.0.load(Ordering::Relaxed))).filter(|seen| *seen >= Version::FIRST)
+    }
+
+    pub(super) fn covers(&self, version: Version) -> bool {
+        self.get().unwrap_or_default() >= version
+    }
+
+    fn note(&self, version: Version) {
+        self.0.fetch_max(version.0, Ordering::Relaxed);
+    }
+}
+
+/// Returns an error unless the cluster understands this work.
+pub(super) async fn check(client: &Client, work: &Work) -> Result<(), Error> {
+    let (needed, consistency) = match work {
+        Work::Read(query, consistency) => (query.since(), *consistency),
+        Work::Write(operation) => (operation.since(), Consistency::Linearizable),
+        _ => return Ok(()),
+    };
+    if is_spoken(client, needed, consistency).await? { Ok(()) } else { Err(too_early(needed)) }
+}
+
+/// Returns true if the cluster understands the requests of this version.
+///
+/// A process without the log also goes by the builds of the nodes, because old ones cannot tell the version. If all
+/// builds are new enough and the version has not risen yet, the leader refuses what it must.
+pub(super) async fn is_spoken(client: &Client, version: Version, consistency: Consistency) -> Result<bool, Error> {
+    let seen = &client.memo.version;
+    if seen.covers(version) || read_own_log(client).await {
+        return Ok(seen.covers(version));
+    }
+    Ok(ask(client, consistency).await? >= version)
+}
+
+/// Waits until the cluster has this version. Fails at once if a node's build is too old for it.
+pub(super) async fn await_rise(client: &Client, version: Version) -> Result<(), Error> {
+    let (began, has_risen) = (Instant::now(), || client.memo.version.covers(version));
+    if has_risen() || (read_own_log(client).await && has_risen()) {
+        return Ok(());
+    }
+    loop {
+        let spoken = ask(client, client.consistency).await?;
+        if has_risen() {
+            return Ok(());
+        }
+        if spoken < version || began.elapsed() >= client.timeout {
+            return Err(too_early(version));
+        }
+        tokio::time::sleep(RISE_POLL).await;
+    }
+}
+
+/// Notes the version in the log of this process. Returns false if it has no log.
+async fn read_own_log(client: &Client) -> bool {
+    client.backend.version().await.inspect(|version| client.memo.version.note(*version)).is_some()
+}
+
+/// Notes the version of the cluster if its nodes can tell it. Returns the newest version that all of them speak.
+fn ask(client: &Client, consistency: Consistency) -> BoxFuture<'_, Result<Version, Error>> {
+    async move {
+        let read = |query| client.send(Work::Read(query, consistency), client.timeout);
+        let nodes: Vec<NodeView> = read(Query::Nodes).await?.try_into()?;
+        let oldest = nodes.iter().map(|node| Build::of(&node.offer).speaks).min().unwrap_or(Version::NEWEST);
+        if oldest >= Query::Version.since() {
+            client.memo.version.note(read(Query::Version).await?.try_into()?);
+        }
+        Ok(oldest)
+    }
+    .boxed()
+}
+
+pub(super) fn too_early(version: Version) -> Error {
+    Error::Invalid(format!("this needs cluster version {version}; the version rises when all nodes run this release"))
+}
+
+/// Interval between two checks while a new cluster raises its version.
+const RISE_POLL: Duration = Duration::from_millis(20);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use actors::KeptSession;
+    use protocol::state::{Answer, Capacity, Command, Host, MasterCommand, Offer, OpenSession, State};
+    use protocol::{Incarnation, NodeId, Profile, SessionId};
+
+    use super::*;
+    use crate::client::{Backend, ClientInternals as _};
+
+    /// A cluster of one node, as a process without the log reaches it. It is unreachable until the node runs.
+    #[derive(Default)]
+    struct Remote {
+        state: Mutex<Option<State>>,
+        asked: Mutex<Vec<Query>>,
+    }
+
+    impl Remote {
+        fn run(&self, speaks: Version) {
+            let mut state = State::default();
+            let labels = [(Build::LABEL.to_owned(), Build { speaks, release: "test".into() }.to_label())].into();
+            let (offer, ttl) = (Offer { labels, ..Offer::default() }, Duration::from_secs(60));
+            let open = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer, ttl };
+            state.apply(state.time(), &Command::Master(open), &mut Vec::new());
+            while state.version() < speaks {
+                state.apply(state.time(), &Command::Raise { version: state.version().next() }, &mut Vec::new());
+            }
+            *self.state.lock().unwrap() = Some(state);
+        }
+
+        fn take_asked(&self) -> Vec<Query> {
+            std::mem::take(&mut self.asked.lock().unwrap())
+        }
+    }
+
+    impl Backend for Remote {
+        fn call(&self, work: Work, waited: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+            let Work::Read(query, _) = work else { panic!("a write was sent") };
+            let answer = self.state.lock().unwrap().as_ref().map(|state| state.query(&query));
+            self.asked.lock().unwrap().push(query);
+            std::future::ready(answer.ok_or(Error::NoQuorum { maybe_applied: false, waited, master: None })).boxed()
+        }
+
+        fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+            panic!("a session was opened")
+        }
+
+        fn end(&self, _: SessionId) {}
+
+        fn host(&self) -> Option<Host> {
+            None
+        }
+    }
+
+    fn connect() -> (Arc<Remote>, Client) {
+        let remote = Arc::new(Remote::default());
+        (remote.clone(), Client::new(remote, Profile::DEV))
+    }
+
+    #[tokio::test]
+    async fn the_version_is_asked_for_only_while_it_is_too_low() {
+        let (remote, client) = connect();
+        remote.run(Version::V7);
+        assert_eq!(client.read(Query::Capacities).await, Err(too_early(Version::V8)));
+        client.quota().await.unwrap();
+        assert_eq!(remote.take_asked(), [Query::Nodes, Query::Version, Query::Room]);
+
+        remote.run(Version::V8);
+        client.read(Query::Capacities).await.unwrap();
+        client.clone().stale().read(Query::BareNodes).await.unwrap();
+        assert_eq!(remote.take_asked(), [Query::Nodes, Query::Version, Query::Capacities, Query::BareNodes]);
+    }
+
+    #[tokio::test]
+    async fn an_old_node_gets_no_request_that_it_does_not_know() {
+        let (remote, client) = connect();
+        remote.run(Version::FIRST);
+        assert_eq!(client.set_quota(1 << 30).await, Err(too_early(Version::V3)));
+        remote.run(Version::V3);
+        assert_eq!(client.read_if_known::<Vec<Capacity>>(Query::Capacities).await, Ok(None));
+        client.quota().await.unwrap();
+        assert_eq!(remote.take_asked(), [Query::Nodes, Query::Nodes, Query::Nodes, Query::Room]);
+    }
+
+    #[tokio::test]
+    async fn a_cluster_that_does_not_answer_is_not_taken_for_an_old_one() {
+        let read = connect().1.read_if_known::<Vec<Capacity>>(Query::Capacities).await;
+        assert!(matches!(read, Err(Error::NoQuorum { .. })), "{read:?}");
+    }
+}
