@@ -10,6 +10,7 @@ mod growth;
 mod held_tasks;
 mod problems;
 mod recover;
+mod same_answers;
 mod service;
 mod snapshots;
 mod upgrade;
