@@ -9,6 +9,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::client::Work;
 use protocol::state::{Answer, OpenSession, Query};
+use protocol::version::Version;
 use protocol::{Profile, Revision, SessionId};
 use sdk::client::{Backend, Client};
 use sdk::error::Error;
@@ -31,9 +32,13 @@ pub(crate) fn idle_client() -> Client {
 struct Nowhere;
 
 impl Backend for Nowhere {
+    fn version(&self) -> BoxFuture<'_, Option<Version>> {
+        std::future::ready(Some(Version::NEWEST)).boxed()
+    }
+
     fn call(&self, work: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         let answer = match work {
-            Work::Read(Query::Get(_), _) => Ok(Answer::Value { found: None, at: Revision(0) }),
+            Work::Read(Query::Checkpoint(_), _) => Ok(Answer::Value { found: None, at: Revision(0) }),
             _ => Err(Error::Busy),
         };
         std::future::ready(answer).boxed()

@@ -22,13 +22,13 @@ use serde::{Deserialize, Serialize};
 
 pub use self::reading::Reading;
 use crate::client::{RequestBody, Work};
-use crate::state::encodings::schedule_of;
-pub use crate::state::encodings::{ATTACHED, attached_to};
+use crate::state::compat::schedule_of;
+pub use crate::state::compat::{ATTACHED, attached_to};
 use crate::state::{
     ActorAction, ActorOperation, ActorQuery, Add, Caller, ClientEnd, Condition, CounterOperation, HeldQuery,
     HostReport, KeyOperation, Life, OpenSession, Operation, Options, PauseOperation, Put, Query, RightOperation,
-    RosterChange, Schedule, ScheduleOperation, Submission, TaskEffect, TaskLimits, TaskSpec, TokenOperation,
-    Transaction, TreeOperation, TreeStep, TurnEffect,
+    RosterChange, ScheduleDefinition, ScheduleOperation, ScheduleRange, Submission, TaskDefinition, TaskEffect,
+    TaskLimits, TaskPart, TaskSpec, TokenOperation, Transaction, TreeOperation, TreeStep, TurnEffect,
 };
 use crate::types::{SessionId, TaskId};
 
@@ -176,7 +176,8 @@ pub fn started_schedule(operation: &Operation) -> Option<&str> {
     let Operation::Schedule(operation) = operation else { return None };
     match operation {
         ScheduleOperation::Run(name) | ScheduleOperation::Resume { name, .. } => Some(name),
-        ScheduleOperation::Set { .. }
+        ScheduleOperation::Define { .. }
+        | ScheduleOperation::Set { .. }
         | ScheduleOperation::Remove(_)
         | ScheduleOperation::Pause(_)
         | ScheduleOperation::Tick { .. } => None,
@@ -188,9 +189,9 @@ pub fn started_schedule(operation: &Operation) -> Option<&str> {
 /// # Errors
 ///
 /// [`Forbidden`] if the client may not use the kind or the limits of the task.
-pub fn judge_schedule(access: &Access, schedule: &Schedule) -> Result<(), Forbidden> {
+pub fn judge_schedule(access: &Access, schedule: &ScheduleDefinition) -> Result<(), Forbidden> {
     // A stored schedule has no once key, so it names no session.
-    Judge { access, unnamed: Vec::new() }.schedule(schedule)
+    Judge { access, unnamed: Vec::new() }.stored_task(&schedule.task)
 }
 
 impl Unnamed {
@@ -244,13 +245,14 @@ impl Judge<'_> {
             Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
                 let Submission { tasks, plans, options } = operation.submission().unwrap_or(Submission::NONE);
                 self.need(Submitter, Scope::Common)?;
-                options.values().filter_map(Options::attached_to).try_for_each(|session| self.session(session))?;
+                options.values().try_for_each(|options| self.task_options(&options.unpack()))?;
                 tasks.iter().try_for_each(|task| self.task_spec(task))?;
                 plans.values().try_for_each(|plan| self.task_limits(&plan.limits))?;
                 // The end of a task shows if it was successful.
                 plans.values().flat_map(|plan| &plan.after).try_for_each(|task| self.task(Observer, *task))
             }
             Operation::Cancel { task, .. } | Operation::Report { task, .. } => self.task(Submitter, *task),
+            Operation::AddUndo { task, by, .. } => self.task(Submitter, *task).and_then(|()| self.stored_task(by)),
             Operation::Undo { task, by, .. } => {
                 self.task(Submitter, *task)?;
                 self.task_spec(by)
@@ -307,7 +309,10 @@ impl Judge<'_> {
             Operation::Schedule(operation) => {
                 self.need(Operator, Scope::Name(operation.name()))?;
                 match operation {
-                    ScheduleOperation::Set { schedule, .. } => self.schedule(schedule),
+                    ScheduleOperation::Set { schedule, .. } => {
+                        self.stored_task(&ScheduleDefinition::verbatim(schedule).task)
+                    }
+                    ScheduleOperation::Define { schedule, .. } => self.stored_task(&schedule.task),
                     ScheduleOperation::Remove(_)
                     | ScheduleOperation::Pause(_)
                     | ScheduleOperation::Resume { .. }
@@ -341,8 +346,9 @@ impl Judge<'_> {
             Query::FindTasks { filter, .. } => {
                 self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
             }
-            Query::Progress(tasks) | Query::Details(tasks) => self.tasks(Observer, tasks),
+            Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View) => self.tasks(Observer, tasks),
             // The inputs are for clients that may submit such tasks again.
+Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
             Query::Describe { tasks, with_input } => {
                 self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
             }
@@ -351,7 +357,7 @@ impl Judge<'_> {
                 self.caller(&read.caller)?;
                 self.need(Observer, Scope::Key(&read.key))
             }
-            Query::Schedule(name) | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
+            Query::ScheduleDetails(ScheduleRange::Named(name) | ScheduleRange::Page { prefix: name, .. }) | Query::Schedule(name) | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
             Query::Skips(names) => {
                 self.need(Observer, Scope::Common)?;
                 names.iter().try_for_each(|name| self.need(Observer, Scope::Name(name)))
@@ -381,7 +387,7 @@ impl Judge<'_> {
             | Query::Stalls { prefix }
             | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
             // The tasks of others are left out of the answer.
-            Query::Held(HeldQuery::Find { .. } | HeldQuery::Among(_)) => self.need(Observer, Scope::Common),
+            Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),
             Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
             Query::Nodes
             | Query::AwaitNodes { .. }
@@ -443,9 +449,16 @@ impl Judge<'_> {
         }
     }
 
-    fn schedule(&mut self, schedule: &Schedule) -> Result<(), Forbidden> {
-        self.task_spec(&schedule.task)?;
-        self.task_limits(&schedule.limits)
+    /// Judges the task of a schedule or an undo record, which waits for no other task.
+    fn stored_task(&mut self, task: &TaskDefinition) -> Result<(), Forbidden> {
+        self.task_spec(&task.spec)?;
+        self.task_limits(&task.plan.limits)?;
+        self.task_options(&task.options)
+    }
+
+    fn task_options(&mut self, options: &Options) -> Result<(), Forbidden> {
+        options.schedule.iter().try_for_each(|name| self.need(ClientRole::Submitter, Scope::Name(name)))?;
+        options.attached_to.map_or(Ok(()), |session| self.session(session))
     }
 
     fn task_limits(&self, TaskLimits { names, one_per }: &TaskLimits) -> Result<(), Forbidden> {

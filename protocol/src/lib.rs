@@ -25,6 +25,7 @@ pub mod master;
 pub mod message;
 #[doc(hidden)]
 pub mod mutants;
+mod numbered;
 pub mod permission;
 pub mod profile;
 pub mod replica;

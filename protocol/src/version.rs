@@ -12,7 +12,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{AttemptReport, Command, MasterCommand, Offer, Operation, Query, TaskSpec};
+use crate::numbered::Numbered as _;
+use crate::state::{AttemptReport, Command, MasterCommand, Offer, Operation, Query, ScheduleOperation, TaskSpec};
 use crate::wire;
 
 /// The version of a cluster, counted from 1.
@@ -49,7 +50,7 @@ impl Version {
     pub const V7: Self = Self(7);
 
     /// The first version in which a restore or a recovery holds back the tasks that run at most once. Attempts report
-    /// their waits and warnings, and revoked shards have a time.
+    /// their waits and warnings, and revoked shards have a time. Records that grow have numbered fields.
     pub const V8: Self = Self(8);
 
     /// The newest version that this build speaks.
@@ -107,10 +108,13 @@ impl Operation {
             Self::DecideHeld(..)
             | Self::Acknowledge(_)
             | Self::Report { report: AttemptReport::Awaits(_) | AttemptReport::Warning(_), .. } => Version::V8,
-            Self::SubmitWith { options, .. } if options.values().any(|it| it.is_detached()) => Version::V8,
+            Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
+            Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
+                schedule.fields_since().max(schedule.task.options.fields_since()).max(Version::V8)
+            }
             Self::Shards(_) | Self::Actors(_) => Version::V6,
-            Self::SubmitWith { options, .. } if options.values().any(|it| it.trace_state().is_some()) => Version::V5,
-            Self::Report { .. } | Self::RemoveEnded(_) | Self::SubmitWith { .. } => Version::V4,
+            Self::SubmitWith { options, .. } => options.values().map(|it| it.since()).fold(Version::V4, Ord::max),
+            Self::Report { .. } | Self::RemoveEnded(_) => Version::V4,
             Self::Purge(_)
             | Self::SetQuota(_)
             | Self::CreateJoinToken(_)
@@ -146,7 +150,12 @@ impl Query {
     #[must_use]
     pub fn since(&self) -> Version {
         match self {
-            Self::Held(_) | Self::Capacities | Self::BareNodes | Self::Stalls { .. } | Self::Details(_) => Version::V8,
+            Self::Held(_)
+            | Self::Capacities
+            | Self::BareNodes
+            | Self::Stalls { .. }
+            | Self::Details(..)
+            | Self::ScheduleDetails(_) => Version::V8,
             Self::Counters { .. } | Self::Survey { .. } => Version::V7,
             Self::Shards(_) | Self::Actors(_) | Self::Version => Version::V6,
             Self::Calendar

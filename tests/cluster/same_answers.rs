@@ -125,4 +125,4 @@ const OWN_STATUS: [&str; 13] = [
 ];
 
 /// Reads whose parameters lead to other queries.
-const FILTERED: [&str; 3] = ["/v1/tasks?kind=later", "/v1/tasks?state=dead", "/v1/tasks?held=true"];
+const FILTERED: [&str; 3] = ["/v1/tasks?kind=later", "/v1/tasks?dead=true", "/v1/tasks?held=true"];

@@ -298,7 +298,7 @@ impl Client {
     }
 
     async fn call(&self, work: Work, timeout: Duration) -> Result<Answer, Error> {
-        version::check(self, &work).await?;
+        let work = version::adapt(self, work).await?;
         self.send(work, timeout).await
     }
 

@@ -15,7 +15,7 @@ use protocol::state::{ActorFailure, Refused, Room, Submitted, UnexpectedAnswer};
 use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
-use crate::wording::reworded;
+use crate::compat::wording::reworded;
 
 /// The reason why a call to the cluster failed.
 ///
@@ -283,6 +283,7 @@ impl From<Refused> for Error {
             Refused::Ended => Self::Ended,
             Refused::Held { fence } => Self::Held { fence },
             Refused::NotHeld { current } => Self::NotHeld { current },
+            Refused::Coded(refusal) => crate::refusal::error(&refusal),
             Refused::Settled => Self::Settled,
             // The cluster refuses a call as stale only after the client has dropped its answer. So the caller does not
             // know the outcome.

@@ -153,7 +153,7 @@ impl Handlers {
         lock(&self.running).insert(fence, stop);
         let entry = Entry { fence, running: self.running.clone() };
         let attachments = self.attachments.clone();
-        let owner = run.options.owner(run.grant.once_key.as_deref()).zip(attachments.clone());
+        let owner = run.options.attached_to.zip(attachments.clone());
         let (cluster, client, is_tracing) = (self.cluster.clone(), Arc::clone(&self.client), self.is_tracing);
         let log = self.logs.as_ref().map(|logs| logs.begin(run.grant.attempt));
         let reports = Reports::new(log.unwrap_or_default());

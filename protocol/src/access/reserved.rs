@@ -2,7 +2,7 @@
 //! chance, and must not give access to them.
 
 use super::Access;
-use crate::state::encodings::{FOLDERS, attached_to, schedule_of};
+use crate::state::compat::{FOLDERS, attached_to, schedule_of};
 
 impl Access {
     /// Returns true if the client may use this key. Tenure's own keys need a prefix that names their folder in full.

@@ -101,7 +101,10 @@ fn a_schedule_is_started_only_by_a_client_that_may_submit_its_task() {
     let judged = |kind: &str, limit: &str| {
         let limits = TaskLimits { names: [limit.to_owned()].into(), one_per: None };
         let (timing, task) = (Timing::Every(HOUR), TaskSpec::new(kind, ""));
-        judge_schedule(&team("a/"), &Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits })
+        judge_schedule(
+            &team("a/"),
+            &Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits }.into(),
+        )
     };
     assert_eq!(judged("a/x", "a/db"), Ok(()));
     assert!(judged("b/x", "a/db").is_err() && judged(EXEC, "a/db").is_err() && judged("a/x", "b/db").is_err());
@@ -165,7 +168,11 @@ fn the_limits_of_others_are_hidden_in_an_own_task() {
     let limits = TaskLimits { names: ["b/bank".to_owned()].into(), one_per: Some("b/customer".into()) };
     let plans = (0..2).map(|place| (place, TaskPlan { limits: limits.clone(), ..TaskPlan::default() })).collect();
     let state = state_after([Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a/x", ""); 2], plans }]);
-    for query in [Query::LimitWait(TaskId(2)), Query::Describe { tasks: vec![TaskId(2)], with_input: false }] {
+    for query in [
+        Query::Details(vec![TaskId(2)], crate::state::TaskPart::View),
+        Query::LimitWait(TaskId(2)),
+        Query::Describe { tasks: vec![TaskId(2)], with_input: false },
+    ] {
         assert!(format!("{:?}", read(&state, &team(""), query.clone())).contains("b/customer"));
         let shown = format!("{:?}", read(&state, &team("a/"), query));
         assert!(shown.contains("(hidden)") && !shown.contains("b/"), "{shown}");

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 106] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 108] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -62,6 +62,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 106] = [
     ("RequestBody::Write::SubmitPlanned", Submitter, Refused),
     ("RequestBody::Write::SubmitWith", Submitter, Refused),
     ("RequestBody::Write::SetDate", Admin, Refused),
+    ("RequestBody::Write::AddUndo", Submitter, Refused),
     ("RequestBody::Write::Undo", Submitter, Refused),
     ("RequestBody::Write::Schedule", Operator, Refused),
     ("RequestBody::Write::Schedule::Tick", Admin, Refused),
@@ -83,7 +84,8 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 106] = [
     ("RequestBody::Read::Details", Observer, LookedUp),
     ("RequestBody::Read::Held", Observer, Refused),
     ("RequestBody::Read::Held::Find", Observer, Allowed),
-    ("RequestBody::Read::Held::Among", Observer, Allowed),
+    ("RequestBody::Read::Details::Input", Submitter, LookedUp),
+    ("RequestBody::Read::ScheduleDetails", Observer, Refused),
     ("RequestBody::Read::Version", Observer, Allowed),
     ("RequestBody::Read::Task", Observer, LookedUp),
     ("RequestBody::Read::Await", Observer, LookedUp),

@@ -7,7 +7,8 @@
 
 use super::Access;
 use crate::state::{
-    Answer, Deadlock, DeadlockCause, Description, Failing, LimitWait, Offer, ScheduleView, TaskLimits, TaskView,
+    Answer, Deadlock, DeadlockCause, Description, Failing, LimitWait, Offer, ScheduleView, TaskDefinition, TaskDetails,
+    TaskLimits, TaskView,
 };
 use crate::worker::Share;
 
@@ -25,6 +26,8 @@ impl Access {
                 self.keep_own(tasks);
                 *tenants = tasks.iter().filter_map(|task| tenants.remove_entry(&task.id)).collect();
             }
+Answer::Details(found) => found.iter_mut().for_each(|found| self.hide_in_details(found)),
+Answer::ScheduleDetails(found) => found.iter_mut().for_each(|it| self.hide_in_task(&mut it.schedule.task)),
             Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
             Answer::LimitWait(wait) => wait.iter_mut().for_each(|wait| self.hide_in_wait(wait)),
             Answer::Stalls(stalls) => stalls.deadlocks.iter_mut().for_each(|found| self.hide_in_deadlock(found)),
@@ -56,7 +59,6 @@ impl Access {
             | Answer::Path(_)
             | Answer::Tokens(_)
             | Answer::Progress(_)
-            | Answer::Details(_)
             | Answer::Runners(_)
             | Answer::Shards(_)
             | Answer::Actors(_)
@@ -104,6 +106,22 @@ impl Access {
         if let Some(key) = key.as_mut().filter(|key| !self.may_see_once_key(key)) {
             HIDDEN.clone_into(key);
         }
+    }
+
+    fn hide_in_details(&self, found: &mut Option<TaskDetails>) {
+        found.take_if(|found| !self.covers(&found.definition.spec.kind));
+        if let Some(found) = found {
+            self.hide_in_task(&mut found.definition);
+            found.view.iter_mut().for_each(|view| self.hide_once_key(&mut view.once_key));
+            found.limit_wait.iter_mut().for_each(|wait| self.hide_in_wait(wait));
+        }
+    }
+
+    fn hide_in_task(&self, task: &mut TaskDefinition) {
+        self.hide(&mut task.spec.kind);
+        self.hide_once_key(&mut task.spec.once_key);
+        self.hide_in_limits(&mut task.plan.limits);
+        task.options.schedule.iter_mut().for_each(|name| self.hide(name));
     }
 
     fn hide_in_description(&self, found: &mut Option<Description>) {

@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::state::{ClusterChange, Delivery, MasterView, Need, Options, Refused, Ticket, WaitingTasks};
+use crate::state::compat::PackedOptions;
+use crate::state::{ClusterChange, Delivery, MasterView, Need, Refused, Ticket, WaitingTasks};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::{FromOutside, ToMaster};
 
@@ -210,7 +211,7 @@ pub enum ToWorker {
         /// The attempt to run.
         grant: Grant,
         /// The options of its task.
-        options: Options,
+        options: PackedOptions,
     },
 }
 

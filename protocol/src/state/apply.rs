@@ -12,7 +12,7 @@ use super::tasks::schedules::{Schedules, Submitter};
 use super::{
     About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, OpenSession, Operation, Outcome,
     Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, SetPurpose, ShardOperation, State,
-    Step, Submission, Submitted, Ticket, TreeChange,
+    Step, Submission, Submitted, TaskDefinition, Ticket, TreeChange,
 };
 use crate::durable::ConfState;
 use crate::mutants::{Bug, is_on};
@@ -189,7 +189,10 @@ impl State {
             }
             Operation::Limit(operation) => self.tasks.change_limit(operation, room).map(|()| Answer::Ok),
             Operation::Cancel { task, reason } => self.tasks.cancel(*task, reason, step),
-            Operation::Undo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),
+            Operation::AddUndo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),
+            Operation::Undo { task, fence, by } => {
+                self.tasks.add_undo(*task, *fence, &TaskDefinition::verbatim((**by).clone()), room)
+            }
             Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_) => self.change_keys(operation, changes),
             Operation::Report { task, fence, report } => self.tasks.report((*task, *fence), report, room, step),
             Operation::RemoveEnded(purge) => self.tasks.remove_ended(purge),

@@ -407,15 +407,6 @@ pub fn check_tasks(tasks: &[TaskSpec]) -> Result<(), Refused> {
     tasks.iter().try_for_each(check_spec)
 }
 
-/// Refuses limits that no task may name.
-///
-/// # Errors
-///
-/// [`Refused::TooLarge`], or [`Refused::Invalid`] for an empty name or key.
-pub fn check_limits(limits: &super::TaskLimits) -> Result<(), Refused> {
-    limits.check()
-}
-
 /// Returns the number of these tasks, counted from the first, that fit into one submission in this cluster version. It
 /// is at least one if there are any tasks.
 #[must_use]
@@ -525,6 +516,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Events(events) => check_size(events.prefix.len(), MAX_KEY),
         Query::Counters { prefix, after, .. } => check_size(prefix.len().max(after.len()), MAX_KEY),
         Query::Counter(name) => check_size(name.len(), MAX_KEY),
+        Query::ScheduleDetails(range) => range.check(),
         Query::Held(query) => query.check(),
         Query::Survey { prefix } | Query::Stalls { prefix } => check_size(prefix.len(), MAX_KEY),
         Query::Schedule(name) | Query::Limit(name) => check_size(name.len(), MAX_KIND),
@@ -543,7 +535,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Skips(names) => {
             check_size(names.len(), MAX_PAGE).and(names.iter().try_for_each(|name| check_size(name.len(), MAX_KIND)))
         }
-        Query::Describe { tasks, .. } | Query::Progress(tasks) | Query::Details(tasks) => {
+        Query::Describe { tasks, .. } | Query::Progress(tasks) | Query::Details(tasks, _) => {
             check_size(tasks.len(), MAX_PAGE)
         }
         Query::FindTasks { filter, .. } => check_size(filter.stages.len(), STAGES)
@@ -612,6 +604,16 @@ pub(super) fn check_batch(specs: &[TaskSpec]) -> Result<(), Refused> {
 /// Returns the number of records on a page for which a client has given this limit.
 pub(super) fn page_len(limit: u32) -> usize {
     MAX_PAGE.min(limit as usize)
+}
+
+/// Returns the first rows, as many as fit into one answer, but at least one. `size` counts in bytes.
+pub(super) fn fitting_page<T>(rows: impl Iterator<Item = T>, size: impl Fn(&T) -> usize) -> impl Iterator<Item = T> {
+    let mut bytes = 0;
+    rows.take_while(move |row| {
+        let is_first = bytes == 0;
+        bytes += size(row);
+        is_first || bytes <= MAX_PAGE_BYTES
+    })
 }
 
 /// Cuts a text to at most `limit` bytes, at a character boundary.

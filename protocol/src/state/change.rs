@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::state::compat::PackedOptions;
 use crate::state::{
-    ClientEnd, Host, KeyChange, Offer, Options, Outside, Refused, ReturnedTasks, RightChange, SetId, Setbacks,
-    ShardChange, StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks,
+    ClientEnd, Host, KeyChange, Offer, Outside, Refused, ReturnedTasks, RightChange, SetId, Setbacks, ShardChange,
+    StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, MessageId, NodeId, SessionId, TaskId};
 
@@ -38,7 +39,7 @@ pub struct LiveTask {
     /// The submitted description. It is shared with the task's record, not copied.
     pub spec: Arc<TaskSpec>,
     /// Its options.
-    pub options: Options,
+    pub options: PackedOptions,
     /// Number of attempts granted so far.
     pub attempts: u32,
     /// The earliest time of the next attempt, if the task is pending.

@@ -12,14 +12,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_BEGUN, MAX_KIND, Quota, cut};
+use super::compat::PackedOptions;
 #[cfg(doc)]
 use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
 use crate::state::{
     ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, Join, LimitOperation,
-    NewJoinToken, OpenSession, Options, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation,
-    ScheduleOperation, ShardOperation, Submission, TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction,
-    TreeOperation,
+    NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation,
+    ScheduleOperation, ShardOperation, Submission, TaskDefinition, TaskPlan, TaskSpec, Ticket, TokenOperation,
+    Transaction, TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
@@ -148,9 +149,7 @@ pub enum Operation {
     SetDate(UnixTime),
     /// Changes a schedule, or submits its tasks. Since [`Version::V3`].
     Schedule(ScheduleOperation),
-    /// Records a task that runs only if this attempt ends without a result, and then undoes its side effects. Changes
-    /// nothing if the attempt has the same record already. Answered with [`Answer::Ok`], or with [`Refused::NotHeld`]
-    /// if the attempt has ended. Since [`Version::V3`].
+    /// The form of [`Operation::AddUndo`] from [`Version::V3`] to [`Version::V7`].
     Undo {
         /// The task of the attempt.
         task: TaskId,
@@ -185,7 +184,7 @@ pub enum Operation {
         /// The plans, by the places of their tasks, counted from zero.
         plans: BTreeMap<u32, TaskPlan>,
         /// The options, by the same places.
-        options: BTreeMap<u32, Options>,
+        options: BTreeMap<u32, PackedOptions>,
     },
     /// Joins or leaves a set of shards, or releases some. Since [`Version::V6`].
     Shards(ShardOperation),
@@ -197,19 +196,20 @@ pub enum Operation {
     /// Lets the records of these ended tasks give way when room is short. Answered with [`Answer::Count`]. Since
     /// [`Version::V8`].
     Acknowledge(Vec<TaskId>),
+    /// Records a task that runs only if this attempt ends without a result, and then undoes its side effects. Changes
+    /// nothing if the attempt has the same record already. Answered with [`Answer::Ok`], or with [`Refused::NotHeld`]
+    /// if the attempt has ended. Since [`Version::V8`].
+    AddUndo {
+        /// The task of the attempt.
+        task: TaskId,
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The task that undoes it.
+        by: Box<TaskDefinition>,
+    },
 }
 
 impl Operation {
-    /// Returns the tasks that the operation submits, if it is a submission.
-    pub(crate) fn submission(&self) -> Option<Submission<'_>> {
-        match self {
-            Self::Submit(tasks) => Some(Submission { tasks, ..Submission::NONE }),
-            Self::SubmitPlanned { tasks, plans } => Some(Submission { tasks, plans, ..Submission::NONE }),
-            Self::SubmitWith { tasks, plans, options } => Some(Submission { tasks, plans, options }),
-            _ => None,
-        }
-    }
-
     /// Returns an upper bound of the operation's size in the log, in bytes. The session and request number are not included.
     #[must_use]
     pub fn size(&self) -> usize {
@@ -236,6 +236,7 @@ impl Operation {
             Self::DecideHeld(_, tasks) => 10 + 10 * tasks.len(),
             Self::SetDate(_) => 10,
             Self::Schedule(operation) => operation.size(),
+            Self::AddUndo { by, .. } => 20 + by.size(),
             Self::Undo { by, .. } => 20 + by.size(),
             Self::Limit(operation) => 50 + operation.name().len(),
             Self::Pause(operation) => operation.size(),

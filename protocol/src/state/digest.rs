@@ -153,8 +153,8 @@ pub(super) enum Tag {
     LastSkip,
     /// A doubt about a task of a lost cluster.
     Doubt,
-    /// The time at which a schedule was taken over from a lost cluster.
-    Inherited,
+    /// A schedule with numbered fields.
+    ScheduleRecord,
     /// An acknowledged task.
     Acknowledged,
     /// The once key of a record that has given way.

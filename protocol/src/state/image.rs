@@ -36,6 +36,7 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use super::actors::ActorItem;
 use super::bounds::{MAX_KIND, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_size};
+use super::compat::{OldScheduleRecord, PackedOptions};
 use super::counters::{Counted, Mark};
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
@@ -49,8 +50,8 @@ use super::tree::Password;
 use crate::image::CHUNK_BYTES;
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Options, Outside, Progress, Roster, Runner, SetId,
-    ShardSet, StoppingAttempt, TaskSpec, TokenHash, Value,
+    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Outside, Progress, Roster, Runner, SetId, ShardSet,
+    StoppingAttempt, TaskDefinition, TaskSpec, TokenHash, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
@@ -190,12 +191,12 @@ pub(super) enum Item {
     Plan(TaskId, Conditions, Vec<TaskId>),
     /// The time in milliseconds by which the date is ahead of the cluster's clock. Absent if no node has told it.
     Date(u64),
-    /// A schedule, by its name.
-    Schedule(Arc<str>, Arc<ScheduleRecord>),
+    /// The old form of [`Item::ScheduleRecord`].
+    Schedule(Arc<str>, Box<OldScheduleRecord>),
     /// The worker to which the preceding client session belongs.
     Owner(NodeId),
-    /// An undo record of a task, with its number. The tasks, and the undo tasks of this one, come before.
-    Undo(TaskId, u32, Arc<TaskSpec>),
+    /// The old form of [`Item::UndoRecord`].
+    Undo(TaskId, u32, TaskSpec),
     /// The undo task of a task. The tasks come before.
     Undoing(TaskId, Undoing),
     /// A limit by name, with the starts that count for its rate.
@@ -239,7 +240,7 @@ pub(super) enum Item {
     /// The outside worker of an attempt. The tasks come before.
     Runner(Attempt, Runner),
     /// Like [`Item::Task`], for a task with options.
-    TaskWith(Arc<Record>, Options),
+    TaskWith(Arc<Record>, PackedOptions),
     /// The checkpoint of a task, with the revision of its write. The tasks come before.
     Checkpoint(TaskId, Revision, Bytes),
     /// The progress of the live attempt of a task. The tasks come before.
@@ -252,8 +253,8 @@ pub(super) enum Item {
     LastSkip(Arc<str>, LastSkip),
     /// A doubt about a task of a lost cluster. Plans and undo records come before, and limits after.
     Doubt(TaskId, Doubt),
-    /// The time at which the preceding schedule was taken over from a lost cluster.
-    Inherited(Arc<str>, ClusterTime),
+    /// A schedule, by its name.
+    ScheduleRecord(Arc<str>, Arc<ScheduleRecord>),
     /// An ended task whose record gives way when room is short.
     Acknowledged(TaskId),
     /// The once key of a record that has given way, and the time at which it expires.
@@ -264,6 +265,8 @@ pub(super) enum Item {
     Warning(TaskId, String),
     /// The times at which shards were revoked. Their set comes before.
     Revocations(SetId, Revocations),
+    /// An undo record of a task, with its number. The tasks, and the undo tasks of this one, come before.
+    UndoRecord(TaskId, u32, Arc<TaskDefinition>),
 }
 
 /// A record on its way into an image.
@@ -384,7 +387,7 @@ impl Restore {
                 self.payload = Some(payload);
                 true
             }
-            Item::Task(record) => state.tasks.restore(record, Options::default(), self.payload.take()),
+            Item::Task(record) => state.tasks.restore(record, PackedOptions::default(), self.payload.take()),
             Item::TaskWith(record, options) => state.tasks.restore(record, options, self.payload.take()),
             Item::Checkpoint(task, revision, value) => state.tasks.restore_checkpoint(task, revision, value),
             Item::Progress(task, progress) => state.tasks.restore_progress(task, progress),
@@ -419,8 +422,11 @@ impl Restore {
             Item::Plan(task, conditions, after) => state.tasks.restore_plan(task, conditions, &after),
             Item::Date(ahead_ms) => state.tasks.restore_date(ahead_ms),
             Item::Undoing(task, undoing) => state.tasks.restore_undoing(task, undoing),
-            Item::Undo(task, number, spec) => state.tasks.restore_undo(task, number, spec),
-            Item::Schedule(name, schedule) => state.schedules.restore(name, schedule),
+            Item::Undo(task, number, spec) => {
+                state.tasks.restore_undo(task, number, TaskDefinition::verbatim(spec).into())
+            }
+            Item::UndoRecord(task, number, undo) => state.tasks.restore_undo(task, number, undo),
+            Item::Schedule(name, old) => state.schedules.restore(name, Arc::new((*old).into())),
             Item::Limit(name, limit, window) => state.tasks.restore_limit(&name, limit, window),
             Item::LimitedTask(task, limited) => state.tasks.restore_limited(task, limited, None),
             Item::SeatedTask(task, limited, seat) => state.tasks.restore_limited(task, limited, Some(seat)),
@@ -431,7 +437,7 @@ impl Restore {
             Item::Acknowledged(task) => state.tasks.add_acknowledged(task),
             Item::SpentKey(task, key, end) => state.tasks.add_spent_key(task, key, end),
             Item::Doubt(task, doubt) => state.tasks.add_doubt(task, doubt),
-            Item::Inherited(name, since) => state.schedules.inherit(&name, since),
+            Item::ScheduleRecord(name, record) => state.schedules.restore(name, record),
             Item::Tally(name, tally) => state.schedules.restore_tally(&name, tally),
             Item::Stopping(stopping) => state.tasks.restore_stopping(stopping),
             Item::Unmet(task, unmet) => state.tasks.restore_unmet(task, unmet),

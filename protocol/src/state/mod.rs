@@ -21,6 +21,8 @@ mod calendar;
 mod change;
 mod clients;
 mod command;
+#[doc(hidden)]
+pub mod compat;
 mod counters;
 mod dates;
 mod digest;
@@ -59,6 +61,7 @@ pub use answer::*;
 pub use calendar::Calendar;
 pub use change::*;
 pub use command::*;
+pub use compat::{Agenda, Description, NextTick, replay_key};
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
 pub use frozen::{Contents, FrozenId, FrozenState};
 pub use image::{ImageError, Restore};
@@ -82,10 +85,9 @@ pub use succession::InDoubt;
 pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
 pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
-pub use tasks::reports::details::TaskDetails;
 pub use tasks::schedules::{
-    Agenda, DueDates, MAX_TICKS, Missed, NextDate, NextTick, Overlap, Schedule, ScheduleOperation, ScheduleView,
-    SkipReason, SkippingSchedule, Skips, Timing,
+    DueDates, MAX_TICKS, Missed, NextDate, Overlap, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation,
+    ScheduleRange, ScheduleView, SkipReason, SkippingSchedule, Skips, Timing,
 };
 pub use tasks::survey::deadlocks::{Deadlock, DeadlockCause};
 pub use tasks::survey::{Demand, Survey};
@@ -111,14 +113,12 @@ use self::nodes::Nodes;
 use self::rights::Rights;
 pub(crate) use self::tasks::Submission;
 use self::tasks::Tasks;
-#[doc(hidden)]
-pub use self::tasks::encodings;
 use self::tasks::schedules::Schedules;
 pub use self::tasks::{
-    AttemptReport, Delivery, Description, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit,
-    LimitOperation, LimitView, LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Rate, ReleaseCause,
-    ReturnedTasks, Runner, Setbacks, StoppingAttempt, Submitted, TaskFilter, TaskLimits, TaskOption, TaskPlan,
-    TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When, replay_key, replayed_task,
+    AttemptReport, Delivery, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation,
+    LimitView, LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Rate, ReleaseCause, ReturnedTasks,
+    Runner, Setbacks, StoppingAttempt, Submitted, TaskDefinition, TaskDetails, TaskFilter, TaskLimits, TaskPart,
+    TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When,
 };
 use self::tokens::Tokens;
 use self::tree::Passwords;
@@ -190,7 +190,7 @@ impl State {
             Query::Tasks { after, limit } => Answer::Tasks(self.tasks.page(*after, *limit)),
             Query::NewestTasks { before, limit } => Answer::Tasks(self.tasks.newest(*before, *limit)),
             Query::Get(key) => {
-                let found = match encodings::task_of_checkpoint(key) {
+                let found = match compat::task_of_checkpoint(key) {
                     Some(task) => Ok(self.checkpoint(task)),
                     None => self.keys.read(key),
                 };
@@ -220,7 +220,7 @@ impl State {
             Query::Summary => Answer::Summary(self.summary()),
             Query::Cancelled => Answer::Count(self.tasks.cancelled()),
             Query::FindTasks { filter, range, limit } => self.tasks.find(filter, *range, *limit),
-            Query::Describe { tasks, with_input } => self.tasks.describe(tasks, *with_input),
+            Query::Describe { tasks, with_input } => Answer::Descriptions(self.describe(tasks, *with_input)),
             Query::Capacities => Answer::Capacities(self.capacities()),
             Query::BareNodes => Answer::Nodes(self.bare_node_views()),
             Query::Room => Answer::Room(self.room()),
@@ -242,8 +242,10 @@ impl State {
             }
             Query::Workers => Answer::Workers(self.joins.views()),
             Query::Plan(task) => Answer::Plan(self.tasks.plan_of(*task)),
-            Query::Schedules { after, limit } => Answer::Schedules(self.schedules.page(after.as_deref(), *limit)),
-            Query::Schedule(name) => Answer::Schedules(self.schedules.get(name).into_iter().collect()),
+            Query::Schedules { after, limit } => {
+                Answer::Schedules(self.schedules.views(&ScheduleRange::page(after.clone(), *limit)))
+            }
+            Query::Schedule(name) => Answer::Schedules(self.schedules.views(&ScheduleRange::Named(name.clone()))),
             Query::Kinds { after, limit } => Answer::Kinds(self.tasks.kinds(&self.pauses, after.as_deref(), *limit)),
             Query::Pauses => Answer::Pauses(self.pauses.view()),
             Query::Agenda => {
@@ -262,7 +264,8 @@ impl State {
             Query::Counters { prefix, after, limit } => Answer::Counters(self.counters.page(prefix, after, *limit)),
             Query::Survey { prefix } => Answer::Survey(self.survey(prefix)),
             Query::Stalls { prefix } => Answer::Stalls(self.stalls(prefix)),
-            Query::Details(tasks) => Answer::Details(self.tasks.details(tasks)),
+            Query::Details(tasks, part) => Answer::Details(self.tasks.details(tasks, *part, self.time)),
+            Query::ScheduleDetails(range) => Answer::ScheduleDetails(self.schedules.details(range)),
             Query::Held(query) => self.tasks.query_held(query),
             Query::Version => Answer::Version(self.version),
         }
@@ -434,7 +437,7 @@ impl State {
 
     /// Returns the last checkpoint of a task. It is in a key if it was written before version 4.
     fn checkpoint(&self, task: TaskId) -> Option<Value> {
-        let in_key = self.keys.read(&encodings::checkpoint_key(task)).ok().flatten();
+        let in_key = self.keys.read(&compat::checkpoint_key(task)).ok().flatten();
         in_key.into_iter().chain(self.tasks.checkpoint_of(task)).max_by_key(|found| found.modified)
     }
 

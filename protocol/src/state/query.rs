@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, NodeView, Refused};
 use crate::events::EventsAfter;
 use crate::state::{
-    ActorQuery, FrozenId, HeldQuery, List, ReadPath, RightId, ShardQuery, TaskFilter, TaskRange, TokenHash, Watch,
+    ActorQuery, FrozenId, HeldQuery, List, ReadPath, RightId, ScheduleRange, ShardQuery, TaskFilter, TaskPart,
+    TaskRange, TokenHash, Watch,
 };
 use crate::types::{ClaimId, Fence, NodeId, Revision, SessionId, TaskId};
 #[cfg(doc)]
@@ -253,8 +254,10 @@ pub enum Query {
         /// Only kinds and sets whose names begin with this.
         prefix: String,
     },
-    /// The details of these tasks. Answered with [`Answer::Details`]. Since [`Version::V8`].
-    Details(Vec<TaskId>),
+    /// All facts about these tasks, at one revision. Answered with [`Answer::Details`]. Since [`Version::V8`].
+    Details(Vec<TaskId>, TaskPart),
+    /// All facts about schedules. Answered with [`Answer::ScheduleDetails`]. Since [`Version::V8`].
+    ScheduleDetails(ScheduleRange),
 }
 
 impl Query {

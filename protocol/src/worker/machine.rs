@@ -22,7 +22,8 @@ use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
-use crate::state::{Begun, Offer, Options, Outcome, Refused, TaskEffect, check_result};
+use crate::state::compat::PackedOptions;
+use crate::state::{Begun, Offer, Outcome, Refused, TaskEffect, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -166,7 +167,7 @@ impl Worker {
         if !is_on(Bug::ForgetsLastFence) {
             self.attempts.forget_through(last_fence);
         }
-        held.into_iter().for_each(|grant| self.start(grant, Options::default(), Nanos::NEVER, effects));
+        held.into_iter().for_each(|grant| self.start(grant, PackedOptions::default(), Nanos::NEVER, effects));
     }
 
     /// Begins the time limit of an attempt that its program has had for the time `ran`.
@@ -277,7 +278,7 @@ impl Worker {
             }
             ToWorker::Unknown { .. } => self.lose_session(now, effects),
             ToWorker::Refused { why, .. } => self.on_refused(why, effects),
-            ToWorker::Dispatch { grant, .. } => self.on_dispatch(now, grant, Options::default(), effects),
+            ToWorker::Dispatch { grant, .. } => self.on_dispatch(now, grant, PackedOptions::default(), effects),
             ToWorker::DispatchWith { grant, options, .. } => self.on_dispatch(now, grant, options, effects),
             ToWorker::Cancel { attempt, fence, .. } => self.on_cancel(attempt, fence, effects),
             ToWorker::Stop { attempt, fence, .. } => {
@@ -338,7 +339,7 @@ impl Worker {
         self.refused = Some(why);
     }
 
-    fn on_dispatch(&mut self, now: Nanos, grant: Grant, options: Options, effects: &mut Effects) {
+    fn on_dispatch(&mut self, now: Nanos, grant: Grant, options: PackedOptions, effects: &mut Effects) {
         let (fence, attempt) = (grant.fence, grant.attempt);
         let has_right = self.session.is_some_and(|session| session.id == grant.session);
         let is_known = self.attempts.is_known(fence) && !is_on(Bug::StartsTwice);
@@ -381,8 +382,9 @@ impl Worker {
         self.start(grant, options, deadline, effects);
     }
 
-    fn start(&mut self, grant: Grant, options: Options, deadline: Nanos, effects: &mut Effects) {
+    fn start(&mut self, grant: Grant, options: PackedOptions, deadline: Nanos, effects: &mut Effects) {
         self.attempts.start(grant.fence, Running { attempt: grant.attempt, deadline, is_late: false });
+        let options = options.unpack_for(&grant.kind, grant.once_key.as_deref());
         effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options }));
     }
 

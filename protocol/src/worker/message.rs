@@ -99,7 +99,7 @@ pub struct Run {
     pub grant: Grant,
     /// The epoch of the master that sent it.
     pub epoch: Epoch,
-    /// The options of the task. A task from before version 4 has none.
+    /// The options of the task.
     pub options: Options,
 }
 

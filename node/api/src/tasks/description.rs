@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{self, Description, encodings};
+use protocol::state::{self, TaskDefinition, TaskDetails};
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::Name;
@@ -31,9 +31,9 @@ pub struct TaskInput {
     pub input_encoding: Option<Encoding>,
 }
 
-impl From<&Description> for TaskInput {
-    fn from(task: &Description) -> Self {
-        let (input, input_encoding) = encoded(&task.spec.payload);
+impl From<&TaskDetails> for TaskInput {
+    fn from(task: &TaskDetails) -> Self {
+        let (input, input_encoding) = encoded(&task.definition.spec.payload);
         Self { schema: Schema, id: task.task.to_string(), input, input_encoding }
     }
 }
@@ -64,15 +64,9 @@ pub struct TaskOptions {
     pub one_per: Option<String>,
 }
 
-impl From<&Description> for TaskOptions {
-    fn from(Description { spec, limits, .. }: &Description) -> Self {
-        Self::of(spec, limits)
-    }
-}
-
-impl TaskOptions {
-    /// Returns the options of a task that runs under these limits.
-    pub fn of(spec: &state::TaskSpec, limits: &state::TaskLimits) -> Self {
+impl From<&TaskDefinition> for TaskOptions {
+    fn from(task: &TaskDefinition) -> Self {
+        let (spec, limits) = (&task.spec, &task.plan.limits);
         Self {
             delivery: match spec.delivery {
                 state::Delivery::AtLeastOnce => Delivery::AtLeastOnce,
@@ -83,17 +77,9 @@ impl TaskOptions {
             timeout_ms: millis(spec.timeout),
             priority: spec.priority,
             keep_ms: millis(spec.keep),
-            needs: needed_labels(spec),
+            needs: spec.needs.clone(),
             limits: limits.names.iter().cloned().collect(),
             one_per: limits.one_per.clone(),
         }
     }
-}
-
-/// Returns the labels that a worker must have.
-fn needed_labels(spec: &state::TaskSpec) -> BTreeMap<String, String> {
-    let mut spec = spec.clone();
-    spec.set_tenant("");
-    encodings::take_trace(&mut spec);
-    spec.needs
 }

@@ -1,6 +1,6 @@
 //! Explanations of tasks: `/v1/tasks/{id}/explain`.
 
-use protocol::state::Description;
+use protocol::state::TaskDetails;
 use protocol::state::bounds::MAX_DEATHS;
 use serde::{Deserialize, Serialize};
 
@@ -129,12 +129,12 @@ pub struct Budget {
     pub worker_deaths_max: u32,
 }
 
-impl From<&Description> for Budget {
-    fn from(task: &Description) -> Self {
+impl From<&TaskDetails> for Budget {
+    fn from(task: &TaskDetails) -> Self {
         Self {
-            retries: task.spec.retries,
+            retries: task.definition.spec.retries,
             failures: task.failures,
-            backoff_ms: millis(task.spec.backoff),
+            backoff_ms: millis(task.definition.spec.backoff),
             worker_deaths: task.deaths,
             worker_deaths_max: MAX_DEATHS,
         }

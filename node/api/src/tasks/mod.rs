@@ -3,6 +3,7 @@
 pub mod acknowledgements;
 pub mod dead_groups;
 pub mod dead_tasks;
+pub mod definition;
 pub mod description;
 pub mod explanation;
 pub mod held_tasks;

@@ -430,9 +430,12 @@ pub struct Task {
     /// The worker's warning about the output of a task that is done, for example that its end may be missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// True if an operator has released the task, so that it does not end with the session in its once key. Not in lists.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_detached: bool,
+    /// The session with which the task ends, such as `s42`. Not in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attached_to: Option<String>,
+    /// The schedule that has submitted the task. Not in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
     /// The output of the task. It may also exist if the task has failed or was cancelled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<String>,

@@ -4,12 +4,10 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::description;
 use api::text::truncated;
-use api::types::{Document, Encoding, Task, TaskInput, TaskOptions, TaskState};
-use protocol::state::encodings::attached_to;
+use api::types::{Document, Encoding, Task, TaskInput, TaskState};
 use sdk::handler::exec;
 
 use crate::shell::output::{Format, Output, Paint};
-use crate::shell::times;
 use crate::shell::value::{cell, quoted};
 
 /// Reads the input of a task. Returns `None` if it is no longer stored, or if the client may not read it.
@@ -80,28 +78,6 @@ pub(super) fn print_input(input: &TaskInput, output: &Output) {
 fn beginning(text: &str) -> &str {
     let lines: usize = text.split_inclusive('\n').take(LINES_MAX).map(str::len).sum();
     &text[..text.floor_char_boundary(lines.min(BYTES_MAX))]
-}
-
-/// Returns the options of a task on one line, without those that are not set.
-pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
-    let TaskOptions { delivery, retries, backoff_ms, timeout_ms, priority, keep_ms, needs, limits, one_per, .. } =
-        options;
-    let mut words = vec![delivery.to_string()];
-    if *retries > 0 {
-        words.extend([format!("retries {retries}"), format!("backoff {}", times::exact(*backoff_ms))]);
-    }
-    words.extend((*timeout_ms > 0).then(|| format!("attempt timeout {}", times::exact(*timeout_ms))));
-    words.extend((*priority != 0).then(|| format!("priority {priority}")));
-    words.extend(needs.iter().map(|(label, value)| format!("needs {label}={value}")));
-    words.extend(limits.iter().map(|name| format!("limit {name}")));
-    words.extend(one_per.iter().map(|key| format!("one per {key}")));
-    words.extend(task.tenant.iter().map(|tenant| format!("tenant {tenant}")));
-    words.extend(task.once_key.iter().map(|key| match attached_to(key).filter(|_| !task.is_detached) {
-        Some(session) => format!("ends with session {session}"),
-        None => format!("once key {key}"),
-    }));
-    words.push(format!("keep {}", times::exact(*keep_ms)));
-    words.join(", ")
 }
 
 /// Maximum length of an input in a list, in bytes.

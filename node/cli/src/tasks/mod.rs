@@ -15,6 +15,7 @@ pub mod limit;
 pub mod map;
 mod options;
 pub mod schedule;
+mod shown_options;
 mod states;
 pub mod submit;
 pub mod task;

@@ -227,7 +227,7 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
                 output.line(format!("  it was replayed as {replay}"));
             }
             if let Some(options) = &task.options {
-                output.line(format!("  options: {}", description::options_in_words(task, options)));
+                output.line(format!("  options: {}", super::shown_options::options_in_words(task, options)));
             }
             if let Some(input) = input {
                 description::print_input(input, output);

@@ -1,6 +1,5 @@
 //! The methods of [`Client`] that the node and the command line need, and applications do not.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use protocol::access::Access;
 use protocol::client::{Consistency, Work};
 use protocol::events::{EventId, EventPage, EventsAfter};
 use protocol::state::{
-    Answer, Changes, Description, NewToken, OpenSession, Operation, PlanView, Query, Submitted, TaskPlan, TaskSpec,
+    Answer, Changes, NewToken, OpenSession, Operation, Query, Submitted, TaskDefinition, TaskDetails, TaskPart,
     TaskView, TokenHash, TokenOperation, TokenView, UnexpectedAnswer, Watch,
 };
 use protocol::version::Version;
@@ -20,7 +19,7 @@ use tokio::time::Instant;
 use super::{Backend, Client, unexpected, version};
 use crate::error::Error;
 use crate::handler::traces::SubmitSpan;
-use crate::tasks::submission;
+use crate::tasks::{details, submission};
 
 /// The private methods of [`Client`]. `tenure` does not re-export this trait, so its methods cannot clash with those
 /// that an application adds to the client.
@@ -68,9 +67,6 @@ pub trait ClientInternals {
     /// Returns the report about too many calls, with the number of calls that this process makes.
     fn busy(&self) -> Diagnostic;
 
-    /// Returns the plan of a task, if it has one that is not fulfilled.
-    async fn plan_of(&self, task: TaskId) -> Result<Option<PlanView>, Error>;
-
     /// Opens a session that the caller must renew.
     async fn open_session(&self, opening: OpenSession) -> Result<SessionId, Error>;
 
@@ -106,20 +102,16 @@ pub trait ClientInternals {
     async fn events_of(&self, prefix: &str, after: EventId, wait: Duration) -> Result<EventPage, Error>;
 
     /// Adds an undo record to a live attempt.
-    async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskSpec) -> Result<(), Error>;
+    async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskDefinition) -> Result<(), Error>;
 
-    /// Returns the descriptions of tasks without their inputs, in the same order.
-    async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error>;
+    /// Returns the brief details of tasks, in the same order.
+    async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error>;
 
     /// Returns true if the cluster has this version, as far as [`Self::require`] can tell.
     async fn speaks(&self, version: Version) -> Result<bool, Error>;
 
-    /// Does the same as [`Client::submit_planned`] for tasks whose plans are listed by their indexes.
-    async fn submit_planned_part(
-        &self,
-        tasks: Vec<TaskSpec>,
-        plans: BTreeMap<u32, TaskPlan>,
-    ) -> Result<Vec<Submitted>, Error>;
+    /// Records tasks that fit into one log entry, all or none.
+    async fn record(&self, tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Error>;
 }
 
 impl ClientInternals for Client {
@@ -174,7 +166,7 @@ impl ClientInternals for Client {
     }
 
     async fn speaks(&self, version: Version) -> Result<bool, Error> {
-        version::is_spoken(self, version, self.consistency).await
+        Ok(version::spoken(self, version, self.consistency).await? >= version)
     }
 
     async fn require_shards(&self) -> Result<(), Error> {
@@ -188,10 +180,6 @@ impl ClientInternals for Client {
     fn busy(&self) -> Diagnostic {
         let calls = self.backend.calls();
         Diagnostic::from(Error::Busy).cause(format!("this process has {calls} calls in progress"))
-    }
-
-    async fn plan_of(&self, task: TaskId) -> Result<Option<PlanView>, Error> {
-        Ok(self.read(Query::Plan(task)).await?.try_into()?)
     }
 
     async fn open_session(&self, opening: OpenSession) -> Result<SessionId, Error> {
@@ -272,26 +260,22 @@ impl ClientInternals for Client {
         }
     }
 
-    async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskSpec) -> Result<(), Error> {
-        Ok(self.write(Operation::Undo { task, fence, by: Box::new(by) }).await?.try_into()?)
+    async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskDefinition) -> Result<(), Error> {
+        Ok(self.write(Operation::AddUndo { task, fence, by: Box::new(by) }).await?.try_into()?)
     }
 
-    async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error> {
+    async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
         let mut found = Vec::with_capacity(tasks.len());
         while found.len() < tasks.len() {
-            found.extend(self.describe_part(&tasks[found.len()..], false).await?);
+            found.extend(details::page(self, &tasks[found.len()..], TaskPart::Brief).await?);
         }
         Ok(found)
     }
 
-    async fn submit_planned_part(
-        &self,
-        tasks: Vec<TaskSpec>,
-        plans: BTreeMap<u32, TaskPlan>,
-    ) -> Result<Vec<Submitted>, Error> {
+    async fn record(&self, tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Error> {
         let span = SubmitSpan::begin(&tasks);
-        let operation = submission::of(self, tasks, plans, span.exported());
-        let result = async { Ok(self.write(operation.await?).await?.try_into()?) }.await;
+        let operation = submission::of(tasks, span.exported());
+        let result = async { Ok(self.write(operation).await?.try_into()?) }.await;
         span.end(&result);
         result
     }

@@ -39,26 +39,34 @@ impl SeenVersion {
     }
 }
 
-/// Returns an error unless the cluster understands this work.
-pub(super) async fn check(client: &Client, work: &Work) -> Result<(), Error> {
-    let (needed, consistency) = match work {
+/// Returns this work in a form that the cluster understands, or an error if there is none.
+pub(super) async fn adapt(client: &Client, work: Work) -> Result<Work, Error> {
+    let (needed, consistency) = match &work {
         Work::Read(query, consistency) => (query.since(), *consistency),
         Work::Write(operation) => (operation.since(), Consistency::Linearizable),
-        _ => return Ok(()),
+        _ => return Ok(work),
     };
-    if is_spoken(client, needed, consistency).await? { Ok(()) } else { Err(too_early(needed)) }
+    let spoken = spoken(client, needed, consistency).await?;
+    let reached = client.memo.version.get().unwrap_or(spoken);
+    if let Work::Write(operation) = &work
+        && reached < needed
+        && let Some(old) = operation.clone().downgraded(reached)
+    {
+        return Ok(Work::Write(old));
+    }
+    if spoken >= needed { Ok(work) } else { Err(too_early(needed)) }
 }
 
-/// Returns true if the cluster understands the requests of this version.
+/// Returns a version whose requests the cluster understands. It is the newest one if that is below `wanted`.
 ///
 /// A process without the log also goes by the builds of the nodes, because old ones cannot tell the version. If all
 /// builds are new enough and the version has not risen yet, the leader refuses what it must.
-pub(super) async fn is_spoken(client: &Client, version: Version, consistency: Consistency) -> Result<bool, Error> {
+pub(super) async fn spoken(client: &Client, wanted: Version, consistency: Consistency) -> Result<Version, Error> {
     let seen = &client.memo.version;
-    if seen.covers(version) || read_own_log(client).await {
-        return Ok(seen.covers(version));
+    if seen.covers(wanted) || read_own_log(client).await {
+        return Ok(seen.get().unwrap_or_default());
     }
-    Ok(ask(client, consistency).await? >= version)
+    ask(client, consistency).await
 }
 
 /// Waits until the cluster has this version. Fails at once if a node's build is too old for it.

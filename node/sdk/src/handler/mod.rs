@@ -4,7 +4,6 @@ pub mod effects;
 pub mod exec;
 pub mod janitor;
 pub mod lost_attempt;
-mod report_keys;
 pub mod reports;
 pub mod slot;
 pub mod task;

@@ -15,14 +15,13 @@
 //! * The log refuses the reports of an attempt that was replaced, by their fence.
 //! * The checkpoint is removed together with the result of the task.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use api::types::TaskProgress;
 use bytes::Bytes;
-use protocol::state::encodings::checkpoint_key;
+use protocol::state::compat::checkpoint_key;
 use protocol::state::{self, AttemptReport, Operation, Query, Value};
 use protocol::version::Version;
 use protocol::{Attempt, Fence, TaskId};
@@ -30,9 +29,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::client::{Client, ClientInternals as _};
+use crate::compat::report_keys;
 use crate::error::Error;
 use crate::handler::effects::Effects;
-use crate::handler::report_keys;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_logs::AttemptLog;
 
@@ -170,19 +169,6 @@ async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut c
     if let Some(revision) = in_key {
         report_keys::remove_progress(&client, attempt.task, revision).await;
     }
-}
-
-/// Returns the progress that the attempts of these tasks have reported, as far as it can be read. The keys look like
-/// `t42#1`.
-pub async fn progress_of(client: &Client, tasks: Vec<TaskId>) -> HashMap<String, TaskProgress> {
-    let found: Vec<(Attempt, state::Progress)> = match client.read_if_known(Query::Progress(tasks)).await {
-        Ok(Some(found)) => found,
-        Ok(None) => return report_keys::all_progress(client).await,
-        Err(_) => Vec::new(),
-    };
-    let shown =
-        |(attempt, it): (Attempt, state::Progress)| (attempt.to_string(), TaskProgress::new(it.fraction(), it.text()));
-    found.into_iter().map(shown).collect()
 }
 
 /// The shortest time between two writes of the progress of a task.

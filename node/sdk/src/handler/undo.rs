@@ -55,6 +55,6 @@ impl TaskCx {
     ///
     /// See [`TaskCx::undo`].
     pub async fn undo_with(&self, by: TaskSpec) -> Result<(), Error> {
-        self.client().undo_attempt(self.task(), self.fence(), by).await
+        self.client().undo_attempt(self.task(), self.fence(), by.into()).await
     }
 }

@@ -5,9 +5,6 @@
 //! attempt watches this session, and cancels the task when the session has ended. A session ends when its client is
 //! killed, disconnected for too long, or lost with its machine.
 //!
-//! The once key carries the session because every node already stores it. A node of an older release runs such a task
-//! to its end.
-//!
 //! The record of a cancelled task has no field for output. The output that its command printed before is stored in a
 //! key for an hour, and shown with the task (see `output_key`).
 //!
@@ -25,7 +22,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::state::encodings::{attached_key, output_key};
+use protocol::state::compat::{attached_key, output_key};
 use protocol::state::{HistoryEvent, HistoryLine, Operation, TaskState, TaskView};
 use protocol::{SessionId, TaskId};
 use tokio::sync::{mpsc, watch};

@@ -8,12 +8,11 @@
 use std::time::{Duration, Instant};
 
 use protocol::TaskId;
-use protocol::state::{
-    Answer, Description, Operation, Query, Submitted, TaskFilter, TaskRange, TaskStage, TaskView, replayed_task,
-};
+use protocol::state::{Operation, Submitted, TaskDetails, TaskFilter, TaskRange, TaskStage, TaskView};
 use protocol::version::Version;
 
-use crate::client::{Client, ClientInternals as _, unexpected};
+use super::details::PAGE;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::replays::{Choice, Replay, replay};
 use crate::tasks::search;
@@ -101,19 +100,6 @@ impl Client {
         }
         Ok(count)
     }
-
-    /// Returns the descriptions of the first tasks, at least one, as many as fit into one answer.
-    pub(crate) async fn describe_part(
-        &self,
-        tasks: &[TaskId],
-        with_input: bool,
-    ) -> Result<Vec<Option<Description>>, Error> {
-        let tasks = tasks[..tasks.len().min(PAGE)].to_vec();
-        match self.read(Query::Describe { tasks, with_input }).await? {
-            Answer::Descriptions(found) if !found.is_empty() => Ok(found),
-            other => Err(unexpected(&other)),
-        }
-    }
 }
 
 /// Returns the first dead tasks that meet the conditions, at most `limit`. Stops early when `timeout` has expired.
@@ -142,16 +128,13 @@ pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Dura
 pub async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<TaskView>, Error> {
     let ids: Vec<TaskId> = tasks.iter().map(|task| task.id).collect();
     let known = client.describe(&ids).await?;
-    let is_left = |known: Option<Description>| known.is_some_and(|known| known.replay.is_none());
+    let is_left = |known: Option<TaskDetails>| known.is_some_and(|known| known.replay.is_none());
     Ok(tasks.into_iter().zip(known).filter_map(|(task, known)| is_left(known).then_some(task)).collect())
 }
 
 /// Returns the dead task that another dead task replays. Any client can choose such a once key, so only earlier tasks
 /// count.
-fn origin(task: &Description) -> Option<TaskId> {
-    let origin = replayed_task(&task.spec.kind, task.spec.once_key.as_deref())?;
+fn origin(task: &TaskDetails) -> Option<TaskId> {
+    let origin = task.definition.options.replay_of?;
     (task.stage.is_dead() && origin < task.task).then_some(origin)
 }
-
-/// Number of tasks in one request to the cluster.
-const PAGE: usize = 1_000;

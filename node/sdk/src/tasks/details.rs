@@ -1,23 +1,57 @@
-//! The facts about tasks that their views lack.
+//! Reads of whole tasks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use protocol::TaskId;
-use protocol::state::{Query, TaskDetails, TaskStage};
+use protocol::state::{Query, TaskDetails, TaskPart, TaskStage, TaskView};
 
 use crate::client::{Client, ClientInternals as _};
+use crate::compat;
 use crate::error::Error;
 
-/// Returns the details of up to 1,000 tasks. An older cluster has none.
-pub async fn read(client: &Client, tasks: Vec<TaskId>) -> Result<Vec<TaskDetails>, Error> {
-    Ok(client.read_if_known(Query::Details(tasks)).await?.unwrap_or_default())
+/// Returns the first of these tasks, as many as fit into one answer, but at least one.
+pub async fn page(client: &Client, tasks: &[TaskId], part: TaskPart) -> Result<Vec<Option<TaskDetails>>, Error> {
+    let tasks = &tasks[..tasks.len().min(PAGE)];
+    let found: Vec<_> = match client.read_if_known(Query::Details(tasks.to_vec(), part)).await? {
+        Some(found) => found,
+        None => Box::pin(compat::details::tasks(client, tasks, part)).await?,
+    };
+    if found.is_empty() { Err(Error::Codec("the cluster's answer contains no task".into())) } else { Ok(found) }
 }
 
-/// Does the same as [`read`] for tasks that are done. They never change, so this seldom needs a round trip to the master.
-pub async fn read_done(client: &Client, tasks: Vec<TaskId>) -> Result<Vec<TaskDetails>, Error> {
-    if tasks.is_empty() {
-        return Ok(Vec::new());
-    }
-    let near: Option<Vec<TaskDetails>> = client.clone().stale().read_if_known(Query::Details(tasks.clone())).await?;
-    let Some(near) = near else { return Ok(Vec::new()) };
-    let is_whole = near.iter().filter(|details| details.stage == TaskStage::Done).count() == tasks.len();
-    if is_whole { Ok(near) } else { read(client, tasks).await }
+/// Returns one task.
+pub async fn one(client: &Client, task: TaskId, part: TaskPart) -> Result<TaskDetails, Error> {
+    page(client, &[task], part).await?.pop().flatten().ok_or(Error::NotFound)
 }
+
+/// Returns the view of a task, and its details if the cluster has any.
+pub async fn with_view(client: &Client, task: TaskId) -> Result<(TaskView, Option<TaskDetails>), Error> {
+    if !compat::details::exist(client).await? {
+        return Ok((client.wait(task, Duration::ZERO).await?, None));
+    }
+    let mut details = one(client, task, TaskPart::View).await?;
+    Ok((details.view.take().ok_or(Error::NotFound)?, Some(details)))
+}
+
+/// Returns the brief details of the tasks in a list, in the same order, if the cluster has any.
+pub async fn of_list(client: &Client, tasks: &[TaskView]) -> Result<Vec<Option<TaskDetails>>, Error> {
+    let ids = Vec::from_iter(tasks.iter().map(|task| task.id));
+    if compat::details::exist(client).await? { client.describe(&ids).await } else { Ok(Vec::new()) }
+}
+
+/// Returns the warnings of tasks that are done. They never change, so this seldom needs a round trip to the master.
+pub async fn warnings(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId, String>, Error> {
+    let near = client.clone().stale();
+    if tasks.is_empty() || !compat::details::have_warnings(&near).await? {
+        return Ok(BTreeMap::new());
+    }
+    let mut found = near.describe(tasks).await?;
+    if !found.iter().all(|it| it.as_ref().is_some_and(|it| it.stage == TaskStage::Done)) {
+        found = client.describe(tasks).await?;
+    }
+    Ok(found.into_iter().flatten().filter_map(|it| Some((it.task, it.warning?))).collect())
+}
+
+/// Number of tasks in one request to the cluster.
+pub(super) const PAGE: usize = 1_000;

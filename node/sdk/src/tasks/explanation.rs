@@ -8,14 +8,14 @@ use std::time::Duration;
 use api::types::{Budget, Explanation, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
-    Description, Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, NodeView, PauseView,
-    PlanView, Query, Rate, ReleaseCause, StoppingAttempt, TaskState, TaskView,
+    Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, NodeView, PauseView, PlanView, Query,
+    Rate, ReleaseCause, StoppingAttempt, TaskDetails, TaskState, TaskView,
 };
 use protocol::{ClusterTime, NodeId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::{held_tasks, outside};
+use crate::tasks::{details, held_tasks, outside};
 
 impl Client {
     /// Explains in words why a task is in its present state, and why it had more than one attempt. Without a master,
@@ -34,15 +34,7 @@ impl Client {
 pub struct Facts {
     pub(crate) task: TaskView,
     /// `None` while a node of an earlier release is in the cluster.
-    pub(crate) description: Option<Description>,
-    /// The plan of the task, if it has one that is not fulfilled.
-    pub(crate) plan: Option<PlanView>,
-    /// The limits for which it waits, if it waits for nothing else.
-    pub(crate) limits: Option<LimitWait>,
-    /// The last attempt, if it has lost its grant and may still run.
-    pub(crate) stopping: Option<StoppingAttempt>,
-    /// True if the task waits for an operator after a restore or a recovery.
-    pub(crate) is_held: bool,
+    pub(crate) details: Option<TaskDetails>,
     /// The kinds of task and the workers for which no attempts start.
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task waits, the outside workers follow.
@@ -68,21 +60,13 @@ impl Facts {
     }
 
     async fn read_from(client: &Client, task: TaskId) -> Result<Self, Error> {
-        let view = client.wait(task, Duration::ZERO).await?;
-        let described: Option<Vec<Option<Description>>> =
-            client.read_if_known(Query::Describe { tasks: vec![task], with_input: false }).await?;
-        let description = described.and_then(|mut described| described.pop()?);
-        let plan = client.read_if_known(Query::Plan(task)).await?.flatten();
-        let limits = client.read_if_known(Query::LimitWait(task)).await?.flatten();
+        let (view, details) = details::with_view(client, task).await?;
         let mut pauses: PauseView = client.read_if_known(Query::Pauses).await?.unwrap_or_default();
-        let is_undated = view.state == TaskState::Pending { not_before: ClusterTime::NEVER };
-        let stopping = if is_undated { client.read_if_known(Query::Stopping(task)).await?.flatten() } else { None };
         let is_pending = matches!(view.state, TaskState::Pending { .. });
-        let is_held = is_pending && held_tasks::among(client, [task].into()).await?.contains(&task);
         let nodes = if is_pending { outside::beside_nodes(client, &mut pauses).await? } else { client.nodes().await? };
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
-        Ok(Self { task: view, description, plan, limits, stopping, is_held, pauses, nodes, now, names, unled: None })
+        Ok(Self { task: view, details, pauses, nodes, now, names, unled: None })
     }
 
     /// Returns the explanation of the task.
@@ -91,12 +75,12 @@ impl Facts {
         Explanation {
             id: id.to_string(),
             kind: kind.clone(),
-            tenant: self.description.as_ref().and_then(|known| known.spec.tenant()).map(str::to_owned),
+            tenant: self.details.as_ref().and_then(|known| known.definition.options.tenant.clone()),
             state: state.into(),
             attempts: *attempts,
             reasons: self.reasons(),
             repeats: self.task.history.iter().filter_map(|line| self.repeat(line)).collect(),
-            budget: self.description.as_ref().map(Budget::from),
+            budget: self.details.as_ref().map(Budget::from),
         }
     }
 
@@ -137,13 +121,11 @@ impl Facts {
             // The plan of the task has ended it between two attempts.
             return String::new();
         }
-        match &self.description {
-            Some(Description { spec, failures, .. }) if *failures > spec.retries && spec.retries > 0 => {
-                format!("; it has used {0} of {0} retries", spec.retries)
+        match self.details.as_ref().map(|known| (known.failures, known.definition.spec.retries)) {
+            Some((failures, retries @ 1..)) if failures > retries => {
+                format!("; it has used {retries} of {retries} retries")
             }
-            Some(Description { spec, failures: 1.., .. }) if spec.retries > 0 => {
-                "; the failure is permanent, so no retry follows".to_owned()
-            }
+            Some((1.., 1..)) => "; the failure is permanent, so no retry follows".to_owned(),
             _ => String::new(),
         }
     }
@@ -151,7 +133,8 @@ impl Facts {
     /// Adds the reasons why a task waits.
     fn add_waits(&self, not_before: ClusterTime, reasons: &mut Vec<Reason>) {
         let kind = &self.task.kind;
-        if self.is_held {
+        let is_held = self.details.as_ref().is_some_and(|known| known.is_held);
+        if is_held {
             let (id, held) = (self.task.id, held_tasks::HELD);
             let text = format!("it is {held}; use `tenure task held release {id}` or `tenure task held drop {id}`");
             reasons.push(reason(ReasonCode::Paused, text));
@@ -161,7 +144,7 @@ impl Facts {
             reasons.push(reason(ReasonCode::Paused, format!("kind {} is paused", kind.escape_debug())));
         }
         let planned = [self.planned(), self.limited()].concat();
-        let may_start = not_before <= self.now && planned.is_empty() && !is_paused && !self.is_held;
+        let may_start = not_before <= self.now && planned.is_empty() && !is_paused && !is_held;
         // A task whose last attempt is being undone has no time yet. Its plan names the undo task.
         if not_before > self.now && not_before != ClusterTime::NEVER {
             let span = not_before.since(self.now);
@@ -169,7 +152,7 @@ impl Facts {
             let why = last.map(|last| format!(", because {last}")).unwrap_or_default();
             reasons.push(reason(ReasonCode::Later, format!("its next attempt starts in {span:.1?}{why}")));
         }
-        if let Some(StoppingAttempt { attempt, node, .. }) = self.stopping {
+        if let Some(StoppingAttempt { attempt, node, .. }) = self.details.as_ref().and_then(|known| known.stopping) {
             let text = format!("it waits until attempt {} has stopped on {}", attempt.number, self.name(node));
             reasons.push(Reason { attempt: Some(attempt.number), ..reason(ReasonCode::Later, text) });
         }
@@ -183,7 +166,10 @@ impl Facts {
 
     /// Returns the reasons why the plan of the task holds it back.
     fn planned(&self) -> Vec<Reason> {
-        let Some(PlanView { start, after, any_end, .. }) = &self.plan else { return Vec::new() };
+        let Some(PlanView { start, after, any_end, .. }) = self.details.as_ref().and_then(|known| known.plan.as_ref())
+        else {
+            return Vec::new();
+        };
         let start = start.filter(|start| *start > self.now).map(|start| {
             let seconds = start.since(self.now).as_millis().div_ceil(1000);
             let span = SignedDuration::from_secs(i64::try_from(seconds).unwrap_or(i64::MAX));
@@ -202,7 +188,11 @@ impl Facts {
 
     /// Returns the reasons why the limits of the task hold it back.
     fn limited(&self) -> Vec<Reason> {
-        let Some(LimitWait { limits, one_per, running }) = &self.limits else { return Vec::new() };
+        let Some(LimitWait { limits, one_per, running }) =
+            self.details.as_ref().and_then(|known| known.limit_wait.as_ref())
+        else {
+            return Vec::new();
+        };
         let key = one_per.as_ref().zip(*running).map(|(key, running)| {
             let key = key.escape_debug();
             reason(
@@ -240,7 +230,7 @@ impl Facts {
         if able.is_empty() {
             return reason(ReasonCode::NoHandler, format!("there is no worker {runners}"));
         }
-        let needs = self.description.as_ref().map(|known| Need::of(&known.spec).labels).unwrap_or_default();
+        let needs = self.details.as_ref().map(|known| known.definition.spec.needs.clone()).unwrap_or_default();
         let fitting = |needs: &BTreeMap<String, String>| {
             let need = Need::new(kind.clone(), needs.clone(), false);
             able.iter().copied().filter(|node| need.is_met_by(&node.offer)).collect::<Vec<&NodeView>>()
@@ -282,7 +272,7 @@ impl Facts {
             );
             return reason(ReasonCode::Avoided, text);
         }
-        if self.description.as_ref().is_some_and(|known| known.deaths > 0) {
+        if self.details.as_ref().is_some_and(|known| known.deaths > 0) {
             let text = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
             return reason(ReasonCode::Isolated, text);
         }

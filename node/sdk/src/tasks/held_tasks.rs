@@ -7,7 +7,6 @@ use protocol::TaskId;
 use protocol::state::{
     Answer, HeldQuery, HeldVerdict, HistoryEvent, Operation, Query, TaskFilter, TaskRange, TaskView,
 };
-use protocol::version::Version;
 
 use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
@@ -83,19 +82,6 @@ pub async fn find(
 ) -> Result<Found, Error> {
     let query = |range, limit| Query::Held(HeldQuery::Find { filter: filter.clone(), range, limit });
     collect_pages(client, query, range, limit, timeout).await
-}
-
-/// Returns the held ones of at most 1000 tasks.
-pub async fn among(client: &Client, tasks: BTreeSet<TaskId>) -> Result<BTreeSet<TaskId>, Error> {
-    if tasks.is_empty() || !client.speaks(Version::V8).await? {
-        return Ok(BTreeSet::new());
-    }
-    let query = |range, _| {
-        let is_left = |task: &TaskId| matches!(range, TaskRange::After(last) if *task > last);
-        Query::Held(HeldQuery::Among(tasks.iter().copied().filter(is_left).collect()))
-    };
-    let found = collect_pages(client, query, TaskRange::After(TaskId(0)), u32::MAX, Duration::MAX).await?;
-    Ok(found.tasks.iter().map(|task| task.id).collect())
 }
 
 /// Returns the number of held tasks.

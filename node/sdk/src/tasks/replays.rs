@@ -9,10 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::TaskId;
-use protocol::state::{
-    Description, PlanView, Query, Submitted, TaskPlan, TaskSpec, TaskStage, replay_key, replayed_task,
-};
+use protocol::state::{PlanView, Submitted, TaskDefinition, TaskDetails, TaskPart, TaskStage};
 
+use super::details;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
@@ -43,12 +42,8 @@ pub async fn replay(client: &Client, tasks: &[TaskId], choice: Choice) -> Result
     let mut replays = Replays { client, gathered: Vec::new(), done: BTreeMap::new() };
     while replays.done.len() < tasks.len() {
         let rest = &tasks[replays.done.len()..];
-        for (&task, known) in rest.iter().zip(client.describe_part(rest, true).await?) {
-            let known = dead(task, known)?;
-            // A task that has had an attempt waits for no other one.
-            let may_have_waited = known.failures + known.deaths == 0 && known.replay.is_none();
-            let unmet = if may_have_waited { client.read_if_known(Query::Unmet(task)).await?.flatten() } else { None };
-            replays.add(known, unmet, choice).await?;
+        for (&task, known) in rest.iter().zip(details::page(client, rest, TaskPart::Input).await?) {
+            replays.add(dead(task, known)?, choice).await?;
         }
         replays.submit().await?;
     }
@@ -58,14 +53,14 @@ pub async fn replay(client: &Client, tasks: &[TaskId], choice: Choice) -> Result
 /// Replays that are submitted together where possible.
 struct Replays<'a> {
     client: &'a Client,
-    gathered: Vec<(TaskId, (TaskSpec, TaskPlan))>,
+    gathered: Vec<(TaskId, TaskDefinition)>,
     done: BTreeMap<TaskId, Replay>,
 }
 
 impl Replays<'_> {
-    async fn add(&mut self, dead: Description, unmet: Option<PlanView>, choice: Choice) -> Result<(), Error> {
-        let mut plan = TaskPlan { limits: dead.limits, ..TaskPlan::default() };
-        if let Some(PlanView { after, any_end, .. }) = unmet {
+    async fn add(&mut self, dead: TaskDetails, choice: Choice) -> Result<(), Error> {
+        let mut replay = dead.definition.into_replay(dead.task);
+        if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
             if self.gathered.iter().any(|(task, _)| after.contains(task)) {
                 self.submit().await?;
             }
@@ -74,17 +69,16 @@ impl Replays<'_> {
                 self.done.insert(dead.task, Replay::Needs(need));
                 return Ok(());
             }
-            (plan.after, plan.any_end) = (after, any_end);
+            (replay.plan.after, replay.plan.any_end) = (after, any_end);
         }
-        let spec = TaskSpec { once_key: Some(replay_key(&dead.spec.kind, dead.task)), ..dead.spec };
-        self.gathered.push((dead.task, (spec, plan)));
+        self.gathered.push((dead.task, replay));
         Ok(())
     }
 
     async fn submit(&mut self) -> Result<(), Error> {
         let (dead, tasks): (Vec<_>, Vec<_>) = self.gathered.drain(..).unzip();
         if !tasks.is_empty() {
-            let submitted = self.client.submit_planned(tasks).await?;
+            let submitted = self.client.record(tasks).await?;
             self.done.extend(dead.into_iter().zip(submitted.into_iter().map(Replay::Submitted)));
         }
         Ok(())
@@ -114,7 +108,7 @@ async fn successors(client: &Client, mut tasks: Vec<TaskId>) -> Result<(BTreeSet
 }
 
 /// Returns the descriptions of these tasks. Those of other teams count as missing.
-async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error> {
+async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
     match client.describe(tasks).await {
         Err(Error::Denied(_)) => {}
         all => return all,
@@ -131,10 +125,12 @@ async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<De
 
 /// Returns the description of a task if the task is dead, or is a cancelled replay. That is the only way to run its
 /// dead task again.
-fn dead(task: TaskId, known: Option<Description>) -> Result<Description, Error> {
-    let is_replay = |spec: &TaskSpec| replayed_task(&spec.kind, spec.once_key.as_deref()).is_some();
+fn dead(task: TaskId, known: Option<TaskDetails>) -> Result<TaskDetails, Error> {
     match known {
-        Some(known) if known.stage.is_dead() || (known.stage == TaskStage::Cancelled && is_replay(&known.spec)) => {
+        Some(known)
+            if known.stage.is_dead()
+                || (known.stage == TaskStage::Cancelled && known.definition.options.replay_of.is_some()) =>
+        {
             Ok(known)
         }
         Some(_) => Err(Error::Invalid(format!("{task} has neither failed nor been lost, so it cannot be replayed"))),

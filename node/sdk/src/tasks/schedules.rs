@@ -4,10 +4,14 @@ use std::time::SystemTime;
 
 use api::cron;
 use api::cron::Cron;
-use protocol::state::{Answer, Operation, Query, Schedule, ScheduleOperation, ScheduleView, Timing};
+use protocol::state::{
+    Answer, Operation, Query, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation, ScheduleRange,
+    ScheduleView, Timing,
+};
 use protocol::{TaskId, UnixTime};
 
 use crate::client::{Client, ClientInternals as _, unexpected};
+use crate::compat;
 use crate::error::Error;
 
 impl Client {
@@ -32,8 +36,7 @@ impl Client {
     /// [`Error::Invalid`] if the expression, the time zone or the interval is invalid, or while a node of an earlier
     /// release is in the cluster; see [`Error`].
     pub async fn set_schedule(&self, name: impl Into<String>, schedule: Schedule) -> Result<(), Error> {
-        let next = first_tick(&schedule.timing)?;
-        self.order(ScheduleOperation::Set { name: name.into(), schedule: Box::new(schedule), next }).await.map(drop)
+        define(self, name.into(), schedule.into()).await
     }
 
     /// Lists schedules in the order of their names, at most `limit`. If `after` is given, the list begins after this name.
@@ -42,7 +45,7 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn schedules(&self, after: Option<String>, limit: u32) -> Result<Vec<ScheduleView>, Error> {
-        Ok(self.read(Query::Schedules { after, limit }).await?.try_into()?)
+        Ok(read(self, ScheduleRange::page(after, limit)).await?.into_iter().map(ScheduleView::from).collect())
     }
 
     /// Returns the schedule with this name.
@@ -51,7 +54,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn schedule(&self, name: impl Into<String>) -> Result<ScheduleView, Error> {
-        Vec::try_from(self.read(Query::Schedule(name.into())).await?)?.pop().ok_or(Error::NotFound)
+        named(self, &name.into()).await.map(ScheduleView::from)
     }
 
     /// Removes a schedule. Its tasks continue.
@@ -100,8 +103,27 @@ impl Client {
     }
 }
 
+/// Adds a schedule, or replaces the one with this name.
+pub async fn define(client: &Client, name: String, schedule: ScheduleDefinition) -> Result<(), Error> {
+    let next = first_tick(&schedule.timing)?;
+    client.order(ScheduleOperation::Define { name, schedule: Box::new(schedule), next }).await.map(drop)
+}
+
+/// Returns some schedules.
+pub async fn read(client: &Client, range: ScheduleRange) -> Result<Vec<ScheduleDetails>, Error> {
+    match client.read_if_known(Query::ScheduleDetails(range.clone())).await? {
+        Some(found) => Ok(found),
+        None => Box::pin(compat::details::schedules(client, range)).await,
+    }
+}
+
+/// Returns the schedule with this name.
+pub async fn named(client: &Client, name: &str) -> Result<ScheduleDetails, Error> {
+    read(client, ScheduleRange::Named(name.to_owned())).await?.pop().ok_or(Error::NotFound)
+}
+
 /// Returns the next dates of a schedule, at most `count`, as milliseconds since 1970.
-pub fn next_ticks(schedule: &ScheduleView, count: usize) -> Vec<UnixTime> {
+pub fn next_ticks(schedule: &ScheduleDetails, count: usize) -> Vec<UnixTime> {
     let after = |date: &UnixTime| schedule.schedule.timing.after(*date, cron::next);
     let first = Some(schedule.next).filter(|next| !schedule.is_paused && next.0 < u64::MAX);
     std::iter::successors(first, after).take(count).collect()

@@ -34,8 +34,6 @@ pub(crate) struct Wanted {
 pub struct Found {
     /// The tasks, in the order of the search.
     pub tasks: Vec<TaskView>,
-    /// The tenants of those that have one. Empty while a node of an earlier release is in the cluster.
-    pub tenants: BTreeMap<TaskId, String>,
     /// The last task that was checked, if there may be more tasks after it.
     pub next: Option<TaskId>,
 }
@@ -166,12 +164,11 @@ pub(super) async fn collect_pages(
     let mut found = Found::default();
     loop {
         let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
-        let (tasks, tenants, next) = match client.read(query(range, left)).await? {
-            Answer::Found { tasks, tenants, next } => (tasks, tenants, next),
+        let (tasks, next) = match client.read(query(range, left)).await? {
+            Answer::Found { tasks, next, .. } => (tasks, next),
             other => return Err(unexpected(&other)),
         };
         found.tasks.extend(tasks);
-        found.tenants.extend(tenants);
         found.next = next;
         let is_over = found.tasks.len() >= limit as usize || begin.elapsed() >= timeout;
         let Some(last) = next.filter(|_| !is_over) else { return Ok(found) };

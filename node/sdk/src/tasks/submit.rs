@@ -1,6 +1,5 @@
 //! Submission of a task, and the handle that waits for its result.
 
-use std::collections::BTreeMap;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::time::{Duration, SystemTime};
@@ -8,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use protocol::TaskId;
 use protocol::state::bounds::{check_tasks, fitting};
-use protocol::state::{Delivery, Operation, Submitted, TaskPlan, TaskSpec, TaskState, TaskView, When};
+use protocol::state::{Delivery, Operation, Submitted, TaskDefinition, TaskPlan, TaskSpec, TaskState, TaskView, When};
 use protocol::version::Version;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -40,8 +39,7 @@ use crate::tasks::schedules::unix_time;
 #[must_use = "a task is recorded when this is awaited"]
 pub struct Submit<T> {
     client: Client,
-    spec: Result<TaskSpec, Error>,
-    plan: Option<TaskPlan>,
+    task: Result<TaskDefinition, Error>,
     decode: Decode<T>,
 }
 
@@ -143,7 +141,7 @@ impl Client {
 
     /// Records tasks that fit into one log entry, all or none.
     pub(crate) async fn submit_part(&self, tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
-        self.submit_planned_part(tasks, BTreeMap::new()).await
+        self.record(tasks.into_iter().map(TaskDefinition::from).collect()).await
     }
 
     /// Records tasks that wait for a time or for other tasks, or have a deadline. All are recorded or none, up to 8,192
@@ -169,9 +167,7 @@ impl Client {
     /// [`Error::Invalid`] if a task waits for one that does not exist, or while a node of an earlier release is in the
     /// cluster; see [`Error`].
     pub async fn submit_planned(&self, tasks: Vec<(TaskSpec, TaskPlan)>) -> Result<Vec<Submitted>, Error> {
-        let (tasks, plans): (Vec<_>, Vec<_>) = tasks.into_iter().unzip();
-        let plans = (0..).zip(plans).filter(|(_, plan)| *plan != TaskPlan::default()).collect();
-        self.submit_planned_part(tasks, plans).await
+        self.record(tasks.into_iter().map(|(spec, plan)| TaskDefinition::new(spec, plan)).collect()).await
     }
 
     /// Returns a handle to a task that was recorded earlier. Its output is returned as bytes. Another process may have
@@ -188,38 +184,38 @@ impl<T> Submit<T> {
         H: TaskHandler<Input: Serialize, Output = T>,
         T: DeserializeOwned,
     {
-        let spec = serde_json::to_vec(input)
-            .map(|payload| TaskSpec::new(H::NAME, payload))
+        let task = serde_json::to_vec(input)
+            .map(|payload| TaskSpec::new(H::NAME, payload).into())
             .map_err(|error| Error::Codec(format!("cannot convert the input to JSON: {error}")));
-        Self { client, spec, plan: None, decode: from_json }
+        Self { client, task, decode: from_json }
     }
 
     /// Sets a key that makes repeated submissions safe. A second submission with the same key returns the task of the
     /// first one, even if the input differs. This holds until the record of the task is deleted: an hour after the
     /// task's end, or the time set with [`keep`](Self::keep).
     pub fn key(self, key: impl Into<String>) -> Self {
-        self.with(|spec| spec.once_key = Some(key.into()))
+        self.with(|task| task.spec.once_key = Some(key.into()))
     }
 
     /// Sets the number of retries after failed attempts. The default is three. An attempt does not count as failed if
     /// its worker handed it back or died.
     pub fn retries(self, retries: u32) -> Self {
-        self.with(|spec| spec.retries = retries)
+        self.with(|task| task.spec.retries = retries)
     }
 
     /// Sets the delay before the first retry. The default is one second. The delay doubles with every further retry.
     pub fn backoff(self, backoff: Duration) -> Self {
-        self.with(|spec| spec.backoff = backoff)
+        self.with(|task| task.spec.backoff = backoff)
     }
 
     /// Sets the time limit of one attempt. By default, there is no limit.
     pub fn attempt_timeout(self, timeout: Duration) -> Self {
-        self.with(|spec| spec.timeout = timeout)
+        self.with(|task| task.spec.timeout = timeout)
     }
 
     /// Sets the priority. Tasks with a higher priority start first. The default is zero.
     pub fn priority(self, priority: i32) -> Self {
-        self.with(|spec| spec.priority = priority)
+        self.with(|task| task.spec.priority = priority)
     }
 
     /// Runs the task at most once, without retries. It ends as *lost* if its worker vanishes.
@@ -235,15 +231,15 @@ impl<T> Submit<T> {
     /// # Ok(()) }
     /// ```
     pub fn at_most_once(self) -> Self {
-        self.with(|spec| {
-            spec.delivery = Delivery::AtMostOnce;
-            spec.retries = 0;
+        self.with(|task| {
+            task.spec.delivery = Delivery::AtMostOnce;
+            task.spec.retries = 0;
         })
     }
 
     /// Runs the task only on nodes with this label.
     pub fn needs(self, key: impl Into<String>, value: impl Into<String>) -> Self {
-        self.with(|spec| drop(spec.needs.insert(key.into(), value.into())))
+        self.with(|task| drop(task.spec.needs.insert(key.into(), value.into())))
     }
 
     /// Sets the tenant. Ready tasks of equal priority are taken in turns between tenants. So a tenant with very many
@@ -251,40 +247,40 @@ impl<T> Submit<T> {
     ///
     /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
     pub fn tenant(self, tenant: impl Into<String>) -> Self {
-        self.with(|spec| spec.set_tenant(tenant))
+        self.with(|task| task.options.tenant = Some(tenant.into()).filter(|tenant| !tenant.is_empty()))
     }
 
     /// Sets the time for which the record is kept after the task ended, and with it the output and the key. The default
     /// is an hour, the minimum ten seconds, the maximum 30 days.
     pub fn keep(self, keep: Duration) -> Self {
-        self.with(|spec| spec.keep = keep)
+        self.with(|task| task.spec.keep = keep)
     }
 
     /// Lets the task start after this time at the earliest. The clock of the cluster counts it, which stands still without a
     /// master.
     pub fn start_in(self, span: Duration) -> Self {
-        self.planned(|plan| plan.start = Some(When::In(span)))
+        self.with(|task| task.plan.start = Some(When::In(span)))
     }
 
     /// Lets the task start on this date at the earliest, by the wall clock of the master.
     pub fn start_at(self, date: SystemTime) -> Self {
-        self.planned(|plan| plan.start = Some(When::At(unix_time(date))))
+        self.with(|task| task.plan.start = Some(When::At(unix_time(date))))
     }
 
     /// Lets the task fail if it has not ended after this time. A worker that still runs it is told to stop, and a later
     /// result does not count.
     pub fn deadline_in(self, span: Duration) -> Self {
-        self.planned(|plan| plan.deadline = Some(When::In(span)))
+        self.with(|task| task.plan.deadline = Some(When::In(span)))
     }
 
     /// Lets the task fail if it has not ended by this date, like [`deadline_in`](Self::deadline_in).
     pub fn deadline_at(self, date: SystemTime) -> Self {
-        self.planned(|plan| plan.deadline = Some(When::At(unix_time(date))))
+        self.with(|task| task.plan.deadline = Some(When::At(unix_time(date))))
     }
 
     /// Lets the task start when all of these tasks are done, at most 1,000. It fails if one of them ends without a result.
     pub fn after(self, tasks: impl IntoIterator<Item = TaskId>) -> Self {
-        self.planned(|plan| plan.after.extend(tasks))
+        self.with(|task| task.plan.after.extend(tasks))
     }
 
     /// Lets the task start when all tasks that it waits for have ended, however they end.
@@ -298,31 +294,26 @@ impl<T> Submit<T> {
     /// # Ok(()) }
     /// ```
     pub fn any_end(self) -> Self {
-        self.planned(|plan| plan.any_end = true)
+        self.with(|task| task.plan.any_end = true)
     }
 
     /// Lets the task run only under the limit with this name, which [`Client::set_limit`] sets. While it waits for
     /// that, it takes no slot of a worker. Call this again for further limits; a task can name 16. A name without a
     /// limit has no effect until the limit is set.
     pub fn limit(self, name: impl Into<String>) -> Self {
-        self.planned(|plan| {
-            plan.limits.names.insert(name.into());
+        self.with(|task| {
+            task.plan.limits.names.insert(name.into());
         })
     }
 
     /// Lets only one task at a time run for this key.
     pub fn one_per(self, key: impl Into<String>) -> Self {
-        self.planned(|plan| plan.limits.one_per = Some(key.into()))
+        self.with(|task| task.plan.limits.one_per = Some(key.into()))
     }
 
-    fn planned(mut self, change: impl FnOnce(&mut TaskPlan)) -> Self {
-        change(self.plan.get_or_insert_default());
-        self
-    }
-
-    fn with(mut self, change: impl FnOnce(&mut TaskSpec)) -> Self {
-        if let Ok(spec) = &mut self.spec {
-            change(spec);
+    fn with(mut self, change: impl FnOnce(&mut TaskDefinition)) -> Self {
+        if let Ok(task) = &mut self.task {
+            change(task);
         }
         self
     }
@@ -330,7 +321,7 @@ impl<T> Submit<T> {
 
 impl Submit<Bytes> {
     fn raw(client: Client, spec: TaskSpec) -> Self {
-        Self { client, spec: Ok(spec), plan: None, decode: Ok }
+        Self { client, task: Ok(spec.into()), decode: Ok }
     }
 }
 
@@ -340,9 +331,8 @@ impl<T: 'static> IntoFuture for Submit<T> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Self { client, spec, plan, decode } = self;
-            let plans = plan.map(|plan| (0, plan)).into_iter().collect();
-            let submitted = client.submit_planned_part(vec![spec?], plans).await?;
+            let Self { client, task, decode } = self;
+            let submitted = client.record(vec![task?]).await?;
             let first = submitted
                 .first()
                 .ok_or_else(|| Error::Codec("the cluster's answer to the submission contains no task".into()))?;
@@ -419,7 +409,7 @@ impl<T> Handle<T> {
     ///
     /// See [`Error`].
     pub async fn warning(&self) -> Result<Option<String>, Error> {
-        Ok(details::read_done(&self.client, vec![self.task]).await?.pop().and_then(|details| details.warning))
+        Ok(details::warnings(&self.client, &[self.task]).await?.remove(&self.task))
     }
 
     /// Cancels the task if it has not ended.

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use protocol::SessionId;
 use protocol::access::{Forbidden, Reading, Request, Unnamed, judge, judge_schedule, started_schedule};
 use protocol::client::{Consistency, Work};
-use protocol::state::{Answer, OpenSession, Operation, Query, RightOperation};
+use protocol::state::{Answer, OpenSession, Operation, Query, RightOperation, ScheduleDetails};
 use protocol::version::Version;
 use sdk::client::{Backend, Client, ClientInternals as _};
 use sdk::error::Error;
@@ -45,7 +45,7 @@ impl Limited {
         let (holder, begun) = (self.valid_holder()?, Instant::now());
         let awaits_grant = matches!(query, Query::AwaitClaim { .. });
         // The answer shows a missing task as such. If the task is recorded meanwhile, the answer is filtered.
-        let may_be_missing = matches!(query, Query::Describe { .. });
+        let may_be_missing = matches!(query, Query::Details(..) | Query::Describe { .. });
         let (mut reading, unnamed) = Reading::begin(&holder.access, query).map_err(denied)?;
         for object in unnamed {
             match self.check(object, timeout).await {
@@ -91,14 +91,11 @@ impl Limited {
 
     /// Returns an error unless the token allows to submit the task of this schedule.
     async fn check_schedule(&self, name: &str, timeout: Duration) -> Result<(), Error> {
-        // The schedule is read as the client sees it, so a refusal quotes no other name.
-        let found = self.read(Query::Schedule(name.to_owned()), Consistency::Linearizable, timeout).await?;
-        match found {
-            Answer::Schedules(found) if !found.is_empty() => {
-                judge_schedule(&self.holder()?.access, &found[0].schedule).map_err(denied)
-            }
-            _ => Err(Error::NotFound),
-        }
+        let found = sdk::tasks::schedules::named(&self.client.clone().timeout(timeout), name).await?;
+        let access = &self.holder()?.access;
+        // The schedule is judged as the client sees it, so a refusal quotes no other name.
+        let visible: Vec<ScheduleDetails> = access.visible(Answer::ScheduleDetails(vec![found])).try_into()?;
+        visible.iter().try_for_each(|found| judge_schedule(access, &found.schedule)).map_err(denied)
     }
 
     fn holder(&self) -> Result<&Holder, Error> {

@@ -97,7 +97,7 @@ async fn chosen(state: &HttpState, client: &Client, body: Body<WantedDeadTasks>)
 async fn under_own_limits(client: &Client, tasks: &[TaskId]) -> Result<Vec<TaskId>, Error> {
     let is_own = |limits: &TaskLimits| limits.names.iter().chain(&limits.one_per).all(|name| admission::covers(name));
     let found = client.describe(tasks).await?.into_iter().flatten();
-    Ok(found.filter(|found| is_own(&found.limits)).map(|found| found.task).collect())
+    Ok(found.filter(|found| is_own(&found.definition.plan.limits)).map(|found| found.task).collect())
 }
 
 /// Maximum number of tasks that one request finds by conditions. Their inputs are read and written again.

@@ -5,12 +5,11 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Body;
 use api::tasks::held_tasks::{DROP, RELEASE};
-use api::types::{DecidedTasks, Task, TaskState, WantedHeldTasks};
+use api::types::{DecidedTasks, WantedHeldTasks};
 use axum::http::HeaderMap;
 use protocol::TaskId;
 use protocol::state::{HeldVerdict, Operation, TaskFilter, TaskRange};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use sdk::client::ClientInternals as _;
 use sdk::tasks::held_tasks;
 
 use super::task::{parsed, task_id};
@@ -54,17 +53,6 @@ async fn decide(
     };
     answer.count = state.answer(held_tasks::decide(&client, verdict, &tasks)).await?;
     Ok(answer)
-}
-
-/// Marks the held ones of these tasks.
-pub(super) async fn mark(client: &Client, tasks: &mut [Task]) -> Result<(), Error> {
-    let pending = |task: &Task| task_id(&task.id).ok().filter(|_| task.state == TaskState::Pending);
-    let ids = tasks.iter().filter_map(pending).collect();
-    let held = held_tasks::among(client, ids).await?;
-    for task in tasks.iter_mut().filter(|task| pending(task).is_some_and(|id| held.contains(&id))) {
-        (task.is_held, task.message) = (true, Some(held_tasks::HELD.into()));
-    }
-    Ok(())
 }
 
 /// Maximum number of tasks that one request finds.

@@ -14,20 +14,17 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::UnixTime;
 use protocol::access::ClientRole;
-use protocol::state::{self, Query, ScheduleView, Skips, TaskPlan, TaskSpec, Timing};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use protocol::state::{self, ScheduleDefinition, ScheduleDetails, ScheduleRange, TaskPlan, TaskSpec, Timing};
+use sdk::client::ClientInternals as _;
 use sdk::handler::exec::{self, Order};
-use sdk::tasks::schedules::next_ticks;
+use sdk::tasks::schedules::{define, named, next_ticks, read};
 
-use super::task::plan;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::shapes;
 use crate::http::server::problem::naming;
 use crate::http::server::routes::{Answer, Reply, Routes};
-use crate::http::server::stale;
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(schedules::LIST, list);
@@ -50,15 +47,16 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
             .hint(r#"send for example {"cron": "0 2 * * *", "zone": "Europe/Berlin", "task": {"kind": "report"}}"#)
     })?;
     let (timing, overlap, missed) = (timing(&new)?, overlap(new.overlap)?, missed(new.missed)?);
-    let TaskPlan { start, deadline, after, limits, .. } = plan(&new.task)?.unwrap_or_default();
+    let mut schedule = ScheduleDefinition::new(timing, state.definition(&new.task).await?);
+    (schedule.overlap, schedule.missed) = (overlap, missed);
+    let TaskPlan { start, deadline, after, .. } = &schedule.task.plan;
     if start.is_some() || deadline.is_some() || !after.is_empty() || new.task.once_key.is_some() {
         let why = "the task of a schedule cannot have a once key, a start, a deadline or `after`";
         return Err(Diagnostic::new(Code::Invalid, why));
     }
-    let task = state.spec(new.task).await?;
     let client = state.client(&headers);
-    state.answer(client.set_schedule(&name, state::Schedule { timing, task, overlap, missed, limits })).await?;
-    let schedule = state.answer(client.schedule(&name)).await?;
+    state.answer(define(&client, name.clone(), schedule)).await?;
+    let schedule = state.answer(named(&client, &name)).await?;
     Ok(answer(&schedule, 1))
 }
 
@@ -66,11 +64,10 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
     let after = query.after.filter(|after| !after.is_empty());
     let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
     let client = state.client(&headers);
-    let found = state.answer(client.schedules(after, limit)).await?;
+    let found = state.answer(read(&client, ScheduleRange::page(after, limit))).await?;
     // A page may be shorter than the limit although there are more schedules.
     let next = found.last().map(|last| last.name.clone());
     let mut schedules: Vec<_> = found.iter().map(|schedule| answer(schedule, 1)).collect();
-    state.answer(add_skips(&client, &mut schedules)).await?;
     add_last_states(&state, &headers, &found, &mut schedules).await?;
     Ok(Schedules { schema: Schema, schedules, next })
 }
@@ -78,9 +75,8 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
 async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQuery) -> Answer<Schedule> {
     let count = query.next.unwrap_or(1).min(NEXT_MAX);
     let client = state.client(&headers);
-    let view = state.answer(client.schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    let view = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
     let mut schedule = answer(&view, count as usize);
-    state.answer(add_skips(&client, std::slice::from_mut(&mut schedule))).await?;
     add_last_states(&state, &headers, &[view], std::slice::from_mut(&mut schedule)).await?;
     Ok(schedule)
 }
@@ -89,34 +85,16 @@ async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQ
 async fn add_last_states(
     state: &HttpState,
     headers: &HeaderMap,
-    views: &[ScheduleView],
+    views: &[ScheduleDetails],
     schedules: &mut [Schedule],
 ) -> Result<(), Diagnostic> {
     // The client of a token with a prefix would look up each task, and refuse all if one has another team's kind.
-    let client = state.node.client().timeout(state.client(headers).call_timeout());
-    let client = if stale::is_asked(headers) { client.stale() } else { client };
+    let client = state.report_reader(headers);
     let tasks: Vec<_> = views.iter().filter_map(|view| view.last_task).collect();
     let found = state.answer(client.describe(&tasks)).await?;
     for (schedule, task) in schedules.iter_mut().filter(|schedule| schedule.last_task.is_some()).zip(found) {
-        let visible = task.filter(|task| admission::covers(&task.spec.kind));
+        let visible = task.filter(|task| admission::covers(&task.definition.spec.kind));
         schedule.last_task_state = visible.map(|task| task.stage.into());
-    }
-    Ok(())
-}
-
-/// Adds the reasons to the schedules that have skipped dates, if the cluster counts them.
-async fn add_skips(client: &Client, schedules: &mut [Schedule]) -> Result<(), Error> {
-    let skipping: Vec<_> = schedules.iter_mut().filter(|schedule| schedule.skipped > 0).collect();
-    if skipping.is_empty() {
-        return Ok(());
-    }
-    let names = skipping.iter().map(|schedule| schedule.name.clone()).collect();
-    let all: Vec<Skips> = client.read_if_known(Query::Skips(names)).await?.unwrap_or_default();
-    for (schedule, skips) in skipping.into_iter().zip(all) {
-        // The reasons were read later than the total.
-        schedule.skipped =
-            schedule.skipped.max(skips.overlap.saturating_add(skips.missed).saturating_add(skips.draining));
-        schedule.skipped_by = Some(skips.into());
     }
     Ok(())
 }
@@ -124,9 +102,9 @@ async fn add_skips(client: &Client, schedules: &mut [Schedule]) -> Result<(), Er
 /// Removes a schedule, and answers with what it was and with its tasks that still wait.
 async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
     let client = state.client(&headers);
-    let schedule = state.answer(client.schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    let schedule = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
     state.answer(client.remove_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    let (tasks, is_whole) = leftovers::of(&client, &schedule).await;
+    let (tasks, is_whole) = leftovers::of(&client, &state.report_reader(&headers), &schedule).await;
     let waiting_tasks = Some(tasks.iter().map(ToString::to_string).collect());
     Ok(Schedule { waiting_tasks, more_may_wait: Some(!is_whole), ..answer(&schedule, 0) })
 }
@@ -185,24 +163,24 @@ fn unknown(field: &str, word: &str, known: &[&str]) -> Diagnostic {
 }
 
 /// Returns the answer for a schedule, with its next dates.
-fn answer(view: &ScheduleView, count: usize) -> Schedule {
+fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
     let (cron, zone, every_ms) = match &view.schedule.timing {
         Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
         Timing::Every(span) => (None, None, Some(millis(*span))),
     };
     let time_zone = zone.as_deref().and_then(api::zones::find).unwrap_or(TimeZone::UTC);
     let date = |date: UnixTime| in_words(date, &time_zone);
-    let task = Some(&view.schedule.task).filter(|task| admission::covers(&task.kind));
-    let order = task.and_then(order_of);
+    let task = Some(&view.schedule.task).filter(|task| admission::covers(&task.spec.kind));
+    let order = task.and_then(|task| order_of(&task.spec));
     let sees_inputs = admission::own().is_ok_and(|access| access.role >= ClientRole::Submitter);
     let words = order.as_ref().filter(|_| sees_inputs).map(|order| order.command.iter().map(|word| &word.0));
     Schedule {
         schema: Schema,
         name: view.name.clone(),
-        kind: view.schedule.task.kind.clone(),
+        kind: view.schedule.task.spec.kind.clone(),
         command: words.map(Schedule::command_line),
-        options: task.map(|task| TaskOptions::of(task, &view.schedule.limits)),
-        tenant: task.and_then(TaskSpec::tenant).map(str::to_owned),
+        options: task.map(TaskOptions::from),
+        tenant: task.and_then(|task| task.options.tenant.clone()),
         cron,
         zone,
         every_ms,
@@ -222,7 +200,7 @@ fn answer(view: &ScheduleView, count: usize) -> Schedule {
         last_task: view.last_task.map(|task| task.to_string()),
         last_task_state: None,
         skipped: view.skipped,
-        skipped_by: None,
+        skipped_by: view.skips.map(Into::into),
         waiting_tasks: None,
         more_may_wait: None,
         crontab: order.and_then(|order| order.crontab),

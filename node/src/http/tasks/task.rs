@@ -1,36 +1,32 @@
 //! The routes under `/v1/tasks`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
+use api::tasks::definition::too_large;
 use api::tasks::task::{self, TaskQuery, TasksQuery};
 use api::types::{
-    Budget, CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask,
-    RecordedTasks, Schema, Task, TaskOptions, TaskState, Tasks, encoded, from_base64,
+    CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask, RecordedTasks,
+    Schema, Task, TaskState, Tasks, encoded,
 };
-use api::{parse, trace_context, types};
+use api::{parse, trace_context};
 use axum::http::{HeaderMap, StatusCode};
 use protocol::TaskId;
-use protocol::state::{
-    Delivery, Operation, PlanView, Submitted, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, TaskStage,
-    TaskView, When,
-};
+use protocol::state::{Operation, Submitted, TaskDefinition, TaskFilter, TaskRange, TaskStage, TaskView};
 use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
-use sdk::handler::{reports, traces};
+use sdk::handler::traces;
 use sdk::tasks::explanation::Facts;
 use sdk::tasks::search::{Found, Purge, Purged, Removed};
-use sdk::tasks::{attached, dead_tasks, explanation, held_tasks, search};
+use sdk::tasks::{attached, dead_tasks, details, explanation, held_tasks, search};
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
 
 use super::task_answer;
 use super::task_dates::add_dates;
-use super::task_details::{add_details, add_warnings};
-use super::worker_sessions::add_runners;
+use super::task_details::{add_brief, add_details, add_warnings};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::shapes;
@@ -50,11 +46,9 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask>) -> Answer<Reply<Recorded>> {
     let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
-    let once_key = task.once_key.clone();
-    let plans = plan(&task)?.map(|plan| (0, plan)).into_iter().collect();
-    let spec = state.spec(task).await?;
-    let payload = spec.payload.clone();
-    let submitted = state.record(&headers, vec![spec], plans).await?;
+    let definition = state.definition(&task).await?;
+    let (once_key, payload) = (task.once_key, definition.spec.payload.clone());
+    let submitted = state.record(&headers, vec![definition]).await?;
     let first = submitted
         .first()
         .ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task"))?;
@@ -78,21 +72,20 @@ async fn submit_batch(
         let why = format!("a batch must have 1 to {} tasks, not 0", shapes::TASKS_MAX);
         return Err(Diagnostic::new(Code::Invalid, why));
     }
-    let (mut specs, mut plans) = (Vec::with_capacity(tasks.len()), BTreeMap::new());
+    let mut definitions = Vec::with_capacity(tasks.len());
     for (place, task) in (0..).zip(tasks) {
         let named = |why: Diagnostic| match why.code {
             // The message names the kind, which says more than an index.
             Code::UnknownKind => why,
             _ => Diagnostic { message: format!("task {place} of the batch: {}", why.message), ..why },
         };
-        plans.extend(plan(&task).map_err(named)?.map(|plan| (place, plan)));
-        specs.push(state.spec(task).await.map_err(named)?);
+        definitions.push(state.definition(&task).await.map_err(named)?);
     }
-    let bytes: usize = specs.iter().map(|spec| spec.payload.len()).sum();
+    let bytes: usize = definitions.iter().map(|task| task.spec.payload.len()).sum();
     if bytes > protocol::wire::MAX_VALUE {
         return Err(too_large("the payloads of the batch together", bytes).hint("send smaller batches"));
     }
-    let submitted = state.record(&headers, specs, plans).await?;
+    let submitted = state.record(&headers, definitions).await?;
     let tasks = submitted.iter().map(|one| RecordedTask { id: one.task.to_string(), fresh: one.fresh }).collect();
     let status = if submitted.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
     Ok(Reply::new(RecordedTasks { schema: Schema, tasks }).status(status))
@@ -126,7 +119,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     if is_dead {
         state.answer(client.require(Version::V3)).await?;
     }
-    let Found { mut tasks, mut tenants, next } = if query.held {
+    let Found { mut tasks, next } = if query.held {
         state.answer(held_tasks::find(&client, filter, range, limit, SEARCH_MAX)).await?
     } else {
         state.answer(search::find(&client, filter, range, limit, SEARCH_MAX)).await?
@@ -134,20 +127,14 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     if is_dead {
         tasks = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;
     }
-    let members = state.node.members();
-    let tasks = tasks.iter().map(|task| Task { tenant: tenants.remove(&task.id), ..task_answer::task(task, &members) });
-    let mut tasks: Vec<Task> = tasks.collect();
-    state.answer(super::held_tasks::mark(&client, &mut tasks)).await?;
-    state.answer(add_warnings(&state.report_reader(&headers), &mut tasks)).await?;
-    let calendar = state.calendar().await;
-    tasks.iter_mut().for_each(|task| add_dates(task, &calendar));
-    let running = tasks.iter().filter(|task| task.attempt.is_some()).filter_map(|task| task_id(&task.id).ok());
-    let running: Vec<TaskId> = running.collect();
-    if !running.is_empty() {
-        let mut known = reports::progress_of(&state.report_reader(&headers).timeout(PROGRESS_TIMEOUT), running).await;
-        for task in &mut tasks {
-            task.progress = task.attempt.as_ref().and_then(|attempt| known.remove(attempt));
+    let mut details = state.answer(details::of_list(&state.report_reader(&headers), &tasks)).await?.into_iter();
+    let (members, calendar) = (state.node.members(), state.calendar().await);
+    let mut tasks: Vec<Task> = tasks.iter().map(|task| task_answer::task(task, &members)).collect();
+    for task in &mut tasks {
+        if let Some(details) = details.next().flatten() {
+            add_brief(task, &details);
         }
+        add_dates(task, &calendar);
     }
     Ok(Reply::new(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }))
 }
@@ -157,50 +144,23 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let client = state.client(&headers);
     let begin = Instant::now();
-    let task = tokio::select! {
-        task = state.answer(client.wait(id, wait)) => task,
+    let waited = if wait.is_zero() {
+        None
+    } else {
         // A stopping node answers with the current state, so that the client can continue at another node.
-        () = state.stopping.cancelled() => state.answer(client.wait(id, Duration::ZERO)).await,
+        state.stopping.run_until_cancelled(state.answer(client.wait(id, wait))).await
+    };
+    let (view, details) = match waited.transpose().map_err(|error| about(id, error))? {
+        Some(view) if view.state.is_final() => (view, None),
+        _ => state.answer(details::with_view(&client, id)).await.map_err(|error| about(id, error))?,
+    };
+    let mut task = with_output(&state, &client, &view, begin).await;
+    match details {
+        Some(details) => add_details(&mut task, details),
+        None => state.answer(add_warnings(&state.report_reader(&headers), std::slice::from_mut(&mut task))).await?,
     }
-    .map_err(|error| about(id, error))?;
-    let mut task = with_output(&state, &client, &task, begin).await;
-    let calendar = state.calendar().await;
-    add_dates(&mut task, &calendar);
-    if wait.is_zero() || !task.is_final {
-        // The rest of the answer is useful without this.
-        if wait.is_zero() {
-            let known = client.describe(&[id]).await.ok().and_then(|mut known| known.pop()?);
-            task.budget = known.as_ref().map(Budget::from);
-            task.options = known.as_ref().map(TaskOptions::from);
-            task.tenant = known.as_ref().and_then(|known| known.spec.tenant()).map(str::to_owned);
-            task.replay = known.and_then(|known| known.replay).map(|replay| replay.to_string());
-            add_runners(&mut task, &sdk::tasks::outside::runners(&client, id).await.unwrap_or_default());
-        }
-        if !task.is_final
-            && let Ok(Some(plan)) = client.plan_of(id).await
-        {
-            add_plan(&mut task, plan);
-            add_dates(&mut task, &calendar);
-        }
-    }
-    if wait.is_zero() || task.state == TaskState::Done {
-        state.answer(add_details(&state.report_reader(&headers), &mut task)).await?;
-    }
-    // A wait must not fail for this detail.
-    let _ = super::held_tasks::mark(&client, std::slice::from_mut(&mut task)).await;
-    if let Some(attempt) = &task.attempt {
-        task.progress = reports::progress_of(&state.report_reader(&headers).timeout(PROGRESS_TIMEOUT), vec![id])
-            .await
-            .remove(attempt);
-    }
+    add_dates(&mut task, &state.calendar().await);
     Ok(task)
-}
-
-/// Adds the plan of a task that has not ended to the answer about it.
-fn add_plan(task: &mut Task, PlanView { start, deadline, after, .. }: PlanView) {
-    task.not_before_ms = start.map(|start| start.0).or(task.not_before_ms);
-    task.deadline_ms = deadline.map(|deadline| deadline.0);
-    task.after = after.into_iter().map(|task| task.to_string()).collect();
 }
 
 async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<ExplainedTask> {
@@ -272,94 +232,22 @@ impl HttpState {
     }
 
     /// Records tasks, all or none. If the cluster is full, the error has the figures.
-    async fn record(
-        &self,
-        headers: &HeaderMap,
-        specs: Vec<TaskSpec>,
-        plans: BTreeMap<u32, TaskPlan>,
-    ) -> Result<Vec<Submitted>, Diagnostic> {
+    async fn record(&self, headers: &HeaderMap, tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Diagnostic> {
         let client = self.client(headers);
-        match traces::within(trace_context::Span::of_headers(headers), client.submit_planned_part(specs, plans)).await {
+        match traces::within(trace_context::Span::of_headers(headers), client.record(tasks)).await {
             Err(Error::Busy) => Err(client.explain(Error::Busy).await),
             result => self.answer(std::future::ready(result)).await,
         }
     }
 
-    /// Checks the description of a task and adds the defaults.
-    pub(crate) async fn spec(&self, task: NewTask) -> Result<TaskSpec, Diagnostic> {
+    /// Checks a new task and its kind, and adds the defaults.
+    pub(crate) async fn definition(&self, task: &NewTask) -> Result<TaskDefinition, Diagnostic> {
+        let definition = task.definition()?;
         if !task.queue {
             self.kinds.check(&*self.node, &task.kind).await?;
         }
-        let payload = payload(&task)?;
-        if payload.len() > protocol::wire::MAX_VALUE {
-            return Err(too_large("the payload", payload.len()));
-        }
-        let mut spec = TaskSpec::new(task.kind, payload);
-        spec.delivery = match task.delivery {
-            None | Some(types::Delivery::AtLeastOnce) => Delivery::AtLeastOnce,
-            Some(types::Delivery::AtMostOnce) => {
-                spec.retries = 0;
-                Delivery::AtMostOnce
-            }
-            Some(types::Delivery::Other(other)) => {
-                return Err(Diagnostic::new(Code::Invalid, format!("unknown delivery `{}`", other.escape_debug()))
-                    .hint("use `at-least-once` or `at-most-once`"));
-            }
-        };
-        spec.retries = task.retries.unwrap_or(spec.retries);
-        spec.backoff = task.backoff_ms.map_or(spec.backoff, Duration::from_millis);
-        spec.timeout = task.timeout_ms.map_or(spec.timeout, Duration::from_millis);
-        spec.keep = task.keep_ms.map_or(spec.keep, Duration::from_millis);
-        spec.priority = task.priority.unwrap_or(spec.priority);
-        spec.once_key = task.once_key;
-        spec.needs = task.needs;
-        if let Some(tenant) = task.tenant {
-            spec.set_tenant(tenant);
-        }
-        Ok(spec)
+        Ok(definition)
     }
-}
-
-/// Returns the time, the tasks and the limits that a new task waits for, and its deadline, if it has any of them.
-pub(crate) fn plan(task: &NewTask) -> Result<Option<TaskPlan>, Diagnostic> {
-    let start = when("start", task.start_in_ms, task.start_at.as_deref())?;
-    let deadline = when("deadline", task.deadline_in_ms, task.deadline_at.as_deref())?;
-    let after: BTreeSet<TaskId> = task.after.iter().map(|id| task_id(id)).collect::<Result<_, _>>()?;
-    let limits = TaskLimits { names: task.limits.iter().cloned().collect(), one_per: task.one_per.clone() };
-    let is_planned = start.is_some() || deadline.is_some() || !after.is_empty() || !limits.is_empty();
-    Ok(is_planned.then_some(TaskPlan { start, deadline, after, any_end: task.any_end, limits }))
-}
-
-fn when(name: &str, span_ms: Option<u64>, date: Option<&str>) -> Result<Option<When>, Diagnostic> {
-    let invalid = |why: String| Diagnostic::new(Code::Invalid, why);
-    match (span_ms, date) {
-        (Some(_), Some(_)) => Err(invalid(format!("give only one of `{name}_in_ms` and `{name}_at`"))),
-        (Some(span_ms), None) => Ok(Some(When::In(Duration::from_millis(span_ms)))),
-        // A date without an offset would be in the time zone of the node.
-        (None, Some(date)) if date.parse::<jiff::Timestamp>().is_err() => {
-            let why = format!("`{name}_at`: `{}` is not a date with an offset", date.escape_debug());
-            Err(invalid(why).hint("use for example 2026-12-24T02:00:00+01:00"))
-        }
-        (None, Some(date)) => parse::date(date).map(|date| Some(When::At(date))).map_err(invalid),
-        (None, None) => Ok(None),
-    }
-}
-
-fn payload(task: &NewTask) -> Result<Vec<u8>, Diagnostic> {
-    match (&task.payload, &task.payload_text, &task.payload_base64) {
-        (None, None, None) => Ok(Vec::new()),
-        (Some(json), None, None) => Ok(json.get().as_bytes().to_vec()),
-        // Clients that always send every field use `null` for an empty one.
-        (payload, Some(text), None) if is_nothing(payload) => Ok(text.clone().into_bytes()),
-        (payload, None, Some(text)) if is_nothing(payload) => {
-            from_base64(text).map_err(|why| Diagnostic::new(Code::Invalid, format!("`payload_base64` is {why}")))
-        }
-        _ => Err(Diagnostic::new(Code::Invalid, "give only one of `payload`, `payload_text` and `payload_base64`")),
-    }
-}
-
-fn is_nothing(payload: &Option<Box<RawValue>>) -> bool {
-    payload.as_ref().is_none_or(|json| json.get() == "null")
 }
 
 /// Parses a body that may be empty.
@@ -374,11 +262,6 @@ pub(crate) fn parsed<T: DeserializeOwned>(body: Body<T>) -> Result<T, Diagnostic
         Diagnostic::new(code, format!("{what}: {error}"))
             .hint(r#"a new task looks like {"kind": "tenure.echo", "payload": 1}"#)
     })
-}
-
-fn too_large(what: &str, len: usize) -> Diagnostic {
-    Diagnostic::new(Code::TooLarge, format!("{what}: {len} bytes exceed the limit of {}", protocol::wire::MAX_VALUE))
-        .hint("store it elsewhere and pass a reference")
 }
 
 fn stage(state: &TaskState) -> Result<TaskStage, Diagnostic> {
@@ -414,9 +297,6 @@ pub(crate) fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
 
 /// A request that takes longer than this has waited for the end of its task.
 const AT_ONCE: Duration = Duration::from_millis(20);
-
-/// Time limit for reading the progress of tasks, which is only an addition to an answer.
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 const LIST_MAX: u32 = 1000;
 

@@ -1,7 +1,7 @@
 //! Conversion of a task from the form of the cluster into its answer.
 
 use api::types::{Task, TaskEvent, TaskEventKind, encoded};
-use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause, TaskState, TaskView, replayed_task};
+use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause, TaskState, TaskView};
 use protocol::{ClusterTime, TaskId};
 use sdk::tasks::held_tasks::why_lost;
 
@@ -17,7 +17,7 @@ pub(crate) fn task(view: &TaskView, members: &[Member]) -> Task {
         attempts: view.attempts,
         once_key: view.once_key.clone(),
         submitted_ms: view.submitted.0,
-        replay_of: replayed_task(&view.kind, view.once_key.as_deref()).map(|dead| dead.to_string()),
+        replay_of: view.replayed_task().map(|dead| dead.to_string()),
         history: view.history.iter().map(|line| event(view.id, line, members)).collect(),
         ..Task::default()
     };

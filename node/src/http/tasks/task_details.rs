@@ -1,35 +1,46 @@
-//! The warning, the wait and the detachment in the answer for a task.
+//! The facts in the answer for a task that its view lacks.
 
-use std::collections::BTreeMap;
-
-use api::types::{Task, TaskState};
+use api::types::{Budget, Task, TaskOptions, TaskProgress, TaskState};
+use protocol::state::{PlanView, TaskDetails};
 use sdk::client::Client;
 use sdk::error::Error;
-use sdk::tasks::details;
+use sdk::tasks::{details, held_tasks};
 
 use super::task::task_id;
+use super::worker_sessions::add_runners;
 
 /// Adds the warnings to those of these tasks that are done. An output must not be shown if this fails.
 pub(super) async fn add_warnings(client: &Client, tasks: &mut [Task]) -> Result<(), Error> {
     let done = |task: &Task| task_id(&task.id).ok().filter(|_| task.state == TaskState::Done);
-    let found = details::read_done(client, tasks.iter().filter_map(done).collect()).await?;
-    let warnings: BTreeMap<_, _> = found.into_iter().filter_map(|it| Some((it.task, it.warning?))).collect();
+    let warnings = details::warnings(client, &Vec::from_iter(tasks.iter().filter_map(done))).await?;
     tasks.iter_mut().for_each(|task| task.warning = done(task).and_then(|id| warnings.get(&id).cloned()));
     Ok(())
 }
 
-/// Adds all details to a task.
-pub(super) async fn add_details(client: &Client, task: &mut Task) -> Result<(), Error> {
-    let id = task_id(&task.id).into_iter().collect();
-    let mut found = match task.state {
-        TaskState::Done => details::read_done(client, id).await?,
-        _ => details::read(client, id).await?,
-    };
-    if let Some(found) = found.pop() {
-        // The task may have changed since it was read.
-        task.warning = found.warning.filter(|_| task.is_final);
-        task.awaits = found.awaits.filter(|_| task.attempt.is_some()).map(|other| other.to_string());
-        task.is_detached = found.is_detached;
+/// Adds the facts that lists show. The task may have changed between the reads of its view and its details.
+pub(super) fn add_brief(task: &mut Task, details: &TaskDetails) {
+    task.tenant.clone_from(&details.definition.options.tenant);
+    task.warning = details.warning.clone().filter(|_| task.is_final);
+    let progress = details.progress.as_ref().filter(|(attempt, _)| task.attempt == Some(attempt.to_string()));
+    task.progress = progress.map(|(_, progress)| TaskProgress::new(progress.fraction(), progress.text()));
+    if details.is_held {
+        (task.is_held, task.message) = (true, Some(held_tasks::HELD.into()));
     }
-    Ok(())
+}
+
+/// Adds all facts.
+pub(super) fn add_details(task: &mut Task, details: TaskDetails) {
+    add_brief(task, &details);
+    add_runners(task, &details.runners);
+    task.budget = Some(Budget::from(&details));
+    task.options = Some(TaskOptions::from(&details.definition));
+    task.attached_to = details.definition.options.attached_to.map(|session| session.to_string());
+    task.schedule = details.definition.options.schedule;
+    task.replay = details.replay.map(|replay| replay.to_string());
+    task.awaits = details.awaits.map(|other| other.to_string());
+    if let Some(PlanView { start, deadline, after, .. }) = details.plan {
+        task.not_before_ms = start.map(|start| start.0).or(task.not_before_ms);
+        task.deadline_ms = deadline.map(|deadline| deadline.0);
+        task.after = after.iter().map(ToString::to_string).collect();
+    }
 }

@@ -8,10 +8,8 @@ use api::endpoint::Name;
 use api::tasks::description;
 use api::types::TaskInput;
 use axum::http::HeaderMap;
-use protocol::TaskId;
-use protocol::state::{Description, Query, TaskStage};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use protocol::state::{TaskPart, TaskStage};
+use sdk::tasks::details;
 
 use super::task::{about, task_id};
 use crate::http::HttpState;
@@ -24,15 +22,9 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn input(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<TaskInput> {
     let id = task_id(&id)?;
     let client = state.client(&headers);
-    let task = state.answer(with_input(&client, id)).await.map_err(|error| about(id, error))?;
+    let task = state.answer(details::one(&client, id, TaskPart::Input)).await.map_err(|error| about(id, error))?;
     if task.stage == TaskStage::Done {
         return Err(Diagnostic::new(Code::Ended, format!("{id} is done, so its input is no longer stored")));
     }
     Ok(TaskInput::from(&task))
-}
-
-async fn with_input(client: &Client, task: TaskId) -> Result<Description, Error> {
-    let mut found: Vec<Option<Description>> =
-        client.read(Query::Describe { tasks: vec![task], with_input: true }).await?.try_into()?;
-    found.pop().flatten().ok_or(Error::NotFound)
 }

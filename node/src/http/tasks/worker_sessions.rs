@@ -107,7 +107,9 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
     let tasks: Vec<TaskId> = attempts.iter().map(|(attempt, _)| attempt.task).collect();
     let mut held = Vec::new();
     for ((attempt, fence), described) in attempts.into_iter().zip(client.describe(&tasks).await?) {
-        let Some(TaskSpec { kind, delivery, timeout, once_key, .. }) = described.map(|it| it.spec) else { continue };
+        let Some(TaskSpec { kind, delivery, timeout, once_key, .. }) = described.map(|it| it.definition.spec) else {
+            continue;
+        };
         admission::allow_running(&kind)?;
         held.push(Grant { attempt, fence, session, kind, payload: Bytes::new(), delivery, timeout, once_key });
     }

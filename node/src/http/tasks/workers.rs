@@ -216,7 +216,7 @@ async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo
     let payload = given(payload, payload_encoding.as_ref()).map_err(invalid)?;
     let held = state.live(&id, Fence(fence), "undo task")?;
     let client = state.client(&headers);
-    state.answer(client.undo_attempt(held.cx.task(), Fence(fence), TaskSpec::new(kind, payload))).await?;
+    state.answer(client.undo_attempt(held.cx.task(), Fence(fence), TaskSpec::new(kind, payload).into())).await?;
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 

@@ -8,7 +8,6 @@ use protocol::access::{Access, ClientRole};
 use protocol::master::Grant;
 use protocol::state::{ActorId, ActorQuery, Delivery, List, RightId, SetId, SetPurpose, ShardQuery, TaskSpec};
 use protocol::worker::Run;
-use sdk::client::ClientInternals as _;
 use sdk::handler::reports::Reports;
 use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
 
@@ -165,7 +164,7 @@ impl Team {
     /// Submits a task of the kind that the worker of the team runs.
     pub(super) async fn submit(&self, fixture: &Fixture) -> TaskId {
         let spec = TaskSpec::new(format!("{}.job", self.name), self.ids["secret"].clone());
-        unlimited(fixture).submit_planned_part(vec![spec], BTreeMap::new()).await.unwrap()[0].task
+        unlimited(fixture).submit_all(vec![spec]).await.unwrap()[0].task
     }
 
     /// Grants a task to the node and starts its handler, as the node does. The log gets the result.

@@ -8,8 +8,8 @@ use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
     Counted, DeadLetter, Description, FrozenState, Holding, JoinedWorker, KeyPage, KindView, LimitView, LimitWait,
     Mail, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress, ReplyState, RightLine, RightView,
-    Runner, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls, StoppingAttempt, Submitted,
-    Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
+    Runner, ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls,
+    StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
 use crate::version::Version;
@@ -59,7 +59,8 @@ contents! {
     PauseView: Answer::Pauses(pauses) => pauses,
     Survey: Answer::Survey(survey) => survey,
     Stalls: Answer::Stalls(stalls) => stalls,
-    Vec<TaskDetails>: Answer::Details(details) => details,
+    Vec<ScheduleDetails>: Answer::ScheduleDetails(schedules) => schedules,
+    Vec<Option<TaskDetails>>: Answer::Details(details) => details,
     Calendar: Answer::Calendar(calendar) => *calendar,
     Vec<Skips>: Answer::Skips(skips) => skips,
     Option<StoppingAttempt>: Answer::Stopping(stopping) => stopping,

@@ -1,6 +1,7 @@
 //! Answers of the replicated state to operations and queries, and the reasons for a refusal.
 
 mod content;
+mod refusal;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,14 +10,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use self::content::UnexpectedAnswer;
+pub use self::refusal::{Refusal, RefusalCode};
 use super::Offer;
 use super::bounds::Quota;
 use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
     FrozenState, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView,
-    PauseView, PlanView, Progress, RightLine, RightView, Roster, Runner, ScheduleView, SessionView, ShardAnswer, Skips,
-    Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
+    PauseView, PlanView, Progress, RightLine, RightView, Roster, Runner, ScheduleDetails, ScheduleView, SessionView,
+    ShardAnswer, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted,
+    TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
@@ -171,8 +174,11 @@ pub enum Answer {
     Capacities(Vec<Capacity>),
     /// The work that has stopped although its processes live.
     Stalls(Stalls),
-    /// The details of some tasks.
-    Details(Vec<TaskDetails>),
+    /// The first tasks of the query, in its order: fewer than all if they are large, but at least one. `None` means that
+    /// the task has no record.
+    Details(Vec<Option<TaskDetails>>),
+    /// Some schedules, in the order of their names.
+    ScheduleDetails(Vec<ScheduleDetails>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.
@@ -322,4 +328,7 @@ pub enum Refused {
     /// The once is settled. Its outcome is known and final.
     #[error("it is settled already")]
     Settled,
+    /// A reason as a code with values. Every new reason has this form. Since [`Version::V8`].
+    #[error("refused with the code {}", .0.code)]
+    Coded(Box<Refusal>),
 }

@@ -19,11 +19,11 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::encodings::replay_key;
-use super::{Delivery, StoredTask, TaskFilter, TaskOption, TaskRange, TaskStage, Tasks};
+use super::{Delivery, Options, StoredTask, TaskFilter, TaskRange, TaskStage, Tasks};
 use crate::state::bounds::{MAX_FORGOTTEN, MAX_KEY, check_size};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
+use crate::state::replay_key;
 use crate::state::{Answer, ClusterChange, Refused, Step};
 use crate::types::TaskId;
 
@@ -52,8 +52,6 @@ pub enum HeldQuery {
         /// The greatest number of tasks in the answer.
         limit: u32,
     },
-    /// The held ones of these tasks. Answered with [`Answer::Found`].
-    Among(BTreeSet<TaskId>),
 }
 
 /// The part of a task that is in doubt.
@@ -84,7 +82,6 @@ impl HeldQuery {
         match self {
             Self::Count(prefix) => check_size(prefix.len(), MAX_KEY),
             Self::Find { filter, .. } => filter.check(),
-            Self::Among(tasks) => check_size(tasks.len(), MAX_FORGOTTEN),
         }
     }
 }
@@ -228,12 +225,12 @@ impl Tasks {
     /// Lets a pending task outlast the session of its submitter, if it has one.
     fn detach(&mut self, id: TaskId) {
         let record = self.records.get(&id).expect("a held task has a record").record();
-        if record.options.owner(record.spec().once_key.as_deref()).is_none() {
+        if record.options().attached_to.is_none() {
             return;
         }
         let mut record = self.remove(id).expect("it was found above");
         record.reopen();
-        record.options.add(TaskOption::Detached);
+        record.options = Options { attached_to: None, is_detached: true, ..record.options.unpack() }.into();
         record.seal(&mut self.digest);
         self.insert(id, record);
     }
@@ -256,10 +253,6 @@ impl Tasks {
                     }
                 };
                 filter.search(self.doubts.all.range(bounds).filter_map(|&(_, id)| stored(id)), *range, *limit)
-            }
-            HeldQuery::Among(tasks) => {
-                let held = tasks.iter().copied().filter(|id| self.doubts.holds_back(*id)).filter_map(stored);
-                TaskFilter::default().search(held, TaskRange::After(TaskId(0)), u32::MAX)
             }
         }
     }

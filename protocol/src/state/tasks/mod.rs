@@ -12,8 +12,8 @@
 //! `returned` the other pending tasks for a new master, `plans` the times and tasks that tasks wait for, `limits` the
 //! limits by name, `schedules` the repeated submissions, `pauses` the orders to start nothing, `effects` the writes that
 //! come with a result, `undo` the tasks that undo an attempt, `stopping` the attempts that may outlast their grant,
-//! `reports` their checkpoints and progress, `options` the facts beside a description, `runners` their outside workers, `unmet` what dead tasks waited for, `kinds` the
-//! numbers of tasks of each kind, `encodings` the facts that are stored in labels and keys, and `types` the types of
+//! `reports` their checkpoints and progress, `runners` their outside workers, `unmet` what dead tasks waited for, `kinds`
+//! the numbers of each kind, `definition` what a submitter decides, `details` a task as a whole, and `types` the types of
 //! requests and answers. `doubts` has the tasks that wait for an operator after a restoration or a recovery.
 //! `acknowledged` has the records that give way when room is short.
 //!
@@ -25,12 +25,12 @@
 mod acknowledged;
 mod attempts;
 mod dead;
+mod definition;
+mod details;
 mod doubts;
 pub(super) mod effects;
-pub mod encodings;
 mod kinds;
 mod limits;
-mod options;
 pub(super) mod pauses;
 mod plans;
 mod record;
@@ -48,7 +48,6 @@ mod undo;
 mod unmet;
 mod waiting;
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -60,17 +59,16 @@ use serde::{Deserialize, Serialize};
 use self::acknowledged::Acknowledged;
 #[cfg(test)]
 pub(super) use self::attempts::backoff;
-pub use self::dead::Description;
+pub use self::definition::{Options, TaskDefinition};
+pub use self::details::{TaskDetails, TaskPart};
 pub(super) use self::doubts::Doubt;
 use self::doubts::Doubts;
 pub use self::doubts::{HeldQuery, HeldVerdict};
-pub use self::encodings::{replay_key, replayed_task};
 use self::kinds::KindCounts;
 pub use self::kinds::KindView;
 use self::limits::permits::Permits;
 pub(super) use self::limits::permits::{LimitedTask, Seat, Window};
 pub use self::limits::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
-pub use self::options::{Options, TaskOption};
 pub(super) use self::plans::Conditions;
 use self::plans::Plans;
 pub use self::plans::{PlanView, TaskPlan, When};
@@ -97,9 +95,10 @@ use self::unmet::UnmetNeeds;
 pub use self::waiting::{Need, Place, WaitingTasks};
 use super::Step;
 use super::bounds::{
-    MAX_BACKLOG, MAX_KEY, MAX_PAGE_BYTES, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, Share,
-    TASK_BYTES, check_batch, full, page_len,
+    MAX_BACKLOG, MAX_KEY, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, Share, TASK_BYTES,
+    check_batch, fitting_page, full, page_len,
 };
+use super::compat::{self, PackedOptions};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::{Entry, Item};
 use crate::mutants::{Bug, is_on};
@@ -148,7 +147,7 @@ pub(super) struct Tasks {
 pub(crate) struct Submission<'a> {
     pub(crate) tasks: &'a [TaskSpec],
     pub(crate) plans: &'a BTreeMap<u32, TaskPlan>,
-    pub(crate) options: &'a BTreeMap<u32, Options>,
+    pub(crate) options: &'a BTreeMap<u32, PackedOptions>,
 }
 
 impl Submission<'_> {
@@ -193,7 +192,7 @@ impl Tasks {
     ) -> Result<Vec<Submitted>, Refused> {
         check_batch(specs)?;
         self.check_plans(specs, plans)?;
-        options.values().try_for_each(Options::check)?;
+        options.values().try_for_each(PackedOptions::check)?;
         if let Some((place, _)) = options.last_key_value().filter(|(place, _)| **place as usize >= specs.len()) {
             return Err(Refused::Invalid(format!("the submission has options for task {place}, and no such task")));
         }
@@ -241,7 +240,7 @@ impl Tasks {
     }
 
     /// Adds a task from a snapshot image, with its input if that was a separate record. Returns false if it is invalid or a duplicate.
-    pub(super) fn restore(&mut self, record: Arc<Record>, options: Options, payload: Option<Bytes>) -> bool {
+    pub(super) fn restore(&mut self, record: Arc<Record>, options: PackedOptions, payload: Option<Bytes>) -> bool {
         let mut record = Arc::unwrap_or_clone(record);
         record.options = options;
         let is_sound = record.restore(payload, &mut self.digest);
@@ -393,8 +392,8 @@ impl Tasks {
         let is_fresh = |place: u32| tasks.get(place as usize).is_some_and(|spec| self.is_fresh(spec));
         let fresh = || options.iter().filter(|(place, _)| is_fresh(**place)).map(|(_, options)| options);
         // Each tenant may need a queue of its own.
-        let queues = fresh().filter_map(Options::tenant).collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
-        let options = queues + fresh().map(Options::size).sum::<usize>() as u64;
+        let queues = fresh().filter_map(PackedOptions::tenant).collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
+        let options = queues + fresh().map(PackedOptions::size).sum::<usize>() as u64;
         self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + options
     }
 
@@ -469,7 +468,7 @@ impl Tasks {
         &mut self,
         spec: &TaskSpec,
         plan: Option<&TaskPlan>,
-        options: Option<&Options>,
+        options: Option<&PackedOptions>,
         step: &mut Step<'_>,
     ) -> Submitted {
         if let Some(&task) = spec.once_key.as_ref().and_then(|key| self.once.get(key.as_str())) {
@@ -477,12 +476,8 @@ impl Tasks {
         }
         self.last_id = self.last_id.next();
         let id = self.last_id;
-        let (spec, options) = if self.version < Version::V4 {
-            (Cow::Borrowed(spec), Options::default())
-        } else {
-            encodings::lift(spec, options)
-        };
-        let is_in_doubt = options.replay_of().is_some_and(|dead| self.doubts.has(Doubt::Replay, dead));
+        let (spec, options) = compat::recorded(spec, options, self.version);
+        let is_in_doubt = options.unpack().replay_of.is_some_and(|dead| self.doubts.has(Doubt::Replay, dead));
         let mut record = Record::new(id, &spec, options, step.grant(), step.time);
         record.seal(&mut self.digest);
         step.changes.push(ClusterChange::Submitted(id));
@@ -682,14 +677,8 @@ impl Counts {
 
 /// Returns views of the first tasks, as many as fit into one answer.
 fn page<'a>(records: impl Iterator<Item = (&'a TaskId, &'a StoredTask)>, limit: u32) -> Vec<TaskView> {
-    let mut bytes = 0;
     let records = records.take(page_len(limit)).map(|(_, stored)| stored.record());
-    let fitting = records.take_while(|record| {
-        let is_first = bytes == 0;
-        bytes += record.shown_bytes();
-        is_first || bytes <= MAX_PAGE_BYTES
-    });
-    fitting.map(|record| record.view()).collect()
+    fitting_page(records, |record| record.shown_bytes()).map(|record| record.view()).collect()
 }
 
 /// Approximate size of an assigned task in a snapshot image in addition to its content, in bytes.
@@ -740,7 +729,10 @@ impl Tasks {
                 Item::Plan(task, conditions, after) => fresh.restore_plan(task, conditions, &after),
                 Item::Date(ahead_ms) => fresh.restore_date(ahead_ms),
                 Item::Undoing(task, undoing) => fresh.restore_undoing(task, undoing),
-                Item::Undo(task, number, spec) => fresh.restore_undo(task, number, spec),
+                Item::Undo(task, number, spec) => {
+                    fresh.restore_undo(task, number, TaskDefinition::verbatim(spec).into())
+                }
+                Item::UndoRecord(task, number, undo) => fresh.restore_undo(task, number, undo),
                 other => unreachable!("{other:?} is neither a plan nor an undo record"),
             };
             assert!(is_sound, "a plan or an undo record could not be restored");

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::state::bounds::{MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
+use crate::state::compat::PackedOptions;
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::{
     Assigned, HistoryEvent, HistoryLine, LiveTask, Need, Options, Place, Setbacks, TaskSpec, TaskState, TaskView,
@@ -43,7 +44,7 @@ pub(in crate::state) struct Record {
     lines: u64,
     /// They are encoded after the record, and only if there are any, so that other records keep their form.
     #[serde(skip)]
-    pub(super) options: Options,
+    pub(super) options: PackedOptions,
     // Hashes of the parts that are long or rarely change, so that a change does not hash the whole record again.
     #[serde(skip)]
     spec_digest: u64,
@@ -78,7 +79,13 @@ pub(super) enum Fate {
 
 impl Record {
     /// Returns the record of a new task, which is pending.
-    pub(super) fn new(id: TaskId, spec: &TaskSpec, options: Options, recorded: Revision, now: ClusterTime) -> Self {
+    pub(super) fn new(
+        id: TaskId,
+        spec: &TaskSpec,
+        options: PackedOptions,
+        recorded: Revision,
+        now: ClusterTime,
+    ) -> Self {
         let state = TaskState::Pending { not_before: now };
         Self {
             id,
@@ -194,6 +201,11 @@ impl Record {
     /// Returns the task as its submitter described it.
     pub(super) fn spec(&self) -> &TaskSpec {
         &self.spec
+    }
+
+    /// Returns the options of the task.
+    pub(super) fn options(&self) -> Options {
+        self.options.unpack_for(&self.spec.kind, self.spec.once_key.as_deref())
     }
 
     /// Returns the tenant of the task, if it has one. A record of version 3 has it in a label.
@@ -398,7 +410,7 @@ mod tests {
     fn a_task_takes_no_more_room_where_it_is_shown_than_is_reckoned_with() {
         let spec = TaskSpec { once_key: Some("k".repeat(300)), ..TaskSpec::new("kind".repeat(60), "input") };
         let far = ClusterTime(u64::MAX);
-        let mut record = Record::new(TaskId(u64::MAX), &spec, Options::default(), Revision(1), far);
+        let mut record = Record::new(TaskId(u64::MAX), &spec, PackedOptions::default(), Revision(1), far);
         for number in 0..MAX_HISTORY as u32 {
             let why = HistoryEvent::Failed("w".repeat(MAX_LINE));
             record.note(

@@ -8,8 +8,6 @@
 //! * A checkpoint stays until its task is done or its record is removed.
 //! * The other reports end with the grant of their attempt. Only the warning about a result stays with that result.
 
-pub(in crate::state) mod details;
-
 use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};

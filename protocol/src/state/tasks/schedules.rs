@@ -1,8 +1,7 @@
 //! Schedules: tasks that the cluster submits again and again, at the times of a cron expression or at an interval.
 //!
 //! The dates of a schedule are its **ticks**. Each tick submits one task. The state holds the next tick of each schedule.
-//! `ticks` decides about those that are due. In a cluster of version 3, the node of the master does that with
-//! [`NextTick::due`], and proposes [`ScheduleOperation::Tick`]. Both name the tick that the state expects.
+//! `ticks` decides about those that are due. Each proposal names the tick that the state expects.
 //!
 //! # Invariants
 //!
@@ -11,18 +10,19 @@
 //! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`].
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
 
+mod details;
 mod inherited;
 mod last_skip;
 mod ticks;
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+pub use self::details::{ScheduleDetails, ScheduleRange};
 pub(in crate::state) use self::last_skip::LastSkip;
 pub use self::last_skip::{SkipReason, SkippingSchedule};
 use self::ticks::Hold;
@@ -30,14 +30,18 @@ pub(in crate::state) use self::ticks::Tally;
 pub use self::ticks::{DueDates, NextDate, Skips};
 use super::Submission;
 use super::Tasks;
-use super::encodings::{overlap_key, schedule_key};
 use crate::mutants::{Bug, is_on};
+use crate::numbered::{Numbered as _, numbered};
 use crate::state::Step;
-use crate::state::bounds::{MAX_KIND, MAX_PAGE_BYTES, SCHEDULE_BYTES, Share, check_size, check_spec, full, page_len};
-use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::bounds::{MAX_KIND, SCHEDULE_BYTES, Share, check_size, full};
+use crate::state::compat::{PackedOptions, overlap_key};
+use crate::state::digest::Sum;
 use crate::state::image::Item;
-use crate::state::{Answer, Pauses, Refused, Submitted, TaskLimits, TaskPlan, TaskSpec};
-use crate::types::{ClusterTime, Revision, TaskId, UnixTime};
+use crate::state::{
+    Answer, Pauses, Refusal, RefusalCode, Refused, Submitted, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
+};
+use crate::types::{ClusterTime, TaskId, UnixTime};
+use crate::version::Version;
 
 /// A task and the dates on which it is submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -52,6 +56,22 @@ pub struct Schedule {
     pub missed: Missed,
     /// The limits under which the task runs.
     pub limits: TaskLimits,
+}
+
+numbered! {
+    /// A schedule as the cluster stores it. The public [`Schedule`] converts into it.
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct ScheduleDefinition {
+        /// The dates.
+        pub timing: Timing,
+        /// The task. Its plan has only limits.
+        pub task: TaskDefinition,
+    } and {
+        /// The effect of a tick while the task of an earlier one has not ended.
+        1, V3 => pub overlap: Overlap,
+        /// The effect of ticks that come late.
+        2, V3 => pub missed: Missed,
+    }
 }
 
 /// The dates of a schedule.
@@ -95,7 +115,7 @@ pub enum Missed {
 /// An operation on a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ScheduleOperation {
-    /// Adds a schedule, or replaces the one with this name. Answered with [`Answer::Ok`].
+    /// The form of [`ScheduleOperation::Define`] from version 3 to 7.
     Set {
         /// The name.
         name: String,
@@ -130,6 +150,15 @@ pub enum ScheduleOperation {
         /// The first tick in the future.
         next: UnixTime,
     },
+    /// Adds a schedule, or replaces the one with this name. Answered with [`Answer::Ok`]. Since [`Version::V8`].
+    Define {
+        /// The name.
+        name: String,
+        /// The schedule.
+        schedule: Box<ScheduleDefinition>,
+        /// Its first tick.
+        next: UnixTime,
+    },
 }
 
 /// A schedule, as users see it.
@@ -152,58 +181,34 @@ pub struct ScheduleView {
     pub skipped: u64,
 }
 
-/// The next tick of a schedule.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct NextTick {
-    /// The name of the schedule.
-    pub name: String,
-    /// Its dates.
-    pub timing: Timing,
-    /// The effect of ticks that come late.
-    pub missed: Missed,
-    /// The date of the tick.
-    pub next: UnixTime,
-}
-
-/// The work of the node that tells the date and proposes ticks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Agenda {
-    /// True if a task waits for a date, or has one as its deadline.
-    pub has_dates: bool,
-    /// The first ticks of the schedules that are not paused, oldest first.
-    pub ticks: Vec<NextTick>,
-}
-
 /// All schedules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::state) struct Schedules {
-    records: OrdMap<Arc<str>, Arc<ScheduleRecord>>,
+    pub(in crate::state) records: OrdMap<Arc<str>, Arc<ScheduleRecord>>,
     /// The next ticks of the schedules that neither are paused nor wait.
-    ticks: OrdSet<(UnixTime, Arc<str>)>,
+    pub(in crate::state) ticks: OrdSet<(UnixTime, Arc<str>)>,
     /// The schedules that wait.
     holds: OrdSet<(Hold, Arc<str>)>,
     bytes: u64,
     digest: Sum,
 }
 
-/// The record of a schedule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct ScheduleRecord {
-    schedule: Schedule,
-    next: UnixTime,
-    is_paused: bool,
-    last_tick: Option<UnixTime>,
-    last_task: Option<TaskId>,
-    skipped: u64,
-    /// A record of its own in a snapshot image.
-    #[serde(skip)]
-    tally: Tally,
-    /// A record of its own, too.
-    #[serde(skip)]
-    last_skip: Option<LastSkip>,
-    /// The time at which it was taken over from a lost cluster, while its dates are in doubt. A record of its own, too.
-    #[serde(skip)]
-    inherited: Option<ClusterTime>,
+numbered! {
+    /// The record of a schedule.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub(in crate::state) struct ScheduleRecord {
+        pub(in crate::state) schedule: ScheduleDefinition,
+        pub(in crate::state) next: UnixTime,
+    } and {
+        1, V3 => pub(in crate::state) is_paused: bool,
+        2, V3 => pub(in crate::state) last_tick: Option<UnixTime>,
+        3, V3 => pub(in crate::state) last_task: Option<TaskId>,
+        4, V3 => pub(in crate::state) skipped: u64,
+        5, V4 => pub(in crate::state) tally: Tally,
+        6, V7 => pub(in crate::state) last_skip: Option<LastSkip>,
+        /// The time at which it was taken over from a lost cluster, while its dates are in doubt.
+        7, V8 => pub(in crate::state) inherited: Option<ClusterTime>,
+    }
 }
 
 /// The tasks, and the room for more of them.
@@ -230,7 +235,7 @@ impl Timing {
 
     /// Returns a date after which [`Timing::after`] finds the first tick that comes after both `begin` and `tick`, a known
     /// tick. An interval keeps its rhythm.
-    fn skip_to(&self, begin: UnixTime, tick: UnixTime) -> UnixTime {
+    pub(in crate::state) fn skip_to(&self, begin: UnixTime, tick: UnixTime) -> UnixTime {
         match self {
             Self::Every(span) if tick < begin => {
                 let span_ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1);
@@ -257,6 +262,7 @@ impl ScheduleOperation {
     pub fn name(&self) -> &str {
         match self {
             Self::Set { name, .. }
+            | Self::Define { name, .. }
             | Self::Remove(name)
             | Self::Pause(name)
             | Self::Resume { name, .. }
@@ -268,7 +274,8 @@ impl ScheduleOperation {
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         let more = match self {
-            Self::Set { schedule, .. } => schedule.size(),
+            Self::Set { schedule, .. } => ScheduleDefinition::verbatim(schedule).size(),
+            Self::Define { schedule, .. } => schedule.size() + schedule.fields().size() + schedule.task.plan.size(),
             Self::Tick { ticks, .. } => 10 * ticks.len(),
             Self::Remove(_) | Self::Pause(_) | Self::Resume { .. } | Self::Run(_) => 0,
         };
@@ -276,15 +283,24 @@ impl ScheduleOperation {
     }
 }
 
-impl Schedule {
-    /// Returns the plan of the next task of the schedule `name`, which starts when the task `after` has ended.
-    fn plan(&self, name: &str, after: Option<TaskId>) -> TaskPlan {
-        let mut limits = self.limits.clone();
+impl ScheduleDefinition {
+    /// Returns the next task of the schedule `name`, which starts when the task `after` has ended.
+    fn task(&self, name: &str, once_key: Option<String>, after: Option<TaskId>) -> TaskDefinition {
+        let mut task = self.task.clone();
+        (task.spec.once_key, task.plan.after, task.plan.any_end) = (once_key, after.into_iter().collect(), true);
         // Only the last task is remembered. An earlier one may still run, if the last one was cancelled or run by hand.
         if self.overlap != Overlap::Parallel && !is_on(Bug::ScheduleOverlaps) {
-            limits.one_per.get_or_insert_with(|| overlap_key(name));
+            task.plan.limits.one_per.get_or_insert_with(|| overlap_key(name));
         }
-        TaskPlan { after: after.into_iter().collect(), any_end: true, limits, ..TaskPlan::default() }
+        task
+    }
+
+    fn check(&self) -> Result<(), Refused> {
+        self.check_known()?;
+        self.timing.check()?;
+        self.task.check()?;
+        let only_limits = TaskPlan { limits: self.task.plan.limits.clone(), ..TaskPlan::default() };
+        if self.task.plan == only_limits { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_SCHEDULE).into()) }
     }
 
     fn size(&self) -> usize {
@@ -292,64 +308,13 @@ impl Schedule {
             Timing::Cron { expression, zone } => expression.len() + zone.len(),
             Timing::Every(_) => 0,
         };
-        40 + timing + self.task.size() + self.limits.size()
-    }
-}
-
-impl NextTick {
-    /// Returns the proposal for the ticks that are due, if there are any. `cron` is that of [`Timing::after`]. If it finds
-    /// no next date, there is no proposal, because another node may know the time zone.
-    ///
-    /// If the clock was more than three hours ahead when the last tick was proposed, the schedule returns to the
-    /// present date. Smaller differences between the clocks of nodes repeat no tick.
-    #[must_use]
-    pub fn due(
-        &self,
-        now: UnixTime,
-        cron: impl Fn(&str, &str, UnixTime) -> Option<UnixTime>,
-    ) -> Option<ScheduleOperation> {
-        let expected = self.next;
-        let tick = |ticks, next| ScheduleOperation::Tick { name: self.name.clone(), expected, ticks, next };
-        let after = |date| self.timing.after(date, &cron);
-        if expected > now {
-            let latest = UnixTime(now.0.saturating_add(AHEAD_MS));
-            let is_ahead = expected > latest && after(latest)? < expected;
-            return if is_ahead { Some(tick(Vec::new(), after(now)?)) } else { None };
-        }
-        let week_ago = UnixTime(now.0.saturating_sub(WEEK_MS));
-        let mut ticks = VecDeque::from([expected]);
-        let mut next = after(self.timing.skip_to(week_ago, expected))?;
-        while next <= now {
-            if ticks.len() == MAX_TICKS {
-                ticks.pop_front();
-            }
-            ticks.push_back(next);
-            next = after(next)?;
-        }
-        let last = ticks.back().copied().filter(|last| self.missed != Missed::Skip || now.0 - last.0 <= LATE_MS);
-        let ticks = match self.missed {
-            Missed::All => ticks.into_iter().filter(|tick| *tick >= week_ago).collect(),
-            Missed::Once | Missed::Skip => last.into_iter().collect(),
-        };
-        Some(tick(ticks, next))
+        40 + timing + self.task.spec.size() + self.task.plan.limits.size() + self.task.options.size()
     }
 }
 
 impl ScheduleRecord {
     fn weight(&self, name: &str) -> u64 {
         SCHEDULE_BYTES + (name.len() + self.schedule.size()) as u64
-    }
-
-    fn digest(&self, name: &str) -> u64 {
-        let tally = if self.tally == Tally::default() { 0 } else { fingerprint(Tag::Tally, &(name, self.tally)) };
-        let last_skip = self.last_skip.map_or(0, |skip| fingerprint(Tag::LastSkip, &(name, skip)));
-        let inherited = self.inherited.map_or(0, |since| fingerprint(Tag::Inherited, &(name, since)));
-        [tally, last_skip, inherited].into_iter().fold(fingerprint(Tag::Schedule, &(name, self)), u64::wrapping_add)
-    }
-
-    fn view(&self, name: &str) -> ScheduleView {
-        let Self { schedule, next, is_paused, last_tick, last_task, skipped, .. } = self.clone();
-        ScheduleView { name: name.to_owned(), schedule, is_paused, next, last_tick, last_task, skipped }
     }
 
     /// Returns the last task if it has not ended, and does not wait for an operator.
@@ -360,14 +325,14 @@ impl ScheduleRecord {
 
     /// Submits the task of a tick. Returns `None` if the tick is skipped: an earlier task has not ended, or the kind
     /// accepts no new tasks. `overlap` is the effect of such an earlier task.
-    fn submit(
+    pub(in crate::state) fn submit(
         &mut self,
         name: &str,
-        spec: TaskSpec,
+        once_key: Option<String>,
         overlap: Overlap,
         to: &mut Submitter<'_, '_>,
     ) -> Result<Option<Submitted>, Refused> {
-        if to.pauses.is_draining(&spec.kind) {
+        if to.pauses.is_draining(&self.schedule.task.spec.kind) {
             return Ok(None);
         }
         let after = match (overlap, self.running(to.tasks)) {
@@ -375,19 +340,21 @@ impl ScheduleRecord {
             (Overlap::Queue, Some(task)) => Some(task),
             (Overlap::Parallel, Some(_)) | (_, None) => None,
         };
-        let submitted = to.submit(spec, self.schedule.plan(name, after))?;
+        let submitted = to.submit(name, self.schedule.task(name, once_key, after))?;
         self.last_task = Some(submitted.task);
         Ok(Some(submitted))
     }
 }
 
 impl Submitter<'_, '_> {
-    fn submit(&mut self, spec: TaskSpec, plan: TaskPlan) -> Result<Submitted, Refused> {
-        let plans = BTreeMap::from([(0, plan)]);
+    fn submit(&mut self, schedule: &str, task: TaskDefinition) -> Result<Submitted, Refused> {
+        let TaskDefinition { spec, plan, mut options } = task;
+        options.schedule = (self.tasks.version >= Version::V8).then(|| schedule.to_owned());
+        let (plans, options) = (BTreeMap::from([(0, plan)]), BTreeMap::from([(0, PackedOptions::from(options))]));
         let (before, specs) = (self.tasks.bytes(), [spec]);
         self.pauses.check_submission(&specs, self.tasks)?;
         let submitted = self.tasks.submit(
-            Submission { tasks: &specs, plans: &plans, ..Submission::NONE },
+            Submission { tasks: &specs, plans: &plans, options: &options },
             self.room,
             self.share,
             self.step,
@@ -405,7 +372,12 @@ impl Schedules {
         to: &mut Submitter<'_, '_>,
     ) -> Result<Answer, Refused> {
         match operation {
-            ScheduleOperation::Set { name, schedule, next } => self.set(name, schedule, *next, to.room)?,
+            ScheduleOperation::Define { name, schedule, next } => {
+                self.set(name, (**schedule).clone(), *next, to.room)?
+            }
+            ScheduleOperation::Set { name, schedule, next } => {
+                self.set(name, ScheduleDefinition::verbatim(schedule), *next, to.room)?
+            }
             ScheduleOperation::Remove(name) => drop(self.remove(name).ok_or(Refused::NotFound)?),
             ScheduleOperation::Pause(name) => self.change(name, |record| record.is_paused = true)?,
             ScheduleOperation::Resume { name, next } => self.change(name, |record| {
@@ -416,7 +388,7 @@ impl Schedules {
             })?,
             ScheduleOperation::Run(name) => {
                 let mut record = self.record(name)?;
-                let submitted = to.submit(record.schedule.task.clone(), record.schedule.plan(name, None))?;
+                let submitted = to.submit(name, record.schedule.task(name, None, None))?;
                 // Later ticks take care of the task that still runs.
                 if record.running(to.tasks).is_none() {
                     record.last_task = Some(submitted.task);
@@ -431,16 +403,13 @@ impl Schedules {
         Ok(Answer::Ok)
     }
 
-    fn set(&mut self, name: &str, schedule: &Schedule, next: UnixTime, room: u64) -> Result<(), Refused> {
+    fn set(&mut self, name: &str, mut schedule: ScheduleDefinition, next: UnixTime, room: u64) -> Result<(), Refused> {
         if name.is_empty() {
             return Err(Refused::Invalid("a schedule needs a name".into()));
         }
         check_size(name.len(), MAX_KIND)?;
-        schedule.timing.check()?;
-        check_spec(&schedule.task)?;
-        schedule.limits.check()?;
-        let task = TaskSpec { once_key: None, ..schedule.task.clone() };
-        let schedule = Schedule { task, ..schedule.clone() };
+        schedule.check()?;
+        schedule.task.spec.once_key = None;
         let record = match self.records.get(name) {
             Some(old) => {
                 // With the same dates, a tick that is due must not be lost, and an interval does not begin again.
@@ -454,17 +423,7 @@ impl Schedules {
                     ..(**old).clone()
                 }
             }
-            None => ScheduleRecord {
-                schedule,
-                next,
-                is_paused: false,
-                last_tick: None,
-                last_task: None,
-                skipped: 0,
-                tally: Tally::default(),
-                last_skip: None,
-                inherited: None,
-            },
+            None => ScheduleRecord::new(schedule, next),
         };
         let before = self.records.get(name).map_or(0, |old| old.weight(name));
         if record.weight(name) > before.saturating_add(room) {
@@ -472,75 +431,6 @@ impl Schedules {
         }
         self.insert(name.into(), record);
         Ok(())
-    }
-
-    fn tick(
-        &mut self,
-        name: &str,
-        (expected, ticks, mut next): (UnixTime, &[UnixTime], UnixTime),
-        to: &mut Submitter<'_, '_>,
-    ) -> Result<Vec<Submitted>, Refused> {
-        let mut record = self.record(name)?;
-        let ticks_twice = is_on(Bug::TicksTwice);
-        if record.is_paused || (record.next != expected && !ticks_twice) {
-            return Err(Refused::Conflict { current: Revision(0) });
-        }
-        let is_ordered = ticks.is_sorted_by(|one, other| one < other);
-        if !is_ordered || ticks.len() > MAX_TICKS || ticks.iter().any(|tick| !(expected..next).contains(tick)) {
-            return Err(Refused::Invalid(format!("the ticks {ticks:?} are not between {expected} and {next}")));
-        }
-        let mut submitted = Vec::new();
-        for (place, &tick) in ticks.iter().enumerate() {
-            let once_key = Some(schedule_key(name, tick)).filter(|_| !ticks_twice);
-            let overlap = match record.schedule.overlap {
-                // The earlier task is that of another missed tick, and has had no time to run.
-                Overlap::Skip if !submitted.is_empty() => Overlap::Queue,
-                overlap => overlap,
-            };
-            match record.submit(name, TaskSpec { once_key, ..record.schedule.task.clone() }, overlap, to) {
-                Ok(Some(task)) => submitted.push(task),
-                Ok(None) => record.skipped += 1,
-                // The cluster has become full. This tick and those after it remain due.
-                Err(_) if place > 0 => {
-                    next = tick;
-                    break;
-                }
-                Err(why) => return Err(why),
-            }
-            record.last_tick = Some(tick);
-        }
-        record.next = next;
-        self.insert(name.into(), record);
-        Ok(submitted)
-    }
-
-    /// Returns a page of schedules after this name, in the order of their names. The page is shorter than `limit` if the
-    /// tasks are large, and empty only at the end.
-    pub(in crate::state) fn page(&self, after: Option<&str>, limit: u32) -> Vec<ScheduleView> {
-        let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut bytes = 0;
-        let records = self.records.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
-        let records = records.take(page_len(limit));
-        let fitting = records.take_while(|(name, record)| {
-            let is_first = bytes == 0;
-            bytes += record.weight(name) as usize;
-            is_first || bytes <= MAX_PAGE_BYTES
-        });
-        fitting.map(|(name, record)| record.view(name)).collect()
-    }
-
-    /// Returns the schedule with this name.
-    pub(in crate::state) fn get(&self, name: &str) -> Option<ScheduleView> {
-        self.records.get(name).map(|record| record.view(name))
-    }
-
-    /// Returns the first ticks of all schedules that are not paused.
-    pub(in crate::state) fn next_ticks(&self) -> Vec<NextTick> {
-        let first = self.ticks.iter().take(MAX_TICKS).filter_map(|(next, name)| {
-            let Schedule { timing, missed, .. } = &self.records.get(name)?.schedule;
-            Some(NextTick { name: name.to_string(), timing: timing.clone(), missed: *missed, next: *next })
-        });
-        first.collect()
     }
 
     /// Returns the size of all schedules, in bytes.
@@ -555,26 +445,27 @@ impl Schedules {
 
     /// Returns all schedules as records of a snapshot image.
     pub(in crate::state) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.records.into_iter().flat_map(|(name, record)| {
-            let tally = (record.tally != Tally::default()).then(|| Item::Tally(name.clone(), record.tally));
-            let last_skip = record.last_skip.map(|skip| Item::LastSkip(name.clone(), skip));
-            let inherited = record.inherited.map(|since| Item::Inherited(name.clone(), since));
-            [Item::Schedule(name, record)].into_iter().chain(tally).chain(last_skip).chain(inherited)
-        })
+        self.records.into_iter().flat_map(|(name, record)| record.into_items(name))
     }
 
-    /// Adds a schedule from a snapshot image. Returns false if it is a duplicate or has a name that is too long.
+    /// Adds a schedule from a snapshot image. Returns false if it is a duplicate or invalid.
     pub(in crate::state) fn restore(&mut self, name: Arc<str>, record: Arc<ScheduleRecord>) -> bool {
-        let is_sound = !self.records.contains_key(&name) && name.len() <= MAX_KIND;
+        let is_sound = !self.records.contains_key(&name)
+            && name.len() <= MAX_KIND
+            && record.check_known().and(record.schedule.check()).is_ok();
         self.insert(name, Arc::unwrap_or_clone(record));
         is_sound
     }
 
-    fn record(&self, name: &str) -> Result<ScheduleRecord, Refused> {
+    pub(in crate::state) fn record(&self, name: &str) -> Result<ScheduleRecord, Refused> {
         self.records.get(name).map(|record| (**record).clone()).ok_or(Refused::NotFound)
     }
 
-    fn change(&mut self, name: &str, change: impl FnOnce(&mut ScheduleRecord)) -> Result<(), Refused> {
+    pub(in crate::state) fn change(
+        &mut self,
+        name: &str,
+        change: impl FnOnce(&mut ScheduleRecord),
+    ) -> Result<(), Refused> {
         let mut record = self.record(name)?;
         change(&mut record);
         self.insert(name.into(), record);
@@ -582,7 +473,7 @@ impl Schedules {
     }
 
     /// Adds a record, or replaces the one with this name.
-    fn insert(&mut self, name: Arc<str>, record: ScheduleRecord) {
+    pub(in crate::state) fn insert(&mut self, name: Arc<str>, record: ScheduleRecord) {
         self.remove(&name);
         self.bytes += record.weight(&name);
         self.digest.add(record.digest(&name));
@@ -625,10 +516,7 @@ const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The difference between two clocks from which on one of them was wrong, in milliseconds. `cron` has the same limit.
-const AHEAD_MS: u64 = 3 * 3_600_000;
-
-/// Ticks that are later than this are not made up for in version 3, in milliseconds.
-const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+pub(in crate::state) const AHEAD_MS: u64 = 3 * 3_600_000;
 
 /// A tick that is later than this is missed, in milliseconds.
-const LATE_MS: u64 = 60_000;
+pub(in crate::state) const LATE_MS: u64 = 60_000;

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use super::record::{Record, spec_weight};
 use crate::state::bounds::{MAX_PACKED, PACKED_BYTES, QUEUED_BYTES};
-use crate::state::{Options, TaskSpec, TaskStage};
+use crate::state::compat::PackedOptions;
+use crate::state::{TaskSpec, TaskStage};
 use crate::version::Version;
 use crate::wire;
 
@@ -167,7 +168,7 @@ impl PackedTask {
         let decoded = if has_options {
             wire::decode(body, wire::MAX_MESSAGE)
         } else {
-            wire::decode(body, wire::MAX_MESSAGE).map(|record| (record, Options::default()))
+            wire::decode(body, wire::MAX_MESSAGE).map(|record| (record, PackedOptions::default()))
         };
         let (mut record, options): (Record, _) = decoded.expect("it was packed here");
         record.options = options;

@@ -22,17 +22,20 @@ use serde::{Deserialize, Serialize};
 use super::record::spec_weight;
 use super::{Delivery, Doubt, Tasks};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_UNDO, PLAN_BYTES, check_spec, full};
+use crate::state::bounds::{MAX_UNDO, PLAN_BYTES, full};
+use crate::state::compat::{is_same_undo, undo_digest, undo_item};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::{Answer, ClusterChange, Need, Refused, Step, TaskPlan, TaskSpec, TaskState, When};
+use crate::state::{
+    Answer, ClusterChange, Need, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskPlan, TaskState, When,
+};
 use crate::types::{ClusterTime, Fence, TaskId};
 
 /// All undo records, and the undo tasks that have not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Undo {
     /// The records, by the task and their number, counted from zero.
-    records: OrdMap<(TaskId, u32), Arc<TaskSpec>>,
+    records: OrdMap<(TaskId, u32), Arc<TaskDefinition>>,
     /// The tasks whose last attempt is being undone.
     running: OrdMap<TaskId, Undoing>,
     /// The same pairs, by the undo task.
@@ -78,7 +81,7 @@ impl Undo {
 
     /// Returns the task of each record with this guarantee.
     pub(super) fn owners_of(&self, delivery: Delivery) -> impl Iterator<Item = TaskId> {
-        self.records.iter().filter(move |(_, spec)| spec.delivery == delivery).map(|((task, _), _)| *task)
+        self.records.iter().filter(move |(_, undo)| undo.spec.delivery == delivery).map(|((task, _), _)| *task)
     }
 
     /// Removes the records of a task.
@@ -90,12 +93,12 @@ impl Undo {
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         let Self { records, running, .. } = self;
         let running = running.into_iter().map(|(task, undoing)| Item::Undoing(task, undoing));
-        running.chain(records.into_iter().map(|((task, number), spec)| Item::Undo(task, number, spec)))
+        running.chain(records.into_iter().map(|((task, number), undo)| undo_item(task, number, undo)))
     }
 
     /// Returns the records of a task, in the order of their numbers.
-    fn of(&self, task: TaskId) -> impl DoubleEndedIterator<Item = (u32, &Arc<TaskSpec>)> {
-        self.records.range((task, 0)..=(task, u32::MAX)).map(|(&(_, number), spec)| (number, spec))
+    fn of(&self, task: TaskId) -> impl DoubleEndedIterator<Item = (u32, &Arc<TaskDefinition>)> {
+        self.records.range((task, 0)..=(task, u32::MAX)).map(|(&(_, number), undo)| (number, undo))
     }
 
     /// Returns the number of the next record of a task.
@@ -103,21 +106,21 @@ impl Undo {
         self.of(task).next_back().map_or(0, |(last, _)| last + 1)
     }
 
-    fn push(&mut self, task: TaskId, spec: Arc<TaskSpec>) {
+    fn push(&mut self, task: TaskId, undo: Arc<TaskDefinition>) {
         let number = self.next_number(task);
-        self.bytes += weight(&spec);
-        self.digest.add(fingerprint(Tag::Undo, &(task, number, &*spec)));
-        self.records.insert((task, number), spec);
+        self.bytes += weight(&undo);
+        self.digest.add(undo_digest(task, number, &undo));
+        self.records.insert((task, number), undo);
     }
 
     /// Removes the last record of a task.
-    fn pop(&mut self, task: TaskId) -> Option<Arc<TaskSpec>> {
+    fn pop(&mut self, task: TaskId) -> Option<Arc<TaskDefinition>> {
         let is_first = is_on(Bug::UndoesForwards);
         let (number, _) = if is_first { self.of(task).next() } else { self.of(task).next_back() }?;
-        let spec = self.records.remove(&(task, number))?;
-        self.bytes -= weight(&spec);
-        self.digest.remove(fingerprint(Tag::Undo, &(task, number, &*spec)));
-        Some(spec)
+        let undo = self.records.remove(&(task, number))?;
+        self.bytes -= weight(&undo);
+        self.digest.remove(undo_digest(task, number, &undo));
+        Some(undo)
     }
 
     fn begin(&mut self, task: TaskId, undoing: Undoing) {
@@ -142,13 +145,10 @@ impl Tasks {
         &mut self,
         id: TaskId,
         fence: Fence,
-        spec: &TaskSpec,
+        undo: &TaskDefinition,
         room: u64,
     ) -> Result<Answer, Refused> {
-        check_spec(spec)?;
-        if spec.once_key.is_some() {
-            return Err(Refused::Invalid("an undo task cannot have a once key".into()));
-        }
+        check(undo)?;
         let grant = self.records.get(&id).and_then(|stored| stored.record().grant());
         if grant.is_none_or(|grant| grant.fence != fence) {
             return Err(Refused::NotHeld { current: grant.map_or(Fence(0), |grant| grant.fence) });
@@ -156,16 +156,16 @@ impl Tasks {
         if self.undo.tasks.contains_key(&id) {
             return Err(Refused::Invalid(format!("{id} is an undo task, and cannot be undone itself")));
         }
-        if self.undo.of(id).any(|(_, known)| **known == *spec) {
+        if self.undo.of(id).any(|(_, known)| is_same_undo(known, undo)) {
             return Ok(Answer::Ok);
         }
         if self.undo.next_number(id) >= MAX_UNDO {
             return Err(Refused::Invalid(format!("an attempt can have {MAX_UNDO} undo records, and {id} has them")));
         }
-        if weight(spec) > room {
+        if weight(undo) > room {
             return Err(full());
         }
-        self.undo.push(id, Arc::new(spec.clone()));
+        self.undo.push(id, Arc::new(undo.clone()));
         Ok(Answer::Ok)
     }
 
@@ -178,11 +178,11 @@ impl Tasks {
         pause: Duration,
         step: &mut Step<'_>,
     ) -> bool {
-        let Some(spec) = self.undo.pop(id) else { return false };
+        let Some(undo) = self.undo.pop(id) else { return false };
         let plan = (!pause.is_zero()).then(|| TaskPlan { start: Some(When::In(pause)), ..TaskPlan::default() });
-        let by = self.record(&spec, plan.as_ref(), None, step).task;
+        let by = self.record(&undo.spec, plan.as_ref(), Some(&undo.options.clone().into()), step).task;
         self.undo.begin(id, Undoing { by, not_before });
-        if self.doubts.has(Doubt::Undo, id) && spec.delivery == Delivery::AtMostOnce {
+        if self.doubts.has(Doubt::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce {
             self.add_doubt(by, Doubt::Start);
         }
         if !self.undo.has_records(id) {
@@ -222,12 +222,12 @@ impl Tasks {
     }
 
     /// Adds an undo record from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
-    pub(in crate::state) fn restore_undo(&mut self, id: TaskId, number: u32, spec: Arc<TaskSpec>) -> bool {
+    pub(in crate::state) fn restore_undo(&mut self, id: TaskId, number: u32, undo: Arc<TaskDefinition>) -> bool {
         let has_owner = self.running_fence(id).is_some() || self.undo.running.contains_key(&id);
         let is_next = number < MAX_UNDO && number == self.undo.next_number(id);
-        let is_sound = has_owner && is_next && spec.once_key.is_none() && check_spec(&spec).is_ok();
+        let is_sound = has_owner && is_next && check(&undo).is_ok();
         if is_sound {
-            self.undo.push(id, spec);
+            self.undo.push(id, undo);
         }
         is_sound
     }
@@ -251,10 +251,22 @@ impl Tasks {
     }
 }
 
+/// Refuses an undo task that is invalid, or that could wait for the task that waits for it.
+fn check(undo: &TaskDefinition) -> Result<(), Refused> {
+    undo.check()?;
+    if undo.spec.once_key.is_some() {
+        return Err(Refused::Invalid("an undo task cannot have a once key".into()));
+    }
+    if undo.plan == TaskPlan::default() { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_UNDO).into()) }
+}
+
 /// Returns the size that an undo record counts for, in bytes. It is an upper bound of what its task will count for,
 /// together with the pair and the start time.
-fn weight(spec: &TaskSpec) -> u64 {
-    2 * PLAN_BYTES + spec_weight(spec) + Need::of(spec).bytes()
+fn weight(TaskDefinition { spec, options, .. }: &TaskDefinition) -> u64 {
+    2 * PLAN_BYTES
+        + spec_weight(spec)
+        + options.size() as u64
+        + Need::of(spec).for_tenant(options.tenant.as_deref()).bytes()
 }
 
 /// The wait in version 3 before an attempt is undone that its worker may still run, because the task was cancelled or its time is

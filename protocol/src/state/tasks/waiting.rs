@@ -19,9 +19,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::encodings::split_labels;
 use super::record::Record;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
+use crate::state::compat::split_labels;
 use crate::state::{Offer, Pauses, TaskSpec};
 use crate::types::TaskId;
 
@@ -299,11 +299,11 @@ impl WaitingTasks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Options;
+    use crate::state::compat::PackedOptions;
     use crate::types::{ClusterTime, Revision};
 
     fn record(spec: &TaskSpec, id: TaskId) -> Record {
-        Record::new(id, spec, Options::default(), Revision(1), ClusterTime(1))
+        Record::new(id, spec, PackedOptions::default(), Revision(1), ClusterTime(1))
     }
 
     fn spec(kind: &str, needs: &[(&str, &str)]) -> TaskSpec {

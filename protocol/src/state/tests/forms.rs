@@ -3,7 +3,8 @@
 use crate::forms::Forms;
 use crate::message::Body;
 use crate::state::image::Item;
-use crate::state::{Command, Failing};
+use crate::state::tasks::schedules::ScheduleRecord;
+use crate::state::{Command, Failing, Options, Refusal, ScheduleDefinition, ScheduleDetails, TaskDetails};
 use crate::types::ClusterTime;
 use crate::version::{Build, Version};
 
@@ -13,6 +14,12 @@ fn forms_never_change() {
     forms.check::<Body>("Body");
     forms.check::<Vec<Command>>("Commands");
     forms.check::<Item>("Item");
+    Options::check_fields(&mut forms);
+    TaskDetails::check_fields(&mut forms);
+    ScheduleDefinition::check_fields(&mut forms);
+    ScheduleRecord::check_fields(&mut forms);
+    ScheduleDetails::check_fields(&mut forms);
+    Refusal::check_fields(&mut forms);
     let build = Build { speaks: Version(2), release: "0.2.0".into() };
     forms.add(Build::LABEL, build.to_label().as_bytes());
     let failing = Failing { kind: "resize".into(), since: ClusterTime(1), why: "no space".into() };

@@ -227,6 +227,7 @@ impl Naive {
             | Operation::Join(_)
             | Operation::Token(_)
             | Operation::SubmitPlanned { .. }
+            | Operation::AddUndo { .. }
             | Operation::SubmitWith { .. }
             | Operation::SetDate(_)
             | Operation::Schedule(_)

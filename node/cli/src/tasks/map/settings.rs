@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use api::types::{NewTask, millis};
-use protocol::state::bounds::{check_limits, check_tasks};
-use protocol::state::{TaskLimits, TaskSpec};
 use sdk::error::Error;
 use sdk::handler::exec::KIND;
 
@@ -25,13 +23,7 @@ pub(super) fn settings(options: &TaskOptions, output: &Output) -> Result<NewTask
 
 /// Refuses the settings that a node would refuse for every line, because the input may be endless.
 fn check(task: &NewTask) -> Result<(), Diagnostic> {
-    let [keep, timeout] = [task.keep_ms, task.timeout_ms].map(|ms| Duration::from_millis(ms.unwrap_or_default()));
-    let mut spec = TaskSpec { keep, timeout, needs: task.needs.clone(), ..TaskSpec::new(KIND, "") };
-    if let Some(tenant) = &task.tenant {
-        spec.set_tenant(tenant.clone());
-    }
-    let limits = TaskLimits { names: task.limits.iter().cloned().collect(), one_per: task.one_per.clone() };
-    check_tasks(&[spec]).and_then(|()| check_limits(&limits)).map_err(|why| Error::from(why).into())
+    NewTask { kind: KIND.into(), ..task.clone() }.definition()?.check().map_err(|why| Error::from(why).into())
 }
 
 /// Wait before the first retry of a command, in milliseconds.

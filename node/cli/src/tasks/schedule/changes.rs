@@ -1,14 +1,13 @@
 //! The differences between the schedule that an earlier import has made of a job, and the one that it gets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use api::types::{NewSchedule, NewTask, Schedule, TaskOptions, millis};
-use protocol::state::TaskSpec;
+use api::types::{NewSchedule, Schedule, TaskOptions};
 use serde::Serialize;
 
 use super::jobs::Planned;
-use crate::shell::times;
+use crate::tasks::shown_options::as_flags;
 
 /// A flag that gets another value.
 #[derive(Debug, Serialize)]
@@ -54,31 +53,10 @@ pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<Change> {
         Change::of("--overlap", Some(&old.overlap), new.overlap.as_ref()),
         Change::of("--missed", Some(&old.missed), new.missed.as_ref()),
     ];
-    if let Some(options) = &old.options {
-        all.extend(of_options(options, &new.task));
-        all.push(Change::of("--tenant", old.tenant.as_ref(), new.task.tenant.as_ref().filter(|name| !name.is_empty())));
+    if let (Some(options), Ok(task)) = (&old.options, new.task.definition()) {
+        let flags = as_flags(options).into_iter().zip(as_flags(&TaskOptions::from(&task)));
+        all.extend(flags.map(|((flag, from), (_, to))| Change::of(flag, from, to)));
+        all.push(Change::of("--tenant", old.tenant.as_ref(), task.options.tenant));
     }
     all.into_iter().flatten().collect()
-}
-
-fn of_options(old: &TaskOptions, new: &NewTask) -> [Option<Change>; 7] {
-    let default = TaskSpec::new("", "");
-    let (keep_ms, timeout_ms) =
-        (new.keep_ms.unwrap_or(millis(default.keep)), new.timeout_ms.unwrap_or(millis(default.timeout)));
-    let timeout = |ms: u64| (ms > 0).then(|| times::exact(ms));
-    let needs = |needs: &BTreeMap<String, String>| listed(needs.iter().map(|(key, value)| format!("{key}={value}")));
-    [
-        Change::of("--keep", Some(times::exact(old.keep_ms)), Some(times::exact(keep_ms))),
-        Change::of("--needs", needs(&old.needs), needs(&new.needs)),
-        Change::of("--retries", Some(old.retries), new.retries),
-        Change::of("--attempt-timeout", timeout(old.timeout_ms), timeout(timeout_ms)),
-        Change::of("--priority", Some(old.priority), new.priority.or(Some(default.priority))),
-        Change::of("--limit", listed(old.limits.iter().cloned()), listed(new.limits.iter().cloned())),
-        Change::of("--one-per", old.one_per.as_ref(), new.one_per.as_ref()),
-    ]
-}
-
-/// Returns the values of a repeated flag, whose order has no meaning.
-fn listed(values: impl Iterator<Item = String>) -> Option<String> {
-    values.collect::<BTreeSet<_>>().into_iter().reduce(|all, value| format!("{all},{value}"))
 }

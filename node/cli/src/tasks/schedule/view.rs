@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
-use crate::tasks::description::options_in_words;
+use crate::tasks::shown_options::options_in_words;
 use crate::tasks::states;
 
 pub(super) async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {

@@ -1,7 +1,7 @@
 //! The interface of `spans.rs` for a build without the feature `otel`. Nothing here has an effect.
 
 use api::trace_context::Span;
-use protocol::state::{Outcome, Submitted, TaskSpec};
+use protocol::state::{Outcome, Submitted, TaskDefinition};
 use protocol::worker::Run;
 
 use crate::client::Client;
@@ -16,7 +16,7 @@ pub fn within<F: Future>(_caller: Option<Span>, work: F) -> F {
 pub struct SubmitSpan;
 
 impl SubmitSpan {
-    pub(crate) fn begin(_: &[TaskSpec]) -> Self {
+    pub(crate) fn begin(_: &[TaskDefinition]) -> Self {
         Self
     }
 

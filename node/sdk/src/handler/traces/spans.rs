@@ -9,8 +9,7 @@ use opentelemetry::trace::{FutureExt as _, SpanKind, Status, TraceContextExt as 
 use opentelemetry::{Context, KeyValue, global};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use protocol::TaskId;
-use protocol::state::encodings::take_trace;
-use protocol::state::{Outcome, Submitted, TaskSpec, TaskState};
+use protocol::state::{Outcome, Submitted, TaskDefinition, TaskState};
 use protocol::worker::Run;
 
 use crate::client::{Client, ClientInternals as _};
@@ -25,8 +24,8 @@ pub fn within<F: Future>(caller: Option<Span>, work: F) -> impl Future<Output = 
 pub struct SubmitSpan(Context);
 
 impl SubmitSpan {
-    pub(crate) fn begin(tasks: &[TaskSpec]) -> Self {
-        let kind = tasks.first().map(|task| KeyValue::new("tenure.kind", task.kind.clone()));
+    pub(crate) fn begin(tasks: &[TaskDefinition]) -> Self {
+        let kind = tasks.first().map(|task| KeyValue::new("tenure.kind", task.spec.kind.clone()));
         let attributes = kind.into_iter().chain([number("tenure.tasks", tasks.len() as u64)]);
         Self(start("submit", SpanKind::Producer, attributes, &Context::current()))
     }
@@ -55,13 +54,13 @@ impl AttemptSpan {
     pub async fn begin(client: &Client, run: &Run) -> Self {
         let (grant, client) = (&run.grant, client.clone().timeout(LABEL_TIMEOUT));
         let id = grant.attempt.task;
-        let in_label = async { take_trace(&mut client.describe(&[id]).await.ok()?.pop()??.spec) };
-        let label = match run.options.trace() {
+        let in_label = async { client.describe(&[id]).await.ok()?.pop()??.definition.options.trace };
+        let label = match &run.options.trace {
             Some(trace) => Some(trace.to_owned()),
             None => in_label.await,
         };
         let Some(parent) = label else { return Self(None) };
-        let submission = Span { parent, state: run.options.trace_state().map(str::to_owned) };
+        let submission = Span { parent, state: run.options.trace_state.clone() };
         let attributes = [
             task(id),
             KeyValue::new("tenure.kind", grant.kind.clone()),

@@ -1,6 +1,6 @@
 //! Tests of the explanations: one for each kind of reason.
 
-use protocol::state::{Offer, TaskLimits, TaskSpec};
+use protocol::state::{Offer, TaskSpec};
 use protocol::{Fence, Incarnation, SessionId};
 
 use super::*;
@@ -32,33 +32,14 @@ fn facts(state: TaskState, nodes: Vec<NodeView>, needs: &[(&str, &str)], history
     let needs = needs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let (id, spec) = (TaskId(42), TaskSpec { needs, ..TaskSpec::new("resize", "") });
     let failures = history.iter().filter(|line| failure(line, "").is_some()).count();
-    let description = Description {
-        task: id,
-        stage: state.stage(),
-        spec,
-        failures: u32::try_from(failures).unwrap(),
-        deaths: 0,
-        replay: None,
-        limits: TaskLimits::default(),
-    };
+    let mut details = TaskDetails::new(id, state.stage(), spec.into());
+    details.failures = u32::try_from(failures).unwrap();
     let attempts = history.iter().map(|line| line.attempt).max().unwrap_or(0);
     let task =
         TaskView { id, kind: "resize".into(), state, attempts, once_key: None, submitted: ClusterTime(0), history };
     let names = (1..4).map(|number| (NodeId(number), format!("n{number}"))).collect();
     let pauses = PauseView::default();
-    Facts {
-        stopping: None,
-        is_held: false,
-        task,
-        description: Some(description),
-        plan: None,
-        limits: None,
-        pauses,
-        nodes,
-        now: NOW,
-        names,
-        unled: None,
-    }
+    Facts { task, details: Some(details), pauses, nodes, now: NOW, names, unled: None }
 }
 
 fn pending() -> TaskState {
@@ -151,12 +132,13 @@ fn a_task_waits_for_the_time_of_its_next_attempt() {
 fn a_task_waits_for_its_start_and_for_other_tasks() {
     let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], Vec::new());
     let (start, after) = (Some(NOW + Duration::from_millis(89_500)), (1..8).map(TaskId).collect());
-    facts.plan = Some(PlanView { start, after, ..PlanView::default() });
+    facts.details.as_mut().unwrap().plan = Some(PlanView { start, after, ..PlanView::default() });
     let after = "it waits for the result of t1, t2, t3, t4, t5, 2 more";
     check(&facts, &[("start-time", "it starts in 1m 30s at the earliest"), ("after", after)]);
-    facts.plan = Some(PlanView { after: vec![TaskId(1)], any_end: true, ..PlanView::default() });
+    facts.details.as_mut().unwrap().plan =
+        Some(PlanView { after: vec![TaskId(1)], any_end: true, ..PlanView::default() });
     check(&facts, &[("after", "it waits for the end of t1")]);
-    facts.plan = Some(PlanView { start: Some(NOW), ..PlanView::default() });
+    facts.details.as_mut().unwrap().plan = Some(PlanView { start: Some(NOW), ..PlanView::default() });
     assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Soon);
 }
 
@@ -175,14 +157,14 @@ fn a_task_waits_for_its_limits() {
     let rate = Some(Rate { starts: 100, per: Duration::from_secs(60) });
     let mailer = limit("mailer", Limit { at_once: None, rate }, 1, 100);
     let wait = LimitWait { limits: vec![ceph, mailer], one_per: Some("customer-17".into()), running: Some(TaskId(5)) };
-    facts.limits = Some(wait.clone());
+    facts.details.as_mut().unwrap().limit_wait = Some(wait.clone());
     let key = "t5 runs for `customer-17`, and only one task per key may run at a time";
     let mailer = "limit `mailer`: 100 of 100 starts in 60s are used; more follow in 12.0s";
     check(&facts, &[("limit", key), ("limit", "limit `ceph`: 5 of 5 running"), ("limit", mailer)]);
     let mut limits = wait.limits;
     limits.truncate(1);
     limits[0].taken = 4;
-    facts.limits = Some(LimitWait { limits, ..LimitWait::default() });
+    facts.details.as_mut().unwrap().limit_wait = Some(LimitWait { limits, ..LimitWait::default() });
     check(&facts, &[("limit", "other tasks come first in the line for `ceph`")]);
 }
 
@@ -218,7 +200,7 @@ fn a_task_waits_for_a_node_where_it_has_not_failed() {
 fn a_task_whose_worker_died_waits_for_a_quiet_node() {
     let history = vec![assigned(1, 1), released(1, ReleaseCause::Evidence)];
     let mut facts = facts(pending(), vec![node(2, 0, &[])], &[], history);
-    facts.description.as_mut().unwrap().deaths = 1;
+    facts.details.as_mut().unwrap().deaths = 1;
     let text = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
     check(&facts, &[("isolated", text)]);
 }
@@ -257,7 +239,7 @@ fn a_task_that_runs_or_has_ended_does_not_wait() {
     }
     let mut facts = facts(failed, Vec::new(), &[], vec![assigned(1, 1), line(1, HistoryEvent::Failed("no".into()))]);
     assert!(facts.explanation().reasons[0].text.ends_with("; the failure is permanent, so no retry follows"));
-    facts.description.as_mut().unwrap().failures = 4;
+    facts.details.as_mut().unwrap().failures = 4;
     assert!(facts.explanation().reasons[0].text.ends_with("; it has used 3 of 3 retries"));
 }
 

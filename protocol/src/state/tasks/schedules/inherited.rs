@@ -41,11 +41,11 @@ impl ScheduleRecord {
 
     /// Returns true if so many tasks of its kind are held that further dates wait in the schedule.
     pub(super) fn has_many_held(&self, to: &Submitter<'_, '_>) -> bool {
-        to.tasks.doubts.held_of(&self.schedule.task.kind) >= HELD_MAX
+        to.tasks.doubts.held_of(&self.schedule.task.spec.kind) >= HELD_MAX
     }
 
     fn runs_at_most_once(&self) -> bool {
-        self.schedule.task.delivery == Delivery::AtMostOnce
+        self.schedule.task.spec.delivery == Delivery::AtMostOnce
     }
 }
 

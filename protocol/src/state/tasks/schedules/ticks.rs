@@ -24,9 +24,9 @@ use super::{
 };
 use crate::mutants::{Bug, is_on};
 use crate::state::calendar::TOLERANCE_MS;
+use crate::state::compat::schedule_key;
 use crate::state::tasks::Doubt;
-use crate::state::tasks::encodings::schedule_key;
-use crate::state::{Calendar, Refused, TaskSpec};
+use crate::state::{Calendar, Refused};
 use crate::types::{ClusterTime, TaskId, UnixTime};
 
 /// A function that returns the first date of a cron expression in a time zone after a date.
@@ -210,7 +210,10 @@ impl Schedules {
 
     /// Refuses a first date that comes from a clock that is far behind the leader's. All dates since would be missed.
     pub(in crate::state) fn check_clock(operation: &ScheduleOperation, now: Option<UnixTime>) -> Result<(), Refused> {
-        let (ScheduleOperation::Set { next, .. } | ScheduleOperation::Resume { next, .. }) = operation else {
+        let (ScheduleOperation::Define { next, .. }
+        | ScheduleOperation::Set { next, .. }
+        | ScheduleOperation::Resume { next, .. }) = operation
+        else {
             return Ok(());
         };
         match now.map(|now| now.0.saturating_sub(next.0)).filter(|behind_ms| *behind_ms > AHEAD_MS) {
@@ -243,12 +246,6 @@ impl Schedules {
     /// Returns the skipped dates of a schedule. They are zero if it does not exist.
     pub(in crate::state) fn skips(&self, name: &str) -> Skips {
         self.records.get(name).map(|record| record.tally.skips).unwrap_or_default()
-    }
-
-    /// Adds the tally of a schedule from a snapshot image. Returns false if it is a duplicate or has no schedule.
-    pub(in crate::state) fn restore_tally(&mut self, name: &str, tally: Tally) -> bool {
-        let is_new = self.records.get(name).is_some_and(|record| record.tally == Tally::default());
-        is_new && self.change(name, |record| record.tally = tally).is_ok()
     }
 
     /// Lets one schedule go on that waits for this event. Returns false if there is none.
@@ -296,11 +293,10 @@ impl ScheduleRecord {
                     (self.next, self.tally.hold) = (date, retry);
                     return;
                 }
-                _ if to.pauses.is_draining(&self.schedule.task.kind) => self.skip(1, SkipReason::Draining, to),
+                _ if to.pauses.is_draining(&self.schedule.task.spec.kind) => self.skip(1, SkipReason::Draining, to),
                 _ => {
                     let once_key = Some(schedule_key(&due.name, date)).filter(|_| !is_on(Bug::TicksTwice));
-                    let spec = TaskSpec { once_key, ..self.schedule.task.clone() };
-                    match self.submit(&due.name, spec, self.schedule.overlap, to) {
+                    match self.submit(&due.name, once_key, self.schedule.overlap, to) {
                         Ok(Some(new)) if new.fresh && is_in_doubt => drop(to.tasks.add_doubt(new.task, Doubt::Start)),
                         Ok(Some(_)) => {}
                         Ok(None) => self.skip(1, SkipReason::Overlap, to),

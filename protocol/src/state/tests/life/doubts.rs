@@ -88,14 +88,14 @@ fn a_purge_passes_over_a_held_task() {
 #[test]
 fn a_released_task_does_not_end_with_the_session_of_its_submitter() {
     for mut world in [World::new(), World::dated()] {
-        let once_key = Some(encodings::attached_key("s7", 1));
+        let once_key = Some(compat::attached_key("s7", 1));
         let held = world.submit(TaskSpec { once_key: once_key.clone(), ..once("a") });
         world.succeed();
         assert!(world.decide(HeldVerdict::Release, held));
         world.reload();
         let worker = world.offer(2, &["a"]);
         assert_eq!(world.assign_raw(held, 1, worker), Answer::Ok);
-        assert_eq!(world.state.tasks.assigned()[0].options.owner(once_key.as_deref()), None);
+        assert_eq!(world.state.tasks.assigned()[0].options.unpack_for("a", once_key.as_deref()).attached_to, None);
     }
 }
 

@@ -20,10 +20,18 @@ const DATE: u64 = 1_800_000_000_000;
 const HOUR: u64 = 3_600_000;
 
 impl World {
+    fn details(&self, task: TaskId) -> TaskDetails {
+        self.state.tasks.details(&[task], TaskPart::View, self.state.time).remove(0).unwrap()
+    }
+
     /// Returns a cluster of version 4 that knows the date. Its worker runs the kind `a`.
     fn dated() -> Self {
+        Self::with_version(Version::V4)
+    }
+
+    fn with_version(version: Version) -> Self {
         let mut world = Self::new();
-        (2..=Version::V4.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+        (2..=version.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
         world.worker = world.offer(1, &["a"]);
         world.tell(DATE);
         world

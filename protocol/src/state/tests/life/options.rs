@@ -2,14 +2,47 @@
 
 use super::*;
 
-fn options(all: &[TaskOption]) -> Options {
-    let mut options = Options::default();
-    options.extend(all.iter().cloned());
-    options
+fn of_tenant(tenant: &str) -> Options {
+    Options { tenant: Some(tenant.into()), ..Options::new() }
+}
+
+/// Returns options that no old form can hold.
+fn numbered() -> Options {
+    Options { is_detached: true, ..of_tenant("ada") }
+}
+
+/// Returns each operation that carries a definition.
+fn carriers(options: Options, plan: TaskPlan, fence: Fence) -> [Operation; 3] {
+    let definition = TaskDefinition { spec: task(), plan, options };
+    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), definition.clone()));
+    [
+        Operation::submit(vec![definition.clone()]),
+        Operation::Schedule(ScheduleOperation::Define { name: "s".into(), schedule, next: UnixTime(u64::MAX / 2) }),
+        Operation::AddUndo { task: TaskId(1), fence, by: Box::new(definition) },
+    ]
+}
+
+/// Returns the options of the three tasks that come from the carriers in a cluster of this version.
+fn carried(options: Options, version: Version) -> [Options; 3] {
+    let mut world = World::with_version(version);
+    let first = world.submit(task());
+    let fence = world.assign(first, 1);
+    for operation in carriers(options, TaskPlan::default(), fence) {
+        world.client(if operation.since() > version { operation.downgraded(version).unwrap() } else { operation });
+    }
+    world.reload();
+    world.client(Operation::Schedule(ScheduleOperation::Run("s".into())));
+    world.finish(first, fence, failed("no", false));
+    world.reload();
+    [2, 3, 4].map(|task| world.details(TaskId(task)).definition.options)
 }
 
 fn submit(world: &mut World, spec: TaskSpec, place: u32, options: Options) -> Answer {
-    world.client(Operation::SubmitWith { tasks: vec![spec], plans: [].into(), options: [(place, options)].into() })
+    world.client(Operation::SubmitWith {
+        tasks: vec![spec],
+        plans: [].into(),
+        options: [(place, options.into())].into(),
+    })
 }
 
 /// Returns the task as the master gets it with its first grant.
@@ -20,15 +53,14 @@ fn granted(world: &mut World, task: TaskId) -> LiveTask {
 
 #[test]
 fn options_outlast_a_snapshot_and_reach_the_master_whatever_the_size_of_the_input() {
-    let given =
-        options(&[TaskOption::Tenant("ada".into()), TaskOption::Trace("00-1".into()), TaskOption::ReplayOf(TaskId(9))]);
+    let given = Options { trace: Some("00-1".into()), replay_of: Some(TaskId(9)), ..numbered() };
     for size in [0, crate::wire::MAX_VALUE] {
         let mut world = World::dated();
         submit(&mut world, TaskSpec::new("a", vec![7; size]), 0, given.clone());
         world.reload();
         let need = Need::of(&task()).for_tenant(Some("ada"));
         assert_eq!(world.state.waiting_tasks().queue(&need).map(imbl::OrdSet::len), Some(1));
-        assert_eq!(granted(&mut world, TaskId(1)).options, given);
+        assert_eq!(granted(&mut world, TaskId(1)).options.unpack(), given);
         world.reload();
     }
 }
@@ -36,14 +68,14 @@ fn options_outlast_a_snapshot_and_reach_the_master_whatever_the_size_of_the_inpu
 #[test]
 fn the_labels_and_once_keys_of_earlier_releases_become_options() {
     let mut world = World::dated();
-    let mut spec = TaskSpec { once_key: Some(encodings::attached_key("s7", 1)), ..task() };
+    let mut spec = TaskSpec { once_key: Some(compat::attached_key("s7", 1)), ..task() };
     spec.set_tenant("ada");
-    encodings::set_trace(&mut spec, "00-1");
+    spec.needs.insert(TaskSpec::TRACE.into(), "00-1".into());
     let id = world.submit(spec);
     let LiveTask { spec, options, .. } = granted(&mut world, id);
     assert_eq!(
-        (options.tenant(), options.trace(), options.attached_to()),
-        (Some("ada"), Some("00-1"), Some(SessionId(7)))
+        options.unpack(),
+        Options { trace: Some("00-1".into()), attached_to: Some(SessionId(7)), ..of_tenant("ada") }
     );
     assert!(spec.needs.is_empty());
     let described = world.state.query(&Query::Describe { tasks: vec![id], with_input: false });
@@ -55,7 +87,48 @@ fn the_labels_and_once_keys_of_earlier_releases_become_options() {
 fn options_without_a_task_or_with_a_bad_text_are_refused() {
     let mut world = World::dated();
     for (place, tenant) in [(1, "ada".to_owned()), (0, String::new()), (0, "a".repeat(257))] {
-        let answer = submit(&mut world, task(), place, options(&[TaskOption::Tenant(tenant)]));
+        let answer = submit(&mut world, task(), place, of_tenant(&tenant));
         assert!(matches!(answer, Answer::Refused(_)), "{answer:?}");
     }
+}
+
+#[test]
+fn submissions_schedules_and_undo_records_carry_all_options() {
+    let scheduled = Options { schedule: Some("s".into()), ..numbered() };
+    assert_eq!(carried(numbered(), Version::NEWEST), [numbered(), scheduled, numbered()]);
+}
+
+#[test]
+fn an_old_cluster_gets_the_options_that_it_can_hold_or_nothing() {
+    for version in (3..8).map(Version) {
+        assert_eq!(carried(of_tenant("ada"), version), ["ada"; 3].map(of_tenant));
+        let refused = carriers(numbered(), TaskPlan::default(), Fence(1)).map(|it| it.downgraded(version));
+        assert_eq!(refused, [None, None, None]);
+    }
+}
+
+#[test]
+fn a_trace_gives_way_to_an_old_cluster() {
+    let options = Options { trace: Some("00-1".into()), trace_state: Some("a=1".into()), ..Options::new() };
+    let [traced, ..] = carriers(options, TaskPlan::default(), Fence(1));
+    for version in [Version::FIRST, Version::V3, Version::V4] {
+        assert_eq!(traced.clone().downgraded(version).unwrap().since(), version);
+    }
+}
+
+#[test]
+fn options_of_a_later_release_and_misplaced_plans_are_refused_with_codes() {
+    let mut world = World::with_version(Version::NEWEST);
+    let mut code = |operation| match world.client(operation) {
+        Answer::Refused(Refused::Coded(refusal)) => Some(refusal.code),
+        _ => None,
+    };
+    let later = Options { unknown: crate::numbered::Fields::default().with(999, &true), ..Options::new() };
+    for operation in carriers(later, TaskPlan::default(), Fence(1)) {
+        assert!(operation.since() > Version::NEWEST);
+        assert_eq!(code(operation), Some(RefusalCode::UNKNOWN_FIELD));
+    }
+    let plan = TaskPlan { start: Some(When::In(Duration::from_secs(1))), ..TaskPlan::default() };
+    let codes = carriers(Options::new(), plan, Fence(1)).map(code);
+    assert_eq!(codes, [None, Some(RefusalCode::PLANNED_SCHEDULE), Some(RefusalCode::PLANNED_UNDO)]);
 }

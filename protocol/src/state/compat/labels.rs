@@ -1,6 +1,6 @@
 //! The forms in which cluster version 3 and its clients write facts about a task into labels, once keys and keys.
 //!
-//! Version 4 has typed places for them (`options`, `reports`), and fills these from the forms that it still gets.
+//! Version 4 has typed places for them ([`Options`], `reports`), and fills these from the forms that it still gets.
 //!
 //! | fact | place | form |
 //! |---|---|---|
@@ -21,9 +21,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::options::{Options, TaskOption};
-use super::types::TaskSpec;
+use super::PackedOptions;
+use crate::state::bounds::MAX_LABELS;
+use crate::state::{Options, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskView};
 use crate::types::{SessionId, TaskId, UnixTime};
+use crate::version::Version;
 
 impl TaskSpec {
     /// The name of the label that stores the tenant, because the encoding of this type never changes.
@@ -54,45 +56,82 @@ impl TaskSpec {
     }
 }
 
-/// Returns the options that the labels and the once key of a task contain.
-pub fn options_in(task: &TaskSpec) -> impl Iterator<Item = TaskOption> + use<> {
-    let key = task.once_key.as_deref();
-    let options = [
-        task.tenant().map(|tenant| TaskOption::Tenant(tenant.to_owned())),
-        task.needs.get(TaskSpec::TRACE).cloned().map(TaskOption::Trace),
-        key.and_then(attached_to).map(TaskOption::AttachedTo),
-        replayed_task(&task.kind, key).map(TaskOption::ReplayOf),
-    ];
-    options.into_iter().flatten()
-}
-
-/// Removes the labels that contain options. The once key stays, because it also keeps the task from being repeated.
-pub fn strip(task: &mut TaskSpec) {
-    task.needs = split_labels(std::mem::take(&mut task.needs)).0;
-}
-
-/// Returns a task as version 4 stores it. The options that were given come before those that the task contains.
-pub(super) fn lift<'a>(task: &'a TaskSpec, given: Option<&Options>) -> (Cow<'a, TaskSpec>, Options) {
-    let (mut task, mut options) = (Cow::Borrowed(task), given.cloned().unwrap_or_default());
-    options.extend(options_in(&task));
-    if task.has_encoded_labels() {
-        strip(task.to_mut());
+impl TaskDefinition {
+    /// Wraps the task of an old command or record, whose labels must stay as they are.
+    pub(crate) fn verbatim(spec: TaskSpec) -> Self {
+        Self { spec, plan: TaskPlan::default(), options: Options::new() }
     }
-    (task, options)
+
+    /// Returns the definition of a recorded task. An old run of a schedule by hand names it only in `one_per`.
+    pub(in crate::state) fn of_record(spec: TaskSpec, limits: TaskLimits, options: &PackedOptions) -> Self {
+        let mut options = options.unpack_for(&spec.kind, spec.once_key.as_deref());
+        let by_hand = limits.one_per.as_ref().filter(|_| spec.once_key.is_none());
+        options.schedule = options.schedule.or_else(|| by_hand?.strip_suffix(OVERLAP).map(str::to_owned));
+        Self { spec, plan: TaskPlan { limits, ..TaskPlan::default() }, options }.lifted()
+    }
+
+    /// Moves the facts from the labels to the options.
+    pub(crate) fn lifted(mut self) -> Self {
+        let tenant = self.spec.needs.remove(TaskSpec::TENANT).filter(|tenant| !tenant.is_empty());
+        self.options.tenant = self.options.tenant.or(tenant);
+        self.options.trace = self.options.trace.or(self.spec.needs.remove(TaskSpec::TRACE));
+        self
+    }
 }
 
-/// Stores the trace of a submission with its task.
-pub fn set_trace(task: &mut TaskSpec, traceparent: &str) {
-    task.needs.insert(TaskSpec::TRACE.to_owned(), traceparent.to_owned());
+impl TaskView {
+    /// Returns the dead task that this one replays.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replayed_task(&self) -> Option<TaskId> {
+        replayed_task(&self.kind, self.once_key.as_deref())
+    }
 }
 
-/// Removes the trace from a task, and returns it.
-pub fn take_trace(task: &mut TaskSpec) -> Option<String> {
-    task.needs.remove(TaskSpec::TRACE)
+/// Returns the options that the labels and the once key of a task contain.
+fn options_in(task: &TaskSpec) -> Options {
+    let key = task.once_key.as_deref();
+    Options {
+        tenant: task.tenant().map(str::to_owned),
+        trace: task.needs.get(TaskSpec::TRACE).cloned(),
+        attached_to: key.and_then(attached_to),
+        replay_of: replayed_task(&task.kind, key),
+        ..Options::new()
+    }
+}
+
+/// Returns a task as this version records it. The once key stays, because it also keeps the task from being repeated.
+pub(in crate::state) fn recorded<'a>(
+    task: &'a TaskSpec,
+    given: Option<&PackedOptions>,
+    version: Version,
+) -> (Cow<'a, TaskSpec>, PackedOptions) {
+    if version < Version::V4 {
+        return (Cow::Borrowed(task), PackedOptions::default());
+    }
+    let options = given.cloned().unwrap_or_default().or(options_in(task).into());
+    if task.has_encoded_labels() {
+        return (Cow::Owned(TaskDefinition::from(task.clone()).spec), options);
+    }
+    (Cow::Borrowed(task), options)
+}
+
+/// Moves options to the labels of a task. Returns false if there is one that neither labels nor its once key hold.
+pub(super) fn write_labels(task: &mut TaskSpec, mut options: Options) -> bool {
+    if let Some(tenant) = options.tenant.take() {
+        task.set_tenant(tenant);
+    }
+    if let Some(trace) = options.trace.take().filter(|_| task.needs.len() < MAX_LABELS) {
+        task.needs.insert(TaskSpec::TRACE.to_owned(), trace);
+    }
+    let implied = options_in(task);
+    options.attached_to.take_if(|session| Some(*session) == implied.attached_to);
+    options.replay_of.take_if(|dead| Some(*dead) == implied.replay_of);
+    Options { trace_state: None, ..options } == Options::new()
 }
 
 /// Splits the labels of a task into those that a worker must have and the tenant, which may be empty.
-pub(super) fn split_labels(mut labels: BTreeMap<String, String>) -> (BTreeMap<String, String>, String) {
+pub(in crate::state) fn split_labels(mut labels: BTreeMap<String, String>) -> (BTreeMap<String, String>, String) {
     labels.remove(TaskSpec::TRACE);
     let tenant = labels.remove(TaskSpec::TENANT).unwrap_or_default();
     (labels, tenant)
@@ -128,7 +167,7 @@ pub fn replayed_task(kind: &str, once_key: Option<&str>) -> Option<TaskId> {
 }
 
 /// Returns the once key of the task that a schedule submits at a date.
-pub(super) fn schedule_key(name: &str, date: UnixTime) -> String {
+pub(in crate::state) fn schedule_key(name: &str, date: UnixTime) -> String {
     format!("{SCHEDULE}{name}/{}", date.0)
 }
 
@@ -136,7 +175,7 @@ pub(super) fn schedule_key(name: &str, date: UnixTime) -> String {
 /// a token with its prefix may replay them.
 #[must_use]
 pub fn overlap_key(schedule: &str) -> String {
-    format!("{schedule}/schedule")
+    format!("{schedule}{OVERLAP}")
 }
 
 /// Returns the schedule that submits a task with this once key at one of its dates, if there is one.
@@ -181,6 +220,8 @@ pub const ATTACHED: &str = "while-";
 
 /// The part of a once key between the kind and the id of the dead task.
 const REPLAY: &str = "/replay/";
+
+const OVERLAP: &str = "/schedule";
 
 const SCHEDULE: &str = "schedule/";
 

@@ -1,4 +1,4 @@
-//! The wording of the cluster's refusals for users.
+//! The wording of the refusals that are texts. New ones are codes, whose words are in `refusal`.
 //!
 //! The text of a refusal is stored in the replicated state, so all releases must produce the same one. A clearer
 //! wording therefore goes here.

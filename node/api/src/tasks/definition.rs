@@ -1,0 +1,100 @@
+//! The conversion of a [`NewTask`] into the definition that the cluster records.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use protocol::TaskId;
+use protocol::state::{Delivery, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, When};
+use serde_json::value::RawValue;
+
+use crate::diagnostic::{Code, Diagnostic};
+use crate::parse;
+use crate::types::{self, NewTask, from_base64};
+
+impl NewTask {
+    /// Returns the definition of the task, with the defaults. Fails if fields contradict each other or cannot be read.
+    pub fn definition(&self) -> Result<TaskDefinition, Diagnostic> {
+        let mut task = TaskDefinition::new(self.spec()?, plan(self)?);
+        task.options.tenant = self.tenant.clone().or(task.options.tenant).filter(|tenant| !tenant.is_empty());
+        Ok(task)
+    }
+
+    fn spec(&self) -> Result<TaskSpec, Diagnostic> {
+        let payload = payload(self)?;
+        if payload.len() > protocol::wire::MAX_VALUE {
+            return Err(too_large("the payload", payload.len()));
+        }
+        let mut spec = TaskSpec::new(&self.kind, payload);
+        spec.delivery = match &self.delivery {
+            None | Some(types::Delivery::AtLeastOnce) => Delivery::AtLeastOnce,
+            Some(types::Delivery::AtMostOnce) => {
+                spec.retries = 0;
+                Delivery::AtMostOnce
+            }
+            Some(types::Delivery::Other(other)) => {
+                return Err(Diagnostic::new(Code::Invalid, format!("unknown delivery `{}`", other.escape_debug()))
+                    .hint("use `at-least-once` or `at-most-once`"));
+            }
+        };
+        spec.retries = self.retries.unwrap_or(spec.retries);
+        spec.backoff = self.backoff_ms.map_or(spec.backoff, Duration::from_millis);
+        spec.timeout = self.timeout_ms.map_or(spec.timeout, Duration::from_millis);
+        spec.keep = self.keep_ms.map_or(spec.keep, Duration::from_millis);
+        spec.priority = self.priority.unwrap_or(spec.priority);
+        spec.once_key = self.once_key.clone();
+        spec.needs = self.needs.clone();
+        Ok(spec)
+    }
+}
+
+/// Returns the time, the tasks and the limits that a new task waits for, and its deadline.
+fn plan(task: &NewTask) -> Result<TaskPlan, Diagnostic> {
+    let start = when("start", task.start_in_ms, task.start_at.as_deref())?;
+    let deadline = when("deadline", task.deadline_in_ms, task.deadline_at.as_deref())?;
+    let after: BTreeSet<TaskId> = task
+        .after
+        .iter()
+        .map(|id| parse::task(id))
+        .collect::<Result<_, _>>()
+        .map_err(|why| Diagnostic::new(Code::Usage, why))?;
+    let limits = TaskLimits { names: task.limits.iter().cloned().collect(), one_per: task.one_per.clone() };
+    Ok(TaskPlan { start, deadline, any_end: task.any_end && !after.is_empty(), after, limits })
+}
+
+fn when(name: &str, span_ms: Option<u64>, date: Option<&str>) -> Result<Option<When>, Diagnostic> {
+    let invalid = |why: String| Diagnostic::new(Code::Invalid, why);
+    match (span_ms, date) {
+        (Some(_), Some(_)) => Err(invalid(format!("give only one of `{name}_in_ms` and `{name}_at`"))),
+        (Some(span_ms), None) => Ok(Some(When::In(Duration::from_millis(span_ms)))),
+        // A date without an offset would be in the time zone of the node.
+        (None, Some(date)) if date.parse::<jiff::Timestamp>().is_err() => {
+            let why = format!("`{name}_at`: `{}` is not a date with an offset", date.escape_debug());
+            Err(invalid(why).hint("use for example 2026-12-24T02:00:00+01:00"))
+        }
+        (None, Some(date)) => parse::date(date).map(|date| Some(When::At(date))).map_err(invalid),
+        (None, None) => Ok(None),
+    }
+}
+
+fn payload(task: &NewTask) -> Result<Vec<u8>, Diagnostic> {
+    match (&task.payload, &task.payload_text, &task.payload_base64) {
+        (None, None, None) => Ok(Vec::new()),
+        (Some(json), None, None) => Ok(json.get().as_bytes().to_vec()),
+        // Clients that always send every field use `null` for an empty one.
+        (payload, Some(text), None) if is_nothing(payload) => Ok(text.clone().into_bytes()),
+        (payload, None, Some(text)) if is_nothing(payload) => {
+            from_base64(text).map_err(|why| Diagnostic::new(Code::Invalid, format!("`payload_base64` is {why}")))
+        }
+        _ => Err(Diagnostic::new(Code::Invalid, "give only one of `payload`, `payload_text` and `payload_base64`")),
+    }
+}
+
+fn is_nothing(payload: &Option<Box<RawValue>>) -> bool {
+    payload.as_ref().is_none_or(|json| json.get() == "null")
+}
+
+/// Returns the error for inputs that exceed the size of a value.
+pub fn too_large(what: &str, len: usize) -> Diagnostic {
+    Diagnostic::new(Code::TooLarge, format!("{what}: {len} bytes exceed the limit of {}", protocol::wire::MAX_VALUE))
+        .hint("store it elsewhere and pass a reference")
+}

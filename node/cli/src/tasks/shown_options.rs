@@ -1,0 +1,41 @@
+//! The options of a task or a schedule, as the command line shows them.
+
+use api::types::{Task, TaskOptions};
+
+use crate::shell::times;
+
+/// Returns the options of a task on one line, without those that are not set.
+pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
+    let TaskOptions { delivery, retries, backoff_ms, timeout_ms, priority, keep_ms, needs, limits, one_per, .. } =
+        options;
+    let mut words = vec![delivery.to_string()];
+    if *retries > 0 {
+        words.extend([format!("retries {retries}"), format!("backoff {}", times::exact(*backoff_ms))]);
+    }
+    words.extend((*timeout_ms > 0).then(|| format!("attempt timeout {}", times::exact(*timeout_ms))));
+    words.extend((*priority != 0).then(|| format!("priority {priority}")));
+    words.extend(needs.iter().map(|(label, value)| format!("needs {label}={value}")));
+    words.extend(limits.iter().map(|name| format!("limit {name}")));
+    words.extend(one_per.iter().map(|key| format!("one per {key}")));
+    words.extend(task.tenant.iter().map(|tenant| format!("tenant {tenant}")));
+    words.extend(task.once_key.iter().map(|key| match &task.attached_to {
+        Some(session) => format!("ends with session {session}"),
+        None => format!("once key {key}"),
+    }));
+    words.push(format!("keep {}", times::exact(*keep_ms)));
+    words.join(", ")
+}
+
+/// Returns each flag for options with the value that it has here.
+pub(super) fn as_flags(options: &TaskOptions) -> Vec<(&'static str, Option<String>)> {
+    let listed = |values: Vec<String>| (!values.is_empty()).then(|| values.join(","));
+    vec![
+        ("--keep", Some(times::exact(options.keep_ms))),
+        ("--needs", listed(options.needs.iter().map(|(label, value)| format!("{label}={value}")).collect())),
+        ("--retries", Some(options.retries.to_string())),
+        ("--attempt-timeout", (options.timeout_ms > 0).then(|| times::exact(options.timeout_ms))),
+        ("--priority", Some(options.priority.to_string())),
+        ("--limit", listed(options.limits.clone())),
+        ("--one-per", options.one_per.clone()),
+    ]
+}

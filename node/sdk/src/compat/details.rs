@@ -1,0 +1,82 @@
+//! Tasks and schedules in a cluster before version 8, which has a query for each fact.
+
+use std::time::Duration;
+
+use protocol::TaskId;
+use protocol::state::{
+    Description, Query, ScheduleDetails, ScheduleRange, ScheduleView, Skips, TaskDetails, TaskPart, TaskStage,
+};
+use protocol::version::Version;
+
+use super::report_keys;
+use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
+
+/// Returns false if the cluster has only the views of its tasks, as in release 0.1.0.
+pub(crate) async fn exist(client: &Client) -> Result<bool, Error> {
+    client.speaks(Version::V3).await
+}
+
+/// Returns true if the cluster stores warnings about results.
+pub(crate) async fn have_warnings(client: &Client) -> Result<bool, Error> {
+    client.speaks(Version::V8).await
+}
+
+/// Puts the answer to [`Query::Details`] together. Its parts are read at different revisions.
+pub(crate) async fn tasks(
+    client: &Client,
+    tasks: &[TaskId],
+    part: TaskPart,
+) -> Result<Vec<Option<TaskDetails>>, Error> {
+    let query = Query::Describe { tasks: tasks.to_vec(), with_input: part == TaskPart::Input };
+    let found: Vec<Option<Description>> = client.read(query).await?.try_into()?;
+    let mut found: Vec<_> = found.into_iter().map(|it| it.map(TaskDetails::from)).collect();
+    let running = Vec::from_iter(found.iter().flatten().filter(|it| it.stage == TaskStage::Assigned).map(|it| it.task));
+    let progress =
+        if running.is_empty() { Some(Vec::new()) } else { client.read_if_known(Query::Progress(running)).await? };
+    let progress = match progress {
+        Some(progress) => progress,
+        None => report_keys::all_progress(client).await,
+    };
+    for details in found.iter_mut().flatten() {
+        details.progress = progress.iter().find(|(attempt, _)| attempt.task == details.task).cloned();
+        add_part(client, details, part).await?;
+    }
+    Ok(found)
+}
+
+async fn add_part(client: &Client, details: &mut TaskDetails, part: TaskPart) -> Result<(), Error> {
+    let task = details.task;
+    // A task that has had an attempt waits for no other one.
+    if part == TaskPart::Input && details.stage.is_dead() && details.failures + details.deaths == 0 {
+        details.unmet = client.read_if_known(Query::Unmet(task)).await?.flatten();
+    }
+    if part == TaskPart::View {
+        details.view = Some(client.wait(task, Duration::ZERO).await?);
+        details.plan = client.read_if_known(Query::Plan(task)).await?.flatten();
+        details.limit_wait = client.read_if_known(Query::LimitWait(task)).await?.flatten();
+        details.stopping = client.read_if_known(Query::Stopping(task)).await?.flatten();
+        details.runners = client.read_if_known(Query::Runners(task)).await?.unwrap_or_default();
+    }
+    Ok(())
+}
+
+/// Puts the answer to [`Query::ScheduleDetails`] together. Only the client's token limits the names on a page.
+pub(crate) async fn schedules(client: &Client, range: ScheduleRange) -> Result<Vec<ScheduleDetails>, Error> {
+    let query = match range {
+        ScheduleRange::Named(name) => Query::Schedule(name),
+        ScheduleRange::Page { after, limit, .. } => Query::Schedules { after, limit },
+    };
+    let views: Vec<ScheduleView> = client.read(query).await?.try_into()?;
+    let mut found: Vec<_> = views.into_iter().map(ScheduleDetails::from).collect();
+    let skipping: Vec<_> = found.iter_mut().filter(|schedule| schedule.skipped > 0).collect();
+    let names = skipping.iter().map(|schedule| schedule.name.clone()).collect();
+    let all: Vec<Skips> = client.read_if_known(Query::Skips(names)).await?.unwrap_or_default();
+    for (schedule, skips) in skipping.into_iter().zip(all) {
+        // The reasons were read later than the total.
+        schedule.skipped =
+            schedule.skipped.max(skips.overlap.saturating_add(skips.missed).saturating_add(skips.draining));
+        schedule.skips = Some(skips);
+    }
+    Ok(found)
+}

@@ -1,0 +1,5 @@
+//! Requests to clusters of earlier versions, and the reading of their answers.
+
+pub(crate) mod details;
+pub(crate) mod report_keys;
+pub(crate) mod wording;

@@ -1,0 +1,151 @@
+//! Records with numbered fields, which can grow although the encoding has no names.
+//!
+//! Such a record is encoded as its required fields, followed by a list of `(number, bytes)` for the others.
+//!
+//! # Invariants
+//!
+//! * The list is in ascending order, and leaves out default values. So a new field changes neither the bytes nor the
+//!   hash of a record that does not use it.
+//! * A field of a later release is kept, and encoded again. The reader of an answer ignores it. In a command or a
+//!   snapshot it is refused ([`Numbered::check_known`]), because replicas must not differ.
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::state::{Refusal, RefusalCode, Refused};
+use crate::version::Version;
+use crate::wire::{self, WireError};
+
+/// Declares a record. Its required fields never change. Each further field has a number that is never used again, the
+/// cluster version that introduced it, and a type with a default.
+macro_rules! numbered {
+    (
+        $(#[$attribute:meta])*
+        $visibility:vis struct $name:ident {
+            $($(#[$required_doc:meta])* $required_visibility:vis $required:ident: $required_type:ty,)*
+        } and {
+            $($(#[$doc:meta])* $number:literal, $since:ident => $field_visibility:vis $field:ident: $type:ty,)*
+        }
+    ) => {
+        $(#[$attribute])*
+        #[non_exhaustive]
+        $visibility struct $name {
+            $($(#[$required_doc])* $required_visibility $required: $required_type,)*
+            $($(#[$doc])* $field_visibility $field: $type,)*
+            pub(crate) unknown: $crate::numbered::Fields,
+        }
+
+        impl $name {
+            /// Returns a record whose numbered fields have their defaults.
+            #[must_use]
+            $visibility fn new($($required: $required_type),*) -> Self {
+                Self { $($required,)* $($field: Default::default(),)* unknown: Default::default() }
+            }
+
+            /// Adds a sample of each numbered field to the golden bytes.
+            #[cfg(test)]
+            pub(crate) fn check_fields(forms: &mut $crate::forms::Forms) {
+                $(forms.check::<$type>(concat!(stringify!($name), ".", $number, ".", stringify!($field)));)*
+            }
+        }
+
+        impl $crate::numbered::Numbered for $name {
+            #[deny(unreachable_patterns, reason = "two fields have the same number")]
+            fn version_of(number: u16) -> Option<$crate::version::Version> {
+                match number {
+                    $($number => Some($crate::version::Version::$since),)*
+                    _ => None,
+                }
+            }
+
+            fn fields(&self) -> $crate::numbered::Fields {
+                self.unknown.clone()$(.with($number, &self.$field))*
+            }
+        }
+
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serde::Serialize::serialize(&($(&self.$required,)* $crate::numbered::Numbered::fields(self),), serializer)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let ($($required,)* mut unknown,): ($($required_type,)* $crate::numbered::Fields,) =
+                    serde::Deserialize::deserialize(deserializer)?;
+                Ok(Self { $($required,)* $($field: unknown.take($number).map_err(serde::de::Error::custom)?,)* unknown })
+            }
+        }
+    };
+}
+pub(crate) use numbered;
+
+/// A record with numbered fields. The methods do not look into nested records.
+pub(crate) trait Numbered {
+    /// Returns the cluster version that introduced a field, if this build knows it.
+    fn version_of(number: u16) -> Option<Version>;
+
+    /// Encodes the numbered fields that are set.
+    fn fields(&self) -> Fields;
+
+    /// Returns the first cluster version that has all fields that are set.
+    fn fields_since(&self) -> Version {
+        let since = |number| Self::version_of(number).unwrap_or(Version::NEWEST.next());
+        self.fields().numbers().map(since).max().unwrap_or_default()
+    }
+
+    /// Refuses a field that this build does not know.
+    fn check_known(&self) -> Result<(), Refused> {
+        match self.fields().numbers().find(|number| Self::version_of(*number).is_none()) {
+            Some(field) => Err(Refusal { field, ..Refusal::new(RefusalCode::UNKNOWN_FIELD) }.into()),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Encoded fields with their numbers, in ascending order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "Vec<(u16, Bytes)>")]
+pub(crate) struct Fields(Vec<(u16, Bytes)>);
+
+impl Fields {
+    /// Adds a field, unless it has its default value.
+    pub(crate) fn with<T: Serialize + Default + PartialEq>(mut self, number: u16, value: &T) -> Self {
+        if *value != T::default() {
+            let bytes = wire::encode(value, usize::MAX).expect("a field is plain data");
+            self.0.insert(self.0.partition_point(|(other, _)| *other < number), (number, bytes.into()));
+        }
+        self
+    }
+
+    /// Removes a field and decodes it. A missing one has its default value.
+    pub(crate) fn take<T: DeserializeOwned + Default>(&mut self, number: u16) -> Result<T, WireError> {
+        let index = self.numbers().position(|other| other == number);
+        index.map_or_else(|| Ok(T::default()), |index| wire::decode(&self.0.remove(index).1, wire::MAX_ENCODED))
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.0.iter().map(|(_, bytes)| FIELD_BYTES + bytes.len()).sum()
+    }
+
+    fn numbers(&self) -> impl Iterator<Item = u16> {
+        self.0.iter().map(|(number, _)| *number)
+    }
+}
+
+impl TryFrom<Vec<(u16, Bytes)>> for Fields {
+    type Error = &'static str;
+
+    fn try_from(fields: Vec<(u16, Bytes)>) -> Result<Self, Self::Error> {
+        let is_ordered = fields.is_sorted_by(|one, next| one.0 < next.0);
+        is_ordered.then_some(Self(fields)).ok_or("the numbers of the fields do not ascend")
+    }
+}
+
+/// The greatest size of the number and the length of a field, in bytes.
+const FIELD_BYTES: usize = 8;
+
+#[cfg(test)]
+mod tests;

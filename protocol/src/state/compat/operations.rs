@@ -1,0 +1,72 @@
+//! The three variants of a submission, and operations in the forms that an old cluster reads.
+
+use std::collections::BTreeMap;
+
+use super::PackedOptions;
+use super::labels::write_labels;
+use crate::state::{Operation, Options, ScheduleOperation, Submission, TaskDefinition, TaskPlan, TaskSpec};
+use crate::version::Version;
+
+impl Operation {
+    /// Returns the operation that records these tasks, all or none, in the oldest variant that holds them.
+    #[must_use]
+    pub fn submit(definitions: Vec<TaskDefinition>) -> Self {
+        let (mut tasks, mut plans, mut packed) =
+            (Vec::with_capacity(definitions.len()), BTreeMap::new(), BTreeMap::new());
+        for (index, TaskDefinition { spec, plan, options }) in (0..).zip(definitions) {
+            tasks.push(spec);
+            plans.extend((plan != TaskPlan::default()).then_some((index, plan)));
+            packed.extend((options != Options::new()).then(|| (index, options.into())));
+        }
+        if packed.is_empty() {
+            without_options(tasks, plans)
+        } else {
+            Self::SubmitWith { tasks, plans, options: packed }
+        }
+    }
+
+    /// Returns the tasks that the operation submits, if it is a submission.
+    pub(crate) fn submission(&self) -> Option<Submission<'_>> {
+        match self {
+            Self::Submit(tasks) => Some(Submission { tasks, ..Submission::NONE }),
+            Self::SubmitPlanned { tasks, plans } => Some(Submission { tasks, plans, ..Submission::NONE }),
+            Self::SubmitWith { tasks, plans, options } => Some(Submission { tasks, plans, options }),
+            _ => None,
+        }
+    }
+
+    /// Returns the same request for a cluster whose version is too low for this one, if it has such a form.
+    #[must_use]
+    pub fn downgraded(self, version: Version) -> Option<Self> {
+        let old = match self {
+            Self::SubmitWith { tasks, plans, options } if version >= Version::V4 => {
+                let without_state = |it: PackedOptions| Options { trace_state: None, ..it.unpack() }.into();
+                let options = options.into_iter().map(|(index, it)| (index, without_state(it))).collect();
+                Self::SubmitWith { tasks, plans, options }
+            }
+            Self::SubmitWith { mut tasks, plans, options } => {
+                for (index, options) in options {
+                    let mut options = options.unpack();
+                    options.trace.take_if(|_| version < Version::V3);
+                    write_labels(tasks.get_mut(index as usize)?, options).then_some(())?;
+                }
+                without_options(tasks, plans)
+            }
+            Self::AddUndo { task, fence, by } => {
+                let TaskDefinition { mut spec, plan, options } = *by;
+                let fits = write_labels(&mut spec, options) && plan == TaskPlan::default();
+                fits.then(|| Self::Undo { task, fence, by: Box::new(spec) })?
+            }
+            Self::Schedule(ScheduleOperation::Define { name, mut schedule, next }) => {
+                write_labels(&mut schedule.task.spec, std::mem::take(&mut schedule.task.options)).then_some(())?;
+                Self::Schedule(ScheduleOperation::Set { name, schedule: Box::new(schedule.old_form()?), next })
+            }
+            _ => return None,
+        };
+        (old.since() <= version).then_some(old)
+    }
+}
+
+fn without_options(tasks: Vec<TaskSpec>, plans: BTreeMap<u32, TaskPlan>) -> Operation {
+    if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } }
+}

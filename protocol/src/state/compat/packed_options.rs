@@ -1,0 +1,138 @@
+//! The options of a task as submissions, records and grants encode them.
+//!
+//! Versions 4 to 7 have a variant for each option. All later options share one variant, so this file never grows.
+//! The order of the list is a part of a record's hash, so a record keeps the list that it was given.
+
+use std::mem::discriminant;
+
+use serde::{Deserialize, Serialize};
+
+use super::labels::{attached_to, replayed_task, schedule_of};
+use crate::numbered::Numbered as _;
+use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
+use crate::state::{Options, Refused};
+use crate::types::{SessionId, TaskId};
+use crate::version::Version;
+
+/// [`Options`] as a list of those that are set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PackedOptions(Vec<Entry>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum Entry {
+    Tenant(String),
+    Trace(String),
+    AttachedTo(SessionId),
+    ReplayOf(TaskId),
+    TraceState(String),
+    /// All other options.
+    Numbered(Box<Options>),
+}
+
+impl From<Options> for PackedOptions {
+    fn from(mut options: Options) -> Self {
+        let entries = [
+            options.tenant.take().map(Entry::Tenant),
+            options.trace.take().map(Entry::Trace),
+            options.attached_to.take().map(Entry::AttachedTo),
+            options.replay_of.take().map(Entry::ReplayOf),
+            options.trace_state.take().map(Entry::TraceState),
+            (options != Options::new()).then(|| Entry::Numbered(Box::new(options))),
+        ];
+        Self(entries.into_iter().flatten().collect())
+    }
+}
+
+impl PackedOptions {
+    /// Returns the options in the list.
+    #[must_use]
+    pub fn unpack(&self) -> Options {
+        let mut options = self.numbered().cloned().unwrap_or_default();
+        for entry in &self.0 {
+            match entry {
+                Entry::Tenant(tenant) => options.tenant = Some(tenant.clone()),
+                Entry::Trace(trace) => options.trace = Some(trace.clone()),
+                Entry::AttachedTo(session) => options.attached_to = Some(*session),
+                Entry::ReplayOf(dead) => options.replay_of = Some(*dead),
+                Entry::TraceState(state) => options.trace_state = Some(state.clone()),
+                Entry::Numbered(_) => {}
+            }
+        }
+        options
+    }
+
+    /// Returns the options of a recorded task. An old record has some of them only in its once key.
+    pub(crate) fn unpack_for(&self, kind: &str, once_key: Option<&str>) -> Options {
+        let options = self.unpack();
+        Options {
+            attached_to: options.attached_to.or_else(|| attached_to(once_key?)).filter(|_| !options.is_detached),
+            replay_of: options.replay_of.or_else(|| replayed_task(kind, once_key)),
+            schedule: options.schedule.or_else(|| schedule_of(once_key?).map(str::to_owned)),
+            ..options
+        }
+    }
+
+    /// Returns true if there are none.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the tenant without unpacking the list.
+    pub(crate) fn tenant(&self) -> Option<&str> {
+        self.0.iter().find_map(|entry| if let Entry::Tenant(tenant) = entry { Some(&**tenant) } else { None })
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let content = |entry: &Entry| match entry {
+            Entry::Tenant(text) | Entry::Trace(text) | Entry::TraceState(text) => text.len(),
+            Entry::AttachedTo(_) | Entry::ReplayOf(_) => 0,
+            Entry::Numbered(options) => options.fields().size(),
+        };
+        self.0.iter().map(|entry| ENTRY_BYTES + content(entry)).sum()
+    }
+
+    /// Returns the first cluster version that has all entries.
+    pub(crate) fn since(&self) -> Version {
+        let since = |entry: &Entry| match entry {
+            Entry::Tenant(_) | Entry::Trace(_) | Entry::AttachedTo(_) | Entry::ReplayOf(_) => Version::V4,
+            Entry::TraceState(_) => Version::V5,
+            Entry::Numbered(options) => options.fields_since().max(Version::V8),
+        };
+        self.0.iter().map(since).max().unwrap_or_default()
+    }
+
+    /// Refuses options that are repeated, in the wrong entry, or invalid.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        for entry in &self.0 {
+            match entry {
+                Entry::Tenant(text) | Entry::Trace(text) => check_size(text.len(), MAX_KIND)?,
+                Entry::TraceState(text) => check_size(text.len(), MAX_TRACE_STATE)?,
+                Entry::AttachedTo(_) | Entry::ReplayOf(_) => {}
+                Entry::Numbered(options) => options.check()?,
+            }
+        }
+        let is_misplaced = self.numbered().is_some_and(|rest| Self::from(rest.clone()).numbered() != Some(rest));
+        if is_misplaced || Self::default().or(self.clone()) != *self || self.tenant() == Some("") {
+            return Err(Refused::Invalid("a task has each option once, and a tenant has a name".into()));
+        }
+        Ok(())
+    }
+
+    /// Appends the entries of the variants that this list lacks.
+    pub(super) fn or(mut self, other: Self) -> Self {
+        for entry in other.0 {
+            if !self.0.iter().any(|known| discriminant(known) == discriminant(&entry)) {
+                self.0.push(entry);
+            }
+        }
+        self
+    }
+
+    fn numbered(&self) -> Option<&Options> {
+        self.0.iter().find_map(|entry| if let Entry::Numbered(options) = entry { Some(&**options) } else { None })
+    }
+}
+
+/// The size of an entry without its content, including its share of the list, in bytes.
+const ENTRY_BYTES: usize = 16;

@@ -1,0 +1,31 @@
+//! Undo records from version 3 to 7, which hold only a `TaskSpec`.
+
+use std::sync::Arc;
+
+use crate::state::digest::{Tag, fingerprint};
+use crate::state::image::Item;
+use crate::state::{Options, TaskDefinition};
+use crate::types::TaskId;
+
+/// Returns an undo record as a record of a snapshot.
+pub(in crate::state) fn undo_item(task: TaskId, number: u32, by: Arc<TaskDefinition>) -> Item {
+    if is_old(&by) { Item::Undo(task, number, by.spec.clone()) } else { Item::UndoRecord(task, number, by) }
+}
+
+/// Returns the hash of an undo record.
+pub(in crate::state) fn undo_digest(task: TaskId, number: u32, by: &TaskDefinition) -> u64 {
+    if is_old(by) {
+        fingerprint(Tag::Undo, &(task, number, &by.spec))
+    } else {
+        fingerprint(Tag::Undo, &(task, number, by))
+    }
+}
+
+/// Returns true if a new undo record repeats a stored one, which may be from before the version rose.
+pub(in crate::state) fn is_same_undo(stored: &TaskDefinition, new: &TaskDefinition) -> bool {
+    stored == new || (!is_old(new) && stored.clone().lifted() == *new)
+}
+
+fn is_old(by: &TaskDefinition) -> bool {
+    by.options == Options::new()
+}

@@ -1,0 +1,104 @@
+//! The definition of a task: everything that its submitter decides.
+//!
+//! Submissions, schedules, undo records, replays and views carry it. [`TaskSpec`] and [`TaskPlan`] are public and never
+//! change, so a new fact is one more field of [`Options`].
+
+use serde::{Deserialize, Serialize};
+
+use crate::numbered::{Numbered as _, numbered};
+use crate::state::bounds::{MAX_KIND, check_size, check_spec};
+use crate::state::compat::PackedOptions;
+use crate::state::{Refused, TaskPlan, TaskSpec, replay_key};
+use crate::types::{SessionId, TaskId};
+
+/// A task as its submitter defines it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TaskDefinition {
+    /// The kind, the input and the rules for attempts.
+    pub spec: TaskSpec,
+    /// The times, tasks and limits for which it waits.
+    pub plan: TaskPlan,
+    /// All further facts.
+    pub options: Options,
+}
+
+numbered! {
+    /// The options of a task.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct Options {} and {
+        /// Its tenant. Ready tasks of equal priority are taken in turns between tenants.
+        1, V4 => pub tenant: Option<String>,
+        /// The trace of its submission, as the header `traceparent` has it.
+        2, V4 => pub trace: Option<String>,
+        /// The session with which it ends.
+        3, V4 => pub attached_to: Option<SessionId>,
+        /// The dead task that it replays.
+        4, V4 => pub replay_of: Option<TaskId>,
+        /// The header `tracestate` of its trace.
+        5, V5 => pub trace_state: Option<String>,
+        /// True if an operator has released it from the session of its submitter.
+        6, V8 => pub is_detached: bool,
+        /// The schedule that has submitted it.
+        7, V8 => pub schedule: Option<String>,
+    }
+}
+
+impl TaskDefinition {
+    /// Converts the public types.
+    #[must_use]
+    pub fn new(spec: TaskSpec, plan: TaskPlan) -> Self {
+        Self { spec, plan, options: Options::new() }.lifted()
+    }
+
+    /// Returns the replay of a dead task with this definition. It has all options but those about the submitter.
+    #[must_use]
+    pub fn into_replay(self, dead: TaskId) -> Self {
+        let options = Options {
+            replay_of: Some(dead),
+            trace: None,
+            trace_state: None,
+            attached_to: None,
+            is_detached: false,
+            schedule: None,
+            ..self.options
+        };
+        Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.spec.size() + self.plan.size() + self.options.size()
+    }
+
+    /// Refuses a task that no cluster would record.
+    ///
+    /// # Errors
+    ///
+    /// [`Refused`] for the first value that is invalid or too large.
+    pub fn check(&self) -> Result<(), Refused> {
+        check_spec(&self.spec)?;
+        self.plan.limits.check()?;
+        PackedOptions::from(self.options.clone()).check()
+    }
+}
+
+impl From<TaskSpec> for TaskDefinition {
+    fn from(spec: TaskSpec) -> Self {
+        Self::new(spec, TaskPlan::default())
+    }
+}
+
+impl Options {
+    /// Returns an upper bound of the size in any encoding, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        PackedOptions::from(self.clone()).size()
+    }
+
+    /// Refuses invalid values. [`PackedOptions::check`] has the rules for the first five fields, and calls this.
+    pub(in crate::state) fn check(&self) -> Result<(), Refused> {
+        self.check_known()?;
+        check_size(self.schedule.as_ref().map_or(0, String::len), MAX_KIND)
+    }
+}
