@@ -19,9 +19,9 @@ use ractor::ActorRef;
 use tokio::sync::watch;
 
 use crate::connector;
+use crate::election::Views;
 use crate::links::{Inbox, LinkEvent, Peer, Refusal, Role};
 use crate::outbound::Outbound;
-use crate::replica::Views;
 
 /// The kind of this process. It decides what a refused link means.
 pub(crate) enum ProcessKind {

@@ -12,6 +12,7 @@ mod client;
 mod clock;
 mod connector;
 mod deadline_timer;
+mod election;
 mod fatal;
 mod inbound;
 mod join_names;
@@ -22,7 +23,6 @@ mod master;
 mod node_runtime;
 mod outbound;
 mod remote;
-mod replica;
 pub mod store;
 mod supervisor;
 mod tree_feed;
@@ -33,6 +33,7 @@ pub use actor_thread::Frozen;
 pub use client::{ClientHandle, KeptSession};
 pub use clock::{Clock, now, unix_ms};
 pub use connector::MemberUpdate;
+pub use election::Mastership;
 pub use fatal::{Fatal, panic_message};
 pub use join_names::JoinAddresses;
 #[doc(hidden)]
@@ -41,7 +42,6 @@ pub use node_runtime::{
     MembershipFeed, NodeRuntime, Notes, Probe, Settings, StartError, Storage, Traces, Transport, WorkerFeed,
 };
 pub use remote::{Remote, RemoteSettings};
-pub use replica::Mastership;
 pub use tree_feed::TreeFeed;
 pub use worker::{Done, Executor};
 

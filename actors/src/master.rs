@@ -10,17 +10,22 @@ use crate::mailbox::Recipient;
 /// An input for the state machine, and the credit that its sender gets back when it has been handled.
 pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 
-impl Recipient for MachineDriver<Mastership> {
+/// The actor.
+pub(crate) struct Master {
+    pub(crate) driver: MachineDriver<Mastership>,
+}
+
+impl Recipient for Master {
     type Message = Message;
 
     fn handle(&mut self, Message(input, _credit): Message) {
-        self.step(input, |event| match event {
+        self.driver.step(input, |event| match event {
             Event::Note(line) => tracing::info!("{line}"),
             other => tracing::debug!(?other, "event ignored"),
         });
     }
 
     fn end_batch(&mut self) {
-        Self::end_batch(self);
+        self.driver.end_batch();
     }
 }

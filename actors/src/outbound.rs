@@ -20,7 +20,7 @@ use crate::clock::Clock;
 use crate::links::{Credit, Links, SendError};
 use crate::mailbox::Mailbox;
 use crate::store::StoreHandle;
-use crate::{client as client_actor, master as master_actor, replica as replica_actor, worker as worker_actor};
+use crate::{client as client_actor, election, master as master_actor, worker as worker_actor};
 
 /// The outbound side of a driver. Cheap to clone; all drivers of a process share one.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ struct Inner {
 
 /// The actors of this process. An outside client has only `client`.
 pub(crate) struct Routes {
-    pub(crate) replica: Option<Mailbox<replica_actor::Message>>,
+    pub(crate) election: Option<Mailbox<election::Message>>,
     pub(crate) master: Option<Mailbox<master_actor::Message>>,
     pub(crate) worker: Option<Mailbox<worker_actor::Message>>,
     pub(crate) client: Mailbox<client_actor::Message>,
@@ -132,7 +132,7 @@ impl Outbound {
     pub(crate) fn deliver_held(&self, local: Local, credit: Credit) {
         let Some(routes) = self.inner.routes.get() else { return };
         match local {
-            Local::Replica(input) => cast(routes.replica.as_ref(), replica_actor::Message::Step(input, credit)),
+            Local::Replica(input) => cast(routes.election.as_ref(), election::Message::Step(input, credit)),
             Local::Master(input) => cast(routes.master.as_ref(), master_actor::Message(input, credit)),
             Local::Worker(input) => cast(routes.worker.as_ref(), worker_actor::Message(input, credit)),
             Local::Client(input) => cast(Some(&routes.client), client_actor::Message::Step(input, credit)),

@@ -125,7 +125,7 @@ async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
     let machine = client::Client::new(client_config(node, false, settings.profile, clock::now()));
     let client = ClientHandle::spawn(MachineDriver::new(machine, outbound.clone())?, supervisor.get_cell()).await;
     let refusal = watch::Sender::new(None);
-    outbound.connect(Routes { replica: None, master: None, worker: None, client: client.mailbox.clone() });
+    outbound.connect(Routes { election: None, master: None, worker: None, client: client.mailbox.clone() });
     let inbound = inbound::run(node, inbox, outbound.clone(), None, inbound::ProcessKind::Outside(refusal.clone()));
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
     // The process belongs to the application, so only the client stops. Its calls then fail instead of waiting, and it

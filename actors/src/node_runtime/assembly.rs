@@ -18,14 +18,15 @@ use super::settings::{Settings, StartError, Storage, Transport};
 use crate::actor_thread::Built;
 use crate::client::ClientHandle;
 use crate::connector;
+use crate::election::{self, Election, Mastership, Views};
 use crate::fatal::Fatal;
 use crate::join_names::JoinAddresses;
 use crate::links::cluster::Gate;
 use crate::links::{self, Inbox, Links, cluster};
 use crate::machine_driver::MachineDriver;
 use crate::mailbox::Mailbox;
+use crate::master::Master;
 use crate::outbound::{Outbound, Routes};
-use crate::replica::{Mastership, ReplicaActor, Views};
 use crate::store::{
     self, DiskStore, LogStore, MemoryStore, Note, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
 };
@@ -43,7 +44,7 @@ pub(super) struct Parts {
     pub(super) outbound: Outbound,
     pub(super) client: ClientHandle,
     pub(super) store: StoreHandle,
-    pub(super) replica: Mailbox<crate::replica::Message>,
+    pub(super) election: Mailbox<election::Message>,
     pub(super) connector: ActorRef<connector::Message>,
     pub(super) join_addresses: watch::Receiver<JoinAddresses>,
     pub(super) mastership: watch::Sender<Mastership>,
@@ -165,15 +166,15 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let (supervisor, _) = Supervisor::spawn(None, Supervisor, fatal.clone()).await.expect("it cannot fail to begin");
     let parent = || supervisor.get_cell();
     let driver = MachineDriver::new(replica, outbound.clone())?;
-    let replica = Mailbox::spawn(ReplicaActor::new(driver, views.clone()), parent()).await;
-    let master = Mailbox::spawn(MachineDriver::new(master, outbound.clone())?, parent()).await;
+    let election = Mailbox::spawn(Election::new(driver, views.clone()), parent()).await;
+    let master = Mailbox::spawn(Master { driver: MachineDriver::new(master, outbound.clone())? }, parent()).await;
     let duty = watch::Sender::new(Duty::default());
     let driver = MachineDriver::new(worker, outbound.clone())?;
     let worker = Worker { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
     let worker = Mailbox::spawn(worker, parent()).await;
     let client = ClientHandle::spawn(MachineDriver::new(client, outbound.clone())?, parent()).await;
     outbound.connect(Routes {
-        replica: Some(replica.clone()),
+        election: Some(election.clone()),
         master: Some(master),
         worker: Some(worker),
         client: client.mailbox.clone(),
@@ -204,7 +205,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         outbound,
         client,
         store: store.handle(),
-        replica,
+        election,
         connector,
         join_addresses,
         mastership,

@@ -9,10 +9,10 @@ use ractor::ActorRef;
 use tokio::sync::{oneshot, watch};
 
 use crate::connector::{self, MemberUpdate};
-use crate::links;
 use crate::mailbox::Mailbox;
 use crate::outbound::Outbound;
 use crate::worker::Duty;
+use crate::{election, links};
 
 /// The linked peers and the worker session of a node. Nodes on the same machine need them to end the session when
 /// the node's process dies.
@@ -40,21 +40,21 @@ impl Traces {
 /// Reads the status of a node.
 #[derive(Clone)]
 pub struct Probe {
-    pub(super) replica: Mailbox<crate::replica::Message>,
+    pub(super) election: Mailbox<election::Message>,
 }
 
 impl Probe {
     /// Returns the status of the node and of its cluster, read in one step. `None` if the node has stopped.
     pub async fn status(&self) -> Option<Status> {
         let (reply, status) = oneshot::channel();
-        self.replica.send(crate::replica::Message::Status(reply));
+        self.election.send(election::Message::Status(reply));
         status.await.ok()
     }
 
     /// Returns the numbers for the metrics, read in one step. `None` if the node does not hold the log or has stopped.
     pub async fn stats(&self) -> Option<Stats> {
         let (reply, stats) = oneshot::channel();
-        self.replica.send(crate::replica::Message::Stats(reply));
+        self.election.send(election::Message::Stats(reply));
         stats.await.ok().flatten()
     }
 
@@ -63,7 +63,7 @@ impl Probe {
     pub fn follow_tree(&self) -> crate::TreeFeed {
         let feed = crate::TreeFeed::default();
         // If this fails, the node is stopping and has no news.
-        self.replica.send(crate::replica::Message::FollowTree(feed.clone()));
+        self.election.send(election::Message::FollowTree(feed.clone()));
         feed
     }
 
@@ -71,7 +71,7 @@ impl Probe {
     pub fn found_without(&self, places: BTreeSet<usize>) {
         // If this fails, the node is stopping and creates no cluster.
         let input = replica::Input::FoundWithout { places };
-        self.replica.send(crate::replica::Message::Step(input, links::Credit::default()));
+        self.election.send(election::Message::Step(input, links::Credit::default()));
     }
 }
 

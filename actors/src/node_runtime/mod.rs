@@ -22,9 +22,9 @@ pub use self::settings::{Notes, Settings, StartError, Storage, Transport};
 use crate::actor_thread::{ActorThread, Frozen};
 use crate::client::ClientHandle;
 use crate::connector::MemberUpdate;
+use crate::election::Mastership;
 use crate::join_names::JoinAddresses;
 use crate::links::cluster;
-use crate::replica::Mastership;
 use crate::store::StoreHandle;
 use crate::worker::Executor;
 
@@ -84,7 +84,7 @@ impl NodeRuntime {
     /// Returns a handle that reads the status without borrowing the node.
     #[must_use]
     pub fn probe(&self) -> Probe {
-        Probe { replica: self.parts.replica.clone() }
+        Probe { election: self.parts.election.clone() }
     }
 
     /// Returns the exchange of the output of attempts with other nodes, if the transport has one.
@@ -204,7 +204,7 @@ async fn hand_over(parts: &Parts) {
         if mastership.borrow_and_update().role != Role::Leader {
             return;
         }
-        let status = Probe { replica: parts.replica.clone() }.status().await;
+        let status = Probe { election: parts.election.clone() }.status().await;
         if status.is_none_or(|status| status.heard.len() < 2) {
             return;
         }

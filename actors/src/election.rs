@@ -1,6 +1,8 @@
-//! The actor that drives the replica: elections, the log and the replicated state.
+//! The election actor. It drives the replica: votes, the lease, the log and the replicated state.
 //!
-//! It answers requests for the [`Status`] and publishes the [`Mastership`].
+//! These share one actor because a vote depends on the end of the log, and the answer to an append renews the lease.
+//!
+//! The actor answers requests for the [`Status`] and publishes the [`Mastership`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -72,7 +74,7 @@ impl Mastership {
 }
 
 /// The actor.
-pub(crate) struct ReplicaActor {
+pub(crate) struct Election {
     driver: MachineDriver<Replica>,
     views: Views,
     /// The voters that were seen last.
@@ -80,7 +82,7 @@ pub(crate) struct ReplicaActor {
     tree_feed: Option<TreeFeed>,
 }
 
-impl Recipient for ReplicaActor {
+impl Recipient for Election {
     type Message = Message;
 
     fn handle(&mut self, message: Message) {
@@ -103,7 +105,7 @@ impl Recipient for ReplicaActor {
     }
 }
 
-impl ReplicaActor {
+impl Election {
     pub(crate) fn new(driver: MachineDriver<Replica>, views: Views) -> Self {
         // With the value zero, the first election shows as an increase.
         metrics::counter!("tenure_elections_won_total").increment(0);
