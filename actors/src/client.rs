@@ -188,6 +188,7 @@ struct Sessions {
 
 impl Recipient for Client {
     type Message = Message;
+    const NAME: &'static str = "client";
 
     fn handle(&mut self, message: Message) {
         match message {

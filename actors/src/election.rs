@@ -84,6 +84,7 @@ pub(crate) struct Election {
 
 impl Recipient for Election {
     type Message = Message;
+    const NAME: &'static str = "election";
 
     fn handle(&mut self, message: Message) {
         match message {

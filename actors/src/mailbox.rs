@@ -18,10 +18,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 
+use crate::supervisor::child_name;
+
 /// The state and the behaviour of an actor with such a mailbox.
 pub(crate) trait Recipient: Send + 'static {
     /// A message to the actor.
     type Message: Send + 'static;
+    /// The name of the actor in the supervision tree and in failures.
+    const NAME: &'static str;
 
     /// Handles one message.
     fn handle(&mut self, message: Self::Message);
@@ -38,11 +42,12 @@ pub(crate) struct Mailbox<M> {
 
 impl<M: Send + 'static> Mailbox<M> {
     /// Starts an actor under this supervisor, and returns its mailbox.
-    pub(crate) async fn spawn(recipient: impl Recipient<Message = M>, supervisor: ActorCell) -> Self {
+    pub(crate) async fn spawn<R: Recipient<Message = M>>(recipient: R, supervisor: ActorCell) -> Self {
         let waiting = Arc::new(Waiting(Mutex::new(Some(Queue { messages: Vec::new(), is_woken: false }))));
         let state = State { recipient, waiting: waiting.clone(), taken: Vec::new() };
-        let spawned = Actor::spawn_linked(None, Batching(PhantomData), state, supervisor).await;
-        let (actor, _) = spawned.expect("an unnamed actor whose beginning cannot fail");
+        let name = child_name(&supervisor, R::NAME);
+        let spawned = Actor::spawn_linked(Some(name), Batching(PhantomData), state, supervisor).await;
+        let (actor, _) = spawned.expect("the name is unique, and the start cannot fail");
         Self { waiting, actor }
     }
 
@@ -195,6 +200,7 @@ mod tests {
 
     impl<M: Send + 'static> Recipient for Recorder<M> {
         type Message = M;
+        const NAME: &'static str = "recorder";
 
         fn handle(&mut self, message: M) {
             self.batch.push(message);
@@ -206,7 +212,7 @@ mod tests {
     }
 
     async fn recorded<M: Send + 'static>() -> (Mailbox<M>, mpsc::UnboundedReceiver<Vec<M>>) {
-        let (supervisor, _) = Supervisor::spawn(None, Supervisor, Fatal::default()).await.unwrap();
+        let supervisor = Supervisor::start("test", protocol::NodeId(1), Fatal::default()).await;
         let (batches, heard) = mpsc::unbounded_channel();
         (Mailbox::spawn(Recorder { batch: Vec::new(), batches }, supervisor.get_cell()).await, heard)
     }

@@ -17,6 +17,7 @@ pub(crate) struct Master {
 
 impl Recipient for Master {
     type Message = Message;
+    const NAME: &'static str = "master";
 
     fn handle(&mut self, Message(input, _credit): Message) {
         self.driver.step(input, |event| match event {

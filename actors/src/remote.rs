@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::{ClusterId, Incarnation, NodeId, Profile, client};
-use ractor::{Actor, ActorRef};
+use ractor::ActorRef;
 use security::Keyring;
 use tokio::sync::watch;
 
@@ -121,7 +121,7 @@ async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
     let fatal = links.fatal();
     let links: Arc<dyn Links> = links;
     let outbound = Outbound::new(node, incarnation, clock::Clock::default(), Arc::clone(&links), None);
-    let (supervisor, _) = Supervisor::spawn(None, Supervisor, fatal.clone()).await.expect("it cannot fail to begin");
+    let supervisor = Supervisor::start("remote", node, fatal.clone()).await;
     let machine = client::Client::new(client_config(node, false, settings.profile, clock::now()));
     let client = ClientHandle::spawn(MachineDriver::new(machine, outbound.clone())?, supervisor.get_cell()).await;
     let refusal = watch::Sender::new(None);

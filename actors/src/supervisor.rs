@@ -3,12 +3,18 @@
 //! No actor is restarted. An actor that fails has met a bug, and the state of its state machine cannot be trusted. Only
 //! a restart of the whole process is known to be safe: it rebuilds everything from disk and keeps the promises that it
 //! finds there. The user or the service manager restarts the process.
+//!
+//! A supervisor has the name `tenure.KIND/NODE.NUMBER`, and a child appends its own, for example `/master`. The registry
+//! of ractor is global, and a process may run several nodes, even with the same id. `NUMBER` keeps their names apart.
 
-use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use protocol::NodeId;
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use crate::fatal::Fatal;
 
-/// The parent of all actors of a node.
+/// The parent of the actors of a node, of an outside client, or of the links.
 pub(crate) struct Supervisor;
 
 /// Tells the supervisor that the node stops on purpose, so that its actors may end.
@@ -19,6 +25,15 @@ impl ractor::Message for Stopping {}
 pub(crate) struct State {
     fatal: Fatal,
     is_stopping: bool,
+}
+
+impl Supervisor {
+    /// Starts a supervisor that raises `fatal` when one of its children ends.
+    pub(crate) async fn start(kind: &str, node: NodeId, fatal: Fatal) -> ActorRef<Stopping> {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        let name = format!("tenure.{kind}/{node}.{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        Self::spawn(Some(name), Self, fatal).await.expect("the name is unique, and the start cannot fail").0
+    }
 }
 
 impl Actor for Supervisor {
@@ -37,20 +52,26 @@ impl Actor for Supervisor {
 
     async fn handle_supervisor_evt(
         &self,
-        _: ActorRef<Stopping>,
+        myself: ActorRef<Stopping>,
         event: SupervisionEvent,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
+        let name = |actor: &ActorCell| actor.get_name().unwrap_or_else(|| child_name(&myself, actor.get_id()));
         match event {
             SupervisionEvent::ActorFailed(actor, error) => {
-                state.fatal.raise(format!("actor {} failed: {error}", actor.get_id()));
+                state.fatal.raise(format!("actor {} failed: {error}", name(&actor)));
             }
             SupervisionEvent::ActorTerminated(actor, _, reason) if !state.is_stopping => {
                 let reason = reason.unwrap_or_else(|| "no reason given".into());
-                state.fatal.raise(format!("actor {} ended: {reason}", actor.get_id()));
+                state.fatal.raise(format!("actor {} ended: {reason}", name(&actor)));
             }
             _ => {}
         }
         Ok(())
     }
+}
+
+/// Returns the full name of a child of this supervisor.
+pub(crate) fn child_name(supervisor: &ActorCell, child: impl std::fmt::Display) -> String {
+    format!("{}/{child}", supervisor.get_name().unwrap_or_default())
 }

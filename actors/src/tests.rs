@@ -1,4 +1,4 @@
-//! Tests with whole nodes over in-memory links: creating a cluster, a task, a write, a killed master.
+//! Tests with whole nodes over in-memory links: creating a cluster, a task, a write, a killed master, supervision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,9 +13,11 @@ use protocol::state::{
 };
 use protocol::worker::{AbortCause, Run};
 use protocol::{Fence, NodeId, Profile, TaskId};
+use ractor::{ActorCell, registry};
 
 use crate::links::memory::Hub;
-use crate::{Clock, Done, Executor, NodeRuntime, Notes, Settings, Storage, Transport};
+use crate::supervisor::Supervisor;
+use crate::{Clock, Done, Executor, Fatal, NodeRuntime, Notes, Settings, Storage, Transport};
 use protocol::version::{Build, Version};
 
 /// Returns the payload of each attempt as its result.
@@ -44,6 +46,18 @@ impl Executor for Endless {
     fn abort(&self, fence: Fence, _: AbortCause) {
         drop(self.running.lock().expect("nobody panics here").remove(&fence));
     }
+}
+
+/// Panics inside the worker actor.
+#[derive(Clone)]
+struct Panicking;
+
+impl Executor for Panicking {
+    fn start(&self, _: Run, _: Done) {
+        panic!("a bug");
+    }
+
+    fn abort(&self, _: Fence, _: AbortCause) {}
 }
 
 fn settings(hub: &Hub, place: usize, count: usize) -> Settings {
@@ -207,6 +221,54 @@ async fn a_node_that_was_cut_off_for_long_is_sent_the_state() {
     assert_eq!(get(&nodes[away], &format!("k{}", number - 1)).await.as_deref(), Some("meanwhile"));
 }
 
+#[tokio::test]
+async fn each_node_of_a_process_has_its_own_named_actors_until_it_stops() {
+    let (_hub, nodes) = cluster(3).await;
+    for node in nodes {
+        let root = supervisor_name(&node);
+        let children = registry::where_is(root.clone()).expect("it runs").get_children();
+        let mut names: Vec<_> = children.iter().map(ActorCell::get_name).collect();
+        names.sort();
+        assert_eq!(names, ACTORS.map(|actor| Some(format!("{root}/{actor}"))));
+        drop(node);
+        let left: Vec<_> = registry::registered().into_iter().filter(|name| name.starts_with(&root)).collect();
+        assert!(left.is_empty(), "{left:?}");
+    }
+}
+
+#[tokio::test]
+async fn two_supervisors_with_the_same_node_id_have_different_names() {
+    let first = Supervisor::start("node", NodeId(1), Fatal::default()).await;
+    let second = Supervisor::start("node", NodeId(1), Fatal::default()).await;
+    assert_ne!(first.get_name(), second.get_name());
+}
+
+#[tokio::test]
+async fn the_end_of_any_actor_stops_the_node_and_names_the_actor() {
+    for actor in ACTORS {
+        let (_hub, nodes) = cluster(1).await;
+        let name = format!("{}/{actor}", supervisor_name(&nodes[0]));
+        registry::where_is(name.clone()).expect("it runs").kill();
+        let why = tokio::time::timeout(TIMEOUT, nodes[0].fatal()).await.expect("the node is told");
+        assert!(why.starts_with(&format!("actor {name} ended")), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_panic_stops_the_node_and_names_the_actor() {
+    let (_hub, nodes) = cluster_of(Hub::new(), 1, Panicking).await;
+    let submit = Work::Write(Operation::Submit(vec![TaskSpec::new("echo", "")]));
+    nodes[0].client().call(submit, TIMEOUT).await.expect("the other actors still run");
+    let why = tokio::time::timeout(TIMEOUT, nodes[0].fatal()).await.expect("the node is told");
+    assert_eq!(why, format!("actor {}/worker failed: a bug", supervisor_name(&nodes[0])));
+}
+
+/// Returns the name of the node's supervisor, which is a prefix of the names of its children.
+fn supervisor_name(node: &NodeRuntime) -> String {
+    let prefix = format!("tenure.node/{}.", node.node());
+    registry::registered().into_iter().filter(|name| name.starts_with(&prefix)).min().expect("it runs")
+}
+
 /// Waits until a node leads, and returns its place in `nodes`.
 async fn master(nodes: &[NodeRuntime]) -> usize {
     loop {
@@ -222,6 +284,9 @@ async fn master(nodes: &[NodeRuntime]) -> usize {
 async fn status(node: &NodeRuntime) -> Status {
     node.status().await.expect("it runs")
 }
+
+/// The children of a node's supervisor, sorted.
+const ACTORS: [&str; 5] = ["client", "connector", "election", "master", "worker"];
 
 /// Timers that tolerate a machine that pauses for seconds: no master is replaced and no session ends. A killed node is
 /// noticed at once all the same.

@@ -87,6 +87,7 @@ pub(crate) struct Duty {
 
 impl Recipient for Worker {
     type Message = Message;
+    const NAME: &'static str = "worker";
 
     fn handle(&mut self, Message(input, _credit): Message) {
         let (executor, outbound) = (&self.executor, self.driver.outbound.clone());

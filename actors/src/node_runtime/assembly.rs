@@ -30,7 +30,7 @@ use crate::outbound::{Outbound, Routes};
 use crate::store::{
     self, DiskStore, LogStore, MemoryStore, Note, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
 };
-use crate::supervisor::{Stopping, Supervisor};
+use crate::supervisor::{Stopping, Supervisor, child_name};
 use crate::violations::Violations;
 use crate::worker::{Duty, Executor, Worker};
 use crate::{admission, clock, inbound};
@@ -163,7 +163,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let worker = worker::Workers::new(worker::Config { node, incarnation, offer, profile }, now);
     let client = client::Client::new(client_config(node, true, profile, now));
 
-    let (supervisor, _) = Supervisor::spawn(None, Supervisor, fatal.clone()).await.expect("it cannot fail to begin");
+    let supervisor = Supervisor::start("node", node, fatal.clone()).await;
     let parent = || supervisor.get_cell();
     let driver = MachineDriver::new(replica, outbound.clone())?;
     let election = Mailbox::spawn(Election::new(driver, views.clone()), parent()).await;
@@ -182,8 +182,9 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let (known_addresses, join_addresses) = watch::channel(JoinAddresses::default());
     let arguments =
         connector::Arguments { outbound: outbound.clone(), node, fatal: fatal.clone(), join, known_addresses };
-    let spawned = Actor::spawn_linked(None, connector::Connector, arguments, parent()).await;
-    let (connector, _) = spawned.expect("an unnamed actor whose beginning cannot fail");
+    let name = child_name(&supervisor, "connector");
+    let spawned = Actor::spawn_linked(Some(name), connector::Connector, arguments, parent()).await;
+    let (connector, _) = spawned.expect("the name is unique, and the start cannot fail");
     tokio::spawn(fatal.guard("the watch of this node's part", pass_on_part(mastership.subscribe(), connector.clone())));
     let kind = inbound::ProcessKind::Node(views);
     let inbound = inbound::run(node, inbox, outbound.clone(), Some(connector.clone()), kind);

@@ -180,6 +180,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         None => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
     };
     let cookie = cookie(&identity.cluster_name, secret.as_deref());
+    let node = identity.node;
     let (table, inbox) = Table::new(identity);
     let shared = Arc::new(Shared {
         gateway: rand::random(),
@@ -199,7 +200,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         fatal: Fatal::default(),
     });
     let failed = |error: ractor::SpawnErr| StartError::Gateway(error.to_string());
-    let (supervisor, _) = ractor::Actor::spawn(None, Supervisor, shared.fatal.clone()).await.map_err(failed)?;
+    let supervisor = Supervisor::start("links", node, shared.fatal.clone()).await;
     Gateway::spawn(shared.table.clone(), shared.gateway_name(), supervisor.get_cell()).await.map_err(failed)?;
     if let Some(listener) = listener {
         shared.spawn(accept::run(shared.clone(), listener));

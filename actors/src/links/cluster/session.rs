@@ -72,7 +72,8 @@ pub(super) struct Opening<'a> {
 }
 
 impl Gateway {
-    /// Starts the gateway, which ends with its supervisor. Peers find it under `name`.
+    /// Starts the gateway, which ends with its supervisor. Peers find it in the group `name`. The actor itself has no
+    /// name, because ractor_cluster would send it to every peer.
     pub(super) async fn spawn(table: Arc<Table>, name: String, supervisor: ActorCell) -> Result<(), SpawnErr> {
         let (gateway, _) = Actor::spawn_linked(None, Self { table }, (), supervisor).await?;
         pg::join(bundles_group(&name), vec![gateway.get_cell()]);

@@ -58,7 +58,8 @@ async fn the_end_of_the_gateway_stops_the_node_unless_the_links_were_shut_down()
     let limit = Duration::from_secs(30);
     of_a.kill();
     let why = tokio::time::timeout(limit, a.fatal().raised()).await.expect("the node is told");
-    assert!(why.starts_with(&format!("actor {} ended", of_a.get_id())), "{why}");
+    assert!(why.starts_with("actor tenure.links/") && why.contains(&format!("/{} ended", of_a.get_id())), "{why}");
+    assert_eq!(of_b.get_name(), None, "a name would be sent to the peers");
 
     b.shutdown().await;
     for actor in [of_b, b.supervisor.get_cell()] {
