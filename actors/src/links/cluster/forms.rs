@@ -28,7 +28,7 @@ async fn forms_never_change() {
     forms.add("cookie", cookie("photos", Some("secret")).as_bytes());
     forms.add("proof", &hello::proof("cookie", NodeId(1), 2).to_be_bytes());
     forms.add("gateway", gateway_name(NodeId(1), Incarnation(2), 3).as_bytes());
-    forms.add("group for bundles", super::session::bundles_group("gateway").as_bytes());
+    forms.add("group for bundles", super::compat::bundles_group("gateway").as_bytes());
     forms.finish();
 }
 

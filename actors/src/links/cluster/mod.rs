@@ -42,6 +42,7 @@ use crate::fatal::Fatal;
 use crate::supervisor::{Stopping, Supervisor};
 
 mod accept;
+mod compat;
 mod copies;
 mod credentials;
 mod dial;

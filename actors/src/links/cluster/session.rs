@@ -11,7 +11,6 @@
 //!   in a place where an error would cause a panic.
 //! * A peer's gateway is found by its group, which the hello named, and by the number of *our* session to it. So a
 //!   proxy never outlives its link, and two nodes in one process never confuse their gateways.
-//! * A gateway that reads bundles is in a second group. The hello has no room to say so, and older peers ignore the group.
 //! * We only send messages to a proxy. Stopping it would end its session.
 
 use std::sync::{Arc, OnceLock};
@@ -23,6 +22,7 @@ use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, 
 use ractor_cluster::node::{NodeConnectionMode, SessionCheckReply};
 use ractor_cluster::{NetworkStream, NodeServerMessage, NodeSession, NodeSessionMessage};
 
+use super::compat;
 use super::stream::{Ending, Guard};
 use crate::fatal::Fatal;
 use crate::links::link::{Link, Wire};
@@ -76,7 +76,7 @@ impl Gateway {
     /// name, because ractor_cluster would send it to every peer.
     pub(super) async fn spawn(table: Arc<Table>, name: String, supervisor: ActorCell) -> Result<(), SpawnErr> {
         let (gateway, _) = Actor::spawn_linked(None, Self { table }, (), supervisor).await?;
-        pg::join(bundles_group(&name), vec![gateway.get_cell()]);
+        compat::announce_bundles(&name, gateway.get_cell());
         pg::join(name, vec![gateway.get_cell()]);
         Ok(())
     }
@@ -127,8 +127,8 @@ impl Wire for GatewayWire {
     }
 
     fn takes_bundles(&self) -> bool {
-        let is_member = || pg::get_members(&bundles_group(&self.peers_gateway)).iter().any(|cell| self.is_ours(cell));
-        self.proxy.get().is_some() && *self.takes_bundles.get_or_init(is_member)
+        let Some(proxy) = self.proxy.get() else { return false };
+        *self.takes_bundles.get_or_init(|| compat::takes_bundles(&self.peers_gateway, proxy))
     }
 
     fn put(&self, frame: Vec<u8>) {
@@ -226,11 +226,6 @@ impl Actor for Registrar {
 /// name in sessions.
 pub(super) fn gateway_name(node: NodeId, incarnation: Incarnation, random: u64) -> String {
     format!("tenure.gateway/{node}.{incarnation}.{random:016x}")
-}
-
-/// Returns the name of the group by which this gateway says that it reads bundles.
-pub(super) fn bundles_group(gateway: &str) -> String {
-    format!("{gateway}/bundles")
 }
 
 /// Creates a session with our own number. ractor_cluster does not export the type of a node name, so one is taken from
