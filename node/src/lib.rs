@@ -88,6 +88,7 @@
 
 #[doc(hidden)]
 pub mod cluster;
+mod compat;
 #[cfg(test)]
 mod fixtures;
 #[cfg(test)]

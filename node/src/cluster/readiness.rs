@@ -25,12 +25,12 @@ use api::diagnostic::{Code, Diagnostic};
 use protocol::effects::{Part, Role};
 use protocol::replica::Status;
 use protocol::state::{Answer, Query, RosterView};
-use protocol::version::Version;
 use protocol::{ClusterId, NodeId};
 use sdk::client::ClientInternals as _;
 
 use crate::cluster::node_access::{Identity, Member, NodeAccess, Presence, name_of};
 use crate::cluster::waiting;
+use crate::compat;
 
 /// One condition of readiness.
 pub(crate) struct Check {
@@ -150,8 +150,7 @@ fn zookeeper(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
             "leave out --zookeeper if this node joined with a token, or if it is not a voter and the master runs \
              release 0.4.0 or earlier: such a node does not receive the log",
         ),
-        _ if status.version < Version::TREE && status.has_caught_up => unready("the cluster version is below 3")
-            .hint("upgrade all nodes to release 0.3.0 or later to raise the cluster version"),
+        _ if compat::lacks_tree(status) && status.has_caught_up => compat::no_tree(),
         _ => unready("this node is catching up with the log"),
     })
 }

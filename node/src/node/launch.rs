@@ -41,12 +41,12 @@ use crate::cluster::members::Sightings;
 use crate::cluster::node_access::{Identity, NodeAccess};
 use crate::cluster::readiness_state::Readiness;
 use crate::cluster::{gossip, joining, member_file, secrets, waiting};
+use crate::compat::timekeeper;
 use crate::http::Server;
 use crate::http::access::protection;
 use crate::start_errors;
 use crate::tasks::executor::Handlers;
 use crate::tasks::http_workers::HttpWorkers;
-use crate::tasks::timekeeper;
 use crate::zookeeper;
 
 /// Checked settings of a node that is about to start.

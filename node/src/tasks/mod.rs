@@ -3,4 +3,3 @@
 pub mod builtin;
 pub(crate) mod executor;
 pub(crate) mod http_workers;
-pub(crate) mod timekeeper;

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use protocol::Profile;
 use protocol::effects::{Part, Role};
 use protocol::replica::Status;
-use protocol::version::Version;
 use sdk::os::open_files;
 use zookeeper::{Ensemble, Input, Mode, Service};
 
 use super::server::Server;
 use crate::cluster::node_access::{Member, NodeAccess, Presence};
+use crate::compat;
 
 /// Tells the gateway again and again what this node can serve.
 ///
@@ -27,7 +27,7 @@ pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: 
             }
             let service = match status.part {
                 Part::Outside => Service::None,
-                _ if status.version < Version::TREE => Service::None,
+                _ if compat::lacks_tree(&status) => Service::None,
                 _ if led_at.elapsed() > failover => Service::ReadOnly,
                 // A new learner has a master long before it has the data.
                 _ if status.part == Part::Learner && !status.has_caught_up => Service::None,

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
 use protocol::state::{Offer, OutsideAttempts, OutsideView, Program, Query, Runner, TaskSpec};
-use protocol::version::{Build, Version};
+use protocol::version::Build;
 use protocol::worker::Moved;
 use protocol::{Fence, Incarnation, NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
@@ -23,6 +23,7 @@ use sdk::tasks::outside;
 
 use super::workers::read;
 use crate::cluster::node_access::{Member, name_of};
+use crate::compat;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
@@ -61,17 +62,13 @@ async fn register(
         return Err(Diagnostic::new(Code::Busy, "this node is shutting down").hint("register at another node"));
     }
     let client = state.client(&headers);
-    // An older master would not know which slots belong to the worker.
-    state.answer(client.require(Version::V3)).await?;
     let can_move = can_move || resume.is_some();
     let moved = match resume {
         Some(resumed) => Some(state.answer(look_up(&client, resumed)).await?.ok_or_else(ended)?),
         None => None,
     };
-    let gets_session = moved.is_some() || state.answer(client.speaks(Version::V4)).await?;
-    if !gets_session && !labels.is_empty() {
-        state.answer(client.require(Version::V4)).await?;
-    }
+    let gets_session =
+        moved.is_some() || state.answer(compat::worker_gets_session(&client, !labels.is_empty())).await?;
     let offer = Offer {
         label: name.unwrap_or_default(),
         slots: slots.unwrap_or(1),

@@ -4,14 +4,14 @@ use api::text::counted;
 use api::types::ProblemCode;
 use protocol::state::bounds::MAX_MAILBOX;
 use protocol::state::{ActorId, ActorKindView, ActorLine, ActorQuery, Query};
-use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::report::{Report, critical_if, warning};
+use crate::compat;
 
 pub(super) async fn all(client: &Client, report: &Report) -> Result<(), Error> {
-    if !client.speaks(Version::V6).await? {
+    if !compat::has_actors(client).await? {
         return Ok(());
     }
     let mut page = client.singletons("", u32::MAX).await?;

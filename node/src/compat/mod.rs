@@ -1,0 +1,32 @@
+//! The work of a node in a cluster of an earlier version.
+
+pub(crate) mod timekeeper;
+
+use api::diagnostic::{Code, Diagnostic};
+use protocol::replica::Status;
+use protocol::version::Version;
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
+
+/// Returns true if a new outside worker gets a session of its own. In version 3 it is a share of its node.
+pub(crate) async fn worker_gets_session(client: &Client, has_labels: bool) -> Result<bool, Error> {
+    // A share has no labels. Before version 3, a master would not know which slots belong to the worker.
+    client.require(if has_labels { Version::V4 } else { Version::V3 }).await?;
+    client.speaks(Version::V4).await
+}
+
+/// Returns true if the cluster can have singletons and durable actors.
+pub(crate) async fn has_actors(client: &Client) -> Result<bool, Error> {
+    client.speaks(Version::V6).await
+}
+
+/// Returns true if the keys in the state of this node form no tree.
+pub(crate) fn lacks_tree(status: &Status) -> bool {
+    status.version < Version::TREE
+}
+
+/// Returns the reason why a node that [lacks the tree](lacks_tree) is not ready.
+pub(crate) fn no_tree() -> Diagnostic {
+    Diagnostic::new(Code::NoQuorum, "ZooKeeper's clients are not served yet: the cluster version is below 3")
+        .hint("upgrade all nodes to release 0.3.0 or later to raise the cluster version")
+}
