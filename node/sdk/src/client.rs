@@ -297,8 +297,12 @@ impl Client {
         Self { shared: Arc::default(), ..self.clone() }
     }
 
-    async fn call(&self, work: Work, timeout: Duration) -> Result<Answer, Error> {
-        let work = version::adapt(self, work).await?;
+    async fn call(&self, mut work: Work, mut timeout: Duration) -> Result<Answer, Error> {
+        if !self.memo.version.covers(version::needed_by(&work)) {
+            let began = tokio::time::Instant::now();
+            work = Box::pin(version::adapt(self, work, timeout)).await?;
+            timeout = timeout.saturating_sub(began.elapsed());
+        }
         self.send(work, timeout).await
     }
 
@@ -384,10 +388,14 @@ mod tests {
     }
 
     impl Backend for Nowhere {
+        fn version(&self) -> BoxFuture<'_, Option<Version>> {
+            std::future::ready(Some(Version::NEWEST)).boxed()
+        }
+
         fn call(&self, work: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
             // A later attempt of a task does not begin before it knows that there is no checkpoint.
             let answer = match work {
-                Work::Read(protocol::state::Query::Get(_), _) => {
+                Work::Read(protocol::state::Query::Checkpoint(_), _) => {
                     Ok(Answer::Value { found: None, at: protocol::Revision(0) })
                 }
                 _ => Err(Error::Busy),

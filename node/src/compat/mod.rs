@@ -8,6 +8,14 @@ use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
+/// Waits until a new cluster has left the first version, in which tasks have no dates. It does so just after its
+/// election. A cluster that stays at an old version is no error.
+pub(crate) async fn await_dates(client: &Client) {
+    if client.has_reached(Version::V4).await == Ok(false) {
+        let _ = client.await_newest_version().await;
+    }
+}
+
 /// Returns true if a new outside worker gets a session of its own. In version 3 it is a share of its node.
 pub(crate) async fn worker_gets_session(client: &Client, has_labels: bool) -> Result<bool, Error> {
     // A share has no labels. Before version 3, a master would not know which slots belong to the worker.

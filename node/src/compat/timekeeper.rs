@@ -49,7 +49,7 @@ struct Timekeeper {
 impl Timekeeper {
     /// Does everything that is due. Returns the time until the next look.
     async fn work(&mut self) -> Result<Duration, Error> {
-        let Agenda { has_dates, ticks } = self.client.read(Query::Agenda).await?.try_into()?;
+        let Agenda { has_dates, ticks } = self.client.read_if_known::<Agenda>(Query::Agenda).await?.unwrap_or_default();
         if has_dates {
             self.tell_date().await?;
         }

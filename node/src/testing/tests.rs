@@ -310,7 +310,7 @@ impl TaskHandler for Parent {
 async fn a_handler_that_waits_for_its_own_key_is_a_deadlock() {
     let cluster = TestCluster::builder().nodes(1).register(Quick).register(Parent).start().await.unwrap();
     let client = cluster.client(0);
-    client.require_shards().await.unwrap();
+    client.await_newest_version().await.unwrap();
     let parent = client.submit::<Parent>(()).one_per("key").await.unwrap();
     let found = tokio::time::timeout(Duration::from_secs(120), async {
         loop {

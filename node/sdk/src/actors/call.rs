@@ -119,7 +119,6 @@ impl Exchange {
     /// Appends messages to the mailbox. Waits while the kind has no host, because the nodes may be starting.
     pub(super) async fn send(&self, messages: Vec<NewMessage>) -> Result<Vec<MessageId>, Error> {
         let ActorId { kind, key } = &self.actor;
-        self.client.require_shards().await?;
         let mut pause = PAUSE_MIN;
         loop {
             let received = self.client.received().take(kind);

@@ -128,7 +128,6 @@ impl Hosted {
     }
 
     async fn join(&self, client: &Client, node: &Arc<str>) -> Result<(Member, Inputs), Error> {
-        client.require_shards().await?;
         let opening = client.session(client.profile().application_session()).label(&*self.kind.name);
         let session = if self.is_fenced() { opening.fast_release() } else { opening }.await?;
         let (sender, inputs) = mpsc::unbounded_channel();

@@ -114,12 +114,10 @@ impl ActorKind {
     }
 
     async fn write(&self, action: ActorAction) -> Result<Answer, Error> {
-        self.client.require_shards().await?;
         self.client.write(Operation::Actors(ActorOperation { kind: self.kind.clone(), action })).await
     }
 }
 
 async fn read<T: TryFrom<Answer, Error = UnexpectedAnswer>>(client: &Client, query: ActorQuery) -> Result<T, Error> {
-    client.require_shards().await?;
     Ok(client.read(Query::Actors(query)).await?.try_into()?)
 }

@@ -58,8 +58,8 @@ pub trait ClientInternals {
     /// Returns an error if the cluster is too old for a feature. Each query and operation is checked without this.
     async fn require(&self, version: Version) -> Result<(), Error>;
 
-    /// Does the same as [`Self::require`] for shards and actors, but gives a new cluster the time to raise its version.
-    async fn require_shards(&self) -> Result<(), Error>;
+    /// Waits until the cluster has the newest version. Fails at once if a node is too old for it.
+    async fn await_newest_version(&self) -> Result<(), Error>;
 
     /// Returns a new client of the same cluster, whose backend passes its calls on to this one.
     fn behind(&self, backend: Arc<dyn Backend>) -> Client;
@@ -169,8 +169,8 @@ impl ClientInternals for Client {
         Ok(version::spoken(self, version, self.consistency).await? >= version)
     }
 
-    async fn require_shards(&self) -> Result<(), Error> {
-        version::await_rise(self, Version::V6).await
+    async fn await_newest_version(&self) -> Result<(), Error> {
+        version::await_rise(self, Version::NEWEST).await
     }
 
     fn behind(&self, backend: Arc<dyn Backend>) -> Client {

@@ -39,22 +39,43 @@ impl SeenVersion {
     }
 }
 
-/// Returns this work in a form that the cluster understands, or an error if there is none.
-pub(super) async fn adapt(client: &Client, work: Work) -> Result<Work, Error> {
-    let (needed, consistency) = match &work {
-        Work::Read(query, consistency) => (query.since(), *consistency),
-        Work::Write(operation) => (operation.since(), Consistency::Linearizable),
-        _ => return Ok(work),
-    };
-    let spoken = spoken(client, needed, consistency).await?;
-    let reached = client.memo.version.get().unwrap_or(spoken);
+/// Returns the first cluster version that has this work.
+pub(super) fn needed_by(work: &Work) -> Version {
+    match work {
+        Work::Read(query, _) => query.since(),
+        Work::Write(operation) => operation.since(),
+        _ => Version::FIRST,
+    }
+}
+
+/// Returns this work in a form that the cluster understands, or an error if there is none within `timeout`.
+pub(super) async fn adapt(client: &Client, work: Work, timeout: Duration) -> Result<Work, Error> {
+    let (began, needed, client) = (Instant::now(), needed_by(&work), client.clone().timeout(timeout));
+    let consistency = if let Work::Read(_, consistency) = &work { *consistency } else { Consistency::Linearizable };
+    let spoken = spoken(&client, needed, consistency).await?;
+    let seen = client.memo.version.get();
+    let reached = seen.unwrap_or(spoken);
     if let Work::Write(operation) = &work
         && reached < needed
         && let Some(old) = operation.clone().downgraded(reached)
     {
         return Ok(Work::Write(old));
     }
-    if spoken >= needed { Ok(work) } else { Err(too_early(needed)) }
+    if is_worth_waiting(seen, needed, consistency) {
+        await_rise(&client.timeout(timeout.saturating_sub(began.elapsed())), needed).await?;
+    } else if spoken < needed {
+        return Err(too_early(needed));
+    }
+    Ok(work)
+}
+
+/// Returns true if a request waits for its version: in a new cluster, and for shards and actors, which an application
+/// uses as soon as its node starts.
+///
+/// Other requests are refused at once. An upgrade seems complete for as long as its last old node is down, and an
+/// optional request, such as the warning before a result, must not hold up its caller meanwhile.
+fn is_worth_waiting(seen: Option<Version>, needed: Version, consistency: Consistency) -> bool {
+    needed == Version::V6 || (seen == Some(Version::FIRST) && consistency == Consistency::Linearizable)
 }
 
 /// Returns a version whose requests the cluster understands. It is the newest one if that is below `wanted`.
@@ -72,19 +93,19 @@ pub(super) async fn spoken(client: &Client, wanted: Version, consistency: Consis
 /// Waits until the cluster has this version. Fails at once if a node's build is too old for it.
 pub(super) async fn await_rise(client: &Client, version: Version) -> Result<(), Error> {
     let (began, has_risen) = (Instant::now(), || client.memo.version.covers(version));
-    if has_risen() || (read_own_log(client).await && has_risen()) {
-        return Ok(());
-    }
-    loop {
-        let spoken = ask(client, client.consistency).await?;
+    while !(has_risen() || (read_own_log(client).await && has_risen())) {
+        let left = client.timeout.saturating_sub(began.elapsed());
+        let spoken = ask(&client.clone().timeout(left), Consistency::Linearizable).await?;
         if has_risen() {
-            return Ok(());
+            break;
         }
-        if spoken < version || began.elapsed() >= client.timeout {
+        // The last quarter of the time is left for the request itself.
+        if spoken < version || began.elapsed() >= client.timeout / 4 * 3 {
             return Err(too_early(version));
         }
-        tokio::time::sleep(RISE_POLL).await;
+        tokio::time::sleep((began.elapsed() / 8).clamp(RISE_POLL_MIN, RISE_POLL_MAX)).await;
     }
+    Ok(())
 }
 
 /// Notes the version in the log of this process. Returns false if it has no log.
@@ -95,7 +116,8 @@ async fn read_own_log(client: &Client) -> bool {
 /// Notes the version of the cluster if its nodes can tell it. Returns the newest version that all of them speak.
 fn ask(client: &Client, consistency: Consistency) -> BoxFuture<'_, Result<Version, Error>> {
     async move {
-        let read = |query| client.send(Work::Read(query, consistency), client.timeout);
+        let began = Instant::now();
+        let read = |query| client.send(Work::Read(query, consistency), client.timeout.saturating_sub(began.elapsed()));
         let nodes: Vec<NodeView> = read(Query::Nodes).await?.try_into()?;
         let oldest = nodes.iter().map(|node| Build::of(&node.offer).speaks).min().unwrap_or(Version::NEWEST);
         if oldest >= Query::Version.since() {
@@ -110,8 +132,9 @@ pub(super) fn too_early(version: Version) -> Error {
     Error::Invalid(format!("this needs cluster version {version}; the version rises when all nodes run this release"))
 }
 
-/// Interval between two checks while a new cluster raises its version.
-const RISE_POLL: Duration = Duration::from_millis(20);
+/// The shortest and the longest interval between two checks while a cluster raises its version.
+const RISE_POLL_MIN: Duration = Duration::from_millis(20);
+const RISE_POLL_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -133,12 +156,16 @@ mod tests {
 
     impl Remote {
         fn run(&self, speaks: Version) {
+            self.run_at(speaks, speaks);
+        }
+
+        fn run_at(&self, version: Version, speaks: Version) {
             let mut state = State::default();
             let labels = [(Build::LABEL.to_owned(), Build { speaks, release: "test".into() }.to_label())].into();
             let (offer, ttl) = (Offer { labels, ..Offer::default() }, Duration::from_secs(60));
             let open = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer, ttl };
             state.apply(state.time(), &Command::Master(open), &mut Vec::new());
-            while state.version() < speaks {
+            while state.version() < version {
                 state.apply(state.time(), &Command::Raise { version: state.version().next() }, &mut Vec::new());
             }
             *self.state.lock().unwrap() = Some(state);
@@ -196,6 +223,19 @@ mod tests {
         assert_eq!(client.read_if_known::<Vec<Capacity>>(Query::Capacities).await, Ok(None));
         client.quota().await.unwrap();
         assert_eq!(remote.take_asked(), [Query::Nodes, Query::Nodes, Query::Nodes, Query::Room]);
+    }
+
+    #[tokio::test]
+    async fn a_call_waits_until_a_new_cluster_has_raised_its_version() {
+        let (remote, client) = connect();
+        remote.run_at(Version::FIRST, Version::NEWEST);
+        let hasty = client.clone().timeout(RISE_POLL_MIN);
+        assert_eq!(hasty.set_quota(1 << 30).await, Err(too_early(Version::V3)));
+
+        let mut read = Box::pin(client.read(Query::Capacities));
+        assert!(read.as_mut().now_or_never().is_none());
+        remote.run(Version::NEWEST);
+        read.await.unwrap();
     }
 
     #[tokio::test]

@@ -86,7 +86,6 @@ fn allow_sending(ActorId { kind, key }: ActorId) -> Result<(), Error> {
 async fn require_kind(state: &HttpState, client: &Client, kind: &SetId) -> Result<(), Error> {
     let began = Instant::now();
     kind.check()?;
-    client.require_shards().await?;
     // The state of this node nearly always has the kind, and costs no request to the master.
     if is_known(&client.clone().stale(), kind).await? {
         return Ok(());

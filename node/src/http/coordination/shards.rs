@@ -112,7 +112,6 @@ impl Member {
     }
 
     async fn write(&self, action: ShardAction) -> Result<(), Error> {
-        self.client.require_shards().await?;
         let operation = ShardOperation { set: self.set.clone(), session: self.session, action };
         match self.client.write(Operation::Shards(operation)).await {
             Ok(_) | Err(Error::NotFound) => Ok(()),
@@ -122,7 +121,6 @@ impl Member {
 
     /// Returns the membership: at once, or as soon as it has another revision than `known`.
     async fn read(&self, known: Option<Revision>) -> Result<ShardMembership, Error> {
-        self.client.require_shards().await?;
         let (set, session) = (self.set.clone(), self.session);
         let query = Query::Shards(ShardQuery::Holding { set, session, known: known.unwrap_or_default() });
         let answer = if known.is_some() { long(&self.client, query).await } else { self.client.read(query).await };

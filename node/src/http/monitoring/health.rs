@@ -8,11 +8,11 @@ use api::diagnostic::{Code, Diagnostic};
 use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use sdk::client::ClientInternals as _;
 
 use crate::cluster::readiness;
 use crate::cluster::readiness::Check;
 use crate::cluster::readiness_state::DISK_MAX;
+use crate::compat;
 use crate::http::HttpState;
 use crate::http::server::routes::{Answer, Routes};
 
@@ -30,9 +30,7 @@ async fn livez(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> An
 async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
     let checks = readiness::checks(&*state.node, DISK_MAX).await;
     if checks.iter().all(|check| check.failure.is_none()) {
-        // A new cluster raises its version just after its election, and a task from before that has no dates. This
-        // call waits for the rise. A cluster that stays at an old version is ready all the same.
-        let _ = state.node.client().timeout(RISE_MAX).require_shards().await;
+        compat::await_dates(&state.node.client().timeout(RISE_MAX)).await;
     }
     Ok(render(&checks, query.verbose))
 }

@@ -57,7 +57,6 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn shard_sets(&self, after: &str, limit: u32) -> Result<Vec<SetLine>, Error> {
-        self.require_shards().await?;
         let range = SetRange::new(SetPurpose::Application, after, limit);
         Ok(self.read(Query::Shards(ShardQuery::Sets(range))).await?.try_into()?)
     }
@@ -88,7 +87,6 @@ impl Shards {
     pub async fn join(&self) -> Result<ShardMembership, Error> {
         let Self { client, set, count, value, ttl } = self.clone();
         set.check()?;
-        client.require_shards().await?;
         let session = client.session(ttl).label(&*set.name).await?;
         let action = ShardAction::Join { count, value, version: 0 };
         client.write(Operation::Shards(ShardOperation { set: set.clone(), session: session.id(), action })).await?;
@@ -117,7 +115,6 @@ impl Shards {
 
 /// Returns a set: at once, or as soon as it has another revision than `known`. Cancellation safe.
 pub async fn look(client: &Client, set: &SetId, known: Option<Revision>) -> Result<ShardSet, Error> {
-    client.require_shards().await?;
     let query = Query::Shards(ShardQuery::Set { set: set.clone(), known });
     let answer = if known.is_some() { long(client, query).await } else { client.read(query).await };
     Ok(answer?.try_into()?)
