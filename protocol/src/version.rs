@@ -127,6 +127,8 @@ impl Operation {
             | Self::Undo { .. }
             | Self::Limit(_)
             | Self::Pause(_) => Version::V3,
+            // A node of an earlier release would close the link that brings it a larger message.
+            Self::Tree(operation) if operation.size() > wire::MAX_COMMAND => Version::V5,
             Self::Tree(_) => Version::TREE,
             // An older master would look for a worker with the label that stores the tenant or the trace.
             Self::Submit(tasks) if tasks.iter().any(TaskSpec::has_encoded_labels) => Version::V3,

@@ -24,7 +24,6 @@ pub use protocol::state::{
     AccessList, AccessRule, Life, PathView, Permissions, Principal, Stat, Stepped, TreeFault, TreeResult, TreeStep,
 };
 use protocol::state::{Answer, Caller, ImportedKey, Operation, Query, ReadPath, TreeBatch, TreeImport, TreeOperation};
-use protocol::version::Version;
 use protocol::{Revision, UnixTime};
 
 use crate::client::{Client, ClientInternals as _, unexpected};
@@ -134,10 +133,6 @@ impl Tree {
     }
 
     async fn write(&self, operation: TreeOperation) -> Result<Answer, Error> {
-        // A node of an earlier release would close the link that brings it a larger message.
-        if operation.size() > protocol::wire::MAX_COMMAND {
-            self.client.require(Version::V5).await?;
-        }
         self.client.write(Operation::Tree(operation)).await
     }
 }
