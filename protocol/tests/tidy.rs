@@ -152,6 +152,7 @@ fn callers_take_their_paths_from_the_endpoints() {
 fn the_subjects_of_a_crate_import_each_other_in_no_circle() {
     let exempt = [
         "node/sdk/src/client",       // a type and its parts may import each other
+        "node/sdk/src/compat/",      // has the old paths of all subjects
         "node/cli/src/cluster/top/", // shows all subjects
     ];
     for folder in ["node/sdk/src", "node/src"].into_iter().chain(COMMANDS) {

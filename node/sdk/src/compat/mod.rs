@@ -2,4 +2,5 @@
 
 pub(crate) mod details;
 pub(crate) mod report_keys;
+pub mod search;
 pub(crate) mod wording;

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use protocol::TaskId;
 use protocol::state::{Operation, Submitted, TaskDetails, TaskFilter, TaskRange, TaskStage, TaskView};
-use protocol::version::Version;
 
 use super::details::PAGE;
 use crate::client::{Client, ClientInternals as _};
@@ -104,7 +103,6 @@ impl Client {
 
 /// Returns the first dead tasks that meet the conditions, at most `limit`. Stops early when `timeout` has expired.
 pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Duration) -> Result<Found, Error> {
-    client.require(Version::V3).await?;
     let begin = Instant::now();
     let stages = if wanted.lost { vec![TaskStage::Failed, TaskStage::Lost] } else { vec![TaskStage::Failed] };
     let since = search::begin_of(client, wanted.since).await?;

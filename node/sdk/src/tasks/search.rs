@@ -1,33 +1,14 @@
 //! Search for tasks by conditions, and the removal of waiting tasks.
-//!
-//! # Invariants
-//!
-//! * A replica searches by itself only if the whole cluster understands [`Query::FindTasks`]. Otherwise, and for
-//!   conditions that only the caller can check, the client reads all tasks page by page.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use protocol::state::bounds::MAX_KIND;
 use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskStage, TaskView};
-use protocol::version::Version;
 use protocol::{ClusterTime, TaskId};
 
 use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
-
-/// The conditions of a search page by page.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
-    /// The start and the direction.
-    pub(crate) range: TaskRange,
-    /// The maximum number of tasks to find.
-    pub(crate) limit: u32,
-    /// Only tasks that were submitted at this time or later.
-    pub(crate) since: Option<ClusterTime>,
-    /// True if probably few tasks match, so that large pages are worthwhile.
-    pub(crate) is_rare: bool,
-}
 
 /// The result of a search.
 #[derive(Debug, Default)]
@@ -90,8 +71,16 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn find_tasks(&self, limit: u32, is_meant: impl Fn(&TaskView) -> bool) -> Result<Vec<TaskView>, Error> {
-        let wanted = Wanted { range: TaskRange::Before(None), limit, since: None, is_rare: true };
-        Ok(search(self, wanted, Duration::MAX, is_meant).await?.tasks)
+        let (mut found, mut before) = (Vec::new(), None);
+        while found.len() < limit as usize {
+            let page = self.newest_tasks(before, PAGE).await?;
+            // A page may be shorter than requested if results are large. Only an empty page is the end.
+            let Some(last) = page.last() else { break };
+            before = Some(last.id);
+            let left = limit as usize - found.len();
+            found.extend(page.into_iter().filter(&is_meant).take(left));
+        }
+        Ok(found)
     }
 
     /// Removes tasks that wait for a worker, and returns their number. Tasks that run continue.
@@ -128,26 +117,6 @@ pub async fn find(
         // The cluster accepts no task of such a kind.
         return Ok(Found::default());
     }
-    if client.speaks(Version::V3).await? {
-        return find_in_replica(client, filter, range, limit, timeout).await;
-    }
-    // Without a condition, every task matches, so pages of the requested size are enough.
-    let wanted = Wanted { range, limit, since: filter.since, is_rare: filter != TaskFilter::default() };
-    let is_meant = |task: &TaskView| {
-        (filter.stages.is_empty() || filter.stages.contains(&task.state.stage()))
-            && filter.kind.as_ref().is_none_or(|kind| *kind == task.kind)
-    };
-    search(client, wanted, timeout, is_meant).await
-}
-
-/// Lets a replica check the tasks. One answer covers many thousands of them.
-async fn find_in_replica(
-    client: &Client,
-    filter: TaskFilter,
-    range: TaskRange,
-    limit: u32,
-    timeout: Duration,
-) -> Result<Found, Error> {
     let query = |range, limit| Query::FindTasks { filter: filter.clone(), range, limit };
     collect_pages(client, query, range, limit, timeout).await
 }
@@ -176,49 +145,6 @@ pub(super) async fn collect_pages(
     }
 }
 
-/// Checks one task after the other until `limit` tasks are found, there are no more tasks, or `timeout` has expired.
-pub(crate) async fn search(
-    client: &Client,
-    wanted: Wanted,
-    timeout: Duration,
-    is_meant: impl Fn(&TaskView) -> bool,
-) -> Result<Found, Error> {
-    let Wanted { mut range, limit, since, is_rare } = wanted;
-    let begin = Instant::now();
-    let mut found = Found::default();
-    loop {
-        let asked = if is_rare { PAGE } else { limit };
-        let page = match range {
-            TaskRange::After(after) => client.tasks(after, asked).await?,
-            TaskRange::Before(before) => client.newest_tasks(before, asked).await?,
-        };
-        // A page may be shorter than requested if results are large. Only an empty page is the end.
-        let Some(last) = page.last().map(|task| task.id) else {
-            found.next = None;
-            return Ok(found);
-        };
-        for task in page {
-            found.next = Some(task.id);
-            let is_recent = since.is_none_or(|since| task.submitted >= since);
-            if !is_recent && matches!(range, TaskRange::Before(_)) {
-                // All remaining tasks are older.
-                found.next = None;
-                return Ok(found);
-            }
-            if is_recent && is_meant(&task) {
-                found.tasks.push(task);
-            }
-            if found.tasks.len() >= limit as usize {
-                return Ok(found);
-            }
-        }
-        range = beyond(range, last);
-        if begin.elapsed() >= timeout {
-            return Ok(found);
-        }
-    }
-}
-
 /// The tasks that [`purge`] removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removed {
@@ -230,7 +156,6 @@ pub enum Removed {
 
 /// Removes tasks. Stops early when `timeout` has expired. Tasks that are submitted after the call may stay.
 pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Duration) -> Result<Purged, Error> {
-    client.require(if removed == Removed::Ended { Version::V4 } else { Version::V3 }).await?;
     let begin = Instant::now();
     let since = begin_of(client, purge.since).await?;
     let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };
@@ -332,7 +257,7 @@ fn has_prefix(client: &Client) -> bool {
 }
 
 /// Returns the rest of a range after this task was checked.
-fn beyond(range: TaskRange, last: TaskId) -> TaskRange {
+pub(crate) fn beyond(range: TaskRange, last: TaskId) -> TaskRange {
     match range {
         TaskRange::After(_) => TaskRange::After(last),
         TaskRange::Before(_) => TaskRange::Before(Some(last)),
@@ -340,4 +265,4 @@ fn beyond(range: TaskRange, last: TaskId) -> TaskRange {
 }
 
 /// The largest page that a node returns.
-const PAGE: u32 = 1_000;
+pub(crate) const PAGE: u32 = 1_000;

@@ -15,7 +15,6 @@ use api::{parse, trace_context};
 use axum::http::{HeaderMap, StatusCode};
 use protocol::TaskId;
 use protocol::state::{Operation, Submitted, TaskDefinition, TaskFilter, TaskRange, TaskStage, TaskView};
-use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::traces;
@@ -116,13 +115,12 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     let since = state.answer(search::begin_of(&client, query.since)).await?;
     let filter = TaskFilter { stages: stages.into_iter().collect(), kind, since };
     let range = if is_newest_first { TaskRange::Before(before) } else { TaskRange::After(after.unwrap_or_default()) };
-    if is_dead {
-        state.answer(client.require(Version::V3)).await?;
-    }
     let Found { mut tasks, next } = if query.held {
         state.answer(held_tasks::find(&client, filter, range, limit, SEARCH_MAX)).await?
-    } else {
+    } else if is_dead {
         state.answer(search::find(&client, filter, range, limit, SEARCH_MAX)).await?
+    } else {
+        state.answer(sdk::compat::search::find(&client, filter, range, limit, SEARCH_MAX)).await?
     };
     if is_dead {
         tasks = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;

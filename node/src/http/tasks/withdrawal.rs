@@ -15,7 +15,6 @@ use axum::http::HeaderMap;
 use futures_util::future::try_join_all;
 use protocol::TaskId;
 use protocol::state::{Operation, Purge, TaskFilter, TaskStage, TaskView};
-use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 
 use super::task::{parsed, task_id};
@@ -35,7 +34,6 @@ async fn withdraw(state: HttpState, headers: HeaderMap, (): (), body: Body<Withd
     // This checks the role. The prefix is checked when the tasks are read.
     ids.iter().try_for_each(|&task| admission::allow_write(&Operation::Cancel { task, reason: String::new() }))?;
     let client = state.client(&headers);
-    state.answer(client.require(Version::V3)).await?;
     let waiting = never_begun(&state, &client, &ids, TaskStage::Pending).await?;
     let own = state.node.client().timeout(client.call_timeout());
     let cancel = async |range: &[TaskId]| {

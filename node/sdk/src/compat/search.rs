@@ -1,0 +1,73 @@
+//! The search for tasks in a cluster before version 3, whose replicas only list them.
+
+use std::time::{Duration, Instant};
+
+use protocol::state::{TaskFilter, TaskRange, TaskView};
+use protocol::version::Version;
+
+use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
+use crate::tasks::search::{self, Found, PAGE, beyond};
+
+/// Does the same as [`search::find`] in a cluster of any version.
+pub async fn find(
+    client: &Client,
+    filter: TaskFilter,
+    range: TaskRange,
+    limit: u32,
+    timeout: Duration,
+) -> Result<Found, Error> {
+    if client.speaks(Version::V3).await? {
+        search::find(client, filter, range, limit, timeout).await
+    } else {
+        find_in_pages(client, filter, range, limit, timeout).await
+    }
+}
+
+/// Checks one task after the other until `limit` tasks are found, there are no more tasks, or `timeout` has expired.
+async fn find_in_pages(
+    client: &Client,
+    filter: TaskFilter,
+    mut range: TaskRange,
+    limit: u32,
+    timeout: Duration,
+) -> Result<Found, Error> {
+    // Without a condition, every task matches, so pages of the requested size are enough.
+    let asked = if filter == TaskFilter::default() { limit } else { PAGE };
+    let is_meant = |task: &TaskView| {
+        (filter.stages.is_empty() || filter.stages.contains(&task.state.stage()))
+            && filter.kind.as_ref().is_none_or(|kind| *kind == task.kind)
+    };
+    let begin = Instant::now();
+    let mut found = Found::default();
+    loop {
+        let page = match range {
+            TaskRange::After(after) => client.tasks(after, asked).await?,
+            TaskRange::Before(before) => client.newest_tasks(before, asked).await?,
+        };
+        // A page may be shorter than requested if results are large. Only an empty page is the end.
+        let Some(last) = page.last().map(|task| task.id) else {
+            found.next = None;
+            return Ok(found);
+        };
+        for task in page {
+            found.next = Some(task.id);
+            let is_recent = filter.since.is_none_or(|since| task.submitted >= since);
+            if !is_recent && matches!(range, TaskRange::Before(_)) {
+                // All remaining tasks are older.
+                found.next = None;
+                return Ok(found);
+            }
+            if is_recent && is_meant(&task) {
+                found.tasks.push(task);
+            }
+            if found.tasks.len() >= limit as usize {
+                return Ok(found);
+            }
+        }
+        range = beyond(range, last);
+        if begin.elapsed() >= timeout {
+            return Ok(found);
+        }
+    }
+}
