@@ -1,5 +1,6 @@
 //! Requests to clusters of earlier versions, and the reading of their answers.
 
+pub(crate) mod batches;
 pub(crate) mod details;
 pub(crate) mod report_keys;
 pub mod search;

@@ -6,13 +6,13 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use protocol::TaskId;
-use protocol::state::bounds::{check_tasks, fitting};
+use protocol::state::bounds::check_tasks;
 use protocol::state::{Delivery, Operation, Submitted, TaskDefinition, TaskPlan, TaskSpec, TaskState, TaskView, When};
-use protocol::version::Version;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::{Client, ClientInternals as _};
+use crate::compat::batches;
 use crate::error::{Error, TaskEnd};
 use crate::handler::task;
 use crate::handler::task::TaskHandler;
@@ -98,7 +98,7 @@ impl Client {
     /// recorded in several parts, one after the other. If that fails midway, [`Error::Partly`] lists the recorded
     /// tasks. If each [`TaskSpec`] has a key, the same list can be submitted again, and no task is recorded twice.
     ///
-    /// As long as a node of release 0.1.0 is in the cluster, a list near the limit may also be recorded in parts.
+    /// During an upgrade, a list near the limit may also be recorded in parts.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -115,21 +115,13 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn submit_all(&self, mut tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
-        let is_one_part = |version| fitting(&tasks, version) == tasks.len();
-        if is_one_part(Version::FIRST) {
-            return self.submit_part(tasks).await;
-        }
-        if is_one_part(Version::NEWEST) {
-            match self.submit_part(tasks.clone()).await {
-                // The cluster has its first version, in which a submission is smaller.
-                Err(Error::TooLarge { .. }) => {}
-                result => return result,
-            }
+        if let Some(recorded) = batches::submit_whole(self, &mut tasks).await? {
+            return Ok(recorded);
         }
         check_tasks(&tasks)?;
         let mut recorded = Vec::with_capacity(tasks.len());
         while !tasks.is_empty() {
-            let rest = tasks.split_off(fitting(&tasks, Version::FIRST).min(PART));
+            let rest = tasks.split_off(batches::always_fitting(&tasks).min(PART));
             match self.submit_part(std::mem::replace(&mut tasks, rest)).await {
                 Ok(submitted) => recorded.extend(submitted),
                 Err(why) if recorded.is_empty() => return Err(why),
