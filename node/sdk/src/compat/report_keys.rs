@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use api::types::TaskProgress;
 use bytes::Bytes;
-use protocol::state::Progress;
 use protocol::state::compat::{PROGRESS, checkpoint_key, progress_key, task_of_progress};
-use protocol::{Attempt, Revision, TaskId};
+use protocol::state::{Progress, Query};
+use protocol::version::Version;
+use protocol::{Attempt, Fence, Revision, TaskId};
 use serde::{Deserialize, Serialize};
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
+use crate::handler::effects::Effects;
+use crate::handler::task_cx::TaskCx;
 
 /// The progress of an attempt, as its key stores it.
 #[derive(Serialize, Deserialize)]
@@ -19,19 +22,65 @@ struct StoredProgress {
     progress: TaskProgress,
 }
 
-pub(crate) async fn store_checkpoint(client: &Client, task: TaskId, state: Bytes) -> Result<(), Error> {
-    client.kv().put(checkpoint_key(task), state).ttl(CHECKPOINT_KEPT).await.map(drop)
+/// The key with the progress of one attempt.
+pub(crate) struct ProgressKey {
+    attempt: Attempt,
+    /// The revision of the last write that has succeeded.
+    written: Option<Revision>,
 }
 
-/// Stores a progress. Returns the revision of the write, if it has succeeded.
-pub(crate) async fn store_progress(client: &Client, attempt: Attempt, progress: TaskProgress) -> Option<Revision> {
-    let stored = serde_json::to_vec(&StoredProgress { attempt: attempt.number, progress }).ok()?;
-    client.kv().put(progress_key(attempt.task), stored).ttl(PROGRESS_KEPT).await.ok()
+impl ProgressKey {
+    pub(crate) fn new(attempt: Attempt) -> Self {
+        Self { attempt, written: None }
+    }
+
+    /// Tries to store a progress. Returns false if the cluster is not known to use the key.
+    pub(crate) async fn store(&mut self, client: &Client, progress: &TaskProgress) -> bool {
+        if are_used(client).await != Ok(true) {
+            return false;
+        }
+        let Attempt { task, number } = self.attempt;
+        if let Ok(stored) = serde_json::to_vec(&StoredProgress { attempt: number, progress: progress.clone() }) {
+            self.written = client.kv().put(progress_key(task), stored).ttl(PROGRESS_KEPT).await.ok().or(self.written);
+        }
+        true
+    }
+
+    /// Removes the progress, unless the next attempt has written its own. If this fails, the key expires.
+    pub(crate) async fn remove(self, client: &Client) {
+        if let Some(written) = self.written {
+            let _ = client.kv().delete(progress_key(self.attempt.task)).if_at(written).await;
+        }
+    }
 }
 
-/// Removes a progress, unless the next attempt has written its own. If this fails, the key expires.
-pub(crate) async fn remove_progress(client: &Client, task: TaskId, written: Revision) {
-    let _ = client.kv().delete(progress_key(task)).if_at(written).await;
+/// Waits for the change of a progress, or until its key must be written again so that it does not expire.
+pub(crate) async fn until_renewal<E>(change: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+    tokio::time::timeout(PROGRESS_KEPT / 2, change).await.unwrap_or(Ok(()))
+}
+
+/// Returns true if the cluster has its reports in keys.
+pub(crate) async fn are_used(client: &Client) -> Result<bool, Error> {
+    Ok(!client.speaks(Version::V4).await?)
+}
+
+pub(crate) async fn store_checkpoint(cx: &TaskCx, state: Bytes) -> Result<(), Error> {
+    // The cluster cannot tell if another attempt has begun.
+    if cx.is_cancelled() {
+        return Err(Error::NotHeld { current: Fence(0) });
+    }
+    cx.client().kv().put(checkpoint_key(cx.task()), state).ttl(CHECKPOINT_KEPT).await.map(drop)
+}
+
+/// Returns the query with which this cluster finds the checkpoint of a task.
+pub(crate) async fn checkpoint_query(client: &Client, task: TaskId) -> Result<Query, Error> {
+    Ok(if client.has_reached(Version::V4).await? { Query::Checkpoint(task) } else { Query::Get(checkpoint_key(task)) })
+}
+
+/// Adds the removal of the checkpoint's key to the effects, because it may have been written before version 4.
+pub(crate) fn remove_checkpoint(effects: &Effects, task: TaskId) {
+    // If there is no room for another effect, the checkpoint stays until it expires.
+    let _ = effects.delete(checkpoint_key(task));
 }
 
 /// Returns the progress of at most [`PROGRESS_MAX`] attempts.
@@ -49,7 +98,7 @@ pub(crate) async fn all_progress(client: &Client) -> Vec<(Attempt, Progress)> {
 const CHECKPOINT_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The time for which a progress is stored, if its attempt neither renews nor removes it.
-pub(crate) const PROGRESS_KEPT: Duration = Duration::from_secs(600);
+const PROGRESS_KEPT: Duration = Duration::from_secs(600);
 
 /// Maximum number of attempts whose progress is read.
 const PROGRESS_MAX: u32 = 1_000;

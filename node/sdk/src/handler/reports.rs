@@ -6,8 +6,6 @@
 //! | progress | the replicated state | until the attempt ends |
 //! | checkpoint | the replicated state | until the task is done, or its record is removed |
 //!
-//! A cluster of version 3 has the last two in keys (`report_keys`).
-//!
 //! # Invariants
 //!
 //! * The progress of a task is written at most once per `PROGRESS_EVERY`, however often it changes. If a write fails, the
@@ -21,9 +19,7 @@ use std::time::Duration;
 
 use api::types::TaskProgress;
 use bytes::Bytes;
-use protocol::state::compat::checkpoint_key;
-use protocol::state::{self, AttemptReport, Operation, Query, Value};
-use protocol::version::Version;
+use protocol::state::{self, AttemptReport, Operation, Value};
 use protocol::{Attempt, Fence, TaskId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -99,17 +95,12 @@ impl Reports {
         }
     }
 
-    pub(crate) async fn store_checkpoint(
-        &self,
-        client: &Client,
-        (task, fence): (TaskId, Fence),
-        state: Bytes,
-    ) -> Result<(), Error> {
+    pub(crate) async fn store_checkpoint(&self, cx: &TaskCx, state: Bytes) -> Result<(), Error> {
         self.has_checkpoint.store(true, Ordering::SeqCst);
-        if !client.speaks(Version::V4).await? {
-            return report_keys::store_checkpoint(client, task, state).await;
+        if report_keys::are_used(cx.client()).await? {
+            return report_keys::store_checkpoint(cx, state).await;
         }
-        store(client, task, fence, AttemptReport::Checkpoint(state)).await
+        store(cx.client(), cx.task(), cx.fence(), AttemptReport::Checkpoint(state)).await
     }
 
     pub(crate) async fn stored_checkpoint(&self, client: &Client, attempt: Attempt) -> Result<Option<Bytes>, Error> {
@@ -117,10 +108,7 @@ impl Reports {
         if attempt.number == 1 && !self.has_checkpoint.load(Ordering::SeqCst) {
             return Ok(None);
         }
-        let query = match client.has_reached(Version::V4).await? {
-            true => Query::Checkpoint(attempt.task),
-            false => Query::Get(checkpoint_key(attempt.task)),
-        };
+        let query = report_keys::checkpoint_query(client, attempt.task).await?;
         let found: Option<Value> = client.read(query).await?.try_into()?;
         if found.is_some() {
             self.has_checkpoint.store(true, Ordering::SeqCst);
@@ -128,11 +116,10 @@ impl Reports {
         Ok(found.map(|found| found.value))
     }
 
-    /// Adds the removal of the checkpoint's key to the effects, because it may have been written before version 4.
+    /// Adds the removal of the checkpoint to the effects.
     pub(crate) fn remove_checkpoint(&self, effects: &Effects, task: TaskId) {
         if self.has_checkpoint.load(Ordering::SeqCst) {
-            // If there is no room for another effect, the checkpoint stays until it expires.
-            let _ = effects.delete(checkpoint_key(task));
+            report_keys::remove_checkpoint(effects, task);
         }
     }
 }
@@ -149,26 +136,19 @@ pub async fn store_detail(client: &Client, cx: &TaskCx, report: AttemptReport) -
 
 /// Stores the progress of an attempt until it ends.
 async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut changes: watch::Receiver<TaskProgress>) {
-    let mut in_key = None;
+    let mut key = report_keys::ProgressKey::new(attempt);
     loop {
         let progress = changes.borrow_and_update().clone();
-        if client.speaks(Version::V4).await != Ok(false) {
+        if !key.store(&client, &progress).await {
             let progress = state::Progress::new(progress.fraction, &progress.text);
             let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;
-        } else {
-            in_key = report_keys::store_progress(&client, attempt, progress).await.or(in_key);
         }
         tokio::time::sleep(PROGRESS_EVERY).await;
-        // If the progress does not change for long, it is written again, so that its key does not expire.
-        let has_ended = changes.has_changed().is_err()
-            || matches!(tokio::time::timeout(report_keys::PROGRESS_KEPT / 2, changes.changed()).await, Ok(Err(_)));
-        if has_ended {
+        if changes.has_changed().is_err() || report_keys::until_renewal(changes.changed()).await.is_err() {
             break;
         }
     }
-    if let Some(revision) = in_key {
-        report_keys::remove_progress(&client, attempt.task, revision).await;
-    }
+    key.remove(&client).await;
 }
 
 /// The shortest time between two writes of the progress of a task.

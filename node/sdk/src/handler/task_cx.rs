@@ -8,7 +8,6 @@ use api::trace_context::Span;
 use api::types::TaskProgress;
 use bytes::Bytes;
 use protocol::state::TaskEffect;
-use protocol::version::Version;
 use protocol::worker::{GRACE, LAST_WORDS, Run};
 use protocol::{Attempt, Fence, TaskId};
 use serde::Serialize;
@@ -16,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
-use crate::client::{Client, ClientInternals as _};
+use crate::client::Client;
 use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::reports::{CHECKPOINT_MAX, Reports};
@@ -310,11 +309,7 @@ impl TaskCxInternals for TaskCx {
     }
 
     async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error> {
-        // A cluster of version 3 cannot tell if another attempt has begun.
-        if self.is_cancelled() && !self.client.speaks(Version::V4).await? {
-            return Err(Error::NotHeld { current: Fence(0) });
-        }
-        self.reports.store_checkpoint(&self.client, (self.task(), self.fence), state).await
+        self.reports.store_checkpoint(self, state).await
     }
 
     fn take_effects(&self) -> Vec<TaskEffect> {
