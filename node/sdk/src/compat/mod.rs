@@ -4,4 +4,6 @@ pub(crate) mod batches;
 pub(crate) mod details;
 pub(crate) mod report_keys;
 pub mod search;
+#[cfg(feature = "otel")]
+pub(crate) mod traces;
 pub(crate) mod wording;

@@ -6,12 +6,12 @@
 //! | `attempt` | each node that runs the task | `submit` |
 //! | `result` | that node, from the end of the handler until the cluster has recorded its result | `attempt` |
 //!
-//! The span of the submission is a label of the task, so it is in the log and survives every failover. The spans go to the
+//! The span of the submission is an option of the task, so it is in the log and survives every failover. The spans go to the
 //! global tracer provider of the process.
 //!
 //! # Invariants
 //!
-//! * No trace makes a submission or an attempt fail. A task that has no room for the label has no trace.
+//! * No trace makes a submission or an attempt fail. A task that has no room for the option has no trace.
 //! * Spans contain ids, kinds and error messages, and no payloads or results.
 
 #[cfg(not(feature = "otel"))]

@@ -13,6 +13,7 @@ use protocol::state::{Outcome, Submitted, TaskDefinition, TaskState};
 use protocol::worker::Run;
 
 use crate::client::{Client, ClientInternals as _};
+use crate::compat;
 use crate::error::Error;
 
 /// Lets work be a part of the caller's trace. An invalid `traceparent` is ignored.
@@ -50,16 +51,10 @@ impl SubmitSpan {
 pub struct AttemptSpan(Option<(TaskId, Context)>);
 
 impl AttemptSpan {
-    /// Begins the span. A cluster of version 3 has the trace in a label of the task, which a grant does not contain.
+    /// Begins the span.
     pub async fn begin(client: &Client, run: &Run) -> Self {
-        let (grant, client) = (&run.grant, client.clone().timeout(LABEL_TIMEOUT));
-        let id = grant.attempt.task;
-        let in_label = async { client.describe(&[id]).await.ok()?.pop()??.definition.options.trace };
-        let label = match &run.options.trace {
-            Some(trace) => Some(trace.to_owned()),
-            None => in_label.await,
-        };
-        let Some(parent) = label else { return Self(None) };
+        let (grant, id) = (&run.grant, run.grant.attempt.task);
+        let Some(parent) = compat::traces::of(client, run).await else { return Self(None) };
         let submission = Span { parent, state: run.options.trace_state.clone() };
         let attributes = [
             task(id),
@@ -143,9 +138,6 @@ fn task(id: TaskId) -> KeyValue {
 fn number(name: &'static str, value: u64) -> KeyValue {
     KeyValue::new(name, i64::try_from(value).unwrap_or(i64::MAX))
 }
-
-/// The longest time for which an attempt waits for its label.
-const LABEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest span of a result. It outlasts a failover.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(30);
