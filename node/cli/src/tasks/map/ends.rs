@@ -11,10 +11,12 @@ use std::time::Duration;
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::task;
-use api::types::{EndedTasks, Task, TaskQuery, TasksQuery};
+use api::types::{EndedTasks, Task, TasksQuery};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+
+use crate::compat;
 
 /// A common wait for the ends of many tasks. If it is dropped, it sends no more requests.
 pub(super) struct Ends {
@@ -93,21 +95,10 @@ async fn ask(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, Waiter)
 async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<EndedTasks, Diagnostic>) {
     let query = TasksQuery { ended: Some(tasks.join(",")), wait: Some(WAIT), ..TasksQuery::default() };
     let answer = match cluster.poll(task::ENDED.request((), &query), WAIT).await {
-        // A node of an older release does not know this request.
-        Err(error) if error.code == Code::Usage => one_by_one(&cluster, &tasks).await,
+        Err(error) if error.code == Code::Usage => compat::ended_one_by_one(&cluster, &tasks).await,
         answer => answer,
     };
     (tasks, answer)
-}
-
-async fn one_by_one(cluster: &Cluster, tasks: &[String]) -> Result<EndedTasks, Diagnostic> {
-    let requests = tasks.iter().map(|task| task::GET.request(task, &TaskQuery { wait: Some(SHORT_WAIT) }));
-    let mut looks: FuturesUnordered<_> = requests.map(|request| cluster.poll(request, SHORT_WAIT)).collect();
-    let mut ended = EndedTasks::default();
-    while let Some(task) = looks.next().await {
-        ended.tasks.extend(Some(task?).filter(|task| task.is_final));
-    }
-    Ok(ended)
 }
 
 /// Returns the result of each task in the answer that needs no more waiting.
@@ -132,6 +123,3 @@ const TASKS_MAX: usize = 500;
 
 /// Time that a request waits at a node. A node that freezes during this time is left after it.
 const WAIT: Duration = Duration::from_secs(2);
-
-/// The same for a request that is about a single task.
-const SHORT_WAIT: Duration = Duration::from_millis(500);

@@ -7,7 +7,6 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::schedules;
 use api::types::{Delivery, Missed, NewSchedule, NewTask, Overlap, PageQuery, Schedule};
-use sdk::handler::exec::Order;
 use sdk::handler::word::Word;
 use serde_json::json;
 
@@ -15,7 +14,8 @@ use super::changes::{self, Change};
 use super::jobs::{self, Planned};
 use super::sources::{self, Found};
 use super::view::note_removal;
-use super::{Choices, knows_places, own_zone, show};
+use super::{Choices, own_zone, show};
+use crate::compat::{for_older_nodes, knows_places};
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
 use crate::tasks::options::command_task;
@@ -178,14 +178,6 @@ impl Args {
         let ours = present.values().filter(|known| known.crontab.as_deref().is_some_and(is_ours));
         ours.map(|known| &known.name).filter(|name| !wanted.contains(name)).collect()
     }
-}
-
-/// Returns a command without the fields that nodes before cluster version 5 refuse.
-fn for_older_nodes(order: &Order) -> Order {
-    let mut order = Order { keep_background: false, crontab: None, ..order.clone() };
-    order.folder = order.home.take();
-    order.env.extend(order.folder.clone().map(|home| ("HOME".to_owned(), home)));
-    order
 }
 
 async fn present(cluster: &Cluster) -> Result<BTreeMap<String, Schedule>, Diagnostic> {

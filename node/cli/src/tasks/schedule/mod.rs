@@ -11,17 +11,15 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::schedules;
 use api::types::{Missed, NewSchedule, NewTask, Overlap, ScheduleQuery, millis};
-use protocol::version::Version;
 use sdk::handler::exec::Order;
 use sdk::handler::word::Word;
 
 use self::view::{list, show, show_details};
+use crate::compat::knows_places;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::tasks::options::{TaskOptions, command_task, folder};
@@ -192,12 +190,6 @@ fn order(command: Vec<OsString>, given: Option<&Path>, knows_places: bool) -> Re
     } else {
         Order { command, preferred_folder: place.filter(|_| knows_places), ..Order::default() }
     })
-}
-
-/// Returns true if all nodes know the fields of an [`Order`] for home folders, preferred folders and the background.
-async fn knows_places(cluster: &Cluster) -> Result<bool, Diagnostic> {
-    let status = cluster.fetch(status::STATUS.at(())).await?;
-    Ok(status.version.is_none_or(|version| version >= Version::V5.0))
 }
 
 impl Choices {

@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::running::Running;
+use crate::compat;
 use crate::shell::output::Output;
 use crate::shell::retry::{PAUSE, retrying};
 
@@ -222,21 +223,10 @@ impl Link {
         send().await.map(drop)
     }
 
-    /// Sends a result. A node before release 0.8.0 refuses a warning, so it gets the result without it.
-    async fn complete(&self, result: &CompleteAttempt) -> Result<(), Diagnostic> {
-        let send = |result: &CompleteAttempt| self.deliver(workers::COMPLETE.request(&self.worker, result));
-        match send(result).await {
-            Err(error) if error.code == Code::Invalid && result.warning.is_some() => {
-                send(&CompleteAttempt { warning: None, ..result.clone() }).await
-            }
-            sent => sent,
-        }
-    }
-
     /// Reports the end of an attempt. If the report does not get through, the attempt fails with the reason.
     pub(super) async fn report(&self, ended: Result<CompleteAttempt, FailAttempt>) -> Result<(), Diagnostic> {
         let sent = match &ended {
-            Ok(result) => self.complete(result).await,
+            Ok(result) => compat::complete(&self.worker, result, |request| self.deliver(request)).await,
             Err(failure) => self.deliver(workers::FAIL.request(&self.worker, failure)).await,
         };
         let error = match sent {

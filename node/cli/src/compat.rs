@@ -1,0 +1,54 @@
+//! Requests to nodes of earlier releases.
+
+use std::time::Duration;
+
+use api::client::{Cluster, Request};
+use api::cluster::status;
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::{task, workers};
+use api::types::{CompleteAttempt, EndedTasks, RecordedAttempt, TaskQuery};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use protocol::version::Version;
+use sdk::handler::exec::Order;
+
+/// Returns true if all nodes know the fields of an [`Order`] for home folders, preferred folders and the background.
+pub(crate) async fn knows_places(cluster: &Cluster) -> Result<bool, Diagnostic> {
+    let status = cluster.fetch(status::STATUS.at(())).await?;
+    Ok(status.version.is_none_or(|version| version >= Version::V5.0))
+}
+
+/// Returns a command without the fields that nodes before cluster version 5 refuse.
+pub(crate) fn for_older_nodes(order: &Order) -> Order {
+    let mut order = Order { keep_background: false, crontab: None, ..order.clone() };
+    order.folder = order.home.take();
+    order.env.extend(order.folder.clone().map(|home| ("HOME".to_owned(), home)));
+    order
+}
+
+/// Returns those of these tasks that have ended, from a node that does not know the request for many tasks.
+pub(crate) async fn ended_one_by_one(cluster: &Cluster, tasks: &[String]) -> Result<EndedTasks, Diagnostic> {
+    let requests = tasks.iter().map(|task| task::GET.request(task, &TaskQuery { wait: Some(SHORT_WAIT) }));
+    let mut looks: FuturesUnordered<_> = requests.map(|request| cluster.poll(request, SHORT_WAIT)).collect();
+    let mut ended = EndedTasks::default();
+    while let Some(task) = looks.next().await {
+        ended.tasks.extend(Some(task?).filter(|task| task.is_final));
+    }
+    Ok(ended)
+}
+
+/// Sends a result. A node before release 0.8.0 refuses a warning, so it gets the result without it.
+pub(crate) async fn complete<F: Future<Output = Result<(), Diagnostic>>>(
+    worker: &str,
+    result: &CompleteAttempt,
+    send: impl Fn(Request<RecordedAttempt>) -> F,
+) -> Result<(), Diagnostic> {
+    match send(workers::COMPLETE.request(worker, result)).await {
+        Err(error) if error.code == Code::Invalid && result.warning.is_some() => {
+            send(workers::COMPLETE.request(worker, &CompleteAttempt { warning: None, ..result.clone() })).await
+        }
+        sent => sent,
+    }
+}
+
+/// Time that a request about a single task waits at a node.
+const SHORT_WAIT: Duration = Duration::from_millis(500);
