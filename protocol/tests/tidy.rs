@@ -149,6 +149,16 @@ fn callers_take_their_paths_from_the_endpoints() {
 }
 
 #[test]
+fn only_the_compatibility_modules_name_old_versions() {
+    let allowed = ["/compat/", "/compat.rs", "sdk/src/client/version.rs", "/tests/", "tests.rs"];
+    let old = ["Version::V", "Version::FIRST", "Version::TREE", " Version(", "(Version("];
+    let mut files = sources(&["node"]);
+    files.retain(|file| !allowed.iter().any(|part| file.contains(part)));
+    files.retain(|file| code(&read(file)).any(|line| old.iter().any(|word| line.contains(word))));
+    assert_eq!(files, NONE, "the client checks each request; a path for old clusters belongs in `compat`");
+}
+
+#[test]
 fn the_subjects_of_a_crate_import_each_other_in_no_circle() {
     let exempt = [
         "node/sdk/src/client",       // a type and its parts may import each other

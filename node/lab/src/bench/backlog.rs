@@ -49,7 +49,7 @@ pub(super) async fn measure(
     let empty = repeat(rig, "backlog.master_killed_task_empty", Case::MasterKilled, rounds, output).await?;
     rig.mend().await?;
     // A new cluster begins with the first version, which has room for few tasks.
-    let has_room = |status: &Status| status.version >= Some(Version::V3.0);
+    let has_room = |status: &Status| status.version >= Some(Version::NEWEST.0);
     until(rig, 0, has_room, "the cluster did not reach the version for a large backlog").await?;
     let mut figures = Vec::from(fill(&rig.client, waiting, output).await?);
     figures.extend(answers(rig, length).await?);
