@@ -3,8 +3,7 @@
 //! # Invariants
 //!
 //! * No path creates a folder with the name `~` or `$HOME` by mistake.
-//! * If such a folder holds the named file, no other file takes its place. Release 0.3.0 read these paths literally, so
-//!   the folder may have the data of a node.
+//! * If such a folder holds the named file, no other file takes its place. The folder may have the data of a node.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

@@ -39,7 +39,7 @@ pub struct Explanation {
     /// The attempts that ended without a result, and what followed. The oldest ones are missing if the history is too
     /// long.
     pub repeats: Vec<Reason>,
-    /// The limits on further attempts. They are missing while a node of an earlier release is in the cluster.
+    /// The limits on further attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub budget: Option<Budget>,
 }

@@ -142,7 +142,7 @@ pub struct Schedule {
     pub last_task_state: Option<TaskState>,
     /// The number of dates on which no task was submitted.
     pub skipped: u64,
-    /// The same dates by reason, in a list and for one schedule. Release 0.3.0 has counted dates without a reason.
+    /// The same dates by reason, in a list and for one schedule. Their sum may be less than `skipped`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped_by: Option<SkippedDates>,
     /// The name of the crontab that the schedule was imported from. It is empty for a crontab without a name.

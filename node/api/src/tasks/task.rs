@@ -357,7 +357,7 @@ pub struct PurgedTasks {
 }
 
 /// A task with its history. Fields that end with `_ms` are milliseconds of the cluster's clock, which stands still without
-/// a master. Those that end with `_at` are dates (RFC 3339); they are missing in a cluster with a node of release 0.3.0.
+/// a master. Those that end with `_at` are dates (RFC 3339), and are missing if the cluster does not know them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]

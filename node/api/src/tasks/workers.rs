@@ -183,7 +183,7 @@ pub struct RegisteredWorker {
     pub schema: Schema,
     /// The secret id of the worker, for its requests.
     pub worker: String,
-    /// Its public id. It is missing in cluster version 3, where a worker cannot move and lends no slots.
+    /// Its public id. A worker without one cannot move and lends no slots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// Time for which the worker may be silent.
