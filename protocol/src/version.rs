@@ -107,7 +107,10 @@ impl Operation {
         match self {
             Self::DecideHeld(..)
             | Self::Acknowledge(_)
-            | Self::Report { report: AttemptReport::Awaits(_) | AttemptReport::Warning(_), .. } => Version::V8,
+            | Self::Report {
+                report: AttemptReport::Awaits(_) | AttemptReport::Warning(_) | AttemptReport::Output(_),
+                ..
+            } => Version::V8,
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
             Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
                 schedule.fields_since().max(schedule.task.options.fields_since()).max(Version::V8)

@@ -190,7 +190,7 @@ impl Handlers {
             span.end(cx.client(), end.as_ref().and_then(End::outcome));
             match (end, attachments) {
                 (Some(End::Reported(outcome)), _) => finish(outcome),
-                (Some(End::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), output),
+                (Some(End::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), fence, output),
                 _ => {}
             }
         });

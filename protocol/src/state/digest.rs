@@ -159,10 +159,8 @@ pub(super) enum Tag {
     Acknowledged,
     /// The once key of a record that has given way.
     SpentKey,
-    /// The task for which an attempt waits.
-    Awaited,
-    /// The warning about a result.
-    Warning,
+    /// The notes of a task.
+    Notes,
     /// The times at which the shards of a set were revoked.
     Revocations,
 }

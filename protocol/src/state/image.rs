@@ -43,6 +43,7 @@ use super::keys::Attributes;
 use super::nodes::Run;
 use super::rights::shards::Revocations;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
+use super::tasks::reports::Notes;
 use super::tasks::schedules::{LastSkip, ScheduleRecord, Tally};
 use super::tasks::{Conditions, Doubt, LimitedTask, PackedTask, Record, Seat, Totals, Undoing, Unmet, Window};
 use super::tokens::Token;
@@ -259,10 +260,8 @@ pub(super) enum Item {
     Acknowledged(TaskId),
     /// The once key of a record that has given way, and the time at which it expires.
     SpentKey(TaskId, Arc<str>, ClusterTime),
-    /// A task, and the task for which its live attempt waits. The tasks come before.
-    Awaits(TaskId, TaskId),
-    /// The warning about the result of a task. The tasks come before.
-    Warning(TaskId, String),
+    /// The notes of a task. The tasks come before.
+    Notes(TaskId, Notes),
     /// The times at which shards were revoked. Their set comes before.
     Revocations(SetId, Revocations),
     /// An undo record of a task, with its number. The tasks, and the undo tasks of this one, come before.
@@ -391,8 +390,7 @@ impl Restore {
             Item::TaskWith(record, options) => state.tasks.restore(record, options, self.payload.take()),
             Item::Checkpoint(task, revision, value) => state.tasks.restore_checkpoint(task, revision, value),
             Item::Progress(task, progress) => state.tasks.restore_progress(task, progress),
-            Item::Awaits(task, other) => state.tasks.restore_wait(task, other),
-            Item::Warning(task, text) => state.tasks.restore_warning(task, text),
+            Item::Notes(task, notes) => state.tasks.restore_notes(task, notes),
             Item::Key(key, value) => state.keys.restore(key, (value, None), state.revision, &state.clients),
             Item::TreeDate(ahead_ms) => state.keys.restore_date(ahead_ms),
             Item::TreeKey(key, value, attributes) => {

@@ -1,10 +1,11 @@
-//! Checkpoints and progress in a cluster of version 3, which has them in keys and cannot check their fences.
+//! Reports that old clusters have in keys, without a check of their fences: checkpoints and progress in version 3, and
+//! the output of a cancelled command until version 7.
 
 use std::time::Duration;
 
 use api::types::TaskProgress;
 use bytes::Bytes;
-use protocol::state::compat::{PROGRESS, checkpoint_key, progress_key, task_of_progress};
+use protocol::state::compat::{PROGRESS, checkpoint_key, output_key, progress_key, task_of_progress};
 use protocol::state::{Progress, Query};
 use protocol::version::Version;
 use protocol::{Attempt, Fence, Revision, TaskId};
@@ -93,6 +94,22 @@ pub(crate) async fn all_progress(client: &Client) -> Vec<(Attempt, Progress)> {
     });
     known.collect()
 }
+
+/// Returns true if the cluster has the outputs of cancelled commands in keys.
+pub(crate) async fn hold_outputs(client: &Client) -> Result<bool, Error> {
+    Ok(!client.speaks(Version::V8).await?)
+}
+
+pub(crate) async fn store_output(client: &Client, task: TaskId, output: Bytes) -> Result<(), Error> {
+    client.kv().put(output_key(task), output).ttl(OUTPUT_KEPT).await.map(drop)
+}
+
+pub(crate) async fn output(client: &Client, task: TaskId) -> Result<Option<Bytes>, Error> {
+    Ok(client.kv().get(output_key(task)).await?.map(|found| found.value))
+}
+
+/// The time for which the output of a cancelled command is stored.
+const OUTPUT_KEPT: Duration = Duration::from_secs(3600);
 
 /// The time for which a checkpoint is stored after its last change.
 const CHECKPOINT_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);

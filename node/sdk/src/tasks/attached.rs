@@ -5,8 +5,7 @@
 //! attempt watches this session, and cancels the task when the session has ended. A session ends when its client is
 //! killed, disconnected for too long, or lost with its machine.
 //!
-//! The record of a cancelled task has no field for output. The output that its command printed before is stored in a
-//! key for an hour, and shown with the task (see `output_key`).
+//! The node also reports what a cancelled command has printed. The cluster stores this output with the task.
 //!
 //! # Invariants
 //!
@@ -22,12 +21,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::state::compat::{attached_key, output_key};
-use protocol::state::{HistoryEvent, HistoryLine, Operation, TaskState, TaskView};
-use protocol::{SessionId, TaskId};
+use protocol::state::compat::attached_key;
+use protocol::state::{AttemptReport, HistoryEvent, HistoryLine, Operation, TaskPart, TaskState, TaskView};
+use protocol::{Fence, SessionId, TaskId};
 use tokio::sync::{mpsc, watch};
 
+use super::details;
 use crate::client::{Client, ClientInternals as _};
+use crate::compat::report_keys;
 use crate::error::Error;
 
 /// Returns a prefix for the once keys of tasks that are attached to this session (`s42`). Every call returns another
@@ -55,7 +56,7 @@ pub struct Attachments {
 enum Order {
     Follow(SessionId, watch::Sender<Life>),
     Cancel(TaskId),
-    Keep(TaskId, Bytes),
+    Keep(TaskId, Fence, Bytes),
 }
 
 /// The receiving end of [`Attachments`]. It needs a client to serve the requests.
@@ -102,9 +103,9 @@ impl Attachments {
     }
 
     /// Stores the output that a task had produced when it was cancelled.
-    pub fn keep(&self, task: TaskId, output: Bytes) {
+    pub fn keep(&self, task: TaskId, fence: Fence, output: Bytes) {
         if !output.is_empty() {
-            let _ = self.orders.send(Order::Keep(task, output));
+            let _ = self.orders.send(Order::Keep(task, fence, output));
         }
     }
 
@@ -129,7 +130,7 @@ impl Orders {
             match order {
                 Order::Follow(session, said) => drop(tokio::spawn(follow(client, session, said))),
                 Order::Cancel(task) => drop(tokio::spawn(cancel(client, task))),
-                Order::Keep(task, output) => drop(tokio::spawn(keep(client, task, output))),
+                Order::Keep(task, fence, output) => drop(tokio::spawn(keep(client, task, fence, output))),
             }
         }
     }
@@ -165,29 +166,45 @@ async fn cancel(client: Client, task: TaskId) {
 
 /// Stores the output of a cancelled task. If the task was only taken back from this node, it runs again on another one
 /// and has its own output.
-async fn keep(client: Client, task: TaskId, output: Bytes) {
-    let is_cancelled = client.wait(task, Duration::ZERO).await.is_ok_and(|view| was_stopped(&view));
-    if is_cancelled && let Err(error) = client.kv().put(output_key(task), output).ttl(KEPT).await {
+async fn keep(client: Client, task: TaskId, fence: Fence, output: Bytes) {
+    let is_cancelled = client.wait(task, Duration::ZERO).await.is_ok_and(|view| is_stopped_command(&view));
+    if is_cancelled && let Err(error) = store_output(&client, task, fence, output).await {
         tracing::debug!(%task, %error, "the output of a cancelled task is not kept");
     }
 }
 
-/// Returns true if a task was cancelled while it ran.
-fn was_stopped(task: &TaskView) -> bool {
+async fn store_output(client: &Client, task: TaskId, fence: Fence, output: Bytes) -> Result<(), Error> {
+    if report_keys::hold_outputs(client).await? {
+        return report_keys::store_output(client, task, output).await;
+    }
+    client.write(Operation::Report { task, fence, report: AttemptReport::Output(output) }).await.map(drop)
+}
+
+async fn stored_output(client: &Client, task: TaskId) -> Result<Option<Bytes>, Error> {
+    if report_keys::hold_outputs(client).await? {
+        return report_keys::output(client, task).await;
+    }
+    Ok(details::one(client, task, TaskPart::View).await?.cancelled_output)
+}
+
+/// Returns true if a task is a command that was cancelled while it ran.
+fn is_stopped_command(task: &TaskView) -> bool {
     let is_end = |line: &HistoryLine| line.what == HistoryEvent::Cancelled && line.attempt > 0;
-    matches!(task.state, TaskState::Cancelled { .. }) && task.history.iter().any(is_end)
+    task.kind == crate::handler::exec::KIND
+        && matches!(task.state, TaskState::Cancelled { .. })
+        && task.history.iter().any(is_end)
 }
 
 /// Returns the output that a cancelled task had produced. If `saw_the_end` is true, the task has just ended and its
 /// node may still be storing the output. Then the function waits up to `OUTPUT_TIMEOUT`.
 pub async fn output_of(client: &Client, task: &TaskView, saw_the_end: bool) -> Option<Bytes> {
-    if task.kind != crate::handler::exec::KIND || !was_stopped(task) {
+    if !is_stopped_command(task) {
         return None;
     }
     let begin = Instant::now();
     loop {
-        match client.kv().get(output_key(task.id)).await {
-            Ok(Some(found)) => return Some(found.value),
+        match Box::pin(stored_output(client, task.id)).await {
+            Ok(Some(output)) => return Some(output),
             Ok(None) if saw_the_end && begin.elapsed() < OUTPUT_TIMEOUT => tokio::time::sleep(OUTPUT_LOOK).await,
             _ => return None,
         }
@@ -202,9 +219,6 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Number of checks without a watching attempt after which the checks end.
 const UNUSED_MAX: u32 = 10;
-
-/// Time for which the output of a cancelled task is stored.
-const KEPT: Duration = Duration::from_secs(3600);
 
 /// Time limit for the output of a task that has just been cancelled.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(2_500);

@@ -11,8 +11,8 @@
 //! | progress | key | `tenure.progress/t42` |
 //! | checkpoint | key | `tenure.checkpoints/t42` |
 //!
-//! Two more forms are in use in every version: the once key `schedule/NAME/DATE`, and the key `tenure/output/t42` with
-//! the output before a cancellation.
+//! Two more forms last until version 7: the once key `schedule/NAME/DATE` names the schedule, and the key
+//! `tenure/output/t42` has the output before a cancellation.
 //!
 //! # Invariants
 //!

@@ -46,6 +46,8 @@ numbered! {
         12, V8 => pub awaits: Option<TaskId>,
         /// True if it waits for an operator after a restore or a recovery.
         13, V8 => pub is_held: bool,
+        /// Its output until it was cancelled. Only with [`TaskPart::View`].
+        14, V8 => pub cancelled_output: Option<Bytes>,
     }
 }
 
@@ -80,13 +82,14 @@ impl Tasks {
             spec.payload = Bytes::new();
         }
         let definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
+        let notes = self.reports.notes_of(task);
         let brief = TaskDetails {
             failures: record.failures,
             deaths: record.deaths,
             replay: self.once.get(replay_key(&definition.spec.kind, task).as_str()).copied(),
             progress: self.progress_of(&[task]).pop(),
-            warning: self.reports.warning_of(task).filter(|_| stage == TaskStage::Done).map(str::to_owned),
-            awaits: self.reports.awaited_by(task),
+            warning: notes.warning.filter(|_| stage == TaskStage::Done),
+            awaits: notes.awaits,
             is_held: self.doubts.holds_back(task),
             ..TaskDetails::new(task, stage, definition)
         };
@@ -99,6 +102,7 @@ impl Tasks {
                 limit_wait: self.limit_wait(task, now),
                 stopping: self.stopping_of(task),
                 runners: self.runners_of(task),
+                cancelled_output: notes.output,
                 ..brief
             },
         })

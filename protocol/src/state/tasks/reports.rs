@@ -1,20 +1,21 @@
-//! Reports of a running attempt that outlast its worker: its checkpoint, its progress, the task that it waits for, and a
-//! warning about its result.
+//! Reports of an attempt that outlast its worker: its checkpoint, its progress, and the [`Notes`] with all others.
 //!
 //! # Invariants
 //!
 //! * A report counts only if its fence is that of the task's live or stopping attempt. So an attempt that was replaced
-//!   overwrites no report of its successor (D15).
+//!   overwrites no report of its successor (D15). The output of a cancelled task needs the fence of its last attempt.
 //! * A checkpoint stays until its task is done or its record is removed.
-//! * The other reports end with the grant of their attempt. Only the warning about a result stays with that result.
+//! * The other reports end with the grant of their attempt. Only the warning about a result stays with that result,
+//!   and the output of a cancelled task with its record.
 
 use bytes::Bytes;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
 use super::record::kept_line;
 use crate::mutants::{Bug, is_on};
+use crate::numbered::{Numbered as _, numbered};
 use crate::state::bounds::{MAX_LINE, MAX_PAGE, PLAN_BYTES, check_size, cut, full};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
@@ -34,6 +35,8 @@ pub enum AttemptReport {
     Awaits(Option<TaskId>),
     /// A flaw of the result that follows, in words. Since [`Version::V8`](crate::version::Version::V8).
     Warning(String),
+    /// The output until the task was cancelled. Since [`Version::V8`](crate::version::Version::V8).
+    Output(Bytes),
 }
 
 /// The progress of an attempt.
@@ -50,19 +53,27 @@ pub(super) struct Reports {
     /// Each with the revision of its write.
     checkpoints: OrdMap<TaskId, (Revision, Bytes)>,
     progress: OrdMap<TaskId, Progress>,
-    waits: Table<Awaited>,
-    warnings: Table<Warning>,
+    notes: Table<Notes>,
+    /// The tasks whose notes name an awaited task.
+    waiters: OrdSet<TaskId>,
     /// The size of checkpoints and progress.
     bytes: u64,
     /// The hash of checkpoints and progress.
     digest: Sum,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Awaited(TaskId);
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Warning(String);
+numbered! {
+    /// The reports about one task, except for its checkpoint and its progress.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub(in crate::state) struct Notes {} and {
+        /// The task for which its live attempt waits.
+        1, V8 => pub(super) awaits: Option<TaskId>,
+        /// The warning about its result.
+        2, V8 => pub(super) warning: Option<String>,
+        /// Its output until it was cancelled.
+        3, V8 => pub(super) output: Option<Bytes>,
+    }
+}
 
 impl AttemptReport {
     /// Returns a warning with as much of this text as the state keeps.
@@ -74,7 +85,7 @@ impl AttemptReport {
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         20 + match self {
-            Self::Checkpoint(state) => state.len(),
+            Self::Checkpoint(bytes) | Self::Output(bytes) => bytes.len(),
             Self::Progress(progress) => progress.text.len(),
             Self::Awaits(_) => 0,
             Self::Warning(text) => text.len(),
@@ -106,33 +117,43 @@ impl Reports {
     /// Removes the reports that end with an attempt. Its task is in this stage afterwards.
     pub(super) fn end_attempt(&mut self, task: TaskId, stage: TaskStage) {
         self.forget_progress(task);
-        self.waits.remove(&task);
+        self.set_notes(task, self.notes_of(task).kept_in(stage));
         if stage == TaskStage::Done {
             self.forget_checkpoint(task);
-        } else {
-            self.warnings.remove(&task);
         }
     }
 
     /// Removes the reports of an ended task.
     pub(super) fn forget(&mut self, task: TaskId) {
         self.forget_checkpoint(task);
-        self.warnings.remove(&task);
+        self.set_notes(task, Notes::new());
     }
 
     /// Returns the tasks whose live attempts wait for another task.
     pub(super) fn waiters(&self) -> impl Iterator<Item = TaskId> {
-        self.waits.keys().copied()
+        self.waiters.iter().copied()
     }
 
     /// Returns the task for which the live attempt of this one waits.
     pub(super) fn awaited_by(&self, task: TaskId) -> Option<TaskId> {
-        self.waits.get(&task).map(|awaited| awaited.0)
+        self.notes.get(&task)?.awaits
     }
 
-    /// Returns the warning about the result of a task.
-    pub(super) fn warning_of(&self, task: TaskId) -> Option<&str> {
-        self.warnings.get(&task).map(|warning| &*warning.0)
+    /// Returns the notes of a task, which may be empty.
+    pub(super) fn notes_of(&self, task: TaskId) -> Notes {
+        self.notes.get(&task).cloned().unwrap_or_default()
+    }
+
+    fn set_notes(&mut self, task: TaskId, notes: Notes) {
+        if self.notes.remove(&task).is_some() {
+            self.waiters.remove(&task);
+        }
+        if notes.awaits.is_some() {
+            self.waiters.insert(task);
+        }
+        if notes != Notes::new() {
+            self.notes.insert(&task, notes);
+        }
     }
 
     fn forget_checkpoint(&mut self, task: TaskId) {
@@ -151,12 +172,12 @@ impl Reports {
 
     /// Returns the size of all reports, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes + self.waits.bytes() + self.warnings.bytes()
+        self.bytes + self.notes.bytes()
     }
 
     /// Returns the hash of all reports. It is zero if there are none.
     pub(super) fn digest(&self) -> u64 {
-        self.digest.value().wrapping_add(self.waits.digest()).wrapping_add(self.warnings.digest())
+        self.digest.value().wrapping_add(self.notes.digest())
     }
 
     /// Returns all reports as records of a snapshot image. They come after the tasks.
@@ -164,8 +185,7 @@ impl Reports {
         let checkpoints = self.checkpoints.into_iter().map(|(task, (at, state))| Item::Checkpoint(task, at, state));
         checkpoints
             .chain(self.progress.into_iter().map(|(task, progress)| Item::Progress(task, progress)))
-            .chain(self.waits.into_rows().map(|(task, Awaited(other))| Item::Awaits(task, other)))
-            .chain(self.warnings.into_rows().map(|(task, Warning(text))| Item::Warning(task, text)))
+            .chain(self.notes.into_rows().map(|(task, notes)| Item::Notes(task, notes)))
     }
 
     fn set_checkpoint(&mut self, task: TaskId, revision: Revision, state: Bytes) {
@@ -184,7 +204,7 @@ impl Reports {
 }
 
 impl Tasks {
-    /// Stores a report, unless its attempt has ended. `room` is the number of bytes that may be added.
+    /// Stores a report, unless its fence is stale. `room` is the number of bytes that may be added.
     pub(in crate::state) fn report(
         &mut self,
         (id, fence): (TaskId, Fence),
@@ -193,9 +213,15 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<Answer, Refused> {
         let running = self.running_fence(id);
-        if running != Some(fence) && !is_on(Bug::ReportsWithoutFence) {
+        let is_current = match report {
+            // The confirmation of the stop does not wait for the output, and may arrive first.
+            AttemptReport::Output(_) => self.is_cancelled_after(id, fence),
+            _ => running == Some(fence),
+        };
+        if !is_current && !is_on(Bug::ReportsWithoutFence) {
             return Err(Refused::NotHeld { current: running.unwrap_or_default() });
         }
+        let notes = self.reports.notes_of(id);
         match report {
             AttemptReport::Checkpoint(state) => {
                 check_size(state.len(), MAX_VALUE)?;
@@ -205,16 +231,32 @@ impl Tasks {
                 }
                 self.reports.set_checkpoint(id, step.grant(), state.clone());
             }
+            AttemptReport::Output(output) => {
+                check_size(output.len(), MAX_VALUE)?;
+                let notes = Notes { output: Some(output.clone()), ..notes };
+                if notes.weight(&id) > room {
+                    return Err(full());
+                }
+                self.reports.set_notes(id, notes);
+            }
             _ if self.stage(id) != Some(TaskStage::Assigned) => {}
             // These are small, and each attempt has one at most. So they need no room.
             AttemptReport::Progress(progress) => {
                 self.reports.set_progress(id, Progress::new(progress.fraction(), &progress.text));
             }
-            AttemptReport::Awaits(Some(other)) => _ = self.reports.waits.insert(&id, Awaited(*other)),
-            AttemptReport::Awaits(None) => _ = self.reports.waits.remove(&id),
-            AttemptReport::Warning(text) => _ = self.reports.warnings.insert(&id, Warning(kept_line(text))),
+            AttemptReport::Awaits(other) => self.reports.set_notes(id, Notes { awaits: *other, ..notes }),
+            AttemptReport::Warning(text) => {
+                self.reports.set_notes(id, Notes { warning: Some(kept_line(text)), ..notes })
+            }
         }
         Ok(Answer::Ok)
+    }
+
+    /// Returns true if a task is cancelled, and its last attempt had this fence.
+    fn is_cancelled_after(&self, id: TaskId, fence: Fence) -> bool {
+        let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
+        let is_last = record.fate(fence).is_some_and(|(number, _)| number == record.attempts);
+        is_last && record.state().stage() == TaskStage::Cancelled
     }
 
     /// Returns the checkpoint of a task, in the form of the value of a key.
@@ -252,36 +294,37 @@ impl Tasks {
         is_sound
     }
 
-    /// Adds a wait from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(in crate::state) fn restore_wait(&mut self, id: TaskId, other: TaskId) -> bool {
-        self.stage(id) == Some(TaskStage::Assigned) && self.reports.waits.insert(&id, Awaited(other)).is_none()
-    }
-
-    /// Adds a warning from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(in crate::state) fn restore_warning(&mut self, id: TaskId, text: String) -> bool {
-        matches!(self.stage(id), Some(TaskStage::Assigned | TaskStage::Done))
-            && text.len() <= MAX_LINE
-            && self.reports.warnings.insert(&id, Warning(text)).is_none()
+    /// Adds notes from a snapshot image. Returns false if they are invalid or a duplicate.
+    pub(in crate::state) fn restore_notes(&mut self, id: TaskId, notes: Notes) -> bool {
+        let is_new = notes != Notes::new() && !self.reports.notes.contains_key(&id);
+        let is_sound = is_new && self.stage(id).is_some_and(|stage| notes.clone().kept_in(stage) == notes);
+        if is_sound {
+            self.reports.set_notes(id, notes);
+        }
+        is_sound
     }
 }
 
-impl Row for Awaited {
-    type Key = TaskId;
-
-    const TAG: Tag = Tag::Awaited;
-
-    fn weight(&self, _: &TaskId) -> u64 {
-        weight(0)
+impl Notes {
+    /// Returns the known fields that are valid for a task in this stage.
+    fn kept_in(self, stage: TaskStage) -> Self {
+        let is_live = stage == TaskStage::Assigned;
+        Self {
+            awaits: self.awaits.filter(|_| is_live),
+            warning: self.warning.filter(|text| (is_live || stage == TaskStage::Done) && text.len() <= MAX_LINE),
+            output: self.output.filter(|output| stage == TaskStage::Cancelled && output.len() <= MAX_VALUE),
+            ..Self::new()
+        }
     }
 }
 
-impl Row for Warning {
+impl Row for Notes {
     type Key = TaskId;
 
-    const TAG: Tag = Tag::Warning;
+    const TAG: Tag = Tag::Notes;
 
     fn weight(&self, _: &TaskId) -> u64 {
-        weight(self.0.len())
+        weight(self.fields().size())
     }
 }
 

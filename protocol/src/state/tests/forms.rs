@@ -3,6 +3,7 @@
 use crate::forms::Forms;
 use crate::message::Body;
 use crate::state::image::Item;
+use crate::state::tasks::reports::Notes;
 use crate::state::tasks::schedules::ScheduleRecord;
 use crate::state::{Command, Failing, Options, Refusal, ScheduleDefinition, ScheduleDetails, TaskDetails};
 use crate::types::ClusterTime;
@@ -15,6 +16,7 @@ fn forms_never_change() {
     forms.check::<Vec<Command>>("Commands");
     forms.check::<Item>("Item");
     Options::check_fields(&mut forms);
+    Notes::check_fields(&mut forms);
     TaskDetails::check_fields(&mut forms);
     ScheduleDefinition::check_fields(&mut forms);
     ScheduleRecord::check_fields(&mut forms);

@@ -62,3 +62,32 @@ fn a_warning_stays_only_with_the_result_of_its_own_attempt() {
     world.expire();
     assert_eq!(world.state.bytes(), 0);
 }
+
+#[test]
+fn the_output_of_a_cancelled_task_needs_its_last_fence_and_ends_with_its_record() {
+    let mut world = World::dated();
+    world.upgrade();
+    let task = world.submit(task());
+    let stale = world.assign(task, 1);
+    world.release(task, stale, ReleaseCause::NotHeld);
+    let fence = world.assign(task, 2);
+    let is_stored = |world: &mut World, fence: Fence, len: usize| {
+        let report = AttemptReport::Output(vec![7_u8; len].into());
+        world.client(Operation::Report { task, fence, report }) == Answer::Ok
+    };
+    assert!(!is_stored(&mut world, fence, 1), "the task still runs");
+    world.client(Operation::Cancel { task, reason: String::new() });
+    world.master(MasterCommand::Stopped { task, fence });
+
+    let (before, most) = (world.state.bytes(), crate::wire::MAX_VALUE);
+    assert!(is_stored(&mut world, fence, most));
+    assert!(!is_stored(&mut world, stale, 1) && !is_stored(&mut world, fence, most + 1));
+    assert!(world.state.bytes() > before + most as u64);
+    world.reload();
+    assert_eq!(world.details(task).cancelled_output.map(|output| output.len()), Some(most));
+    let brief = world.state.tasks.details(&[task], TaskPart::Brief, world.state.time).remove(0).unwrap();
+    assert_eq!((brief.cancelled_output, world.summary().keys), (None, 0));
+    world.advance(Duration::from_millis(48 * HOUR));
+    world.expire();
+    assert_eq!(world.state.bytes(), 0);
+}
