@@ -75,6 +75,8 @@ struct Work {
     slot: Slot,
     /// `None` unless an outside worker runs the attempt.
     pace: Option<Arc<Pace>>,
+    /// True if that worker has begun the attempt at another node.
+    is_brought: bool,
 }
 
 /// The signals that stop an attempt.
@@ -141,7 +143,7 @@ impl Handlers {
             finish(failed(TaskError::fatal(format!("this node has no handler for `{}`", run.grant.kind))));
             return;
         };
-        self.spawn(run, Work { handler, slot, pace: None }, finish);
+        self.spawn(run, Work { handler, slot, pace: None, is_brought: false }, finish);
     }
 
     fn spawn(&self, run: Run, work: Work, finish: impl FnOnce(Outcome) + Send + 'static) {
@@ -175,9 +177,13 @@ impl Handlers {
             };
             let cx = TaskCx::new(&run, &cluster, ending, client).reporting_to(reports).in_trace(span.exported());
             let end = {
+                let is_brought = work.is_brought;
                 // Each future that takes the work by value would make this task larger by the size of the work.
                 let work = pin!(attend(work, &cx, run.grant.payload, run.grant.timeout, at_once));
                 match owner {
+                    Some((session, attachments)) if is_brought => {
+                        Some(Box::pin(attachments.resume((session, cx.task()), span.around(work))).await)
+                    }
                     Some((session, attachments)) => {
                         Box::pin(attachments.run((session, cx.task()), cx.cancelled(), span.around(work))).await
                     }
@@ -219,7 +225,7 @@ impl Drop for Handlers {
 
 /// Runs the handler until it returns, or until shortly after it lost its right to run or exceeded its time limit.
 async fn attend(
-    Work { handler, slot, pace }: Work,
+    Work { handler, slot, pace, .. }: Work,
     cx: &TaskCx,
     payload: Bytes,
     limit: Duration,
@@ -334,7 +340,9 @@ impl actors::Executor for Handlers {
     fn relay(&self, worker: Address, run: Run, done: actors::Done) {
         let Some(workers) = &self.http_workers else { return };
         let (handler, pace) = workers.handler(&run.grant, Some(worker));
-        self.spawn(run, Work { handler, slot: Slot::default(), pace: Some(pace) }, move |outcome| done.finish(outcome));
+        let is_brought = workers.is_brought(worker, run.grant.fence);
+        let work = Work { handler, slot: Slot::default(), pace: Some(pace), is_brought };
+        self.spawn(run, work, move |outcome| done.finish(outcome));
     }
 
     fn hear(&self, worker: Address, news: News) {

@@ -167,7 +167,7 @@ impl Worker {
         if !is_on(Bug::ForgetsLastFence) {
             self.attempts.forget_through(last_fence);
         }
-        held.into_iter().for_each(|grant| self.start(grant, PackedOptions::default(), Nanos::NEVER, effects));
+        held.into_iter().for_each(|(grant, options)| self.start(grant, options.into(), Nanos::NEVER, effects));
     }
 
     /// Begins the time limit of an attempt that its program has had for the time `ran`.

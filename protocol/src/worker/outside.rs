@@ -24,7 +24,7 @@ use crate::master::{Grant, ToWorker};
 use crate::message::Body;
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
-use crate::state::{Offer, Program, Refused};
+use crate::state::{Offer, Options, Program, Refused};
 use crate::types::{Fence, Incarnation, Nanos, NodeId, SessionId};
 
 /// An outside worker during its stay at one node.
@@ -83,8 +83,8 @@ pub struct Registration {
 pub struct Moved {
     /// Its session.
     pub session: SessionId,
-    /// The attempts that it has and that are granted or stopping under this session.
-    pub held: Vec<Grant>,
+    /// The attempts that it has and that are granted or stopping under this session, with the options of their tasks.
+    pub held: Vec<(Grant, Options)>,
     /// The highest fence that it has ever got.
     pub last_fence: Fence,
 }

@@ -90,6 +90,12 @@ impl Attachments {
             cancelled.await;
             return None;
         }
+        Some(self.resume((session, task), work).await)
+    }
+
+    /// Runs the work of an attempt that has begun already, and cancels the task if the session ends.
+    pub async fn resume<T>(&self, (session, task): (SessionId, TaskId), work: impl Future<Output = T>) -> T {
+        let mut life = self.follow(session);
         let ended = async {
             if life.wait_for(|life| *life == Life::Ended).await.is_ok() {
                 let _ = self.orders.send(Order::Cancel(task));
@@ -97,7 +103,7 @@ impl Attachments {
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            done = work => Some(done),
+            done = work => done,
             () = ended => unreachable!("it never returns"),
         }
     }

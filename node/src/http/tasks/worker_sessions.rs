@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
-use protocol::state::{Offer, OutsideAttempts, OutsideView, Program, Query, Runner, TaskSpec};
+use protocol::state::{Offer, OutsideAttempts, OutsideView, Program, Query, Runner, TaskDefinition, TaskSpec};
 use protocol::version::Build;
 use protocol::worker::Moved;
 use protocol::{Fence, Incarnation, NodeId, TaskId};
@@ -104,13 +104,15 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
     let tasks: Vec<TaskId> = attempts.iter().map(|(attempt, _)| attempt.task).collect();
     let mut held = Vec::new();
     for ((attempt, fence), described) in attempts.into_iter().zip(client.describe(&tasks).await?) {
-        let Some(TaskSpec { kind, delivery, timeout, once_key, .. }) = described.map(|it| it.definition.spec) else {
-            continue;
-        };
+        let Some(TaskDefinition { spec, options, .. }) = described.map(|it| it.definition) else { continue };
+        let TaskSpec { kind, delivery, timeout, once_key, .. } = spec;
         admission::allow_running(&kind)?;
-        held.push(Grant { attempt, fence, session, kind, payload: Bytes::new(), delivery, timeout, once_key });
+        held.push((
+            Grant { attempt, fence, session, kind, payload: Bytes::new(), delivery, timeout, once_key },
+            options,
+        ));
     }
-    ran = held.iter().filter_map(|grant| ran.remove_entry(&grant.fence)).collect();
+    ran = held.iter().filter_map(|(grant, _)| ran.remove_entry(&grant.fence)).collect();
     let moved = Moved { session, held, last_fence: Fence(last_fence) };
     Ok(Some(Move { id, moves: Incarnation(moves), moved, ran }))
 }

@@ -73,6 +73,13 @@ impl HttpWorkers {
         (Arc::new(Relay { workers: Arc::clone(self), owner, pace: Arc::clone(&pace), kind, delivery, timeout }), pace)
     }
 
+    /// Returns true if the program has brought the attempt from another node.
+    pub(crate) fn is_brought(&self, owner: Address, fence: Fence) -> bool {
+        let table = self.lock();
+        let stay = table.at(owner).and_then(|(_, worker)| worker.stay.as_ref());
+        stay.is_some_and(|stay| stay.brought.contains_key(&fence))
+    }
+
     /// Notes that the program has an attempt.
     pub(super) fn begin(&self, relayed: &Relayed, ran: Duration) {
         if relayed.pace.began.set(ran).is_ok() && relayed.owner.is_some() && !relayed.attempt.timeout.is_zero() {
@@ -126,7 +133,7 @@ impl RawHandler for Relay {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
             cx.need_time();
-            let is_brought = self.is_brought(cx.fence());
+            let is_brought = self.owner.is_some_and(|owner| self.workers.is_brought(owner, cx.fence()));
             let previous = if is_brought { None } else { cx.previous().await };
             let (reply, result) = oneshot::channel();
             let (kind, delivery, timeout) = (self.kind.clone(), self.delivery, self.timeout);
@@ -161,13 +168,6 @@ impl RawHandler for Relay {
 }
 
 impl Relay {
-    /// Returns true if the program has brought the attempt from another node.
-    fn is_brought(&self, fence: Fence) -> bool {
-        let table = self.workers.lock();
-        let stay = self.owner.and_then(|owner| table.at(owner)?.1.stay.as_ref());
-        stay.is_some_and(|stay| stay.brought.contains_key(&fence))
-    }
-
     /// Follows the attempt of a worker with a session. Returns only if it is stopped before the program has it.
     async fn follow(&self, cx: &TaskCx) {
         let Some(owner) = self.owner else { return std::future::pending().await };

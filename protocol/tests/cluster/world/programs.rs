@@ -225,7 +225,9 @@ impl World {
         };
         let moved = found.filter(|_| lease.is_some()).map(|found| {
             let held = found.attempts.iter().filter_map(|(_, fence)| self.programs[index].held.get(fence));
-            let held = held.map(|held| Grant { payload: BROUGHT.into(), ..held.grant.clone() }).collect();
+            let held = held
+                .map(|held| (Grant { payload: BROUGHT.into(), ..held.grant.clone() }, Default::default()))
+                .collect();
             Moved { session: found.session, held, last_fence }
         });
         let at = self.programs[index].at;
