@@ -176,3 +176,19 @@ fn a_worker_without_a_node_has_stopped_its_program_when_the_next_task_of_the_key
     cluster.until("the task is cancelled", || ask(&cluster, &["task", "cancel", &first]).status.success());
     assert_eq!(cluster.ended(&cluster.submit(keyed)).state, TaskState::Done);
 }
+
+#[test]
+fn an_attached_task_ends_with_its_session_after_its_worker_has_moved() {
+    let mut cluster = TestCluster::start();
+    let (runs, session) = (cluster.ledger("runs"), cluster.open_session("waiter"));
+    let script = format!("{}; {}", runs.append("$TENURE_ATTEMPT"), runs.until_open());
+    let _worker = start(&cluster, &cluster.processes.https(), &["--ttl", "40s"], &script);
+    let task = cluster.submit(NewTask { attached_to: Some(session.clone()), ..job() });
+    cluster.until("the worker is busy", || runs.lines().len() == 1);
+    let node = workers(&cluster).remove(0).label;
+    cluster.processes.kill(["n1", "n2", "n3"].iter().position(|name| *name == node).expect("it is at a node"));
+    cluster.until("the worker has moved", || workers(&cluster).iter().any(|worker| worker.label != node));
+    assert!(ask(&cluster, &["session", "end", &session]).status.success());
+    let ended = cluster.ended(&task);
+    assert_eq!((ended.state, ended.attempts), (TaskState::Cancelled, 1));
+}

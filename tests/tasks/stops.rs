@@ -45,3 +45,16 @@ fn a_checkpoint_that_a_program_writes_when_it_is_stopped_reaches_the_next_attemp
     let _second = start();
     assert_eq!(cluster.ended(&task).output.as_deref(), Some("row 5"));
 }
+
+#[test]
+fn an_attached_command_ends_with_its_session_and_keeps_its_output_in_no_key() {
+    let cluster = TestCluster::of_any_size();
+    let (session, begun) = (cluster.open_session("waiter"), cluster.processes.folder().join("begun"));
+    let script = format!("echo half; touch '{}'; sleep 600", begun.display());
+    let task = cluster.submit(NewTask { attached_to: Some(session.clone()), ..shell(&script) });
+    cluster.until("the command runs", || begun.exists());
+    assert!(ask(&cluster, &["session", "end", &session]).status.success());
+    assert_eq!(cluster.ended(&task).state, TaskState::Cancelled);
+    cluster.until("the output is stored", || cluster.task(&task).output.is_some_and(|output| output.contains("half")));
+    assert_eq!(cluster.get(&format!("tenure/output/{task}")), None);
+}

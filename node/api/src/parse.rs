@@ -7,7 +7,7 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
 use protocol::state::When;
-use protocol::{TaskId, UnixTime};
+use protocol::{SessionId, TaskId, UnixTime};
 
 use crate::cron::Cron;
 
@@ -150,6 +150,16 @@ pub fn address(text: &str) -> Result<String, String> {
 pub fn task(text: &str) -> Result<TaskId, String> {
     let number = text.strip_prefix('t').and_then(|digits| digits.parse().ok());
     number.map(TaskId).ok_or_else(|| format!("`{text}` is not a task id; use for example t42"))
+}
+
+/// Parses the id of a session, such as `s42`.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn session(text: &str) -> Result<SessionId, String> {
+    let number = text.trim_start_matches('s').parse();
+    number.map(SessionId).map_err(|_| format!("`{}` is not a session; use for example s42", text.escape_debug()))
 }
 
 /// Parses a label, `key=value`.

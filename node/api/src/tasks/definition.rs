@@ -16,6 +16,8 @@ impl NewTask {
     pub fn definition(&self) -> Result<TaskDefinition, Diagnostic> {
         let mut task = TaskDefinition::new(self.spec()?, plan(self)?);
         task.options.tenant = self.tenant.clone().or(task.options.tenant).filter(|tenant| !tenant.is_empty());
+        let session = self.attached_to.as_deref().map(parse::session).transpose();
+        task.options.attached_to = session.map_err(|why| Diagnostic::new(Code::Usage, why))?;
         Ok(task)
     }
 

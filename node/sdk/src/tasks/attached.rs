@@ -1,7 +1,7 @@
 //! Attached tasks: they are cancelled when the client that waits for their results has gone.
 //!
 //! `tenure map` and `tenure submit --wait` print the results of their tasks. Without the client, nobody needs these
-//! results. So the client opens a session and puts its id into the once keys of its tasks. The node that runs an
+//! results. So the client opens a session and names it in its tasks' option `attached_to`. The node that runs an
 //! attempt watches this session, and cancels the task when the session has ended. A session ends when its client is
 //! killed, disconnected for too long, or lost with its machine.
 //!
@@ -32,7 +32,7 @@ use crate::compat::report_keys;
 use crate::error::Error;
 
 /// Returns a prefix for the once keys of tasks that are attached to this session (`s42`). Every call returns another
-/// prefix.
+/// prefix. The cluster derives the option from such a key, and nodes before 0.8.0 refuse the HTTP field `attached_to`.
 #[must_use]
 pub fn prefix(session: &str) -> String {
     attached_key(session, rand::random())

@@ -121,9 +121,7 @@ fn valid_for(ttl: Duration, asked: Instant) -> u64 {
 
 /// Reads the id of a session, such as `s42`.
 pub(crate) fn parse(text: &str) -> Result<SessionId, Diagnostic> {
-    text.trim_start_matches('s').parse().map(SessionId).map_err(|_| {
-        Diagnostic::new(Code::Usage, format!("`{}` is not a session; use for example s42", text.escape_debug()))
-    })
+    api::parse::session(text).map_err(|why| Diagnostic::new(Code::Usage, why))
 }
 
 /// Label of a session without a label.

@@ -50,8 +50,9 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
     let mut schedule = ScheduleDefinition::new(timing, state.definition(&new.task).await?);
     (schedule.overlap, schedule.missed) = (overlap, missed);
     let TaskPlan { start, deadline, after, .. } = &schedule.task.plan;
-    if start.is_some() || deadline.is_some() || !after.is_empty() || new.task.once_key.is_some() {
-        let why = "the task of a schedule cannot have a once key, a start, a deadline or `after`";
+    let is_planned = start.is_some() || deadline.is_some() || !after.is_empty();
+    if is_planned || new.task.once_key.is_some() || new.task.attached_to.is_some() {
+        let why = "the task of a schedule cannot have a once key, a start, a deadline, `after` or `attached_to`";
         return Err(Diagnostic::new(Code::Invalid, why));
     }
     let client = state.client(&headers);

@@ -379,3 +379,19 @@ async fn a_task_is_shown_with_its_tenant() {
     let explained = fixture.get("/v1/tasks/t1/explain").await;
     assert_eq!((&explained["tenant"], &explained["reasons"][0]["code"]), (&json!("acme"), &json!("soon")));
 }
+
+#[tokio::test]
+async fn a_task_can_be_attached_to_a_session_but_a_schedule_cannot() {
+    let fixture = fixture();
+    let session = fixture.session().await;
+    let task = |session: &str| json!({ "kind": "job", "queue": true, "attached_to": session });
+    let early = fixture.post("/v1/tasks", task(&session)).await.unwrap_err();
+    assert!(early.message.contains("version 4"), "{}", early.message);
+    fixture.toy.upgrade();
+    fixture.post("/v1/tasks", task(&session)).await.unwrap();
+    assert_eq!(fixture.get("/v1/tasks/t1").await["attached_to"], json!(session));
+    assert_eq!(fixture.post("/v1/tasks", task("mine")).await.unwrap_err().code, Code::Usage);
+    let schedule = json!({ "every_ms": 60_000, "task": task(&session) });
+    let refused = fixture.once(Request::new(Method::PUT, "/v1/schedules/often").json(&schedule)).await.unwrap_err();
+    assert!(refused.message.contains("`attached_to`"), "{}", refused.message);
+}

@@ -27,6 +27,7 @@ const REQUESTS: &[(May, &str)] = &[
     (WRITE, r#"POST /v1/tasks {"kind": "$pjob"}"#),
     (WRITE, r#"POST /v1/tasks {"kind": "@pjob", "once_key": "$pkey"}"#),
     (WRITE, r#"POST /v1/tasks {"kind": "@pjob", "once_key": "while-$session-0123456789abcdef0123456789abcdef"}"#),
+    (WRITE, r#"POST /v1/tasks {"kind": "@pjob", "attached_to": "$session"}"#),
     (WRITE, r#"POST /v1/tasks {"kind": "@pjob", "after": ["$running"]}"#),
     (WRITE, r#"POST /v1/tasks {"kind": "@pjob", "limits": ["$pdb"]}"#),
     (WRITE, r#"POST /v1/tasks {"kind": "@pjob", "one_per": "$pcustomer"}"#),
