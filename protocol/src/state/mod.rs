@@ -61,7 +61,7 @@ pub use answer::*;
 pub use calendar::Calendar;
 pub use change::*;
 pub use command::*;
-pub use compat::{Agenda, Description, NextTick, replay_key};
+pub use compat::{Agenda, Description, NextTick};
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
 pub use frozen::{Contents, FrozenId, FrozenState};
 pub use image::{ImageError, Restore};
@@ -113,6 +113,7 @@ use self::nodes::Nodes;
 use self::rights::Rights;
 pub(crate) use self::tasks::Submission;
 use self::tasks::Tasks;
+pub use self::tasks::definition::once_keys::replay_key;
 use self::tasks::schedules::Schedules;
 pub use self::tasks::{
     AttemptReport, Delivery, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation,

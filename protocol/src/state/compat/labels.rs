@@ -16,15 +16,16 @@
 //!
 //! # Invariants
 //!
-//! * Only this module builds and parses these forms. They are stored, and other releases read them, so they never change.
+//! * Only this module parses these forms. They are stored, and other releases read them, so they never change.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::PackedOptions;
 use crate::state::bounds::MAX_LABELS;
+use crate::state::tasks::definition::once_keys::{OVERLAP, REPLAY, SCHEDULE};
 use crate::state::{Options, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskView};
-use crate::types::{SessionId, TaskId, UnixTime};
+use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 
 impl TaskSpec {
@@ -152,30 +153,11 @@ pub fn attached_to(once_key: &str) -> Option<SessionId> {
     session.parse().ok().filter(|_| is_ours).map(SessionId)
 }
 
-/// Returns the once key of the task that replays a dead task. It begins with the kind, so a client whose names are
-/// limited to a prefix may use it.
-#[must_use]
-pub fn replay_key(kind: &str, dead: TaskId) -> String {
-    format!("{kind}{REPLAY}{dead}")
-}
-
 /// Returns the dead task that a task with this kind and once key replays. `None` if it is no replay.
 #[must_use]
 pub fn replayed_task(kind: &str, once_key: Option<&str>) -> Option<TaskId> {
     let number = once_key?.strip_prefix(kind)?.strip_prefix(REPLAY)?.strip_prefix('t')?;
     number.parse().ok().map(TaskId)
-}
-
-/// Returns the once key of the task that a schedule submits at a date.
-pub(in crate::state) fn schedule_key(name: &str, date: UnixTime) -> String {
-    format!("{SCHEDULE}{name}/{}", date.0)
-}
-
-/// Returns the `one_per` key that keeps the tasks of a schedule from running side by side. The name comes first, so that
-/// a token with its prefix may replay them.
-#[must_use]
-pub fn overlap_key(schedule: &str) -> String {
-    format!("{schedule}{OVERLAP}")
 }
 
 /// Returns the schedule that submits a task with this once key at one of its dates, if there is one.
@@ -218,13 +200,6 @@ pub fn output_key(task: TaskId) -> String {
 /// The beginning of the once keys of tasks that end with the session of their client.
 pub const ATTACHED: &str = "while-";
 
-/// The part of a once key between the kind and the id of the dead task.
-const REPLAY: &str = "/replay/";
-
-const OVERLAP: &str = "/schedule";
-
-const SCHEDULE: &str = "schedule/";
-
 /// The folder of the keys with the progress of tasks.
 pub const PROGRESS: &str = "tenure.progress/";
 
@@ -238,6 +213,8 @@ pub(crate) const FOLDERS: [&str; 3] = [OUTPUTS, CHECKPOINTS, PROGRESS];
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::tasks::definition::once_keys::{replay_key, schedule_key};
+    use crate::types::UnixTime;
 
     #[test]
     fn the_once_key_of_a_replay_names_the_dead_task() {

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::labels::schedule_key;
 use crate::mutants::{Bug, is_on};
+use crate::state::tasks::definition::once_keys::schedule_key;
 use crate::state::tasks::schedules::{AHEAD_MS, LATE_MS, Schedules, Submitter};
 use crate::state::{MAX_TICKS, Missed, Overlap, Refused, ScheduleDefinition, ScheduleOperation, Submitted, Timing};
 use crate::types::{Revision, UnixTime};

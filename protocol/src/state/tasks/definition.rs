@@ -3,6 +3,8 @@
 //! Submissions, schedules, undo records, replays and views carry it. [`TaskSpec`] and [`TaskPlan`] are public and never
 //! change, so a new fact is one more field of [`Options`].
 
+pub(in crate::state) mod once_keys;
+
 use serde::{Deserialize, Serialize};
 
 use crate::numbered::{Numbered as _, numbered};

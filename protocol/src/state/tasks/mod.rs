@@ -25,7 +25,7 @@
 mod acknowledged;
 mod attempts;
 mod dead;
-mod definition;
+pub(super) mod definition;
 mod details;
 mod doubts;
 pub(super) mod effects;

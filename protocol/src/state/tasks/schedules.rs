@@ -30,11 +30,12 @@ pub(in crate::state) use self::ticks::Tally;
 pub use self::ticks::{DueDates, NextDate, Skips};
 use super::Submission;
 use super::Tasks;
+use super::definition::once_keys::overlap_key;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::Step;
 use crate::state::bounds::{MAX_KIND, SCHEDULE_BYTES, Share, check_size, full};
-use crate::state::compat::{PackedOptions, overlap_key};
+use crate::state::compat::PackedOptions;
 use crate::state::digest::Sum;
 use crate::state::image::Item;
 use crate::state::{
@@ -450,9 +451,9 @@ impl Schedules {
 
     /// Adds a schedule from a snapshot image. Returns false if it is a duplicate or invalid.
     pub(in crate::state) fn restore(&mut self, name: Arc<str>, record: Arc<ScheduleRecord>) -> bool {
-        let is_sound = !self.records.contains_key(&name)
-            && name.len() <= MAX_KIND
-            && record.check_known().and(record.schedule.check()).is_ok();
+        let known =
+            record.check_known().and(record.schedule.check_known()).and(record.schedule.task.options.check_known());
+        let is_sound = !self.records.contains_key(&name) && name.len() <= MAX_KIND && known.is_ok();
         self.insert(name, Arc::unwrap_or_clone(record));
         is_sound
     }

@@ -24,8 +24,8 @@ use super::{
 };
 use crate::mutants::{Bug, is_on};
 use crate::state::calendar::TOLERANCE_MS;
-use crate::state::compat::schedule_key;
 use crate::state::tasks::Doubt;
+use crate::state::tasks::definition::once_keys::schedule_key;
 use crate::state::{Calendar, Refused};
 use crate::types::{ClusterTime, TaskId, UnixTime};
 

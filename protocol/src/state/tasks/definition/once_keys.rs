@@ -1,0 +1,32 @@
+//! The keys that keep replays and the tasks of schedules from being repeated, or from running side by side.
+//!
+//! # Invariants
+//!
+//! * These forms are stored, and other releases build them too, so they never change.
+
+use crate::types::{TaskId, UnixTime};
+
+/// Returns the once key of the task that replays a dead task. It begins with the kind, so a client whose names are
+/// limited to a prefix may use it.
+#[must_use]
+pub fn replay_key(kind: &str, dead: TaskId) -> String {
+    format!("{kind}{REPLAY}{dead}")
+}
+
+/// Returns the once key of the task that a schedule submits at a date.
+pub(in crate::state) fn schedule_key(name: &str, date: UnixTime) -> String {
+    format!("{SCHEDULE}{name}/{}", date.0)
+}
+
+/// Returns the `one_per` key that keeps the tasks of a schedule from running side by side. The name comes first, so that
+/// a token with its prefix may replay them.
+pub(in crate::state) fn overlap_key(schedule: &str) -> String {
+    format!("{schedule}{OVERLAP}")
+}
+
+/// The part of a once key between the kind and the id of the dead task.
+pub(in crate::state) const REPLAY: &str = "/replay/";
+
+pub(in crate::state) const OVERLAP: &str = "/schedule";
+
+pub(in crate::state) const SCHEDULE: &str = "schedule/";
