@@ -181,8 +181,13 @@ impl Oracle {
     ) -> Verdict {
         let mut is_submission = matches!(command, Command::Ticks(_));
         if let Command::Client { operation, .. } = command {
-            is_submission =
-                matches!(operation, Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::Schedule(_));
+            is_submission = matches!(
+                operation,
+                Operation::Submit(_)
+                    | Operation::SubmitPlanned { .. }
+                    | Operation::SubmitWith { .. }
+                    | Operation::Schedule(_)
+            );
             if *answer == Answer::Ok && !is_repeated {
                 self.orders.adopt(operation);
             }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use protocol::client::Work;
 use protocol::state::{
-    Answer, ClusterChange, Command, Missed, Operation, Overlap, Query, Schedule, ScheduleOperation, State, TaskLimits,
-    TaskPlan, TaskSpec, Timing, When,
+    Answer, ClusterChange, Command, Missed, Operation, Overlap, Query, ScheduleDefinition, ScheduleOperation, State,
+    TaskDefinition, TaskLimits, TaskPlan, TaskSpec, Timing, When,
 };
 use protocol::version::Version;
 use protocol::{ClusterTime, TaskId, UnixTime};
@@ -160,18 +160,20 @@ impl History {
         self.submit_planned(call, who, specs, plans)
     }
 
-    /// Registers a submission of tasks with plans.
+    /// Registers a submission of tasks with plans. Their tenants become options.
     pub(crate) fn submit_planned(
         &mut self,
         call: u64,
         who: (usize, u64),
         tasks: Vec<TaskSpec>,
-        plans: BTreeMap<u32, TaskPlan>,
+        mut plans: BTreeMap<u32, TaskPlan>,
     ) -> Call {
         let tokens = tasks.iter().map(|spec| token(&spec.payload)).collect();
         let deliveries = tasks.iter().map(|spec| spec.delivery).collect();
         self.expect_answer(call, who, Kind::Submit { tokens, deliveries, is_once: false });
-        (call, Work::Write(Operation::SubmitPlanned { tasks, plans }), Duration::from_secs(5))
+        let tasks =
+            (0_u32..).zip(tasks).map(|(at, spec)| TaskDefinition::new(spec, plans.remove(&at).unwrap_or_default()));
+        (call, Work::Write(Operation::submit(tasks.collect())), Duration::from_secs(5))
     }
 
     /// Draws a proposal of ticks, a new one or an old one, or a schedule: a new one or a change.
@@ -189,10 +191,10 @@ impl History {
             };
             // Without a payload, its tasks are not taken for those of a client.
             let (task, missed) = (TaskSpec::new(KINDS[0], ""), dice.pick(&[Missed::Once, Missed::Skip, Missed::All]));
-            let (overlap, limits) = (overlap_of(&name), TaskLimits::default());
-            let schedule = Box::new(Schedule { timing, task, overlap, missed, limits });
+            let mut schedule = Box::new(ScheduleDefinition::new(timing, task.into()));
+            (schedule.overlap, schedule.missed) = (overlap_of(&name), missed);
             let next = UnixTime(date.0 + first_ms);
-            return Some(self.order(who, Operation::Schedule(ScheduleOperation::Set { name, schedule, next })));
+            return Some(self.order(who, Operation::Schedule(ScheduleOperation::Define { name, schedule, next })));
         }
         let old = self.proposed.clone().filter(|_| dice.happens(400));
         let due = || agenda.ticks.iter().find_map(|tick| tick.due(date, |_, _, _| None));
@@ -234,9 +236,10 @@ impl Planned {
             (overlap_of(name) != Overlap::Parallel).then(|| TaskPlan { limits, ..TaskPlan::default() })
         };
         let TaskPlan { start, deadline, after, any_end, limits } = match command {
-            Command::Client { operation: Operation::SubmitPlanned { plans, .. }, .. } => {
-                plans.get(&(place as u32))?.clone()
-            }
+            Command::Client {
+                operation: Operation::SubmitPlanned { plans, .. } | Operation::SubmitWith { plans, .. },
+                ..
+            } => plans.get(&(place as u32))?.clone(),
             Command::Client { operation: Operation::Schedule(operation), .. } => scheduled(operation.name())?,
             Command::Ticks(_) => {
                 let Answer::Task(task) = state.query(&Query::Task(id)) else { return None };
@@ -303,6 +306,16 @@ impl Oracle {
         }
     }
 
+    /// Follows a new or changed schedule, and checks its next tick (D11).
+    fn follow_schedule(&mut self, name: &str, timing: &Timing, next: UnixTime) -> Verdict {
+        let expected = self.ticks.set(name, timing, next);
+        let Answer::Schedules(found) = self.state.query(&Query::Schedule(name.to_owned())) else { return Ok(()) };
+        match found.first().map(|schedule| schedule.next) {
+            Some(next) if next == expected => Ok(()),
+            next => Err(format!("D11 the next tick of {name} is {next:?}, and {expected} must not be lost")),
+        }
+    }
+
     /// Checks that each tick submits one task, and that a change of a schedule loses none (D11). `is_repeated` is true
     /// if the command was executed before.
     pub fn follow_ticks(
@@ -315,12 +328,10 @@ impl Oracle {
         let Command::Client { operation: Operation::Schedule(operation), .. } = command else { return Ok(()) };
         match (operation, answer) {
             (ScheduleOperation::Set { name, schedule, next }, Answer::Ok) if !is_repeated => {
-                let expected = self.ticks.set(name, &schedule.timing, *next);
-                let Answer::Schedules(found) = self.state.query(&Query::Schedule(name.clone())) else { return Ok(()) };
-                match found.first().map(|schedule| schedule.next) {
-                    Some(next) if next == expected => Ok(()),
-                    next => Err(format!("D11 the next tick of {name} is {next:?}, and {expected} must not be lost")),
-                }
+                self.follow_schedule(name, &schedule.timing, *next)
+            }
+            (ScheduleOperation::Define { name, schedule, next }, Answer::Ok) if !is_repeated => {
+                self.follow_schedule(name, &schedule.timing, *next)
             }
             (ScheduleOperation::Pause(name), Answer::Ok) if !is_repeated => {
                 self.ticks.paused.insert(name.clone());

@@ -41,7 +41,7 @@ impl World {
             let timeout = Duration::from_millis(60_000 + self.history.number());
             let kind = self.dice.pick(&[KINDS[0], KINDS[0], KINDS[1]]);
             let by = TaskSpec { timeout, backoff: Duration::from_millis(10), ..TaskSpec::new(kind, "") };
-            let undo = Operation::Undo { task, fence, by: Box::new(by) };
+            let undo = Operation::AddUndo { task, fence, by: Box::new(by.into()) };
             // A handler that has got no answer may add the same record again.
             for _ in 0..self.dice.pick(&[1, 1, 1, 2]) {
                 let (call, work, call_timeout) = self.history.order((at, self.time), undo.clone());
@@ -96,7 +96,12 @@ impl Oracle {
     /// Follows new undo records, and checks that every attempt that has ended without a result is being undone (D12).
     /// `is_repeated` is true if the command was executed before.
     pub fn follow_undo(&mut self, command: &Command, answer: &Answer, is_repeated: bool) -> Verdict {
-        if let Command::Client { operation: Operation::Undo { task: id, fence, by }, .. } = command
+        let added = match command {
+            Command::Client { operation: Operation::AddUndo { task, fence, by }, .. } => Some((task, fence, &by.spec)),
+            Command::Client { operation: Operation::Undo { task, fence, by }, .. } => Some((task, fence, &**by)),
+            _ => None,
+        };
+        if let Some((id, fence, by)) = added
             && *answer == Answer::Ok
             && !is_repeated
         {

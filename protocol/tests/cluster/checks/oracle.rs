@@ -607,9 +607,11 @@ fn submitted<'a>(command: &'a Command, answer: &Answer, id: TaskId) -> Option<(u
     let Answer::Submitted(tasks) = answer else { return None };
     let place = tasks.iter().position(|submitted| submitted.fresh && submitted.task == id)?;
     let spec = match command {
-        Command::Client { operation: Operation::Submit(tasks) | Operation::SubmitPlanned { tasks, .. }, .. } => {
-            Cow::Borrowed(tasks.get(place)?)
-        }
+        Command::Client {
+            operation:
+                Operation::Submit(tasks) | Operation::SubmitPlanned { tasks, .. } | Operation::SubmitWith { tasks, .. },
+            ..
+        } => Cow::Borrowed(tasks.get(place)?),
         Command::Client { operation: Operation::Schedule(_), .. } => scheduled(),
         _ => return None,
     };

@@ -144,6 +144,14 @@ impl World {
 
     /// Makes a call through a host's client.
     pub fn call(&mut self, at: usize, call: u64, work: client::Work, timeout: std::time::Duration) {
+        // Like the client library, this sends an old cluster the form that it reads.
+        let version = self.check.oracle.version();
+        let work = match work {
+            client::Work::Write(operation) if operation.since() > version => {
+                client::Work::Write(operation.clone().downgraded(version).unwrap_or(operation))
+            }
+            work => work,
+        };
         self.hand_on(at, Part::Application, Local::Client(client::Input::Call { call, work, timeout }));
     }
 }
