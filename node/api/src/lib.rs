@@ -30,6 +30,7 @@ mod request;
 pub mod routes;
 pub mod secret_files;
 pub mod signpost;
+pub mod stream;
 pub mod tasks;
 pub mod text;
 pub mod trace_context;

@@ -4,15 +4,10 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use api::stream::Stream;
 use protocol::state::Network;
 use security::{HttpsServer, PortServer};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-
-/// The connection of a client, encrypted or not.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// The conditions under which a connection reaches the gateway.
 #[derive(Debug)]

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
 use actors::{ClientHandle, TreeFeed};
+use api::stream::Stream;
 use bytes::{Buf as _, Bytes};
 use protocol::{Nanos, UnixTime};
 use sdk::os::service_thread::vital;
@@ -20,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use zookeeper::{Config, ConnectionId, Effect, Gateway, Input};
 
-use super::door::{Door, Stream};
+use super::door::Door;
 
 /// The gateway with its sockets. Cheap to clone.
 #[derive(Clone)]

@@ -20,6 +20,7 @@ use tower_service::Service;
 use super::meter::{Meter, Metered};
 use super::trust::Trust;
 use crate::address::{UNIX, is_local};
+use crate::stream::Stream;
 use crate::{address, paths};
 
 /// Opens connections. Cheap to clone.
@@ -35,10 +36,6 @@ pub(super) struct Line {
     stream: Box<dyn Stream>,
     meter: Meter,
 }
-
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 type BoxError = Box<dyn Error + Send + Sync>;
 

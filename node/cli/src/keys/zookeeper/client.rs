@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::stream::Stream;
 use bytes::{Bytes, BytesMut};
 use security::PortClient;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use zookeeper::sasl;
 use zookeeper::wire::{
@@ -15,11 +16,6 @@ use zookeeper::wire::{
 
 /// The answer of a server to one request.
 pub(crate) type Answer = Result<Reply, wire::Code>;
-
-/// A connection, encrypted or not.
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// A session on one connection.
 pub struct ZooKeeper {
