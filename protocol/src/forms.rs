@@ -15,7 +15,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::fs;
 use std::iter;
 use std::path::PathBuf;
@@ -77,9 +76,7 @@ impl Forms {
 
     /// Adds a sample that has an encoding of its own.
     pub fn add(&mut self, name: &str, bytes: &[u8]) {
-        let mut line = format!("{name}  ");
-        bytes.iter().for_each(|byte| write!(line, "{byte:02x}").expect("a text takes everything"));
-        self.found.insert(line);
+        self.found.insert(format!("{name}  {}", crate::text::hex(bytes)));
     }
 
     /// Compares the samples with the file. Adds missing lines to the file if `TENURE_BLESS` is set.
@@ -150,7 +147,7 @@ Then run this test again with TENURE_BLESS=1, which adds the lines. See CONTRIBU
 
 const CHANGED: &str = "\
 You changed the encoding of something that nodes send or store. Nodes of other releases cannot read it, so undo this.
-Never change, move or remove a field or a variant. Add a new variant at the end of the enum instead, and give it the
+Never change, move or remove a field or a variant. Add a numbered field or a last variant instead, and give it the
 version of the next release with `since`. See CONTRIBUTING.md.
 Only if you renamed something, or if no release has this form yet: delete the old lines from the file, and run this test
 again with TENURE_BLESS=1.";

@@ -1,4 +1,4 @@
-//! Texts of errors, which quote the input of a client and must stay short however long the input is.
+//! Texts made from data: short quotations of a client's input for errors, and hexadecimal digits.
 
 use std::borrow::Cow;
 
@@ -19,6 +19,12 @@ pub fn abridged(text: &str, limit: usize) -> Cow<'_, str> {
     let half = limit.saturating_sub(MARK.len()) / 2;
     let (head, tail) = (text.floor_char_boundary(half), text.ceil_char_boundary(text.len() - half));
     Cow::Owned([&text[..head], MARK, &text[tail..]].concat())
+}
+
+/// Returns two hexadecimal digits for each byte, in lower case.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 const MARK: &str = "…";

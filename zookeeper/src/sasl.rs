@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use md5::{Digest as _, Md5};
+use protocol::text::hex;
 
 use crate::jaas::Users;
 
@@ -68,7 +69,7 @@ impl Response {
     /// Returns the proof of one side that it knows the password (section 2.1.2.1).
     fn proof(&self, [user, password]: &[Vec<u8>; 2], side: &[u8]) -> String {
         let hash = |parts: &[&[u8]]| Md5::digest(parts.join(&b':'));
-        let in_digits = |parts: &[&[u8]]| hash(parts).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let in_digits = |parts: &[&[u8]]| hex(&hash(parts));
         let [realm, nonce, cnonce, count, uri] =
             ["realm", "nonce", "cnonce", "nc", "digest-uri"].map(|name| self.field(name));
         let secret = hash(&[user, realm, password]);

@@ -24,6 +24,7 @@ use api::address;
 use api::diagnostic::{Code, Diagnostic};
 use membership::Membership;
 use protocol::effects::Part;
+use protocol::text::hex;
 use security::{Grant, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time, utc};
 
 use crate::cluster::{member_tags, secrets};
@@ -319,7 +320,7 @@ fn path(folder: &Path) -> PathBuf {
 
 /// Returns a text that tells a join token from others, and with which no worker can join.
 fn mark(token: &JoinToken) -> String {
-    token_hash(&token.secret()).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&token_hash(&token.secret()))
 }
 
 /// Reads the credentials; `None` if there is no file.

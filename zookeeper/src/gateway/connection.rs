@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use protocol::state::{self, Caller};
+use protocol::text::hex;
 use protocol::{Nanos, Revision, SessionId};
 use sha2::{Digest as _, Sha256};
 
@@ -156,8 +157,7 @@ impl Arrival {
 impl Connection {
     pub(super) fn new(peer: SocketAddr, password: Password, now: Nanos) -> Self {
         // The nonce is sent in the clear, and must not show the password.
-        let nonce =
-            Sha256::digest([b"nonce", &password[..]].concat()).iter().map(|byte| format!("{byte:02x}")).collect();
+        let nonce = hex(&Sha256::digest([b"nonce", &password[..]].concat()));
         Self {
             peer,
             login: Login::Possible(nonce),

@@ -391,7 +391,7 @@ fn cookie(cluster_name: &str, secret: Option<&str>) -> String {
     hash.update(cluster_name.as_bytes());
     hash.update(b"\0");
     hash.update(secret.unwrap_or_default().as_bytes());
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    protocol::text::hex(&hash.finalize())
 }
 
 async fn warn_for_ever() {

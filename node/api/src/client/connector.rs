@@ -13,6 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
+use protocol::text::hex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 use tower_service::Service;
@@ -131,8 +132,7 @@ impl AsyncWrite for Line {
 pub(super) fn origin(node: &str, knows_authority: bool) -> String {
     if let Some(path) = node.strip_prefix(UNIX) {
         // A path may contain characters that the host of a URI cannot contain.
-        let digits: String = path.bytes().map(|byte| format!("{byte:02x}")).collect();
-        return format!("unix://{digits}");
+        return format!("unix://{}", hex(path.as_bytes()));
     }
     if node.starts_with(HTTPS) {
         return node.to_owned();

@@ -11,6 +11,7 @@ use std::os::unix::ffi::OsStringExt as _;
 
 use api::types::{Schedule, base64};
 use nix::unistd::User;
+use protocol::text::hex;
 use sdk::handler::exec::Order;
 use sdk::handler::word::Word;
 use serde_json::{Value, json};
@@ -134,5 +135,5 @@ fn program_of(command: &[u8]) -> String {
 
 /// Returns the first bytes of a hash, as digits.
 fn hash(facts: &Value, bytes: usize) -> String {
-    Sha256::digest(facts.to_string()).iter().take(bytes).map(|byte| format!("{byte:02x}")).collect()
+    hex(&Sha256::digest(facts.to_string())[..bytes])
 }
