@@ -33,6 +33,7 @@ use protocol::state::bounds::MAX_LABELS;
 use protocol::state::{Offer, TokenHash};
 use protocol::worker::{Address, Input, OutsideInput};
 use protocol::{Fence, NodeId};
+use sdk::handler::task_cx::TaskCx;
 use sdk::handler::task_error::TaskError;
 use tokio::sync::{Notify, oneshot};
 
@@ -196,7 +197,7 @@ impl HttpWorkers {
     /// Hands back an attempt that a worker no longer runs. Does nothing if the worker does not have it.
     pub(crate) fn release(&self, id: &str, fence: Fence, why: String) {
         let Some(held) = self.held(id, fence) else { return };
-        if held.cx.attempt().number < FREE_LOSSES && !held.cx.is_cancelled() {
+        if is_loss_free(&held.cx) && !held.cx.is_cancelled() {
             // This comes before the end of the handler, which would otherwise count as a failure.
             self.tell(Input::Lost { fence, may_have_started: true });
         }
@@ -258,7 +259,7 @@ impl HttpWorkers {
         let mut attempts = std::mem::take(&mut table.attempts);
         attempts.retain(|&fence, relayed| {
             let is_served = table.serves(relayed);
-            let may_be_cause = relayed.holder.is_some() && relayed.attempt.cx.attempt().number >= FREE_LOSSES;
+            let may_be_cause = relayed.holder.is_some() && !is_loss_free(&relayed.attempt.cx);
             // An attempt that has exceeded its time limit has failed, whatever becomes of its worker.
             let is_stopped = relayed.attempt.cx.is_cancelled();
             if !is_served && relayed.reply.is_some() && !may_be_cause && !is_stopped {
@@ -320,6 +321,11 @@ impl Relayed {
     fn is_unanswered(&self, id: &str, poll: Poll<'_>) -> bool {
         self.runs_at(id) && !self.has_begun && poll.key.is_some() && self.key.as_deref() == poll.key
     }
+}
+
+/// Returns true if the loss of this attempt does not count as a failure of its task.
+fn is_loss_free(cx: &TaskCx) -> bool {
+    cx.attempt().number < FREE_LOSSES
 }
 
 fn unknown(id: &str) -> Diagnostic {
