@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::bounds::{MAX_KIND, MAX_OFFERED, MAX_PAGE, check_size};
+use super::bounds::{MAX_KIND, MAX_OFFERED, check_size, page_len};
 use super::nodes::Run;
 use super::sessions::Session;
 use super::{Answer, ClusterChange, NodeView, Offer, Refused, State};
@@ -160,7 +160,7 @@ impl State {
         let (mut page, mut bytes) = (OutsidePage::default(), 0);
         for (id, session) in self.nodes.after(after) {
             let Some(outside) = session.holder.outside.clone() else { continue };
-            if bytes > MAX_OFFERED || page.workers.len() >= (limit as usize).clamp(1, MAX_PAGE) {
+            if bytes > MAX_OFFERED || page.workers.len() >= page_len(limit).max(1) {
                 page.next = page.workers.last().map(|view| view.worker.node);
                 break;
             }

@@ -25,8 +25,8 @@ pub use self::types::*;
 use self::paths::Writing;
 use self::savepoint::Savepoint;
 use super::bounds::{
-    KEY_BYTES, MAX_ACCESS_BYTES, MAX_IDLE, MAX_OWNED, MAX_OWNED_BYTES, MAX_PAGE, MAX_PAGE_BYTES, MAX_PATH, TreeLimits,
-    check_key, check_life, check_size, full,
+    KEY_BYTES, MAX_ACCESS_BYTES, MAX_IDLE, MAX_OWNED, MAX_OWNED_BYTES, MAX_PAGE_BYTES, MAX_PATH, TreeLimits, check_key,
+    check_life, check_size, full, page_len,
 };
 use super::clients::Clients;
 use super::digest::{Sum, Tag, fingerprint};
@@ -226,7 +226,7 @@ impl Keys {
 
     /// Returns a page of keys in their order, and true if there are more. The page contains at least one key if there is one.
     pub(super) fn page(&self, list: &List) -> (Vec<(String, Value)>, bool) {
-        let limit = usize::try_from(list.limit).unwrap_or(usize::MAX).clamp(1, MAX_PAGE);
+        let limit = page_len(list.limit).max(1);
         let begin = if list.after.as_str() >= list.prefix.as_str() && !list.after.is_empty() {
             Bound::Excluded(list.after.as_str())
         } else {
