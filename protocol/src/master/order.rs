@@ -4,7 +4,7 @@
 //!
 //! * The highest priority goes first. Among equal priorities, the tenant whose last turn is longest ago goes first,
 //!   then its oldest task.
-//! * One of [`AGED_EVERY`](super::turns::AGED_EVERY) placements is for the oldest task of all, if the tasks have
+//! * One of [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) placements is for the oldest task of all, if the tasks have
 //!   different priorities.
 //! * The oldest task is found through the first tasks of a limited number of priorities. No step visits all tasks.
 //! * No task is returned twice.
@@ -18,6 +18,7 @@ use super::live_tasks::{Rank, Taken};
 use super::turns::Turns;
 use crate::mutants::{Bug, is_on};
 use crate::state::Place;
+use crate::state::bounds::PRIORITIES_MAX;
 use crate::types::TaskId;
 
 /// The ready tasks of one demand.
@@ -229,7 +230,3 @@ fn free<'a>(
     let free = places.filter(move |(_, task)| !taken.contains_key(task) || is_on(Bug::PlacesTwice));
     free.map(|&(priority, task)| (priority, 0, task))
 }
-
-/// The number of priorities of a demand among which the oldest task is looked for, from the lowest one up. The tasks
-/// above them go first anyway.
-const PRIORITIES_MAX: usize = 16;

@@ -6,7 +6,7 @@
 //!   certain kinds, no other kind uses them: see [`Share`](crate::worker::Share).
 //! * The highest priority that any worker can take goes first. Among equal priorities, tenants take turns: the one
 //!   whose last start is longest ago goes first, with its oldest task.
-//! * One of [`AGED_EVERY`](super::turns::AGED_EVERY) placements is for the oldest task of all, whatever its priority,
+//! * One of [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) placements is for the oldest task of all, whatever its priority,
 //!   so that no task waits for ever. Only placements with a choice between priorities count.
 //! * If very many tenants have tasks with equal needs, both rules hold among the next [`Need::TENANTS_VISITED`] of
 //!   them.

@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::state::bounds::AGED_EVERY;
+
 /// The turns under one master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Turns {
@@ -66,9 +68,6 @@ impl Turns {
         }
     }
 }
-
-/// One of this number of placements is for the task that has waited longest, whatever its priority.
-pub(super) const AGED_EVERY: u8 = 8;
 
 /// The number of tenants whose last turn is remembered.
 const TENANTS_MAX: usize = 1_024;

@@ -208,6 +208,13 @@ pub(super) const MAX_PAGE: usize = 1_000;
 /// The greatest total size of results or values on one page, in bytes. A page always shows at least one record.
 pub(super) const MAX_PAGE_BYTES: usize = MAX_VALUE;
 
+/// One of this number of placements by the master, or admissions by a limit, favours the task that has waited longest.
+/// Admissions are replicated, so another value needs a new cluster version. The same holds for [`PRIORITIES_MAX`].
+pub(crate) const AGED_EVERY: u8 = 8;
+/// The number of priorities among which the oldest task is looked for, from the lowest one up. The tasks above them go
+/// first anyway.
+pub(crate) const PRIORITIES_MAX: usize = 16;
+
 /// The limits of the tree in one cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

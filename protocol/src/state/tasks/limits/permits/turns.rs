@@ -18,6 +18,7 @@ use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
 use super::{LimitedTask, Permits, Stage};
+use crate::state::bounds::{AGED_EVERY, PRIORITIES_MAX};
 use crate::state::digest::{Tag, fingerprint};
 use crate::types::TaskId;
 
@@ -100,7 +101,7 @@ impl Permits {
     /// Sometimes lets the oldest task move up that an admitted one has passed because of its priority.
     pub(super) fn age(&mut self, id: TaskId, admitted: &LimitedTask) {
         // A hash needs no counter in the state, and no pattern of ids can avoid it.
-        if admitted.seat.is_none() || !fingerprint(Tag::Aging, &id).is_multiple_of(AGED_EVERY) {
+        if admitted.seat.is_none() || !fingerprint(Tag::Aging, &id).is_multiple_of(u64::from(AGED_EVERY)) {
             return;
         }
         let priority = admitted.priority;
@@ -130,9 +131,3 @@ impl Permits {
         priorities.take(PRIORITIES_MAX).filter_map(move |lower| self.first_with(name, lower))
     }
 }
-
-/// One of this number of admissions lets an old task move up. The master uses the same number for its placements.
-const AGED_EVERY: u64 = 8;
-
-/// The number of priorities of a line among which the oldest task is looked for, from the lowest one up.
-const PRIORITIES_MAX: usize = 16;
