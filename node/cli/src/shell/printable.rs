@@ -13,6 +13,7 @@ use std::sync::LazyLock;
 
 use anstyle::{AnsiColor, Style};
 use api::escaping;
+use unicode_width::UnicodeWidthStr as _;
 
 /// The meaning of a piece of text, which decides its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,9 +57,9 @@ pub(crate) fn printable(line: &str) -> String {
     printable
 }
 
-/// Returns the number of characters that [`printable`] shows of a text.
+/// Returns the number of terminal columns that a text takes after [`printable`].
 pub(crate) fn width(text: &str) -> usize {
-    pieces(text).map(|(_, text)| escaping::line(text).chars().count()).sum()
+    pieces(text).map(|(_, text)| escaping::line(text).width()).sum()
 }
 
 /// Splits a line at its marks. Each piece but the first comes with the character after its mark.
@@ -98,5 +99,10 @@ mod tests {
     #[test]
     fn escapes_have_a_width_and_colours_have_none() {
         assert_eq!(width(&Paint::Bad.around("grün\n")), 6);
+    }
+
+    #[test]
+    fn a_wide_character_takes_two_columns_and_a_combining_one_none() {
+        assert_eq!((width("日本"), width("u\u{308}")), (4, 1));
     }
 }
