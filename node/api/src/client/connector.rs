@@ -56,7 +56,7 @@ impl Connector {
                 let stream = UnixStream::connect(paths::meant(decoded(&host)?)?).await?;
                 return Ok(Line { stream: Box::new(stream), meter: Meter::default() });
             }
-            Some("https") => Some(self.trust.as_ref().ok_or(super::trust::NO_AUTHORITY)?.client()?),
+            Some("https") => Some(self.trust.as_ref().ok_or(super::trust::NoAuthority)?.client()?),
             _ => None,
         };
         let timeout = if self.is_far.load(Ordering::Relaxed) { FAR_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };

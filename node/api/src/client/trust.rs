@@ -2,9 +2,9 @@
 //! follows their file.
 
 use std::error::Error;
-use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{fmt, io};
 
 use security::{FileStamp, HttpsClient, Keyring, Rejection};
 
@@ -47,7 +47,7 @@ pub(super) fn read(path: &Path) -> Result<HttpsClient, String> {
 /// Returns a remedy if a connection has failed because this client did not accept the certificate of the node.
 pub(super) fn remedy(error: &(dyn Error + 'static)) -> Option<&'static str> {
     let mut causes = std::iter::successors(Some(error), |&error| error.source());
-    if causes.clone().any(|cause| cause.to_string() == NO_AUTHORITY) {
+    if causes.clone().any(|cause| cause.is::<NoAuthority>()) {
         return Some("add --context NAME, or --ca with a file that has the output of `tenure secret authority`");
     }
     let rejection = causes.find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())?;
@@ -66,4 +66,13 @@ pub(super) fn remedy(error: &(dyn Error + 'static)) -> Option<&'static str> {
 }
 
 /// The error of a client that trusts no authority at all.
-pub(super) const NO_AUTHORITY: &str = "the address needs HTTPS, but no authority is known to verify its certificate";
+#[derive(Debug)]
+pub(super) struct NoAuthority;
+
+impl Error for NoAuthority {}
+
+impl fmt::Display for NoAuthority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the address needs HTTPS, but no authority is known to verify its certificate")
+    }
+}
