@@ -15,6 +15,7 @@ pub mod actors;
 pub mod address;
 pub mod client;
 pub mod cluster;
+pub mod compat;
 pub mod coordination;
 pub mod cron;
 pub mod diagnostic;

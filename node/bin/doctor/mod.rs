@@ -23,6 +23,7 @@ mod settings;
 use std::time::Duration;
 
 use api::client::Cluster;
+use api::compat;
 use api::diagnostic::{Code, Diagnostic};
 use cli::shell::contexts;
 use cli::shell::exit::Exit;
@@ -106,12 +107,11 @@ fn is_expected(frame: &Frame) -> bool {
 
 /// Returns the finding about a cluster that does not answer. Before the first start, there is none.
 fn unreached(error: &Diagnostic, client: &Cluster, is_expected: bool) -> Finding {
-    let is_protected = error.code == Code::Unauthorized || error.message.contains(peers::HTTPS_PORT);
     let level = match error.code {
         _ if is_expected => Level::Fault,
         Code::Unreachable => Level::Ok,
         // A node runs here, and this user has no credentials for it.
-        _ if is_protected => Level::Note,
+        _ if compat::is_protected(error) => Level::Note,
         _ => Level::Fault,
     };
     let finding = Finding::new(level, "cluster", client.nodes().join(", "), &error.message).should_be("a node");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::cluster::monitoring;
-use api::diagnostic::Code;
+use api::compat;
 use futures_util::future::join_all;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -70,9 +70,9 @@ async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> Peer {
 pub(super) async fn identify(address: &str, client: &Cluster) -> Peer {
     let client = Cluster::new([address.to_owned()]).timeout(client.call_timeout());
     match client.send_to(address, monitoring::OVERVIEW.at(())).await {
-        Ok(reply) if reply.body.starts_with(HTTP_PORT.as_bytes()) => Peer::Http,
-        Err(error) if error.message.contains(LINK_PORT) => Peer::Node,
-        Err(error) if error.code == Code::Unauthorized || error.message.contains(HTTPS_PORT) => Peer::Http,
+        Ok(reply) if compat::is_overview(&reply.body) => Peer::Http,
+        Err(error) if compat::is_link_port(&error) => Peer::Node,
+        Err(error) if compat::is_protected(&error) => Peer::Http,
         _ => Peer::Unknown,
     }
 }
@@ -101,15 +101,6 @@ fn judge(address: &str, peer: &Peer) -> Finding {
     };
     Finding::new(level, "join", format!("{address} in --join"), value).should_be("a node that answers").remedy(remedy)
 }
-
-/// The beginning of the text that a node serves at `/`.
-const HTTP_PORT: &str = "This is Tenure";
-
-/// A part of the answer to an HTTP request at the port for links.
-const LINK_PORT: &str = "links between Tenure nodes";
-
-/// The answer to a plain HTTP request at a port for HTTPS.
-pub(super) const HTTPS_PORT: &str = "this address speaks only HTTPS";
 
 /// Maximum length of the join list of a node.
 const JOIN_MAX: usize = 64;

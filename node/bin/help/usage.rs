@@ -2,7 +2,8 @@
 
 use std::ffi::OsString;
 
-use api::diagnostic::{Code, Diagnostic};
+use api::compat;
+use api::diagnostic::Diagnostic;
 use api::escaping;
 use clap::Command;
 use clap::builder::StyledStr;
@@ -71,7 +72,7 @@ fn tip_for_list(verb: &Command, words: &[String]) -> Option<String> {
 
 /// Adds a hint to the answer of a node that is too old for a command.
 pub(crate) fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
-    if error.code == Code::NotFound && error.message.starts_with("no such path: ") && error.hint.is_none() {
+    if compat::is_unknown_path(&error) && error.hint.is_none() {
         return error.hint("the node may be too old for this command; `tenure node ls` shows its release");
     }
     error

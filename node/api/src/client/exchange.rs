@@ -12,8 +12,8 @@ use hyper_util::client::legacy::connect::capture_connection;
 use super::progress::Progress;
 use super::{Cluster, Reply, Request, bare, proxies, trust};
 use crate::cluster::monitoring;
+use crate::compat::is_protected;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::problem::ONLY_HTTPS;
 use crate::trace_context::Span;
 
 /// The reason why one node gave no usable answer.
@@ -207,11 +207,6 @@ impl Cluster {
         }
         Ok(Cow::Owned(request.clone().parameter("stale", "")))
     }
-}
-
-/// Returns true if a node has refused a request because it wants HTTPS or a token.
-fn is_protected(refusal: &Diagnostic) -> bool {
-    refusal.code == Code::Unauthorized || refusal.message == ONLY_HTTPS
 }
 
 /// Returns the innermost error of a chain: "connection refused" says more than "client error".

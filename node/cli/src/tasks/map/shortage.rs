@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use api::compat;
 use api::diagnostic::{Code, Diagnostic};
 
 use crate::shell::output::Output;
@@ -37,8 +38,7 @@ impl Shortage {
 
 /// Returns true if a submission was refused for lack of room.
 pub(super) fn is_full(error: &Diagnostic) -> bool {
-    // A draining kind has the same code. The text is a part of the replicated state, so all releases have it.
-    error.code == Code::Busy || (error.code == Code::Quota && error.message.contains("the cluster is full"))
+    error.code == Code::Busy || compat::is_cluster_full(error)
 }
 
 /// A shorter wait gets no note, because received outputs give way within this time.

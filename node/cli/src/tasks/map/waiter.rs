@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::compat;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::task;
 use api::types::{self, CancelTask, TaskState};
 use futures_util::FutureExt as _;
 use futures_util::stream::{self, StreamExt as _};
-use protocol::state::bounds::NO_ROOM_FOR_RESULT;
 
 use super::acknowledgements::Acknowledgements;
 use super::ends::Ends;
@@ -69,7 +69,7 @@ impl Waiter<'_> {
             }
             if is_given_up(&view) {
                 self.submitter.presence.was_missed(view.once_key.as_deref().unwrap_or_default()).await;
-            } else if view.state == TaskState::Failed && view.message.as_deref() == Some(NO_ROOM_FOR_RESULT) {
+            } else if compat::is_result_refused(&view) {
                 self.submitter.shortage.note("the cluster is full, and lines whose outputs did not fit run again");
             } else {
                 return Ok(Ended { attempts, output: view.output(), failure: failure(&view), task });

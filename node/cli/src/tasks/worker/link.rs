@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::client::{Cluster, Request};
+use api::compat;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Endpoint, Input, Name};
 use api::tasks::workers;
@@ -23,7 +24,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::running::Running;
-use crate::compat;
 use crate::shell::output::Output;
 use crate::shell::retry::{PAUSE, retrying};
 
@@ -59,9 +59,7 @@ impl Link {
         // If the answer is lost, the node removes the silent worker after its time to live.
         let reply = match anywhere.send(workers::REGISTER.request((), new)).await {
             // A node of release 0.3.0 refuses the fields that it does not know.
-            Err(error)
-                if error.code == Code::Invalid && new.labels.is_empty() && error.message.contains("unknown field") =>
-            {
+            Err(error) if compat::is_unknown_field(&error) && new.labels.is_empty() => {
                 let plain = NewWorker { name: None, host: None, pid: None, can_move: false, ..new.clone() };
                 anywhere.send(workers::REGISTER.request((), &plain)).await?
             }
@@ -226,7 +224,7 @@ impl Link {
     /// Reports the end of an attempt. If the report does not get through, the attempt fails with the reason.
     pub(super) async fn report(&self, ended: Result<CompleteAttempt, FailAttempt>) -> Result<(), Diagnostic> {
         let sent = match &ended {
-            Ok(result) => compat::complete(&self.worker, result, |request| self.deliver(request)).await,
+            Ok(result) => crate::compat::complete(&self.worker, result, |request| self.deliver(request)).await,
             Err(failure) => self.deliver(workers::FAIL.request(&self.worker, failure)).await,
         };
         let error = match sent {

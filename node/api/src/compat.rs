@@ -1,0 +1,44 @@
+//! Answers that released nodes distinguish only by their text.
+//!
+//! Released clients compare these texts, too, so nodes must keep them. A new distinction gets a field, not a text.
+
+use protocol::state::bounds::NO_ROOM_FOR_RESULT;
+
+use crate::diagnostic::{Code, Diagnostic};
+use crate::problem::ONLY_HTTPS;
+use crate::types::{Task, TaskState};
+
+/// Returns true if a node has refused a request because it wants HTTPS or a token.
+pub fn is_protected(error: &Diagnostic) -> bool {
+    error.code == Code::Unauthorized || error.message.contains(ONLY_HTTPS)
+}
+
+/// Returns true if an HTTP request has reached a node's port for links.
+pub fn is_link_port(error: &Diagnostic) -> bool {
+    error.message.contains("links between Tenure nodes")
+}
+
+/// Returns true if this is the text that a node serves at `/`.
+pub fn is_overview(body: &[u8]) -> bool {
+    body.starts_with(b"This is Tenure")
+}
+
+/// Returns true if a node lacks the endpoint. A missing task or key has the same code.
+pub fn is_unknown_path(error: &Diagnostic) -> bool {
+    error.code == Code::NotFound && error.message.starts_with("no such path: ")
+}
+
+/// Returns true if a node does not know a field of the request.
+pub fn is_unknown_field(error: &Diagnostic) -> bool {
+    error.code == Code::Invalid && error.message.contains("unknown field")
+}
+
+/// Returns true if the cluster has reached its quota. A draining kind has the same code.
+pub fn is_cluster_full(error: &Diagnostic) -> bool {
+    error.code == Code::Quota && error.message.contains("the cluster is full")
+}
+
+/// Returns true if a task has failed because the cluster could not store its result.
+pub fn is_result_refused(task: &Task) -> bool {
+    task.state == TaskState::Failed && task.message.as_deref() == Some(NO_ROOM_FOR_RESULT)
+}
