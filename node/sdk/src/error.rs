@@ -15,6 +15,7 @@ use protocol::state::{ActorFailure, Refused, Room, Submitted, UnexpectedAnswer};
 use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
+use crate::compat::remedies::has_remedy;
 use crate::compat::wording::reworded;
 
 /// The reason why a call to the cluster failed.
@@ -337,8 +338,7 @@ impl From<Error> for Diagnostic {
             Error::TooLarge { limit, .. } if limit >= MAX_CLAIM_VALUE as u64 => {
                 diagnostic.hint("store it elsewhere and pass a reference")
             }
-            // Some refusals have a remedy of their own, after a semicolon.
-            Error::Quota(why) if !why.contains(';') => {
+            Error::Quota(why) if !has_remedy(&why) => {
                 diagnostic.hint("remove what is no longer needed, or wait until it expires; then try again")
             }
             Error::Denied(_) => diagnostic.hint("use a token that allows this; `tenure token new` creates one"),
