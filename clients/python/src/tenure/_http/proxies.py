@@ -25,6 +25,10 @@ class Unreached(Exception):
         self.gained = gained
 
 
+class NotANode(Unreached):
+    """Another server has answered in place of a node, and would do so again."""
+
+
 def is_from_node(path: str, answer: Response) -> bool:
     """Return true if an answer is that of a node, in the encoding in which the node has sent it."""
     if _coding(answer) or 300 <= answer.status < 400:
@@ -41,12 +45,12 @@ def failure(node: str, answer: Response) -> Unreached | TenureError:
     """Return the meaning of an answer that is not from a node."""
     status = answer.status
     if status in (401, 403, 407, 511):
-        return Unreached(_in_words(answer), sent=False, hint=REMEDY)
+        return NotANode(_in_words(answer), sent=False, hint=REMEDY)
     if status == 408 or status >= 500:
         return Unreached(_in_words(answer), sent=True)
     if status != 429 and status not in TOO_LARGE:
         # A proxy may also answer like this after it has passed the request on, and lost the node.
-        return Unreached(_in_words(answer), sent=True, hint=REMEDY)
+        return NotANode(_in_words(answer), sent=True, hint=REMEDY)
     why = f"{node} answered {status}: {_quoted(answer.body[:1000].decode('utf-8', 'replace'))}"
     return Unavailable(why, code="busy") if status == 429 else TenureError(why)
 

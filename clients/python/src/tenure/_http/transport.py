@@ -249,7 +249,7 @@ class Transport:
                 return
             except Unreached as why:
                 why.sent = False
-                if path != "/livez" or why.hint != proxies.REMEDY:
+                if path != "/livez" or not isinstance(why, proxies.NotANode):
                     raise
 
     def _is_alive(self, node: str, span: float) -> bool:
