@@ -14,6 +14,7 @@ from concurrent.futures._base import CANCELLED, PENDING, RUNNING
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from ._compat import is_cluster_full
 from ._ends import GROUP_MAX, PATIENCE
 from ._fork import OwnFuture, process
 from .attempts import Wait
@@ -334,9 +335,7 @@ def _wait_for(changed: threading.Condition, is_met: Callable[[], bool], timeout:
 
 
 def _is_full(error: Exception) -> bool:
-    code = error.code if isinstance(error, TenureError) else None
-    # A draining kind has the same code. The text is a part of the replicated state, so all releases have it.
-    return code == "busy" or (code == "quota" and "the cluster is full" in str(error))
+    return isinstance(error, TenureError) and (error.code == "busy" or is_cluster_full(error))
 
 
 def _fail(futures: Iterable[TaskFuture[Any]], error: Exception) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .._clock import now
+from .._compat import is_unknown_field
 from .._http import Transport
 from ..errors import NotFound, TenureError, Unavailable
 
@@ -24,7 +25,7 @@ class Link:
         try:
             reply = http.send("POST", "/v1/workers", description, repeatable=True, first=first)
         except TenureError as error:
-            if "unknown field" not in error.message or "labels" in description:
+            if not is_unknown_field(error) or "labels" in description:
                 raise
             # A node of release 0.3.0 knows only these fields.
             plain = {name: description[name] for name in ("kinds", "slots", "ttl_ms")}

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from .._clock import now
+from .._compat import CRASH, is_crash
 from ..errors import TenureError
 from .capture import write_all
 from .children import EXIT_TIME, Child, Listener
@@ -339,7 +340,7 @@ class Pool:
             return False
         # It may have crashed another worker. A single attempt is also handed back when a worker is lost.
         is_repeated = start.previous.get("end") == "not-held" and start.previous.get("number", 0) > 1
-        has_crashed = str(start.previous.get("message")).startswith(CRASH)
+        has_crashed = is_crash(start.previous.get("message"))
         return self._suspects.get(start.task, self._plan.slots > 1 and (is_repeated or has_crashed))
 
     def _apart(self) -> Child | None:
@@ -394,9 +395,6 @@ class Pool:
         state.is_killed = state.is_retiring = True
         child.kill()
 
-
-#: The beginning of the reason of an attempt whose process has died.
-CRASH = "its process "
 
 #: Number of processes for suspects. Each needs the memory of a child.
 APART_MAX = 8

@@ -1,0 +1,24 @@
+"""Failures that released nodes and workers distinguish only by their text."""
+
+from __future__ import annotations
+
+from .errors import TenureError
+
+
+def is_cluster_full(error: TenureError) -> bool:
+    """Return true if the cluster has reached its quota. A draining kind has the same code."""
+    return error.code == "quota" and "the cluster is full" in str(error)
+
+
+def is_unknown_field(error: TenureError) -> bool:
+    """Return true if a node does not know a field of the request."""
+    return "unknown field" in error.message
+
+
+def is_crash(message: object) -> bool:
+    """Return true if an attempt has failed with this message because its process ended."""
+    return str(message).startswith(CRASH)
+
+
+#: The beginning of the message of an attempt whose process has ended.
+CRASH = "its process "
