@@ -50,12 +50,6 @@ endpoints! {
 /// [`LIST`] with the parameters `watch` and `wait`.
 pub const CHANGES: Endpoint<(), KeysQuery, KeyChanges> = LIST.answering();
 
-/// [`GET`] with the parameter `history`.
-pub const HISTORY: Endpoint<Name, KeyQuery, KeyHistory> = GET.answering();
-
-/// [`GET`] with the header `Accept: application/json`.
-pub const GET_JSON: Endpoint<Name, KeyQuery, Key> = GET.answering();
-
 #[cfg(test)]
 fn watchable(operation: &mut crate::openapi::Operation<'_>) {
     operation
