@@ -9,7 +9,7 @@ use protocol::client::{Consistency, Work};
 use protocol::effects::Role;
 use protocol::replica::{Compaction, Status};
 use protocol::state::{
-    Answer, HistoryEvent, Offer, Operation, Outcome, Put, Query, ReleaseCause, TaskSpec, TaskState, TaskView,
+    Answer, HistoryEvent, Operation, Outcome, Put, Query, ReleaseCause, TaskSpec, TaskState, TaskView, WorkerOffer,
 };
 use protocol::worker::{AbortCause, Run};
 use protocol::{Fence, NodeId, Profile, TaskId};
@@ -74,11 +74,11 @@ fn settings(hub: &Hub, place: usize, count: usize) -> Settings {
         known: Vec::new(),
         voters: None,
         profile: CALM,
-        offer: Offer {
+        offer: WorkerOffer {
             label: format!("n{}", place + 1),
             slots: 2,
             kinds: BTreeSet::from(["echo".to_owned()]),
-            ..Offer::default()
+            ..WorkerOffer::default()
         },
         replace_after: protocol::replica::REPLACE_AFTER,
         cron: |_, _, _| None,

@@ -8,9 +8,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::state::{
-    ClusterChange, Command, MasterCommand, Offer, Operation, Outcome, Put, Restore, State, TaskSpec,
-};
+use protocol::state::{ClusterChange, Command, MasterCommand, Operation, Outcome, Put, Restore, State, TaskSpec};
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
 
 /// The number of commands of each kind that are applied.
@@ -20,7 +18,7 @@ fn main() {
     let mut run = Run { state: State::default(), changes: Vec::new(), seq: 0 };
     let ttl = Duration::from_secs(3600);
     run.apply(&Command::Register { ttl });
-    let node = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer: Offer::default(), ttl };
+    let node = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer: Box::default(), ttl };
     run.apply(&Command::Master(node));
 
     let value = Bytes::from(vec![7; 100]);

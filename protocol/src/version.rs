@@ -13,7 +13,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::numbered::Numbered as _;
-use crate::state::{AttemptReport, Command, MasterCommand, Offer, Operation, Query, ScheduleOperation, TaskSpec};
+use crate::state::{AttemptReport, Command, MasterCommand, Operation, Query, ScheduleOperation, TaskSpec};
 use crate::wire;
 
 /// The version of a cluster, counted from 1.
@@ -215,50 +215,11 @@ impl Query {
     }
 }
 
-/// The build of a node, as the node announces it in a label of its offer. Nodes of release 0.1.0 have no such label.
+/// The build of a node, as the node announces it in its offer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Build {
     /// The newest cluster version that the node speaks.
     pub speaks: Version,
     /// The release, for example `0.2.0`.
     pub release: String,
-}
-
-impl Build {
-    /// The name of the label.
-    pub const LABEL: &str = "tenure.build";
-
-    /// Returns the text for the label.
-    #[must_use]
-    pub fn to_label(&self) -> String {
-        format!("{} {}", self.speaks, self.release)
-    }
-
-    /// Returns the build that an offer announces. An offer without a valid announcement is one of release 0.1.0.
-    #[must_use]
-    pub fn of(offer: &Offer) -> Self {
-        let announced = offer.labels.get(Self::LABEL).and_then(|label| {
-            let (speaks, release) = label.split_once(' ')?;
-            Some(Self { speaks: Version(speaks.parse().ok()?), release: release.to_owned() })
-        });
-        announced.unwrap_or_else(|| Self { speaks: Version::FIRST, release: "0.1.0".into() })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_build_comes_back_from_its_label_and_anything_else_is_the_first_release() {
-        let offer = |label: Option<&str>| {
-            let labels = label.map(|label| (Build::LABEL.to_owned(), label.to_owned())).into_iter().collect();
-            Offer { labels, ..Offer::default() }
-        };
-        let build = Build { speaks: Version(7), release: "1.2.3 beta".into() };
-        assert_eq!(Build::of(&offer(Some(&build.to_label()))), build);
-        for label in [None, Some(""), Some("7"), Some("x 1"), Some("-1 1"), Some("99999 1")] {
-            assert_eq!(Build::of(&offer(label)).speaks, Version::FIRST, "{label:?}");
-        }
-    }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use protocol::durable::Durable;
 use protocol::effects::{Effects, Local};
 use protocol::replica::Replica;
-use protocol::version::Build;
 use protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile, client, master, replica, worker};
 use ractor::{Actor, ActorRef};
 use security::Tls;
@@ -115,7 +114,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         build,
         ..
     } = settings;
-    offer.labels.insert(Build::LABEL.to_owned(), build.to_label());
+    offer.build = Some(build.clone());
     let mastership = watch::Sender::new(Mastership { cluster: durable.cluster(), ..Mastership::default() });
     let is_idle = watch::Sender::new(false);
     let is_ephemeral = matches!(settings.storage, Storage::Memory);

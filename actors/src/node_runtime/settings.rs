@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::state::Offer;
+use protocol::state::WorkerOffer;
 use protocol::version::Build;
 use protocol::{NodeId, Profile, replica};
 use security::Keyring;
@@ -40,7 +40,7 @@ pub struct Settings {
     /// The timers.
     pub profile: Profile,
     /// The tasks that the node offers to run.
-    pub offer: Offer,
+    pub offer: WorkerOffer,
     /// Time that a voter may be unreachable before another member replaces it.
     pub replace_after: Duration,
     /// The function that computes the dates of cron expressions.

@@ -15,7 +15,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::effects::Part;
 use protocol::replica::Compaction;
-use protocol::state::Offer;
+use protocol::state::WorkerOffer;
 use protocol::version::Build;
 use protocol::{ClusterId, Profile};
 use sdk::actors::host::{Hosted, Hosts};
@@ -62,7 +62,7 @@ pub(crate) struct Plan {
     pub(crate) hosts: protection::Hosts,
     pub(crate) join: Vec<String>,
     pub(crate) voters: Option<u8>,
-    pub(crate) offer: Offer,
+    pub(crate) offer: WorkerOffer,
     pub(crate) profile: Profile,
     pub(crate) handlers: BTreeMap<String, Arc<dyn RawHandler>>,
     pub(crate) hosted: Vec<Hosted>,

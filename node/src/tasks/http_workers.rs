@@ -30,7 +30,7 @@ use api::diagnostic::{Code, Diagnostic};
 use bytes::Bytes;
 use futures_util::future::select_all;
 use protocol::state::bounds::MAX_LABELS;
-use protocol::state::{Offer, TokenHash};
+use protocol::state::{TokenHash, WorkerOffer};
 use protocol::worker::{Address, Input, OutsideInput};
 use protocol::{Fence, NodeId};
 use sdk::handler::task_cx::TaskCx;
@@ -114,7 +114,7 @@ struct Relayed {
 
 impl HttpWorkers {
     /// Creates the table for a node with this offer.
-    pub(crate) fn new(own: &Offer) -> Self {
+    pub(crate) fn new(own: &WorkerOffer) -> Self {
         // The offer also has the labels of the build and of a failing kind.
         let kinds_max = SHARED_KINDS_MAX.min(MAX_LABELS.saturating_sub(own.labels.len() + 2));
         Self {

@@ -23,7 +23,7 @@ use api::diagnostic::{Code, Diagnostic};
 pub use history::History;
 use protocol::effects::Role;
 use protocol::replica::{Compaction, REPLACE_AFTER};
-use protocol::state::Offer;
+use protocol::state::WorkerOffer;
 use protocol::{NodeId, Profile};
 use recorder::{Recorded, Recorder};
 use sdk::actors::host::{Hosted, Hosts};
@@ -267,8 +267,12 @@ impl TestCluster {
         let address = |index: usize| SocketAddr::from(([127, 0, 0, 1], FIRST_PORT + index as u16));
         let join = (0..*nodes).map(|index| address(index).to_string());
         let name = format!("n{}", index + 1);
-        let offer =
-            Offer { label: name.clone(), slots: *slots, kinds: handlers.keys().cloned().collect(), ..Offer::default() };
+        let offer = WorkerOffer {
+            label: name.clone(),
+            slots: *slots,
+            kinds: handlers.keys().cloned().collect(),
+            ..WorkerOffer::default()
+        };
         let clock = Clock::rated();
         let settings = Settings {
             cluster: NAME.to_owned(),

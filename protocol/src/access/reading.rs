@@ -13,7 +13,7 @@
 //! * A wait for a change of the nodes does not end with a change that the client cannot see.
 
 use super::{Access, ClientRole, Forbidden, Request, Unnamed, judge};
-use crate::state::{ActorQuery, Answer, HeldQuery, NodeView, Query, RightId, RightKind, ScheduleRange, ShardQuery};
+use crate::state::{ActorQuery, Answer, HeldQuery, Query, RightId, RightKind, ScheduleRange, ShardQuery, WorkerView};
 
 /// One read of a client. The caller sends [`Reading::query`] to the cluster, and passes the answer to
 /// [`Reading::take`], until that returns the answer for the client.
@@ -98,9 +98,9 @@ impl<'a> Reading<'a> {
 
     fn take_nodes(&mut self, answer: Answer, known: u64) -> Option<Answer> {
         let Answer::Nodes(all) = &answer else { return Some(self.access.visible(answer)) };
-        self.query = Query::AwaitNodes { known: NodeView::sum(all) };
+        self.query = Query::AwaitNodes { known: WorkerView::sum(all) };
         let visible = self.access.visible(answer);
-        (!matches!(&visible, Answer::Nodes(nodes) if NodeView::sum(nodes) == known)).then_some(visible)
+        (!matches!(&visible, Answer::Nodes(nodes) if WorkerView::sum(nodes) == known)).then_some(visible)
     }
 }
 

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::*;
+use crate::state::Schedule;
 use crate::state::{
-    About, Answer, Command, Failing, Limit, LimitOperation, List, MasterCommand, Missed, NodeView, Offer, Overlap,
-    State, TaskFilter, TaskPlan, TaskRange, Timing,
+    About, Answer, Command, Failing, Limit, LimitOperation, List, MasterCommand, Missed, Offer, Overlap, State,
+    TaskFilter, TaskPlan, TaskRange, Timing, WorkerView,
 };
 use crate::types::{ClusterTime, Incarnation, NodeId, Seq};
 use crate::version::Version;
@@ -21,7 +22,12 @@ fn state_after(operations: impl IntoIterator<Item = Operation>) -> State {
     let mut apply = |command: Command| state.apply(ClusterTime(1), &command, &mut Vec::new());
     // Tasks of this kind line up for their permits, because a worker runs them.
     let offer = Offer { slots: 1, kinds: ["a/x".to_owned()].into(), ..Offer::default() };
-    apply(Command::Master(MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer, ttl: HOUR }));
+    apply(Command::Master(MasterCommand::OpenNode {
+        node: NodeId(1),
+        incarnation: Incarnation(1),
+        offer: offer.into(),
+        ttl: HOUR,
+    }));
     let mut version = Version::FIRST;
     while version < Version::NEWEST {
         version = version.next();
@@ -189,11 +195,11 @@ fn a_wait_for_the_nodes_outlasts_the_changes_of_other_kinds() {
             offer.labels.insert(format!("{}{kind}", Share::LABEL), "0 1".into());
         }
         let (node, incarnation, session) = (NodeId(1), Incarnation(1), SessionId(1));
-        vec![NodeView { node, incarnation, session, offer, ttl: HOUR, assigned: 0 }]
+        vec![WorkerView { node, incarnation, session, offer: offer.into(), ttl: HOUR, assigned: 0 }]
     };
     let access = team("a/");
-    let (mut reading, _) = Reading::begin(&access, Query::AwaitNodes { known: NodeView::sum(&nodes(&[])) }).unwrap();
+    let (mut reading, _) = Reading::begin(&access, Query::AwaitNodes { known: WorkerView::sum(&nodes(&[])) }).unwrap();
     assert_eq!(reading.take(Answer::Nodes(nodes(&["b/x"]))), None);
-    assert_eq!(*reading.query(), Query::AwaitNodes { known: NodeView::sum(&nodes(&["b/x"])) });
+    assert_eq!(*reading.query(), Query::AwaitNodes { known: WorkerView::sum(&nodes(&["b/x"])) });
     assert_eq!(reading.take(Answer::Nodes(nodes(&["b/x", "a/x"]))), Some(Answer::Nodes(nodes(&["a/x"]))));
 }

@@ -7,10 +7,9 @@
 
 use super::Access;
 use crate::state::{
-    Answer, Deadlock, DeadlockCause, Description, Failing, LimitWait, Offer, ScheduleView, TaskDefinition, TaskDetails,
-    TaskLimits, TaskView,
+    Answer, Deadlock, DeadlockCause, Description, LimitWait, ScheduleView, TaskDefinition, TaskDetails, TaskLimits,
+    TaskView, WorkerOffer,
 };
-use crate::worker::Share;
 
 impl Access {
     /// Returns the answer to an allowed request, without the names that the client may not use.
@@ -155,13 +154,11 @@ Answer::ScheduleDetails(found) => found.iter_mut().for_each(|it| self.hide_in_ta
         one_per.iter_mut().for_each(|name| self.hide(name));
     }
 
-    /// Removes the other kinds of task from the offer of a node, also from the labels that Tenure adds.
-    fn hide_in_offer(&self, offer: &mut Offer) {
+    /// Removes the other kinds of task from the offer of a worker.
+    fn hide_in_offer(&self, offer: &mut WorkerOffer) {
         offer.kinds.retain(|kind| self.covers(kind));
-        offer.labels.retain(|label, _| label.strip_prefix(Share::LABEL).is_none_or(|kind| self.covers(kind)));
-        if !Failing::of(offer).is_some_and(|failing| self.covers(&failing.kind)) {
-            offer.labels.remove(Failing::LABEL);
-        }
+        offer.shares.retain(|kind, _| self.covers(kind));
+        offer.failing.take_if(|failing| !self.covers(&failing.kind));
     }
 
     fn hide(&self, name: &mut String) {

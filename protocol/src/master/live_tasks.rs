@@ -23,7 +23,7 @@ use std::time::Duration;
 use super::order::ReadyTasks;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_DEATHS;
-use crate::state::{Assigned, LiveTask, Need, Offer, Pauses, ReturnedTasks, Setbacks, WaitingTasks};
+use crate::state::{Assigned, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use bytes::Bytes;
 
@@ -332,7 +332,7 @@ impl LiveTasks {
     /// included, from `tenant` on.
     pub(super) fn ready<'a>(
         &'a self,
-        offers: impl Iterator<Item = &'a Offer> + Clone,
+        offers: impl Iterator<Item = &'a WorkerOffer> + Clone,
         tenant: &str,
     ) -> Vec<(Wish<'a>, ReadyTasks<'a>)> {
         let fresh = self.fresh.for_workers(offers.clone(), tenant).into_iter().map(|(need, queue)| {
@@ -346,7 +346,7 @@ impl LiveTasks {
     /// Returns the ready tasks that have had an attempt, like [`LiveTasks::ready`].
     fn ready_again<'a>(
         &'a self,
-        offers: impl Iterator<Item = &'a Offer>,
+        offers: impl Iterator<Item = &'a WorkerOffer>,
         tenant: &str,
     ) -> Vec<(&'a Demand, &'a BTreeSet<Rank>)> {
         if self.ready.len() <= Need::VISITED_MAX {
@@ -520,7 +520,13 @@ mod tests {
         (1..1_000).for_each(|id| add(id, &format!("far{id}")));
         add(1_000, "near");
         let labels = [("zone".to_owned(), "near".to_owned())].into();
-        let offer = Offer { label: "n1".into(), slots: 1, kinds: ["a".to_owned()].into(), labels };
+        let offer = WorkerOffer {
+            label: "n1".into(),
+            slots: 1,
+            kinds: ["a".to_owned()].into(),
+            labels,
+            ..WorkerOffer::default()
+        };
         let ready = live_tasks.ready([&offer].into_iter(), "").into_iter().flat_map(|(_, tasks)| tasks.ranks());
         assert_eq!(ready.map(|(.., task)| task).collect::<Vec<_>>(), [TaskId(1_000)]);
     }
@@ -545,7 +551,7 @@ mod tests {
                 now,
             );
         }
-        let offer = Offer { slots: 1, kinds: ["a".to_owned()].into(), ..Offer::default() };
+        let offer = WorkerOffer { slots: 1, kinds: ["a".to_owned()].into(), ..WorkerOffer::default() };
         let ready = live_tasks.ready([&offer].into_iter(), "").into_iter().flat_map(|(_, tasks)| tasks.ranks());
         assert_eq!(ready.count(), 200);
     }

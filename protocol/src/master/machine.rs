@@ -26,8 +26,8 @@ use crate::profile::Profile;
 use crate::replica;
 use crate::state::bounds::COMMAND_BYTES;
 use crate::state::{
-    Begun, ClusterChange, Command, Failing, Host, MasterCommand, MasterView, Outcome, ReleaseCause, StoppingAttempt,
-    Ticket, WaitingTasks,
+    Begun, ClusterChange, Command, Host, MasterCommand, MasterView, Outcome, ReleaseCause, StoppingAttempt, Ticket,
+    WaitingTasks,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::wire::MAX_COMMAND;
@@ -123,10 +123,8 @@ impl Master {
         master.live_tasks.renew_fresh(view.waiting);
         master.live_tasks.take_over(view.returned);
         for session in view.nodes {
-            if let Some(failing) =
-                Failing::of(&session.offer).filter(|failing| session.offer.kinds.contains(&failing.kind))
-            {
-                master.faults.inherit((session.node, session.incarnation), failing, view.time);
+            if let Some(failing) = session.offer.failing.clone().filter(|it| session.offer.kinds.contains(&it.kind)) {
+                master.faults.inherit((session.node, session.incarnation), *failing, view.time);
             }
             master.open(session);
         }
@@ -154,7 +152,7 @@ impl Master {
     ) {
         match message {
             ToMaster::Hello { epoch, offer, held, sent } if epoch == self.epoch => {
-                self.on_hello(now, &Report { node, incarnation, held, sent }, offer, effects);
+                self.on_hello(now, &Report { node, incarnation, held, sent }, *offer, effects);
             }
             ToMaster::Renew { epoch, session, held, seen, sent } if epoch == self.epoch => {
                 self.on_renew(now, &Report { node, incarnation, held, sent }, session, seen, effects);
@@ -394,6 +392,7 @@ impl Master {
             .extend(self.releasing.take_fresh().map(|(host, ())| Command::Master(MasterCommand::EndReleased(host))));
         commands.extend(self.openings.take_fresh().map(|(node, opening)| {
             let Opening { incarnation, offer, outside, .. } = opening.clone();
+            let offer = Box::new(offer);
             Command::Master(match outside.map(Box::new) {
                 None => MasterCommand::OpenNode { node, incarnation, offer, ttl: self.profile.session },
                 Some(outside) => {

@@ -12,7 +12,7 @@ use super::worker_state::Opening;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::check_offer;
-use crate::state::{Failing, Offer};
+use crate::state::{Failing, WorkerOffer};
 use crate::types::{Nanos, NodeId};
 
 impl Master {
@@ -22,7 +22,8 @@ impl Master {
     pub(super) fn record_offer(&mut self, now: Nanos, node: NodeId, sent: Option<Nanos>) {
         let Some(worker) = self.workers.get(&node) else { return };
         let Some(incarnation) = worker.greeted else { return };
-        let is_latest = |offer: &Offer| is_same_offer(offer, &worker.offer);
+        let is_latest =
+            |it: &WorkerOffer| *it == worker.offer || it.without_failing() == worker.offer.without_failing();
         let is_recorded = worker.session_of(incarnation).is_some_and(|session| is_latest(&session.offer));
         let stays = self.openings.get(&node).is_none_or(|opening| is_latest(&opening.offer));
         if is_recorded && (stays || is_on(Bug::OverlooksPendingOffer)) {
@@ -53,16 +54,16 @@ impl Master {
         let mut changed = Vec::new();
         for (&node, worker) in &self.workers {
             let Some(session) = worker.session.as_ref().filter(|_| worker.route.is_none()) else { continue };
-            let (before, after) = (Failing::of(&session.offer), failing.get(&node));
-            if before.as_ref().map(|before| before.since) == after.map(|(_, fault)| fault.since) {
+            let (before, after) = (session.offer.failing.as_deref(), failing.get(&node));
+            if before.map(|before| before.since) == after.map(|(_, fault)| fault.since) {
                 continue;
             }
-            let mut offer = without_mark(&session.offer);
+            let mut offer = session.offer.without_failing();
             let name = format!("{node} ({})", offer.label);
             let line = match (after, before) {
                 (Some((kind, fault)), _) => {
                     let mark = Failing { kind: (*kind).to_owned(), since: fault.since, why: fault.why.clone() };
-                    offer.labels.insert(Failing::LABEL.to_owned(), mark.to_label());
+                    offer = WorkerOffer { failing: Some(Box::new(mark)), ..offer }.as_stored();
                     let seconds = self.clock.time(now).since(fault.since).as_secs();
                     format!(
                         "tasks of kind `{kind}` have failed on {name} for {seconds} s and succeed elsewhere, so the node gets only one from time to time; the last failure: {}",
@@ -101,16 +102,4 @@ impl Master {
         let bytes = opening.offer.size();
         self.openings.insert_sized(node, opening, bytes);
     }
-}
-
-/// Returns true if two offers differ at most in the master's mark for failing nodes.
-fn is_same_offer(left: &Offer, right: &Offer) -> bool {
-    left == right || without_mark(left) == without_mark(right)
-}
-
-/// Returns the offer of a worker without the master's mark for failing nodes.
-fn without_mark(offer: &Offer) -> Offer {
-    let mut offer = offer.clone();
-    offer.labels.remove(Failing::LABEL);
-    offer
 }

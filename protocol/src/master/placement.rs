@@ -26,7 +26,7 @@ use super::order::{Next, Order, ReadyTasks};
 use super::turns::Turns;
 use super::worker_state::WorkerState;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Need, Offer, Ticket};
+use crate::state::{Need, Ticket, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, SessionId, TaskId};
 use crate::worker::Room;
 
@@ -65,7 +65,7 @@ struct Candidate<'a> {
     /// The node at which its attempts run. Failures count against that node, also those of an outside worker.
     location: NodeId,
     session: SessionId,
-    offer: &'a Offer,
+    offer: &'a WorkerOffer,
     load: usize,
     slots: usize,
     /// The free slots of each kind. Attempts of which only the number is known are missing here.
@@ -100,7 +100,7 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Vec<
     // The last demand, and the number of tenants in a row whose demands differ in nothing else.
     let (mut last, mut tenants): (Option<Wish<'_>>, usize) = (None, 0);
     let (mut ends, mut had_attempts) = (Vec::new(), false);
-    let with_room: Vec<&Offer> =
+    let with_room: Vec<&WorkerOffer> =
         candidates.iter().filter(|candidate| candidate.has_room()).map(|candidate| candidate.offer).collect();
     for (wish, tasks) in ground.live_tasks.ready(with_room.into_iter(), turns.begin()) {
         let is_like_last = last.is_some_and(|last| last.need.is_like(wish.need));

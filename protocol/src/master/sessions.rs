@@ -13,7 +13,7 @@ use super::worker_state::{Asked, Opening, Report, Route};
 use crate::effects::Effects;
 use crate::message::Body;
 use crate::state::bounds::check_offer;
-use crate::state::{Begun, Command, NodeSession, Offer};
+use crate::state::{Begun, Command, NodeSession, WorkerOffer};
 use crate::types::{ClusterTime, Fence, Nanos, NodeId, SessionId};
 use crate::worker::Address;
 
@@ -43,7 +43,7 @@ impl Master {
 
     /// Handles the hello of a worker. Its attempts are dispatched after the welcome. If its session has ended by its
     /// own clock, it could only hand them back before.
-    pub(super) fn on_hello(&mut self, now: Nanos, report: &Report, offer: Offer, effects: &mut Effects) {
+    pub(super) fn on_hello(&mut self, now: Nanos, report: &Report, offer: WorkerOffer, effects: &mut Effects) {
         let &Report { node, incarnation, sent, .. } = report;
         if let Err(why) = check_offer(&offer) {
             return self.say(node, ToWorker::Refused { epoch: self.epoch, why }, effects);

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::state::{NodeSession, Offer, Outside, Program};
+use crate::state::{NodeSession, Outside, Program, WorkerOffer};
 use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::Held;
 
@@ -26,7 +26,7 @@ pub(super) struct WorkerState {
     /// The incarnation that sent `Hello` on the present link, in this epoch.
     pub(super) greeted: Option<Incarnation>,
     /// The offer of that `Hello`. Placements use the one in the session, which follows it.
-    pub(super) offer: Offer,
+    pub(super) offer: WorkerOffer,
     /// True if it was told on this link, since its `Hello`, that its session is valid.
     pub(super) is_welcome: bool,
     /// True if there is evidence that the process of its session is dead, and no `Hello` has come since.
@@ -68,7 +68,7 @@ pub(super) struct Asked {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Opening {
     pub(super) incarnation: Incarnation,
-    pub(super) offer: Offer,
+    pub(super) offer: WorkerOffer,
     /// `None` for the worker of a node.
     pub(super) outside: Option<Outside>,
     /// The time at which the worker asked for it, by its clock; `None` if the master itself changes the offer.

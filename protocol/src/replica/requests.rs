@@ -20,8 +20,8 @@ use crate::master;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_RENEWED, check_parts, check_query};
 use crate::state::{
-    ActorAnswer, ActorQuery, Answer, ClaimState, ClientEnd, Command, NodeView, Operation, Query, Refused, ReplyState,
-    ShardAnswer, ShardQuery,
+    ActorAnswer, ActorQuery, Answer, ClaimState, ClientEnd, Command, Operation, Query, Refused, ReplyState,
+    ShardAnswer, ShardQuery, WorkerView,
 };
 use crate::types::{Nanos, NodeId, SessionId};
 
@@ -295,7 +295,7 @@ fn is_to_come(query: &Query, answer: &Answer) -> Option<Subject> {
     match (query, answer) {
         (Query::Await(task), Answer::Task(view)) if !view.state.is_final() => Some(Subject::Task(*task)),
         (Query::AwaitClaim { claim, .. }, Answer::Claim(ClaimState::Waiting)) => Some(Subject::Claim(*claim)),
-        (Query::AwaitNodes { known }, Answer::Nodes(nodes)) if NodeView::sum(nodes) == *known => Some(Subject::Nodes),
+        (Query::AwaitNodes { known }, Answer::Nodes(nodes)) if WorkerView::sum(nodes) == *known => Some(Subject::Nodes),
         (Query::AwaitEnd { session, .. }, Answer::Ended(ended)) if ended.is_empty() => Some(Subject::Claims(*session)),
         (Query::AwaitRight { right, after }, Answer::Right(view)) if view.revision == *after => {
             Some(Subject::Right(right.clone()))

@@ -160,7 +160,7 @@ mod tests {
         bench.apply(1, &Command::Register { ttl: Duration::from_secs(3600) });
         let offer = Offer { slots: 1, kinds: ["echo".to_owned()].into(), ..Offer::default() };
         let (node, incarnation, ttl) = (NodeId(1), Incarnation(1), Duration::from_secs(3600));
-        bench.apply(1, &Command::Master(MasterCommand::OpenNode { node, incarnation, offer, ttl }));
+        bench.apply(1, &Command::Master(MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl }));
         let worker = bench.state.master_view(crate::types::Epoch(1)).nodes[0].session;
         let operation = Operation::Submit(vec![TaskSpec::new("echo", "x")]);
         let session = SessionId(1);

@@ -5,9 +5,9 @@ use crate::client::timeouts::{HOLD, WATCH_TIMEOUT};
 use crate::client::{Consistency, Denied, Request, RequestBody, Response};
 use crate::events::{EventId, EventPage, EventsAfter};
 use crate::state::{
-    Claim, ClaimState, Command, Join, KeyOperation, MasterCommand, Mode, NewJoinToken, NodeView, Operation, Outcome,
+    Claim, ClaimState, Command, Join, KeyOperation, MasterCommand, Mode, NewJoinToken, Operation, Outcome,
     PauseOperation, Put, Query, Refused, ReleaseCause, Restore, RightId, RightKind, RightOperation, TaskSpec,
-    TaskState, TokenHash, Transaction, Watch, WorkerKey,
+    TaskState, TokenHash, Transaction, Watch, WorkerKey, WorkerView,
 };
 use crate::types::{Attempt, Incarnation, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
@@ -84,7 +84,7 @@ impl Alone {
     fn open_node(&mut self, node: NodeId, slots: u32) -> Vec<Response> {
         let (epoch, ttl) = (self.replica.consensus.epoch(), Duration::from_secs(600));
         let offer = crate::state::Offer { slots, ..Default::default() };
-        let open = MasterCommand::OpenNode { node, incarnation: Incarnation(1), offer, ttl };
+        let open = MasterCommand::OpenNode { node, incarnation: Incarnation(1), offer: offer.into(), ttl };
         self.step(Input::Propose { epoch, commands: vec![Command::Master(open)] })
     }
 
@@ -544,7 +544,7 @@ fn whoever_waits_for_other_nodes_hears_of_one_that_comes_or_changes_and_not_of_o
     let read = |query| RequestBody::Read { query, consistency: Consistency::Linearizable };
     let Some(Answer::Nodes(mut nodes)) = alone.ask(2, read(Query::Nodes)) else { panic!("they are shown") };
     for (number, node, slots) in [(3, NodeId(2), 1), (4, NodeId(1), 5)] {
-        assert_eq!(alone.ask(number, read(Query::AwaitNodes { known: NodeView::sum(&nodes) })), None);
+        assert_eq!(alone.ask(number, read(Query::AwaitNodes { known: WorkerView::sum(&nodes) })), None);
         let (same, offered) = (nodes[0].node, nodes[0].offer.slots);
         assert_eq!(alone.open_node(same, offered), [], "nothing is new");
         let heard = alone.open_node(node, slots);
@@ -554,11 +554,11 @@ fn whoever_waits_for_other_nodes_hears_of_one_that_comes_or_changes_and_not_of_o
     }
     nodes.reverse();
     assert_eq!(
-        alone.ask(5, read(Query::AwaitNodes { known: NodeView::sum(&nodes) })),
+        alone.ask(5, read(Query::AwaitNodes { known: WorkerView::sum(&nodes) })),
         None,
         "their order says nothing"
     );
-    assert!(alone.ask(6, read(Query::AwaitNodes { known: NodeView::sum(&nodes[1..]) })).is_some());
+    assert!(alone.ask(6, read(Query::AwaitNodes { known: WorkerView::sum(&nodes[1..]) })).is_some());
 }
 
 #[test]

@@ -368,11 +368,11 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let (task, result) = match command {
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
-                let run = Run { node: *node, incarnation: *incarnation, offer: offer.clone(), outside: None };
+                let run = Run { node: *node, incarnation: *incarnation, offer: (**offer).clone(), outside: None };
                 return self.open_node(run, *ttl, changes).inspect_err(|why| not_opened(*node, why, changes));
             }
             MasterCommand::OpenOutside { worker, moves, offer, ttl, outside } => {
-                let (offer, outside) = (offer.clone(), Some((**outside).clone()));
+                let (offer, outside) = ((**offer).clone(), Some((**outside).clone()));
                 let run = Run { node: *worker, incarnation: *moves, offer, outside };
                 return self.open_outside(run, *ttl, changes).inspect_err(|why| not_opened(*worker, why, changes));
             }

@@ -17,8 +17,8 @@ pub use super::actors::bounds::{
     MAX_TIMER_DELAY, MAX_TIMERS, MAX_TRIES, MAX_TURN_BYTES, MAX_TURN_EFFECTS,
 };
 use crate::state::{
-    Capacity, Delivery, MAX_TICKS, Offer, Operation, Query, Refused, Resource, ScheduleOperation, TaskSpec, TaskStage,
-    TreeOperation,
+    Capacity, Delivery, MAX_TICKS, Operation, Query, Refused, Resource, ScheduleOperation, TaskSpec, TaskStage,
+    TreeOperation, WorkerOffer,
 };
 use crate::text::{MAX_REFUSAL, abridged};
 use crate::types::Revision;
@@ -593,13 +593,13 @@ pub(super) fn check_ttl(ttl: Duration) -> Result<(), Refused> {
 ///
 /// [`Refused::TooLarge`] if there are more than [`MAX_LABELS`] labels or [`MAX_KINDS`] kinds, or if one text has more
 /// than [`MAX_KIND`] bytes.
-pub fn check_offer(offer: &Offer) -> Result<(), Refused> {
+pub fn check_offer(offer: &WorkerOffer) -> Result<(), Refused> {
     check_size(offer.label.len(), MAX_KIND)?;
     check_size(offer.kinds.len(), MAX_KINDS)?;
     for kind in &offer.kinds {
         check_size(kind.len(), MAX_KIND)?;
     }
-    check_labels(offer.labels.iter())
+    check_labels(offer.old_labels().iter())
 }
 
 /// Refuses a submission with too many tasks, or with an invalid one.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::state::compat::PackedOptions;
 use crate::state::{
-    ClientEnd, Host, KeyChange, Offer, Outside, Refused, ReturnedTasks, RightChange, SetId, Setbacks, ShardChange,
-    StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks,
+    ClientEnd, Host, KeyChange, Outside, Refused, ReturnedTasks, RightChange, SetId, Setbacks, ShardChange,
+    StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks, WorkerOffer,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, MessageId, NodeId, SessionId, TaskId};
 
@@ -75,7 +75,7 @@ pub struct NodeSession {
     /// The session.
     pub session: SessionId,
     /// The slots, task kinds and labels that the node offers.
-    pub offer: Offer,
+    pub offer: WorkerOffer,
     /// Time to live without a renewal.
     pub ttl: Duration,
     /// The time at which the session expires unless it is renewed.

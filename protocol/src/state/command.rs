@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::bounds::{MAX_BEGUN, MAX_KIND, Quota, cut};
-use super::compat::PackedOptions;
+use super::bounds::{MAX_BEGUN, Quota};
+use super::compat::{Offer, PackedOptions};
 #[cfg(doc)]
 use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
@@ -23,7 +23,7 @@ use crate::state::{
     Transaction, TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
-use crate::version::Version;
+use crate::version::{Build, Version};
 
 /// One command of the replicated log. An entry carries a batch of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -272,7 +272,7 @@ pub enum MasterCommand {
         /// The node's incarnation.
         incarnation: Incarnation,
         /// The slots, task kinds and labels that the node offers.
-        offer: Offer,
+        offer: Box<WorkerOffer>,
         /// Time to live of the session without a renewal.
         ttl: Duration,
     },
@@ -339,7 +339,7 @@ pub enum MasterCommand {
         /// The number of its moves to another node.
         moves: Incarnation,
         /// Its name, slots, task kinds and labels.
-        offer: Offer,
+        offer: Box<WorkerOffer>,
         /// Time to live of the session without a renewal.
         ttl: Duration,
         /// Its node and its process.
@@ -347,21 +347,27 @@ pub enum MasterCommand {
     },
 }
 
-/// The task kinds, slots and labels that a node offers to the master.
+/// The offer of a node or of an outside worker to the master. It is encoded as the public [`Offer`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Offer {
-    /// The node's display name.
+#[serde(into = "Offer", from = "Offer")]
+pub struct WorkerOffer {
+    /// The worker's display name.
     pub label: String,
     /// The number of attempts that may run at the same time.
     pub slots: u32,
-    /// The task kinds for which the node has handlers.
+    /// The task kinds for which the worker has handlers.
     pub kinds: BTreeSet<String>,
-    /// Labels of the node, which tasks can require.
+    /// Labels of the worker, which tasks can require.
     pub labels: BTreeMap<String, String>,
+    /// The build of its node, if the node announces it.
+    pub build: Option<Build>,
+    /// A kind that fails here. The master records it, so that every node can show it.
+    pub failing: Option<Box<Failing>>,
+    /// The kinds that belong to a [share](crate::worker::Share), each with the number and the slots of that share.
+    pub shares: BTreeMap<String, (u32, u32)>,
 }
 
-/// A task kind that fails on one node and succeeds on others. The master stores it as a label of the node in the log,
-/// so that every node can show it.
+/// A task kind that fails on one node and succeeds on others.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Failing {
     /// The kind of task.
@@ -370,27 +376,6 @@ pub struct Failing {
     pub since: ClusterTime,
     /// The message of one failure. It may be cut.
     pub why: String,
-}
-
-impl Failing {
-    /// The name of the label that stores it.
-    pub const LABEL: &str = "tenure.failing";
-
-    /// Returns the value of the label, at most [`MAX_KIND`] bytes.
-    #[must_use]
-    pub fn to_label(&self) -> String {
-        let line = |text: &str| text.replace('\n', " ");
-        let text = format!("{}\n{}\n{}", self.since.0, cut(&line(&self.kind), MAX_KIND / 2), line(&self.why));
-        cut(&text, MAX_KIND).to_owned()
-    }
-
-    /// Reads the failing kind from the labels of a node, if there is one.
-    #[must_use]
-    pub fn of(offer: &Offer) -> Option<Self> {
-        let mut parts = offer.labels.get(Self::LABEL)?.splitn(3, '\n');
-        let since = ClusterTime(parts.next()?.parse().ok()?);
-        Some(Self { since, kind: parts.next()?.to_owned(), why: parts.next()?.to_owned() })
-    }
 }
 
 /// The attempts that may have started on a node that leaves. Its other attempts have not started and never will.

@@ -51,8 +51,8 @@ use super::tree::Password;
 use crate::image::CHUNK_BYTES;
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Outside, Progress, Roster, Runner, SetId, ShardSet,
-    StoppingAttempt, TaskDefinition, TaskSpec, TokenHash, Value,
+    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Outside, Progress, Roster, Runner, SetId, ShardSet,
+    StoppingAttempt, TaskDefinition, TaskSpec, TokenHash, Value, WorkerOffer,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
@@ -161,7 +161,14 @@ pub(super) enum Item {
     /// A stored reply of the preceding client session.
     Reply { seq: Seq, answer: Answer },
     /// A node session.
-    Node { id: SessionId, ttl: Duration, deadline: ClusterTime, node: NodeId, incarnation: Incarnation, offer: Offer },
+    Node {
+        id: SessionId,
+        ttl: Duration,
+        deadline: ClusterTime,
+        node: NodeId,
+        incarnation: Incarnation,
+        offer: Box<WorkerOffer>,
+    },
     /// The input of the next task, if input and result together would make the task's record too large for a message.
     Payload(Bytes),
     /// A task.
@@ -235,7 +242,7 @@ pub(super) enum Item {
         deadline: ClusterTime,
         worker: NodeId,
         moves: Incarnation,
-        offer: Offer,
+        offer: Box<WorkerOffer>,
         outside: Outside,
     },
     /// The outside worker of an attempt. The tasks come before.
@@ -375,10 +382,10 @@ impl Restore {
                 state.clients.restore_reply(client, seq, answer) && state.clients.bytes() <= 2 * MAX_REPLY_BYTES
             }
             Item::Node { id, ttl, deadline, node, incarnation, offer } => {
-                state.nodes.restore(id, ttl, deadline, Run { node, incarnation, offer, outside: None })
+                state.nodes.restore(id, ttl, deadline, Run { node, incarnation, offer: *offer, outside: None })
             }
             Item::Outside { id, ttl, deadline, worker, moves, offer, outside } => {
-                let run = Run { node: worker, incarnation: moves, offer, outside: Some(outside) };
+                let run = Run { node: worker, incarnation: moves, offer: *offer, outside: Some(outside) };
                 state.nodes.restore(id, ttl, deadline, run)
             }
             Item::Runner(attempt, runner) => state.tasks.restore_runner(attempt, runner),

@@ -61,7 +61,7 @@ pub use answer::*;
 pub use calendar::Calendar;
 pub use change::*;
 pub use command::*;
-pub use compat::{Agenda, Description, NextTick};
+pub use compat::{Agenda, Description, NextTick, NodeView, Offer};
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
 pub use frozen::{Contents, FrozenId, FrozenState};
 pub use image::{ImageError, Restore};

@@ -15,7 +15,7 @@ use super::bounds::{MAX_NODES, MAX_OFFERED, MAX_OFFERED_OUTSIDE, MAX_OUTSIDE, ch
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::sessions::{Session, Sessions};
-use crate::state::{Capacity, NodeSession, NodeView, Offer, Outside, Refused, Resource};
+use crate::state::{Capacity, NodeSession, Outside, Refused, Resource, WorkerOffer, WorkerView};
 use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};
 
 /// The live node sessions.
@@ -43,7 +43,7 @@ pub(super) struct Run {
     /// The node's incarnation.
     pub(super) incarnation: Incarnation,
     /// The slots, task kinds and labels that the node offers.
-    pub(super) offer: Offer,
+    pub(super) offer: WorkerOffer,
     /// `None` for a node.
     pub(super) outside: Option<Outside>,
 }
@@ -145,6 +145,7 @@ impl Nodes {
         self.sessions.into_iter().map(|(id, session)| {
             let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
             let Run { node, incarnation, offer, outside } = holder;
+            let offer = Box::new(offer);
             match outside {
                 None => Item::Node { id, ttl, deadline, node, incarnation, offer },
                 Some(outside) => Item::Outside { id, ttl, deadline, worker: node, moves: incarnation, offer, outside },
@@ -187,31 +188,7 @@ impl Run {
 
     fn digest(&self, id: SessionId) -> u64 {
         let outside = self.outside.as_ref().map_or(0, |outside| fingerprint(Tag::Outside, &(id, outside)));
-        digest(id, self.node, self.incarnation, &self.offer).wrapping_add(outside)
-    }
-}
-
-impl Offer {
-    /// Returns the approximate size of the offer in a message or in the log, in bytes.
-    pub(crate) fn size(&self) -> usize {
-        let kinds = self.kinds.iter().map(|kind| Self::size_of(kind));
-        let labels = self.labels.iter().map(|(name, value)| name.len() + value.len() + 2 * WORD_BYTES);
-        self.label.len() + kinds.chain(labels).sum::<usize>()
-    }
-
-    /// Returns the part of that size that one kind takes.
-    pub(super) fn size_of(kind: &str) -> usize {
-        kind.len() + WORD_BYTES
-    }
-}
-
-impl NodeView {
-    /// Returns a 64-bit hash of the sessions and offers in a list. It does not depend on their order, on the times to
-    /// live or on the numbers of assigned attempts.
-    #[must_use]
-    pub fn sum(nodes: &[Self]) -> u64 {
-        let digests = nodes.iter().map(|view| digest(view.session, view.node, view.incarnation, &view.offer));
-        digests.fold(0, u64::wrapping_add)
+        fingerprint(Tag::Run, &(id, self.node, self.incarnation, &self.offer)).wrapping_add(outside)
     }
 }
 
@@ -223,17 +200,10 @@ impl Session<Run> {
     }
 
     /// Returns the session as users see it.
-    pub(super) fn view(&self, id: SessionId, assigned: u32) -> NodeView {
+    pub(super) fn view(&self, id: SessionId, assigned: u32) -> WorkerView {
         let Run { node, incarnation, ref offer, .. } = self.holder;
-        NodeView { node, incarnation, session: id, offer: offer.clone(), ttl: self.ttl, assigned }
+        WorkerView { node, incarnation, session: id, offer: offer.clone(), ttl: self.ttl, assigned }
     }
-}
-
-/// Size of a text in a message in addition to its characters, in bytes.
-const WORD_BYTES: usize = 8;
-
-fn digest(id: SessionId, node: NodeId, incarnation: Incarnation, offer: &Offer) -> u64 {
-    fingerprint(Tag::Run, &(id, node, incarnation, offer))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::bounds::{MAX_KIND, MAX_OFFERED, check_size, page_len};
 use super::nodes::Run;
 use super::sessions::Session;
-use super::{Answer, ClusterChange, NodeView, Offer, Refused, State};
+use super::{Answer, ClusterChange, Refused, State, WorkerOffer, WorkerView};
 use crate::profile::Profile;
 use crate::types::{Attempt, Fence, Incarnation, NodeId, SessionId};
 
@@ -46,7 +46,7 @@ pub struct Outside {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OutsideView {
     /// Its id, session, offer and load. The label of the offer is its name.
-    pub worker: NodeView,
+    pub worker: WorkerView,
     /// Its node and its process.
     pub outside: Outside,
     /// True if an operator has drained it or its node.
@@ -125,7 +125,7 @@ impl State {
     }
 
     /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its outside workers.
-    pub(super) fn node_views(&self) -> Vec<NodeView> {
+    pub(super) fn node_views(&self) -> Vec<WorkerView> {
         let mut nodes = self.bare_node_views();
         // The answer must fit into a message, so the kinds of very many different workers are left out.
         let mut room = MAX_OFFERED.saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
@@ -139,7 +139,7 @@ impl State {
             }
             for kind in &run.offer.kinds {
                 if !node.offer.kinds.contains(kind)
-                    && let Some(left) = room.checked_sub(Offer::size_of(kind))
+                    && let Some(left) = room.checked_sub(WorkerOffer::size_of(kind))
                 {
                     room = left;
                     node.offer.kinds.insert(kind.clone());
@@ -150,7 +150,7 @@ impl State {
     }
 
     /// Returns the nodes with only their own offers and attempts.
-    pub(super) fn bare_node_views(&self) -> Vec<NodeView> {
+    pub(super) fn bare_node_views(&self) -> Vec<WorkerView> {
         let nodes = self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_none());
         nodes.map(|(id, session)| session.view(id, self.tasks.held_by(id))).collect()
     }

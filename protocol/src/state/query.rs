@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
-use super::{Answer, NodeView, Refused};
+use super::{Answer, Refused, WorkerView};
 use crate::events::EventsAfter;
 use crate::state::{
     ActorQuery, FrozenId, HeldQuery, List, ReadPath, RightId, ScheduleRange, ShardQuery, TaskFilter, TaskPart,
@@ -91,7 +91,7 @@ pub enum Query {
         /// The greatest number of rights in the answer.
         limit: u32,
     },
-    /// The node sessions, as soon as their [sum](NodeView::sum) differs from `known`. Intermediate states may be
+    /// The node sessions, as soon as their [sum](WorkerView::sum) differs from `known`. Intermediate states may be
     /// skipped. Answered with [`Answer::Nodes`]. The state answers at once; the replica does the waiting.
     AwaitNodes {
         /// The sum of the sessions that the client has seen.

@@ -3,9 +3,9 @@
 use super::State;
 use super::digest::{Tag, fingerprint};
 use crate::mutants::{Bug, is_on};
-use crate::state::{Answer, Offer, Refused};
+use crate::state::{Answer, Refused, WorkerOffer};
 use crate::types::{Incarnation, NodeId};
-use crate::version::{Build, Version};
+use crate::version::Version;
 
 impl State {
     /// Returns the version of the cluster.
@@ -19,14 +19,14 @@ impl State {
     pub fn speakers(&self, version: Version) -> (usize, usize) {
         let nodes =
             || self.nodes.sessions().iter().map(|(_, session)| &session.holder).filter(|run| run.outside.is_none());
-        (nodes().filter(|run| Build::of(&run.offer).speaks >= version).count(), nodes().count())
+        (nodes().filter(|run| run.offer.speaks() >= version).count(), nodes().count())
     }
 
     /// Returns true if this node has a session and speaks this version.
     #[must_use]
     pub fn does_speak(&self, node: NodeId, version: Version) -> bool {
         let session = self.nodes.of_node(node).and_then(|(session, _)| self.nodes.sessions().get(session));
-        session.is_some_and(|session| Build::of(&session.holder.offer).speaks >= version)
+        session.is_some_and(|session| session.holder.offer.speaks() >= version)
     }
 
     /// Returns the incarnation to which the session of a node belongs.
@@ -47,8 +47,8 @@ impl State {
     }
 
     /// Refuses a node that cannot read the log of this cluster (V3).
-    pub(super) fn check_build(&self, offer: &Offer) -> Result<(), Refused> {
-        let Build { speaks, release } = Build::of(offer);
+    pub(super) fn check_build(&self, offer: &WorkerOffer) -> Result<(), Refused> {
+        let (speaks, release) = (offer.speaks(), offer.release());
         if speaks >= self.version || is_on(Bug::AdmitsOldBuilds) {
             return Ok(());
         }

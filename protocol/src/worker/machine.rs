@@ -23,7 +23,7 @@ use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
 use crate::state::compat::PackedOptions;
-use crate::state::{Begun, Offer, Outcome, Refused, TaskEffect, check_result};
+use crate::state::{Begun, Outcome, Refused, TaskEffect, WorkerOffer, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -385,7 +385,7 @@ impl Worker {
     fn start(&mut self, grant: Grant, options: PackedOptions, deadline: Nanos, effects: &mut Effects) {
         self.attempts.start(grant.fence, Running { attempt: grant.attempt, deadline, is_late: false });
         let options = options.unpack_for(&grant.kind, grant.once_key.as_deref());
-        effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options }));
+        effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options: Box::new(options) }));
     }
 
     fn on_cancel(&mut self, attempt: Attempt, fence: Fence, effects: &mut Effects) {
@@ -523,7 +523,7 @@ impl Worker {
             }
             None => {
                 self.seen = Fence(0);
-                self.say(ToMaster::Hello { epoch, offer: self.offer(), held, sent }, effects);
+                self.say(ToMaster::Hello { epoch, offer: Box::new(self.offer()), held, sent }, effects);
             }
         }
         for (&fence, ended) in self.attempts.ended() {
@@ -566,7 +566,7 @@ impl Worker {
     }
 
     /// Returns what this node and its shares can run.
-    fn offer(&self) -> Offer {
+    fn offer(&self) -> WorkerOffer {
         let mut offer = self.config.offer.clone();
         if offer.slots > 0 {
             offer.slots = offer.slots.saturating_add(self.lent);
@@ -590,7 +590,7 @@ fn failure(message: &str, retry: bool) -> Outcome {
     Outcome::Failed { message: message.into(), retry, output: bytes::Bytes::new() }
 }
 
-fn no_handler(kind: &str, offer: &Offer) -> String {
+fn no_handler(kind: &str, offer: &WorkerOffer) -> String {
     let known: Vec<&str> = offer.kinds.iter().map(String::as_str).collect();
     format!("this node has no handler for task kind `{kind}`; it has: {}", known.join(", "))
 }

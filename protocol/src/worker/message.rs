@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::outside::{Address, OutsideInput};
 use super::shares::Share;
 use crate::master::{Grant, ToWorker};
-use crate::state::{Begun, Offer, Options, Outcome};
+use crate::state::{Begun, Options, Outcome, WorkerOffer};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 
 /// Inputs of the worker.
@@ -100,7 +100,7 @@ pub struct Run {
     /// The epoch of the master that sent it.
     pub epoch: Epoch,
     /// The options of the task.
-    pub options: Options,
+    pub options: Box<Options>,
 }
 
 /// Reason why an attempt must stop.
@@ -126,7 +126,7 @@ pub enum ToMaster {
         /// The epoch of the master that it answers.
         epoch: Epoch,
         /// The task kinds, labels and slots that the worker offers.
-        offer: Offer,
+        offer: Box<WorkerOffer>,
         /// All attempts held: running, or ended and not yet judged.
         held: Vec<Held>,
         /// The time of sending, by the worker's clock.
@@ -201,7 +201,7 @@ pub struct Config {
     /// The incarnation of this process.
     pub incarnation: Incarnation,
     /// The task kinds, labels and slots that it offers.
-    pub offer: Offer,
+    pub offer: WorkerOffer,
     /// The timers.
     pub profile: crate::Profile,
 }

@@ -24,7 +24,7 @@ use crate::master::{Grant, ToWorker};
 use crate::message::Body;
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
-use crate::state::{Offer, Options, Program, Refused};
+use crate::state::{Options, Program, Refused, WorkerOffer};
 use crate::types::{Fence, Incarnation, Nanos, NodeId, SessionId};
 
 /// An outside worker during its stay at one node.
@@ -73,7 +73,7 @@ pub struct Registration {
     /// Its process.
     pub program: Program,
     /// Its name, slots, task kinds and labels. It also gets the other labels of the node.
-    pub offer: Offer,
+    pub offer: WorkerOffer,
     /// The session and attempts that it brings from another node, if it moves.
     pub moved: Option<Moved>,
 }
@@ -125,6 +125,7 @@ impl OutsideWorker {
         // Tasks that need the name of the node may run here, too.
         let name = (!of_node.label.is_empty()).then(|| ("name".to_owned(), of_node.label.clone()));
         offer.labels = name.into_iter().chain(of_node.labels.clone()).chain(offer.labels).collect();
+        offer.build.clone_from(&of_node.build);
         let mut machine = own.beside(Config { incarnation: address.moves, offer, ..own.config().clone() }, now);
         let silent_at = now + program.session_ttl(profile);
         let former_lease = if moved.is_some() { silent_at } else { now };

@@ -1,19 +1,18 @@
 //! Slots of a worker that belong to certain kinds of task.
 //!
 //! In cluster version 3, outside workers run attempts that are granted to their node. Each has its own kinds and
-//! its own number of slots. So the node offers more kinds and more slots, and labels say which slots belong to which kinds. All
+//! its own number of slots. So the node offers more kinds and more slots, and says which slots belong to which kinds. All
 //! other kinds use the rest.
 //!
 //! # Invariants
 //!
 //! * A kind belongs to one share at most.
-//! * A master that does not know these labels may grant more attempts of a kind than its share has slots. These attempts
+//! * A master that does not know shares may grant more attempts of a kind than its share has slots. These attempts
 //!   wait at the node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
-use crate::state::Offer;
+use crate::state::WorkerOffer;
 
 /// Slots that only these kinds of task use.
 ///
@@ -32,17 +31,12 @@ pub struct Share {
 }
 
 impl Share {
-    /// The beginning of the names of the labels. The name of the kind follows. The value consists of the number of the
-    /// share and its slots.
-    pub const LABEL: &str = "tenure.slots ";
-
     /// Adds shares to an offer, with their kinds and slots.
-    pub(super) fn add_all(shares: &[Self], offer: &mut Offer) {
-        for (number, Self { kinds, slots }) in shares.iter().enumerate() {
+    pub(super) fn add_all(shares: &[Self], offer: &mut WorkerOffer) {
+        for (number, Self { kinds, slots }) in (0..).zip(shares) {
             offer.slots = offer.slots.saturating_add(*slots);
             offer.kinds.extend(kinds.iter().cloned());
-            let label = |kind: &String| (format!("{}{kind}", Self::LABEL), format!("{number} {slots}"));
-            offer.labels.extend(kinds.iter().map(label));
+            offer.shares.extend(kinds.iter().map(|kind| (kind.clone(), (number, *slots))));
         }
     }
 }
@@ -53,19 +47,16 @@ pub(crate) struct Room<'a> {
     /// The place in `shares` for each kind that has one.
     places: BTreeMap<&'a str, usize>,
     /// The number of each share, and its free slots.
-    shares: Vec<(&'a str, usize)>,
+    shares: Vec<(u32, usize)>,
     /// The free slots for all other kinds.
     rest: usize,
 }
 
 impl<'a> Room<'a> {
     /// Returns the room of a worker without attempts.
-    pub(crate) fn of(offer: &'a Offer) -> Self {
+    pub(crate) fn of(offer: &'a WorkerOffer) -> Self {
         let mut room = Self::default();
-        let labels = offer.labels.range::<str, _>((Bound::Included(Share::LABEL), Bound::Unbounded));
-        for (kind, value) in labels.map_while(|(name, value)| Some((name.strip_prefix(Share::LABEL)?, value))) {
-            let Some((number, slots)) = value.split_once(' ') else { continue };
-            let Ok(slots) = slots.parse::<u32>() else { continue };
+        for (kind, &(number, slots)) in &offer.shares {
             let known = room.shares.iter().position(|(share, _)| *share == number);
             if known.is_none() {
                 room.shares.push((number, slots as usize));
@@ -100,15 +91,16 @@ impl<'a> Room<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::Offer;
 
     #[test]
     fn each_kind_uses_the_slots_of_its_share_and_all_others_use_the_rest() {
         let share = |kinds: &[&str], slots| Share { kinds: kinds.iter().map(|&kind| kind.to_owned()).collect(), slots };
-        let mut offer = Offer { slots: 1, kinds: ["exec".to_owned()].into(), ..Offer::default() };
+        let mut offer = WorkerOffer { slots: 1, kinds: ["exec".to_owned()].into(), ..WorkerOffer::default() };
         assert!(!Room::of(&offer).is_shared());
         Share::add_all(&[share(&["crop", "resize"], 2), share(&["mail"], 1)], &mut offer);
         assert_eq!((offer.slots, offer.kinds.len()), (4, 4));
-        assert_eq!(offer.labels["tenure.slots resize"], "0 2", "other releases read this form");
+        assert_eq!(Offer::from(offer.clone()).labels["tenure.slots resize"], "0 2", "other releases read this form");
         let mut room = Room::of(&offer);
         ["crop", "exec"].into_iter().for_each(|kind| room.take(kind));
         let free = |room: &Room<'_>| ["crop", "resize", "mail", "exec"].map(|kind| room.has(kind));
@@ -120,7 +112,7 @@ mod tests {
     #[test]
     fn labels_that_say_nothing_are_ignored() {
         let labels = ["", "1", "1 x", "x -1"].map(|value| (format!("{}{value}", Share::LABEL), value.to_owned()));
-        let offer = Offer { slots: 1, labels: labels.into(), ..Offer::default() };
+        let offer = WorkerOffer::from(Offer { slots: 1, labels: labels.into(), ..Offer::default() });
         assert!(!Room::of(&offer).is_shared() && Room::of(&offer).has("1"));
     }
 }

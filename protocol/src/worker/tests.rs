@@ -10,7 +10,7 @@ use crate::effects::{Effects, Event, Outgoing};
 use crate::master::{Grant, ToWorker};
 use crate::message::Body;
 use crate::profile::{Profile, shortened};
-use crate::state::{Begun, Delivery, Offer, Outcome, Refused};
+use crate::state::{Begun, Delivery, Outcome, Refused, WorkerOffer};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 
 const OWN: NodeId = NodeId(1);
@@ -30,7 +30,7 @@ struct Bench {
 impl Bench {
     fn new(slots: u32) -> Self {
         let now = Nanos(1_000_000_000);
-        let offer = Offer { slots, kinds: ["echo".to_owned()].into(), ..Offer::default() };
+        let offer = WorkerOffer { slots, kinds: ["echo".to_owned()].into(), ..WorkerOffer::default() };
         let config = Config { node: OWN, incarnation: RUN, offer, profile: LAN };
         Self { worker: Worker::new(config, now), now, effects: Effects::new() }
     }

@@ -325,7 +325,7 @@ impl Host {
             }
             let offer = Offer { label: format!("n{node}"), slots: setup.slots, kinds, labels };
             let incarnation = Incarnation(self.run);
-            let config = worker::Config { node, incarnation, offer, profile: setup.profile };
+            let config = worker::Config { node, incarnation, offer: offer.into(), profile: setup.profile };
             machines.worker = Some(Workers::new(config, now));
         }
         self.machines = Some(machines);

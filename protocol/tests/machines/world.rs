@@ -19,8 +19,8 @@ use protocol::effects::{Effects, Event, Local, Outgoing};
 use protocol::master::{self, Mastership};
 use protocol::message::Body;
 use protocol::state::{
-    Answer, ClusterChange, Command, Delivery, Offer, Operation, Outcome, Put, Query, State, Submitted, TaskSpec,
-    TaskState, Ticket,
+    Answer, ClusterChange, Command, Delivery, Operation, Outcome, Put, Query, State, Submitted, TaskSpec, TaskState,
+    Ticket, WorkerOffer,
 };
 use protocol::worker::{self, Worker};
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, Seq, SessionId, TaskId};
@@ -254,7 +254,7 @@ impl World {
 
     fn machines(&mut self, name: NodeId, incarnation: Incarnation) -> Node {
         let slots = u32::try_from(1 + self.dice.below(4)).expect("small");
-        let offer = Offer { slots, kinds: ["echo".to_owned()].into(), ..Offer::default() };
+        let offer = WorkerOffer { slots, kinds: ["echo".to_owned()].into(), ..WorkerOffer::default() };
         let profile = Profile::LAN;
         let settings = client::Config {
             node: name,

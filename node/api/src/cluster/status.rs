@@ -5,9 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
 
-use protocol::state::{NodeView, Room};
-use protocol::version::Build;
-use protocol::worker::Share;
+use protocol::state::{Room, WorkerView};
 use protocol::{NodeId, effects, replica, state};
 use serde::{Deserialize, Serialize};
 
@@ -449,12 +447,8 @@ impl From<Room> for Quota {
     }
 }
 
-impl From<&NodeView> for Member {
-    fn from(view: &NodeView) -> Self {
-        let mut labels = view.offer.labels.clone();
-        labels.remove(state::Failing::LABEL);
-        labels.remove(Build::LABEL);
-        labels.retain(|name, _| !name.starts_with(Share::LABEL));
+impl From<&WorkerView> for Member {
+    fn from(view: &WorkerView) -> Self {
         Self {
             node: view.node.to_string(),
             label: if view.offer.label.is_empty() { short(view.node) } else { view.offer.label.clone() },
@@ -463,9 +457,9 @@ impl From<&NodeView> for Member {
             slots: Some(view.offer.slots),
             assigned: Some(view.assigned),
             kinds: view.offer.kinds.clone(),
-            labels: Some(labels),
-            build: Some(Build::of(&view.offer).release),
-            failing: Some(state::Failing::of(&view.offer).map(Failing::from)),
+            labels: Some(view.offer.labels.clone()),
+            build: Some(view.offer.release().to_owned()),
+            failing: Some(view.offer.failing.as_deref().cloned().map(Failing::from)),
             ..Self::default()
         }
     }

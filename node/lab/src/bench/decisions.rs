@@ -19,7 +19,7 @@ use protocol::master::{Input, Mastership, ToWorker};
 use protocol::message::Body;
 use protocol::state::bounds::Quota;
 use protocol::state::{
-    Answer, Command, Limit, LimitOperation, Offer, Operation, Outcome, State, TaskLimits, TaskPlan, TaskSpec,
+    Answer, Command, Limit, LimitOperation, Operation, Outcome, State, TaskLimits, TaskPlan, TaskSpec, WorkerOffer,
 };
 use protocol::version::{Build, Version};
 use protocol::worker::ToMaster;
@@ -126,13 +126,15 @@ impl Cluster {
         self.step(Input::Begin(Box::new(view)));
         for (node, zone) in (OWN.0 + 1..).map(NodeId).zip(ZONES) {
             self.step(Input::LinkUp { node, incarnation: Incarnation(1) });
-            let offer = Offer {
+            let offer = WorkerOffer {
                 label: node.to_string(),
                 slots: SLOTS,
                 kinds: (0..KINDS).map(kind_name).collect(),
-                labels: [("zone".to_owned(), zone.to_owned()), (Build::LABEL.to_owned(), build.to_label())].into(),
+                labels: [("zone".to_owned(), zone.to_owned())].into(),
+                build: Some(build.clone()),
+                ..WorkerOffer::default()
             };
-            self.hear(node, ToMaster::Hello { epoch: EPOCH, offer, held: Vec::new(), sent: NOW });
+            self.hear(node, ToMaster::Hello { epoch: EPOCH, offer: offer.into(), held: Vec::new(), sent: NOW });
         }
         self.collect_grants();
     }

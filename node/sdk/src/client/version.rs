@@ -14,8 +14,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::client::{Consistency, Work};
-use protocol::state::{NodeView, Query};
-use protocol::version::{Build, Version};
+use protocol::state::{Query, WorkerView};
+use protocol::version::Version;
 use tokio::time::Instant;
 
 use super::Client;
@@ -118,8 +118,8 @@ fn ask(client: &Client, consistency: Consistency) -> BoxFuture<'_, Result<Versio
     async move {
         let began = Instant::now();
         let read = |query| client.send(Work::Read(query, consistency), client.timeout.saturating_sub(began.elapsed()));
-        let nodes: Vec<NodeView> = read(Query::Nodes).await?.try_into()?;
-        let oldest = nodes.iter().map(|node| Build::of(&node.offer).speaks).min().unwrap_or(Version::NEWEST);
+        let nodes: Vec<WorkerView> = read(Query::Nodes).await?.try_into()?;
+        let oldest = nodes.iter().map(|node| node.offer.speaks()).min().unwrap_or(Version::NEWEST);
         if oldest >= Query::Version.since() {
             client.memo.version.note(read(Query::Version).await?.try_into()?);
         }
@@ -142,6 +142,7 @@ mod tests {
 
     use actors::KeptSession;
     use protocol::state::{Answer, Capacity, Command, Host, MasterCommand, Offer, OpenSession, State};
+    use protocol::version::Build;
     use protocol::{Incarnation, NodeId, Profile, SessionId};
 
     use super::*;
@@ -163,7 +164,8 @@ mod tests {
             let mut state = State::default();
             let labels = [(Build::LABEL.to_owned(), Build { speaks, release: "test".into() }.to_label())].into();
             let (offer, ttl) = (Offer { labels, ..Offer::default() }, Duration::from_secs(60));
-            let open = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer, ttl };
+            let open =
+                MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer: offer.into(), ttl };
             state.apply(state.time(), &Command::Master(open), &mut Vec::new());
             while state.version() < version {
                 state.apply(state.time(), &Command::Raise { version: state.version().next() }, &mut Vec::new());

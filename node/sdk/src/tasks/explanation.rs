@@ -8,8 +8,8 @@ use std::time::Duration;
 use api::types::{Budget, Explanation, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
-    Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, NodeView, PauseView, PlanView, Query,
-    Rate, ReleaseCause, StoppingAttempt, TaskDetails, TaskState, TaskView,
+    HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, PauseView, PlanView, Query, Rate,
+    ReleaseCause, StoppingAttempt, TaskDetails, TaskState, TaskView, WorkerView,
 };
 use protocol::{ClusterTime, NodeId, TaskId};
 
@@ -38,7 +38,7 @@ pub struct Facts {
     /// The kinds of task and the workers for which no attempts start.
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task waits, the outside workers follow.
-    pub(crate) nodes: Vec<NodeView>,
+    pub(crate) nodes: Vec<WorkerView>,
     pub(crate) now: ClusterTime,
     /// The names of nodes, for display.
     pub names: BTreeMap<NodeId, String>,
@@ -63,7 +63,11 @@ impl Facts {
         let (view, details) = details::with_view(client, task).await?;
         let mut pauses: PauseView = client.read_if_known(Query::Pauses).await?.unwrap_or_default();
         let is_pending = matches!(view.state, TaskState::Pending { .. });
-        let nodes = if is_pending { outside::beside_nodes(client, &mut pauses).await? } else { client.nodes().await? };
+        let nodes = if is_pending {
+            outside::beside_nodes(client, &mut pauses).await?
+        } else {
+            client.read(Query::Nodes).await?.try_into()?
+        };
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
         Ok(Self { task: view, details, pauses, nodes, now, names, unled: None })
@@ -226,14 +230,14 @@ impl Facts {
     fn place(&self) -> Reason {
         let kind = &self.task.kind;
         let runners = format!("that runs `{}`", kind.escape_debug());
-        let able: Vec<&NodeView> = self.nodes.iter().filter(|node| node.offer.kinds.contains(kind)).collect();
+        let able: Vec<&WorkerView> = self.nodes.iter().filter(|node| node.offer.kinds.contains(kind)).collect();
         if able.is_empty() {
             return reason(ReasonCode::NoHandler, format!("there is no worker {runners}"));
         }
         let needs = self.details.as_ref().map(|known| known.definition.spec.needs.clone()).unwrap_or_default();
         let fitting = |needs: &BTreeMap<String, String>| {
             let need = Need::new(kind.clone(), needs.clone(), false);
-            able.iter().copied().filter(|node| need.is_met_by(&node.offer)).collect::<Vec<&NodeView>>()
+            able.iter().copied().filter(|node| need.is_met_by(&node.offer)).collect::<Vec<&WorkerView>>()
         };
         let fit = fitting(&needs);
         if fit.is_empty() {
@@ -252,14 +256,14 @@ impl Facts {
             };
             return reason(ReasonCode::NoLabel, text);
         }
-        let (drained, fit): (Vec<&NodeView>, Vec<&NodeView>) =
+        let (drained, fit): (Vec<&WorkerView>, Vec<&WorkerView>) =
             fit.into_iter().partition(|node| self.pauses.workers.contains(&node.node));
         if fit.is_empty() {
             let names: Vec<String> = drained.iter().map(|node| self.name(node.node)).collect();
             let text = format!("all nodes that could run it are drained: {}", names.join(", "));
             return reason(ReasonCode::Drained, text);
         }
-        let free: Vec<&NodeView> = fit.iter().copied().filter(|node| node.assigned < node.offer.slots).collect();
+        let free: Vec<&WorkerView> = fit.iter().copied().filter(|node| node.assigned < node.offer.slots).collect();
         if free.is_empty() {
             return reason(ReasonCode::NoSlot, self.no_slot(&fit, !needs.is_empty()));
         }
@@ -280,7 +284,7 @@ impl Facts {
     }
 
     /// Says that all slots of the nodes that could run the task are taken.
-    fn no_slot(&self, fit: &[&NodeView], has_needs: bool) -> String {
+    fn no_slot(&self, fit: &[&WorkerView], has_needs: bool) -> String {
         let slots: u64 = fit.iter().map(|node| u64::from(node.offer.slots)).sum();
         let labels = if has_needs { " and have its labels" } else { "" };
         let runners = format!("the nodes that run `{}`{labels}", self.task.kind.escape_debug());
@@ -292,7 +296,7 @@ impl Facts {
     }
 
     /// Returns true if the master prefers other nodes for this task.
-    fn is_avoided(&self, node: &NodeView) -> bool {
+    fn is_avoided(&self, node: &WorkerView) -> bool {
         let is_bad = |line: &HistoryLine| match &line.what {
             HistoryEvent::Failed(_) => true,
             HistoryEvent::Released(cause) => *cause != ReleaseCause::HandedBack,
@@ -300,7 +304,7 @@ impl Facts {
         };
         let history = &self.task.history;
         history.iter().any(|line| is_bad(line) && self.worker(line.attempt) == Some(node.node))
-            || Failing::of(&node.offer).is_some_and(|failing| failing.kind == self.task.kind)
+            || node.offer.failing.as_ref().is_some_and(|failing| failing.kind == self.task.kind)
     }
 
     /// Returns the reason why an attempt ended without a result, and what followed.

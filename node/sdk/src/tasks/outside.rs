@@ -1,6 +1,6 @@
 //! Queries about outside workers, for the code of the node.
 
-use protocol::state::{NodeView, Offer, OutsidePage, OutsideView, PauseView, Query, Runner};
+use protocol::state::{OutsidePage, OutsideView, PauseView, Query, Runner, WorkerOffer, WorkerView};
 use protocol::{NodeId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
@@ -23,7 +23,7 @@ pub async fn all(client: &Client) -> Result<Vec<OutsideView>, Error> {
 }
 
 /// Returns the offers of the nodes and outside workers that take tasks: they have slots, and are not drained.
-pub async fn open_offers(client: &Client) -> Result<Vec<Offer>, Error> {
+pub async fn open_offers(client: &Client) -> Result<Vec<WorkerOffer>, Error> {
     let mut pauses = client.pauses().await?;
     let workers = beside_nodes(client, &mut pauses).await?;
     let open = workers.into_iter().filter(|worker| worker.offer.slots > 0 && !pauses.workers.contains(&worker.node));
@@ -31,11 +31,11 @@ pub async fn open_offers(client: &Client) -> Result<Vec<Offer>, Error> {
 }
 
 /// Returns the nodes and then the outside workers, each with its own offer. Adds the drained workers to `pauses`.
-pub(super) async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec<NodeView>, Error> {
+pub(super) async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec<WorkerView>, Error> {
     let workers = all(client).await?;
     let mut nodes = match client.read_if_known(Query::BareNodes).await? {
         Some(nodes) => nodes,
-        None => without(client.nodes().await?, &workers, pauses),
+        None => without(client.read(Query::Nodes).await?.try_into()?, &workers, pauses),
     };
     pauses.workers.extend(workers.iter().filter(|view| view.is_drained).map(|view| view.worker.node));
     nodes.extend(workers.into_iter().map(|view| view.worker));
@@ -43,7 +43,7 @@ pub(super) async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Res
 }
 
 /// Takes the outside workers out of the views of their nodes. A node also loses a kind that both have.
-fn without(mut nodes: Vec<NodeView>, workers: &[OutsideView], pauses: &PauseView) -> Vec<NodeView> {
+fn without(mut nodes: Vec<WorkerView>, workers: &[OutsideView], pauses: &PauseView) -> Vec<WorkerView> {
     for OutsideView { worker, outside, .. } in workers {
         if let Some(node) = nodes.iter_mut().find(|node| node.node == outside.via) {
             let slots = if pauses.workers.contains(&worker.node) { 0 } else { worker.offer.slots };

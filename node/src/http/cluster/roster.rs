@@ -15,7 +15,7 @@ use axum::http::HeaderMap;
 use protocol::access::NodeRequest;
 use protocol::founding::Wait;
 use protocol::state::{
-    Answer as StateAnswer, JoinedWorker, MAX_VOTERS, NodeView, Operation, Query, Roster, RosterChange, RosterView,
+    Answer as StateAnswer, JoinedWorker, MAX_VOTERS, Operation, Query, Roster, RosterChange, RosterView, WorkerView,
 };
 use protocol::{ClusterId, NodeId};
 use sdk::client::ClientInternals as _;
@@ -145,7 +145,7 @@ impl HttpState {
             .map(|member| (member.node, member.name.clone()))
             .partition(|(node, _)| foreigners.contains_key(node));
         if let StateAnswer::Nodes(sessions) = self.answer(self.client(headers).read(Query::Nodes)).await? {
-            known.extend(sessions.into_iter().map(|NodeView { node, offer, .. }| (node, offer.label)));
+            known.extend(sessions.into_iter().map(|WorkerView { node, offer, .. }| (node, offer.label)));
         }
         known.extend(self.workers(headers).await?);
         let view = self.roster(headers).await?;

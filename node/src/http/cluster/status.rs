@@ -10,7 +10,7 @@ use api::types::{Counts, Fetching, Master, Members, Schema, Status, Unready, Wai
 use axum::http::HeaderMap;
 use futures_util::StreamExt as _;
 use protocol::effects::Part;
-use protocol::state::{Answer as StateAnswer, KindPause, NodeView, Query, Summary};
+use protocol::state::{Answer as StateAnswer, KindPause, Query, Summary, WorkerView};
 use protocol::{ClusterId, ClusterTime, NodeId, replica};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::cluster::nodes::NodeEvent;
@@ -182,7 +182,7 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
         Ok(StateAnswer::Nodes(nodes)) => nodes,
         _ => Vec::new(),
     };
-    let mut sessions: BTreeMap<NodeId, NodeView> = sessions.into_iter().map(|view| (view.node, view)).collect();
+    let mut sessions: BTreeMap<NodeId, WorkerView> = sessions.into_iter().map(|view| (view.node, view)).collect();
     let mut list: Vec<types::Member> = Vec::new();
     let foreigners = state.node.foreigners();
     for mut member in state.node.members() {
@@ -214,12 +214,12 @@ fn watch_members(state: &HttpState, client: Client) -> Answer {
     let place = state.streams.take()?;
     Ok(place.respond(client.members().map(|event| match event {
         Ok(NodeEvent::Snapshot(all)) => {
-            let members: Vec<types::Member> = all.iter().map(types::Member::from).collect();
+            let members = all.into_iter().map(|view| types::Member::from(&WorkerView::from(view))).collect();
             named("snapshot", &Members { schema: Schema, epoch: None, members })
         }
-        Ok(NodeEvent::Up(view)) => named("up", &types::Member::from(&view)),
-        Ok(NodeEvent::Changed(view)) => named("changed", &types::Member::from(&view)),
-        Ok(NodeEvent::Down(view)) => named("down", &types::Member::from(&view)),
+        Ok(NodeEvent::Up(view)) => named("up", &types::Member::from(&WorkerView::from(view))),
+        Ok(NodeEvent::Changed(view)) => named("changed", &types::Member::from(&WorkerView::from(view))),
+        Ok(NodeEvent::Down(view)) => named("down", &types::Member::from(&WorkerView::from(view))),
         Ok(other) => {
             named("problem", &Diagnostic::new(Code::Internal, format!("unknown event: {other:?}")).to_problem())
         }
@@ -228,7 +228,7 @@ fn watch_members(state: &HttpState, client: Client) -> Answer {
 }
 
 /// Returns a node that gossip sees, with its session if it has one.
-fn seen(member: Member, session: Option<&NodeView>, status: &replica::Status) -> types::Member {
+fn seen(member: Member, session: Option<&WorkerView>, status: &replica::Status) -> types::Member {
     types::Member {
         node: member.node.to_string(),
         label: member.name,
@@ -243,7 +243,7 @@ fn seen(member: Member, session: Option<&NodeView>, status: &replica::Status) ->
 }
 
 /// Returns a node that gossip does not see.
-fn unseen(view: &NodeView, status: &replica::Status) -> types::Member {
+fn unseen(view: &WorkerView, status: &replica::Status) -> types::Member {
     types::Member {
         role: Some(part(view.node, None, status)),
         state: Some(types::Presence::Unreachable),

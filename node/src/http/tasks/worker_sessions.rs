@@ -13,8 +13,7 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
-use protocol::state::{Offer, OutsideAttempts, OutsideView, Program, Query, Runner, TaskDefinition, TaskSpec};
-use protocol::version::Build;
+use protocol::state::{OutsideAttempts, OutsideView, Program, Query, Runner, TaskDefinition, TaskSpec, WorkerOffer};
 use protocol::worker::Moved;
 use protocol::{Fence, Incarnation, NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
@@ -69,11 +68,12 @@ async fn register(
     };
     let gets_session =
         moved.is_some() || state.answer(compat::worker_gets_session(&client, !labels.is_empty())).await?;
-    let offer = Offer {
+    let offer = WorkerOffer {
         label: name.unwrap_or_default(),
         slots: slots.unwrap_or(1),
         kinds: kinds.into_iter().collect(),
         labels,
+        ..WorkerOffer::default()
     };
     let program =
         Program { host: host.unwrap_or_default(), pid, ttl: ttl_ms.map_or(TTL, Duration::from_millis), can_move };
@@ -143,8 +143,7 @@ pub(super) fn add_runners(task: &mut Task, runners: &[(u32, Runner)]) {
 }
 
 fn listed(OutsideView { worker, outside, is_drained }: OutsideView, members: &[Member]) -> Worker {
-    let Offer { label: name, slots, kinds, mut labels } = worker.offer;
-    labels.remove(Build::LABEL);
+    let WorkerOffer { label: name, slots, kinds, labels, .. } = worker.offer;
     Worker {
         id: worker.node.to_string(),
         name,

@@ -104,7 +104,7 @@ async fn a_refusal_names_the_role_that_is_needed() {
 async fn a_server_that_others_reach_without_encryption_creates_no_token() {
     let (toy, stopping) = (Toy::new(), CancellationToken::new());
     toy.upgrade();
-    let node = toy_node(&toy, &Arc::new(HttpWorkers::new(&Offer::default())));
+    let node = toy_node(&toy, &Arc::new(HttpWorkers::new(&Offer::default().into())));
     let state = HttpState::new(node, STREAMS, stopping.clone(), false);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();

@@ -42,8 +42,8 @@ use protocol::effects::Role;
 use protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
 use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::{
-    ActorAnswer, Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, MasterCommand, NodeView, Offer,
-    OpenSession, Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State,
+    ActorAnswer, Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, MasterCommand, Offer, OpenSession,
+    Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State, WorkerView,
 };
 use protocol::version::Version;
 use protocol::{Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
@@ -120,7 +120,7 @@ impl Toy {
     fn add_worker_at(&self, node: NodeId, kind: &str) -> SessionId {
         let offer = Offer { label: "n2".into(), slots: 2, kinds: [kind.to_owned()].into(), ..Offer::default() };
         let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(60));
-        self.apply(&Command::Master(MasterCommand::OpenNode { node, incarnation, offer, ttl }));
+        self.apply(&Command::Master(MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl }));
         let guard = self.state.lock().unwrap();
         let Answer::Nodes(nodes) = guard.0.query(&Query::Nodes) else { panic!("no nodes") };
         nodes.iter().find(|view| view.node == node).expect("it was opened").session
@@ -249,7 +249,7 @@ impl Backend for Toy {
                         (Query::AwaitRight { after, .. }, Answer::Right(view)) if view.revision == *after => {
                             tokio::task::yield_now().await;
                         }
-                        (Query::AwaitNodes { known }, Answer::Nodes(nodes)) if NodeView::sum(nodes) == *known => {
+                        (Query::AwaitNodes { known }, Answer::Nodes(nodes)) if WorkerView::sum(nodes) == *known => {
                             tokio::task::yield_now().await;
                         }
                         _ => return Ok(answer),

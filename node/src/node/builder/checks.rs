@@ -9,7 +9,7 @@ use api::address::WRITE_ADDRESS;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse::NAME_MAX;
 use api::{parse, paths, secret_files};
-use protocol::state::Offer;
+use protocol::state::WorkerOffer;
 use protocol::state::bounds::{MAX_KIND, MAX_KINDS, MAX_LABELS};
 use sdk::actors::host::Hosted;
 use sdk::handler::exec;
@@ -34,7 +34,7 @@ pub(super) struct Checked {
     advertise: Option<SocketAddr>,
     advertise_http: Option<SocketAddr>,
     keyring: Option<Arc<Keyring>>,
-    offer: Offer,
+    offer: WorkerOffer,
 }
 
 impl Builder {
@@ -175,14 +175,14 @@ impl Builder {
         }
     }
 
-    fn offer(&self) -> Result<Offer, Diagnostic> {
+    fn offer(&self) -> Result<WorkerOffer, Diagnostic> {
         let mut labels = self.labels.clone();
         let label = labels.remove("name").unwrap_or_default();
         if label.len() > NAME_MAX {
             return Err(wrong(format!("the name `{label}` is longer than {NAME_MAX} bytes")));
         }
         let kinds = self.handlers.keys().cloned().chain(self.exec.is_some().then(|| exec::KIND.to_owned())).collect();
-        let offer = Offer { label, slots: self.slots, kinds, labels };
+        let offer = WorkerOffer { label, slots: self.slots, kinds, labels, ..WorkerOffer::default() };
         check_words(&offer).map_err(wrong)?;
         Ok(offer)
     }
@@ -299,7 +299,7 @@ fn check_distinct(settings: &[(&str, Option<SocketAddr>)]) -> Result<(), Diagnos
 }
 
 /// Returns an error message if the cluster would refuse this offer.
-fn check_words(offer: &Offer) -> Result<(), String> {
+fn check_words(offer: &WorkerOffer) -> Result<(), String> {
     let (labels, kinds) = (offer.labels.len(), offer.kinds.len());
     // The node adds a label that announces its build.
     let most = MAX_LABELS - 1;

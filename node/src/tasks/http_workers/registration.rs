@@ -9,7 +9,7 @@ use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::state::bounds::MAX_KIND;
-use protocol::state::{Offer, Program, Refused, TokenHash};
+use protocol::state::{Program, Refused, TokenHash, WorkerOffer};
 use protocol::worker::{self, Address, Input, Moved, News, OutsideInput, Share};
 use protocol::{Fence, Incarnation, NodeId};
 use sdk::error::Error;
@@ -21,7 +21,7 @@ use super::{HttpWorkers, Overlap, Table, Worker, unknown};
 /// A program that wants to register.
 pub(crate) struct Registration {
     /// Its name, slots, kinds and labels.
-    pub(crate) offer: Offer,
+    pub(crate) offer: WorkerOffer,
     pub(crate) program: Program,
     /// False in cluster version 3, where it becomes a share of the node.
     pub(crate) gets_session: bool,
@@ -189,7 +189,7 @@ impl HttpWorkers {
     fn check(
         &self,
         table: &Table,
-        Offer { slots, kinds, labels, .. }: &Offer,
+        WorkerOffer { slots, kinds, labels, .. }: &WorkerOffer,
         gets_session: bool,
     ) -> Result<(), Diagnostic> {
         let wrong = |why: String| Err(Diagnostic::new(Code::Invalid, why));

@@ -18,7 +18,7 @@ use super::*;
 impl HttpWorkers {
     /// Returns a table without a state machine, in which every sign of life is answered.
     pub(crate) fn renewing_all() -> Arc<Self> {
-        let workers = Arc::new(Self::new(&Offer::default()));
+        let workers = Arc::new(Self::new(&WorkerOffer::default()));
         let table = Arc::downgrade(&workers);
         workers.connect(move |input| {
             if let (Input::Outside(address, OutsideInput::Heard(_)), Some(table)) = (input, table.upgrade()) {
@@ -43,7 +43,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let own = Offer { slots: 1, kinds: ["exec".to_owned()].into(), ..Offer::default() };
+        let own = WorkerOffer { slots: 1, kinds: ["exec".to_owned()].into(), ..WorkerOffer::default() };
         let (workers, told) = (Arc::new(HttpWorkers::new(&own)), Arc::new(Mutex::new(Vec::new())));
         let heard = told.clone();
         workers.connect(move |input| heard.lock().unwrap().push(input));
@@ -53,7 +53,8 @@ impl Fixture {
     fn register(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Result<String, Diagnostic> {
         let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();
         let revocation = self.revoked.clone().cancelled_owned().boxed();
-        let (offer, program) = (Offer { kinds, slots, ..Offer::default() }, Program { ttl, ..Program::default() });
+        let (offer, program) =
+            (WorkerOffer { kinds, slots, ..WorkerOffer::default() }, Program { ttl, ..Program::default() });
         let new = Registration { offer, program, gets_session: false, moved: None, token: None, revocation };
         self.workers.register(new).now_or_never().expect("a share waits for nothing").map(|(id, _)| id)
     }

@@ -126,7 +126,7 @@ fn a_restarted_node_opens_a_new_session_and_what_its_older_run_held_goes_again()
     bench.link_down(B);
     bench.step(Input::LinkUp { node: B, incarnation: Incarnation(2) });
     let (epoch, sent) = (Epoch(1), bench.now);
-    let message = ToMaster::Hello { epoch, offer: offer(), held: Vec::new(), sent };
+    let message = ToMaster::Hello { epoch, offer: offer().into(), held: Vec::new(), sent };
     bench.step(Input::Message { from: B, incarnation: Incarnation(2), message });
     bench.settle();
     let (node, again) = bench.grant(task);

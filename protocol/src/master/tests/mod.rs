@@ -115,7 +115,7 @@ impl Bench {
 
     fn hello_offering(&mut self, from: NodeId, offer: Offer, held: &[Held]) {
         let (epoch, sent) = (self.epoch, self.now);
-        self.hear(from, ToMaster::Hello { epoch, offer, held: held.to_vec(), sent });
+        self.hear(from, ToMaster::Hello { epoch, offer: offer.into(), held: held.to_vec(), sent });
     }
 
     fn renew(&mut self, from: NodeId, held: &[Held], seen: u64) {

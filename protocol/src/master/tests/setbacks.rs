@@ -68,14 +68,14 @@ impl Bench {
             self.step(Input::LinkUp { node, incarnation: incarnation.next() });
         }
         let (epoch, sent) = (self.epoch, self.now);
-        let message = ToMaster::Hello { epoch, offer: Offer { slots, ..offer() }, held: Vec::new(), sent };
+        let message = ToMaster::Hello { epoch, offer: Offer { slots, ..offer() }.into(), held: Vec::new(), sent };
         self.step(Input::Message { from: node, incarnation: incarnation.next(), message });
         self.settle();
     }
 
     fn failing(&self, node: NodeId) -> Option<Failing> {
         let Answer::Nodes(nodes) = self.state.query(&Query::Nodes) else { panic!("no nodes") };
-        Failing::of(&nodes.iter().find(|view| view.node == node).expect("it is here").offer)
+        nodes.iter().find(|view| view.node == node).expect("it is here").offer.failing.as_deref().cloned()
     }
 }
 

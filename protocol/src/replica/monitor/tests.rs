@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::consensus::Append;
 use crate::durable::Payload;
-use crate::state::{Assigned, ClientEnd, KeyChange, NodeSession, Offer, RightId, RightKind, TaskSpec, Value};
+use crate::state::{Assigned, ClientEnd, KeyChange, NodeSession, RightId, RightKind, TaskSpec, Value, WorkerOffer};
 use crate::types::{Incarnation, Index, Nanos};
 
 /// A monitor, and the number of entries that it has seen.
@@ -100,7 +100,7 @@ fn opened(session: u64) -> ClusterChange {
         node: NodeId(1),
         incarnation: Incarnation(1),
         session: SessionId(session),
-        offer: Offer::default(),
+        offer: WorkerOffer::default(),
         ttl: Duration::from_secs(1),
         deadline: ClusterTime(0),
     }))

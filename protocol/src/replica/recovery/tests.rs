@@ -47,7 +47,7 @@ impl Survivor {
         let open = MasterCommand::OpenNode {
             node: NodeId(2),
             incarnation: Incarnation(1),
-            offer,
+            offer: offer.into(),
             ttl: Duration::from_secs(3),
         };
         let answer = survivor.command(Command::Master(open));

@@ -148,7 +148,7 @@ impl Fleet {
             offer.labels.insert(Build::LABEL.into(), build.to_label());
         }
         let (node, incarnation) = (NodeId(node), self.disks[&node].incarnation);
-        let open = MasterCommand::OpenNode { node, incarnation, offer, ttl: HOUR };
+        let open = MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl: HOUR };
         let epoch = self.nodes[&leader].consensus.epoch();
         self.step(leader, Input::Propose { epoch, commands: vec![Command::Master(open)] });
     }

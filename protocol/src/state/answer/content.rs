@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Answer, NodeView, Room, RosterView, Summary};
+use super::{Answer, Room, RosterView, Summary, WorkerView};
 use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
@@ -106,7 +106,7 @@ contents! {
     // Cluster
     Version: Answer::Version(version) => version,
     Summary: Answer::Summary(summary) => summary,
-    Vec<NodeView>: Answer::Nodes(nodes) => nodes,
+    Vec<WorkerView>: Answer::Nodes(nodes) => nodes,
     RosterView: Answer::Roster(roster) => *roster,
     Vec<Capacity>: Answer::Capacities(all) => all,
     Room: Answer::Room(room) => room,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::content::UnexpectedAnswer;
 pub use self::refusal::{Refusal, RefusalCode};
-use super::Offer;
+use super::WorkerOffer;
 use super::bounds::Quota;
 use crate::events::EventPage;
 use crate::state::{
@@ -67,7 +67,7 @@ pub enum Answer {
     /// Changes of keys.
     Changes(Changes),
     /// The node sessions.
-    Nodes(Vec<NodeView>),
+    Nodes(Vec<WorkerView>),
     /// Counts, revision and hash.
     Summary(Summary),
     /// A right was claimed.
@@ -194,9 +194,10 @@ pub struct Room {
     pub backlog_limit: u64,
 }
 
-/// A node's session, as users see it.
+/// The session of a node or of an outside worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct NodeView {
+#[serde(rename = "NodeView")]
+pub struct WorkerView {
     /// The node.
     pub node: NodeId,
     /// The node's incarnation.
@@ -204,7 +205,7 @@ pub struct NodeView {
     /// Its session.
     pub session: SessionId,
     /// The slots, task kinds and labels that the node offers.
-    pub offer: Offer,
+    pub offer: WorkerOffer,
     /// Time to live without a renewal.
     pub ttl: Duration,
     /// The number of attempts that are granted to the node.

@@ -10,6 +10,7 @@
 
 mod descriptions;
 mod labels;
+mod offers;
 mod operations;
 mod packed_options;
 mod schedules;
@@ -18,7 +19,9 @@ mod undo;
 
 pub use self::descriptions::Description;
 pub use self::labels::*;
+pub use self::offers::{NodeView, Offer};
+pub(super) use self::offers::{OWN_LABELS, label_group};
 pub use self::packed_options::PackedOptions;
 pub(super) use self::schedules::OldScheduleRecord;
 pub use self::ticks::{Agenda, NextTick};
-pub(super) use self::undo::{undo_digest, undo_item};
+pub(super) use self::undo::{is_same_undo, undo_digest, undo_item};

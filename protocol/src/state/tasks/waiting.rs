@@ -22,7 +22,8 @@ use imbl::{OrdMap, OrdSet};
 use super::record::Record;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::compat::split_labels;
-use crate::state::{Offer, Pauses, TaskSpec};
+use crate::state::compat::{OWN_LABELS, label_group};
+use crate::state::{Pauses, TaskSpec, WorkerOffer};
 use crate::types::TaskId;
 
 /// The needs of a task: a worker with the handler of its kind, and labels.
@@ -102,20 +103,16 @@ impl Need {
 
     /// Returns true if a worker with this offer may run such a task.
     #[must_use]
-    pub fn is_met_by(&self, offer: &Offer) -> bool {
-        let has = |(name, value): (&String, &String)| {
-            // The name of a node is a label that is stored separately.
-            offer.labels.get(name).or_else(|| (name == "name").then_some(&offer.label)) == Some(value)
-        };
-        offer.kinds.contains(&self.kind) && self.labels.iter().all(has)
+    pub fn is_met_by(&self, offer: &WorkerOffer) -> bool {
+        offer.kinds.contains(&self.kind) && self.labels.iter().all(|(name, value)| offer.has_label(name, value))
     }
 
     /// Returns the beginnings of all needs that workers with these offers can meet.
-    pub fn beginnings<'a>(offers: impl Iterator<Item = &'a Offer>) -> BTreeSet<Beginning<'a>> {
+    pub fn beginnings<'a>(offers: impl Iterator<Item = &'a WorkerOffer>) -> BTreeSet<Beginning<'a>> {
         let mut beginnings = BTreeSet::new();
         for offer in offers {
-            let name = [("name", offer.label.as_str())];
-            let labels = offer.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(name);
+            let implied = [("name", offer.label.as_str()), OWN_LABELS];
+            let labels = offer.labels.iter().map(label_group).chain(implied);
             let firsts: Vec<_> = labels.map(Some).chain([None]).collect();
             for kind in &offer.kinds {
                 beginnings.extend(firsts.iter().map(|&first| (kind.as_str(), first)));
@@ -134,7 +131,7 @@ impl Need {
     /// Returns true if this need has this beginning.
     #[must_use]
     pub fn begins_with(&self, (kind, label): Beginning<'_>) -> bool {
-        let first = self.labels.first_key_value().map(|(name, value)| (name.as_str(), value.as_str()));
+        let first = self.labels.first_key_value().map(label_group);
         self.kind == kind && first == label
     }
 
@@ -282,7 +279,7 @@ impl WaitingTasks {
     #[must_use]
     pub fn for_workers<'a>(
         &'a self,
-        offers: impl Iterator<Item = &'a Offer>,
+        offers: impl Iterator<Item = &'a WorkerOffer>,
         tenant: &str,
     ) -> Vec<(&'a Need, &'a OrdSet<Place>)> {
         if self.queues.len() <= Need::VISITED_MAX {
@@ -335,7 +332,13 @@ mod tests {
         }
         let labels = [("zone", "near"), ("gpu", "1")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         let kinds = ["a", "b"].map(str::to_owned);
-        let offer = Offer { label: "n1".into(), slots: 1, kinds: kinds.into(), labels: labels.into() };
+        let offer = WorkerOffer {
+            label: "n1".into(),
+            slots: 1,
+            kinds: kinds.into(),
+            labels: labels.into(),
+            ..WorkerOffer::default()
+        };
         let visited = waiting.for_workers([&offer, &offer].into_iter(), "");
         assert!(visited.len() < 10, "{} queues were visited", visited.len());
         let found: BTreeSet<Need> =
@@ -354,7 +357,7 @@ mod tests {
             }
         }
         let (kinds, labels) = (["a", "b"].map(str::to_owned), [("gpu".to_owned(), "1".to_owned())]);
-        let offer = Offer { slots: 1, kinds: kinds.into(), labels: labels.into(), ..Offer::default() };
+        let offer = WorkerOffer { slots: 1, kinds: kinds.into(), labels: labels.into(), ..WorkerOffer::default() };
         let (mut tenant, mut seen) = (String::new(), BTreeSet::new());
         for _ in 0..2 + 1_000 / (Need::TENANTS_VISITED - 1) {
             let visited = waiting.for_workers([&offer].into_iter(), &tenant);

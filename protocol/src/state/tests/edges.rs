@@ -292,7 +292,7 @@ impl Edges {
         offer.labels.pop_first();
         offer.labels.insert(Build::LABEL.into(), Build { speaks: Version::NEWEST, release: "1".into() }.to_label());
         let (node, incarnation) = (NodeId(u64::MAX), Incarnation(self.number(2)));
-        MasterCommand::OpenNode { node, incarnation, offer, ttl: self.span(MAX_TTL) }
+        MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl: self.span(MAX_TTL) }
     }
 
     fn put(&self, session: SessionId) -> Put {

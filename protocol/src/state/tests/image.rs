@@ -243,8 +243,8 @@ fn endless_records_of_any_kind_are_refused() {
         Item::Client { id: SessionId(id), ttl, deadline, first_incomplete, about }
     };
     let node = |id, label: String| {
-        let (offer, incarnation) = (Offer { label, ..Offer::default() }, Incarnation(1));
-        Item::Node { id: SessionId(id), ttl, deadline, node: NodeId(id), incarnation, offer }
+        let (offer, incarnation) = (WorkerOffer { label, ..WorkerOffer::default() }, Incarnation(1));
+        Item::Node { id: SessionId(id), ttl, deadline, node: NodeId(id), incarnation, offer: Box::new(offer) }
     };
     assert_eq!(taken(|id| client(id, String::new())), MAX_SESSIONS as u64);
     assert_eq!(taken(|id| node(id, String::new())), MAX_NODES as u64);

@@ -13,7 +13,6 @@ use crate::state::bounds::{check_batch, check_offer, check_ttl};
 use crate::state::tasks::backoff;
 use crate::state::*;
 use crate::types::*;
-use crate::version::Build;
 
 /// The whole state, as lists.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -332,7 +331,7 @@ impl Naive {
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
                 check_offer(offer)?;
                 check_ttl(*ttl)?;
-                let (version, Build { speaks, release }) = (self.content.version, Build::of(offer));
+                let (version, speaks, release) = (self.content.version, offer.speaks(), offer.release());
                 if speaks < version {
                     let node = format!("this node's release {release} speaks only up to {speaks}");
                     return Err(Refused::Invalid(format!("the cluster has version {version}, and {node}")));
@@ -345,14 +344,14 @@ impl Naive {
                     if known.incarnation == incarnation {
                         let now = self.time;
                         let open = self.content.nodes.iter_mut().find(|known| known.node == node).unwrap();
-                        (open.offer, open.ttl, open.deadline) = (offer.clone(), ttl, open.deadline.max(now + ttl));
+                        (open.offer, open.ttl, open.deadline) = ((**offer).clone(), ttl, open.deadline.max(now + ttl));
                         return Ok(Answer::Registered(known.session));
                     }
                     self.end_node(known.session, |_| ReleaseCause::SessionEnded);
                 }
                 self.end_hosted(|about, run| about.host.is_some_and(|host| host.node == node && run < incarnation));
                 let (session, deadline) = (SessionId(self.grant()), self.time + ttl);
-                let offer = offer.clone();
+                let offer = (**offer).clone();
                 self.content.nodes.push(NodeSession {
                     node,
                     incarnation,

@@ -576,9 +576,9 @@ impl Run {
                     let build = Build { speaks, release: "test".into() };
                     offer.labels.insert(Build::LABEL.into(), build.to_label());
                 }
-                self.meet(Build::of(&offer).speaks < self.naive.content.version, "old build");
+                self.meet(WorkerOffer::from(offer.clone()).speaks() < self.naive.content.version, "old build");
                 let ttl = Duration::from_secs(1 + self.chance.below(4) as u64);
-                MasterCommand::OpenNode { node, incarnation, offer, ttl }
+                MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl }
             }
             2 => {
                 let begun = if self.chance.one_in(2) {

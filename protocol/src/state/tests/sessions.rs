@@ -354,7 +354,7 @@ fn all_that_nodes_offer_fits_into_one_message() {
     let wide = |kinds: usize, node: u64| MasterCommand::OpenNode {
         node: NodeId(node),
         incarnation: Incarnation(u64::MAX),
-        offer: Offer { kinds: (0..kinds).map(word).collect(), slots: u32::MAX, ..Offer::default() },
+        offer: Offer { kinds: (0..kinds).map(word).collect(), slots: u32::MAX, ..Offer::default() }.into(),
         ttl: Duration::from_millis(3_600_001),
     };
     let mut taken = 0;
@@ -379,9 +379,10 @@ fn opening_the_same_run_again_changes_only_what_it_says_of_itself() {
     let mut world = World::with_worker();
     let task = world.submit(TaskSpec::new("a", ""));
     let fence = world.assign(task, 1);
-    let offer = Offer { slots: 9, ..Offer::default() };
+    let offer = WorkerOffer { slots: 9, ..WorkerOffer::default() };
     let ttl = Duration::from_secs(3);
-    let again = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer: offer.clone(), ttl };
+    let again =
+        MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer: offer.clone().into(), ttl };
     assert_eq!(world.master(again), Answer::Registered(world.worker));
     let Answer::Nodes(nodes) = world.state.query(&Query::Nodes) else { panic!("nodes are shown") };
     assert_eq!((nodes.len(), &nodes[0].offer, nodes[0].assigned), (1, &offer, 1));

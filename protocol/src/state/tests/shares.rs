@@ -34,7 +34,7 @@ impl Small {
         let mut small = Self::in_version(1);
         // The offer names no build, so the node must come before the version rises.
         let (node, incarnation, offer) = (NodeId(1), Incarnation(1), Offer::default());
-        let open = MasterCommand::OpenNode { node, incarnation, offer, ttl: MARK_KEEP };
+        let open = MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl: MARK_KEEP };
         let Answer::Registered(session) = small.apply(&Command::Master(open)) else { panic!("no session") };
         small.raise(3);
         (small, session)
@@ -165,7 +165,8 @@ fn with_worker_in(version: Version) -> (Small, SessionId) {
     let mut small = Small::in_version(version.0);
     let build = Build { speaks: Version::NEWEST, release: "1".into() };
     let offer = Offer { labels: [(Build::LABEL.to_owned(), build.to_label())].into(), ..Offer::default() };
-    let open = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer, ttl: MARK_KEEP };
+    let open =
+        MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer: offer.into(), ttl: MARK_KEEP };
     let session = small.apply(&Command::Master(open)).try_into().unwrap();
     (small, session)
 }

@@ -39,7 +39,7 @@ fn v3_a_node_that_speaks_less_gets_no_session_and_keeps_the_one_that_it_has() {
     let build = Build { speaks: Version(2), release: "0.2.0".into() };
     let offer = Offer { labels: [(Build::LABEL.to_owned(), build.to_label())].into(), ..Offer::default() };
     let (node, incarnation, ttl) = (NodeId(2), Incarnation(1), Duration::from_secs(3));
-    let answer = world.master(MasterCommand::OpenNode { node, incarnation, offer, ttl });
+    let answer = world.master(MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl });
     assert!(matches!(answer, Answer::Registered(_)), "{answer:?}");
     assert_eq!((world.state.speakers(Version(2)), world.state.speakers(Version(1))), ((1, 2), (2, 2)));
 }

@@ -86,7 +86,7 @@ impl World {
         self.master(MasterCommand::OpenNode {
             node: NodeId(node),
             incarnation: Incarnation(incarnation),
-            offer: Offer { label: format!("n{node}"), slots: 4, ..Offer::default() },
+            offer: Offer { label: format!("n{node}"), slots: 4, ..Offer::default() }.into(),
             ttl: Duration::from_secs(3),
         })
     }

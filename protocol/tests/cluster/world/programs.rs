@@ -242,7 +242,7 @@ impl World {
         let (kinds, labels) = (KINDS.map(str::to_owned).into(), [("at".to_owned(), "outside".to_owned())].into());
         let offer = Offer { label: format!("p{index}"), slots: SLOTS, kinds, labels };
         let program = state::Program { ttl: TTL, can_move, ..state::Program::default() };
-        let registration = Box::new(Registration { program, offer, moved });
+        let registration = Box::new(Registration { program, offer: offer.into(), moved });
         self.tell_worker(at, Input::Outside(address, OutsideInput::Register(registration)));
     }
 

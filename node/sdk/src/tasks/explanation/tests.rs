@@ -1,6 +1,6 @@
 //! Tests of the explanations: one for each kind of reason.
 
-use protocol::state::{Offer, TaskSpec};
+use protocol::state::{Failing, Offer, TaskSpec};
 use protocol::{Fence, Incarnation, SessionId};
 
 use super::*;
@@ -8,11 +8,11 @@ use super::*;
 /// The time at which the tasks are explained.
 const NOW: ClusterTime = ClusterTime(60_000);
 
-fn node(number: u64, assigned: u32, labels: &[(&str, &str)]) -> NodeView {
+fn node(number: u64, assigned: u32, labels: &[(&str, &str)]) -> WorkerView {
     let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let offer = Offer { label: format!("n{number}"), slots: 4, kinds: ["resize".to_owned()].into(), labels };
     let (incarnation, session, ttl) = (Incarnation(1), SessionId(number), Duration::from_secs(2));
-    NodeView { node: NodeId(number), incarnation, session, offer, ttl, assigned }
+    WorkerView { node: NodeId(number), incarnation, session, offer: offer.into(), ttl, assigned }
 }
 
 fn line(attempt: u32, what: HistoryEvent) -> HistoryLine {
@@ -28,7 +28,7 @@ fn released(attempt: u32, cause: ReleaseCause) -> HistoryLine {
 }
 
 /// Returns the facts about a task that needs these labels.
-fn facts(state: TaskState, nodes: Vec<NodeView>, needs: &[(&str, &str)], history: Vec<HistoryLine>) -> Facts {
+fn facts(state: TaskState, nodes: Vec<WorkerView>, needs: &[(&str, &str)], history: Vec<HistoryLine>) -> Facts {
     let needs = needs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let (id, spec) = (TaskId(42), TaskSpec { needs, ..TaskSpec::new("resize", "") });
     let failures = history.iter().filter(|line| failure(line, "").is_some()).count();
@@ -192,7 +192,7 @@ fn a_task_waits_for_a_node_where_it_has_not_failed() {
     facts.nodes[1].assigned = 3;
     assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Soon);
     let failing = Failing { kind: "resize".into(), since: ClusterTime(0), why: "no disk".into() };
-    facts.nodes[1].offer.labels.insert(Failing::LABEL.into(), failing.to_label());
+    facts.nodes[1].offer.failing = Some(Box::new(failing));
     assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Avoided);
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::TaskId;
-use protocol::state::{Demand, KindPause, KindView, Need, Offer, Query, SkipReason, SkippingSchedule, Survey};
+use protocol::state::{Demand, KindPause, KindView, Need, Query, SkipReason, SkippingSchedule, Survey, WorkerOffer};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::exec;
@@ -18,7 +18,7 @@ use super::report::{Report, critical_if, warning};
 /// Reports the tasks that wait in vain, and the schedules that skip.
 pub(super) async fn stuck(client: &Client, report: &Report) -> Result<(), Error> {
     let offers = outside::open_offers(client).await?;
-    let mut workers = BTreeMap::<&str, Vec<&Offer>>::new();
+    let mut workers = BTreeMap::<&str, Vec<&WorkerOffer>>::new();
     for offer in &offers {
         offer.kinds.iter().for_each(|kind| workers.entry(kind).or_default().push(offer));
     }
@@ -79,7 +79,7 @@ fn without_worker(KindView { kind, pending, .. }: &KindView) -> ClusterProblem {
     warning(ProblemCode::NoWorker, kind, message, hint)
 }
 
-fn unmet(Demand { kind, labels, tasks, example, .. }: &Demand, workers: &[&Offer]) -> Option<ClusterProblem> {
+fn unmet(Demand { kind, labels, tasks, example, .. }: &Demand, workers: &[&WorkerOffer]) -> Option<ClusterProblem> {
     let need = Need::new(kind.clone(), labels.clone(), false);
     if workers.iter().any(|offer| need.is_met_by(offer)) {
         return None;

@@ -179,10 +179,10 @@ async fn nodes_workers_and_their_kinds_are_refused_only_after_a_warning() {
         let open = |node: NodeId| {
             let (offer, ttl) = (offer.clone(), Duration::from_secs(60));
             let command = if matches!(resource, Resource::Nodes | Resource::NodeOffers) {
-                MasterCommand::OpenNode { node, incarnation: Incarnation(1), offer, ttl }
+                MasterCommand::OpenNode { node, incarnation: Incarnation(1), offer: offer.into(), ttl }
             } else {
                 let outside = Box::new(Outside { via: NodeId(2), program: Program::default() });
-                MasterCommand::OpenOutside { worker: node, moves: Incarnation(0), offer, ttl, outside }
+                MasterCommand::OpenOutside { worker: node, moves: Incarnation(0), offer: offer.into(), ttl, outside }
             };
             matches!(fixture.toy.apply(&Command::Master(command)), Answer::Registered(_))
         };
@@ -311,7 +311,13 @@ async fn a_node_keeps_its_kind_beside_an_outside_worker_that_has_it_too() {
     let offer = Offer { kinds: ["render", "mail"].map(str::to_owned).into(), ..Offer::default() };
     let outside = Box::new(Outside { via: NodeId(2), program: Program::default() });
     let (worker, moves, ttl) = (NodeId(77), Incarnation(0), Duration::from_secs(60));
-    let opened = fixture.toy.apply(&Command::Master(MasterCommand::OpenOutside { worker, moves, offer, ttl, outside }));
+    let opened = fixture.toy.apply(&Command::Master(MasterCommand::OpenOutside {
+        worker,
+        moves,
+        offer: offer.into(),
+        ttl,
+        outside,
+    }));
     assert!(matches!(opened, Answer::Registered(_)), "{opened:?}");
     for kind in ["render", "mail"] {
         fixture.post("/v1/tasks", json!({ "kind": kind })).await.unwrap();

@@ -8,7 +8,7 @@ use super::permits::{LimitedTask, Seat, Stage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
 use crate::state::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::state::tasks::Tasks;
-use crate::state::{ClusterChange, Need, Offer, Refused, Step, TaskStage};
+use crate::state::{ClusterChange, Need, Refused, Step, TaskStage, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::version::Version;
 
@@ -53,7 +53,7 @@ impl Tasks {
     }
 
     /// Records the offer of a worker, or that it gets no tasks. Tasks that no worker can run have no permits.
-    pub(in crate::state) fn set_offer(&mut self, node: NodeId, offer: Option<&Offer>) {
+    pub(in crate::state) fn set_offer(&mut self, node: NodeId, offer: Option<&WorkerOffer>) {
         self.permits.offer(node, offer);
     }
 

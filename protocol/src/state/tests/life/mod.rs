@@ -5,6 +5,7 @@ mod dates;
 mod deadlocks;
 mod doubts;
 mod lineages;
+mod offers;
 mod options;
 mod outside;
 mod reports;
@@ -44,7 +45,9 @@ impl World {
         let kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
         let offer = Offer { label: format!("n{node}"), slots: 4, kinds, labels };
         let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(600));
-        self.master(MasterCommand::OpenNode { node: NodeId(node), incarnation, offer, ttl }).try_into().unwrap()
+        self.master(MasterCommand::OpenNode { node: NodeId(node), incarnation, offer: offer.into(), ttl })
+            .try_into()
+            .unwrap()
     }
 
     fn upgrade(&mut self) {

@@ -8,7 +8,7 @@ fn open(world: &mut World, worker: NodeId, moves: u64, via: u64) -> Answer {
     let offer = Offer { label: "mailer".into(), slots: 2, kinds: ["mail".to_owned()].into(), ..Offer::default() };
     let outside = Box::new(Outside { via: NodeId(via), program: Program::default() });
     let (moves, ttl) = (Incarnation(moves), Duration::from_secs(10));
-    world.master(MasterCommand::OpenOutside { worker, moves, offer, ttl, outside })
+    world.master(MasterCommand::OpenOutside { worker, moves, offer: offer.into(), ttl, outside })
 }
 
 #[test]

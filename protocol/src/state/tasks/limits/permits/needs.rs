@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::state::{Need, Offer};
+use crate::state::{Need, WorkerOffer};
 use crate::types::NodeId;
 
 /// The needs, and the facts that block them. Needs have no tenant here.
@@ -22,7 +22,7 @@ pub(super) struct Needs {
     blocked: OrdSet<Arc<Need>>,
     paused_kinds: OrdSet<Arc<str>>,
     /// The offers of the workers that may get tasks.
-    offers: OrdMap<NodeId, Arc<Offer>>,
+    offers: OrdMap<NodeId, Arc<WorkerOffer>>,
     /// False in version 3, in which only pauses block.
     follows_offers: bool,
 }
@@ -65,7 +65,7 @@ impl Needs {
     }
 
     /// Records the offer of a worker, or that it gets no tasks. Returns the needs for which that makes a difference.
-    pub(super) fn offer(&mut self, node: NodeId, offer: Option<&Offer>) -> Vec<Arc<Need>> {
+    pub(super) fn offer(&mut self, node: NodeId, offer: Option<&WorkerOffer>) -> Vec<Arc<Need>> {
         if self.offers.get(&node).map(|known| &**known) == offer {
             return Vec::new();
         }

@@ -21,7 +21,7 @@ use imbl::OrdSet;
 use super::needs::Needs;
 use super::turns::Position;
 use super::{Account, LimitedTask, Permits, Stage, first, first_of_key};
-use crate::state::{Need, Offer};
+use crate::state::{Need, WorkerOffer};
 use crate::types::{NodeId, TaskId};
 
 /// The tasks that blocked needs and priorities concern.
@@ -76,7 +76,7 @@ impl Permits {
     }
 
     /// Records the offer of a worker, or that it gets no tasks.
-    pub(in crate::state::tasks) fn offer(&mut self, node: NodeId, offer: Option<&Offer>) {
+    pub(in crate::state::tasks) fn offer(&mut self, node: NodeId, offer: Option<&WorkerOffer>) {
         self.change_needs(|needs| needs.offer(node, offer));
     }
 

@@ -1,0 +1,248 @@
+//! The encoding of offers, and the public [`Offer`] and [`NodeView`], which show three facts as labels.
+//!
+//! | fact | label | value |
+//! |---|---|---|
+//! | build | `tenure.build` | `VERSION RELEASE` |
+//! | failing kind | `tenure.failing` | the time, the kind and the message, in three lines |
+//! | share | `tenure.slots KIND` | `NUMBER SLOTS` |
+//!
+//! A [`WorkerOffer`] is encoded as an [`Offer`]. A node announces its build before it knows the version of the cluster.
+//!
+//! # Invariants
+//!
+//! * An [`Offer`] converts to a [`WorkerOffer`] and back without a change. A label that its field would not reproduce
+//!   stays a label.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::bounds::{MAX_KIND, cut};
+use crate::state::digest::{Tag, fingerprint};
+use crate::state::{Answer, Failing, UnexpectedAnswer, WorkerOffer, WorkerView};
+use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
+use crate::version::{Build, Version};
+use crate::worker::Share;
+
+/// The task kinds, slots and labels that a node offers to the master.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Offer {
+    /// The node's display name.
+    pub label: String,
+    /// The number of attempts that may run at the same time.
+    pub slots: u32,
+    /// The task kinds for which the node has handlers.
+    pub kinds: BTreeSet<String>,
+    /// Labels of the node, which tasks can require.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// A node's session, as users see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NodeView {
+    /// The node.
+    pub node: NodeId,
+    /// The node's incarnation.
+    pub incarnation: Incarnation,
+    /// Its session.
+    pub session: SessionId,
+    /// The slots, task kinds and labels that the node offers.
+    pub offer: Offer,
+    /// Time to live without a renewal.
+    pub ttl: Duration,
+    /// The number of attempts that are granted to the node.
+    pub assigned: u32,
+}
+
+impl NodeView {
+    /// Returns a 64-bit hash of the sessions and offers in a list. It does not depend on their order, on the times to
+    /// live or on the numbers of assigned attempts.
+    #[must_use]
+    pub fn sum(nodes: &[Self]) -> u64 {
+        let digests = nodes.iter().map(|it| fingerprint(Tag::Run, &(it.session, it.node, it.incarnation, &it.offer)));
+        digests.fold(0, u64::wrapping_add)
+    }
+}
+
+impl WorkerView {
+    /// Returns [`NodeView::sum`], which clients of all releases compute.
+    #[must_use]
+    pub fn sum(nodes: &[Self]) -> u64 {
+        NodeView::sum(&nodes.iter().cloned().map(NodeView::from).collect::<Vec<_>>())
+    }
+}
+
+impl From<WorkerView> for NodeView {
+    fn from(WorkerView { node, incarnation, session, offer, ttl, assigned }: WorkerView) -> Self {
+        Self { node, incarnation, session, offer: offer.into(), ttl, assigned }
+    }
+}
+
+impl From<NodeView> for WorkerView {
+    fn from(NodeView { node, incarnation, session, offer, ttl, assigned }: NodeView) -> Self {
+        Self { node, incarnation, session, offer: offer.into(), ttl, assigned }
+    }
+}
+
+impl TryFrom<Answer> for Vec<NodeView> {
+    type Error = UnexpectedAnswer;
+
+    fn try_from(answer: Answer) -> Result<Self, UnexpectedAnswer> {
+        Ok(Vec::<WorkerView>::try_from(answer)?.into_iter().map(NodeView::from).collect())
+    }
+}
+
+impl WorkerOffer {
+    /// Returns the newest cluster version that the node speaks.
+    #[must_use]
+    pub fn speaks(&self) -> Version {
+        self.build.as_ref().map_or(Version::FIRST, |build| build.speaks)
+    }
+
+    /// Returns the release of the node.
+    #[must_use]
+    pub fn release(&self) -> &str {
+        self.build.as_ref().map_or(FIRST_RELEASE, |build| build.release.as_str())
+    }
+
+    /// Returns the offer as the log holds it, with a long failure cut.
+    pub(crate) fn as_stored(&self) -> Self {
+        Offer::from(self.clone()).into()
+    }
+
+    /// Returns the offer without a failing kind, and without a malformed label that one would replace.
+    pub(crate) fn without_failing(&self) -> Self {
+        let mut offer = Self { failing: None, ..self.clone() };
+        offer.labels.remove(Failing::LABEL);
+        offer
+    }
+
+    /// Returns true if the worker has a label that a task requires. Its name and all labels of its [`Offer`] count.
+    pub(crate) fn has_label(&self, name: &str, value: &String) -> bool {
+        if name.starts_with(OWN_LABELS.0) {
+            return self.old_labels().get(name) == Some(value);
+        }
+        self.labels.get(name).or_else(|| (name == "name").then_some(&self.label)) == Some(value)
+    }
+
+    /// Returns the approximate size of the offer in a message or in the log, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let kinds = self.kinds.iter().map(|kind| Self::size_of(kind));
+        let labels = self.old_labels().into_iter().map(|(name, value)| Self::size_of(&name) + Self::size_of(&value));
+        self.label.len() + kinds.chain(labels).sum::<usize>()
+    }
+
+    /// Returns the part of that size that one text takes, for example a kind.
+    pub(in crate::state) fn size_of(text: &str) -> usize {
+        text.len() + WORD_BYTES
+    }
+
+    /// Returns the labels of its [`Offer`].
+    pub(in crate::state) fn old_labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.labels.clone();
+        if self.build != Build::from_labels(&labels) {
+            labels.extend(self.build.iter().map(|build| (Build::LABEL.to_owned(), build.to_label())));
+        }
+        labels.extend(self.failing.iter().map(|failing| (Failing::LABEL.to_owned(), failing.to_label())));
+        labels.extend(self.shares.iter().map(|(kind, share)| (format!("{}{kind}", Share::LABEL), share_label(*share))));
+        labels
+    }
+}
+
+impl From<WorkerOffer> for Offer {
+    fn from(offer: WorkerOffer) -> Self {
+        Self { labels: offer.old_labels(), label: offer.label, slots: offer.slots, kinds: offer.kinds }
+    }
+}
+
+impl From<Offer> for WorkerOffer {
+    fn from(Offer { label, slots, kinds, labels }: Offer) -> Self {
+        // The state decides by the build, so every spelling of it counts.
+        let mut offer = Self { label, slots, kinds, build: Build::from_labels(&labels), ..Self::default() };
+        for (name, value) in labels {
+            if name == Failing::LABEL
+                && let Some(failing) = Failing::from_label(&value)
+            {
+                offer.failing = Some(Box::new(failing));
+            } else if let Some(kind) = name.strip_prefix(Share::LABEL)
+                && let Some(share) = parse_share(&value)
+            {
+                offer.shares.insert(kind.to_owned(), share);
+            } else if name != Build::LABEL || offer.build.as_ref().is_none_or(|build| build.to_label() != value) {
+                offer.labels.insert(name, value);
+            }
+        }
+        offer
+    }
+}
+
+impl From<Offer> for Box<WorkerOffer> {
+    fn from(offer: Offer) -> Self {
+        Self::new(offer.into())
+    }
+}
+
+impl Build {
+    /// The name of the label.
+    pub const LABEL: &str = "tenure.build";
+
+    /// Returns the value of the label.
+    #[must_use]
+    pub fn to_label(&self) -> String {
+        format!("{} {}", self.speaks, self.release)
+    }
+
+    fn from_labels(labels: &BTreeMap<String, String>) -> Option<Self> {
+        let (speaks, release) = labels.get(Self::LABEL)?.split_once(' ')?;
+        Some(Self { speaks: Version(speaks.parse().ok()?), release: release.to_owned() })
+    }
+}
+
+impl Failing {
+    /// The name of the label.
+    pub(crate) const LABEL: &str = "tenure.failing";
+
+    /// Returns the value of the label, at most [`MAX_KIND`] bytes.
+    pub(crate) fn to_label(&self) -> String {
+        let line = |text: &str| text.replace('\n', " ");
+        let text = format!("{}\n{}\n{}", self.since.0, cut(&line(&self.kind), MAX_KIND / 2), line(&self.why));
+        cut(&text, MAX_KIND).to_owned()
+    }
+
+    fn from_label(label: &str) -> Option<Self> {
+        let mut parts = label.splitn(3, '\n');
+        let since = ClusterTime(parts.next()?.parse().ok()?);
+        let failing = Self { since, kind: parts.next()?.to_owned(), why: parts.next()?.to_owned() };
+        (failing.to_label() == label).then_some(failing)
+    }
+}
+
+impl Share {
+    /// The beginning of the names of the labels. The name of the kind follows.
+    pub(crate) const LABEL: &str = "tenure.slots ";
+}
+
+fn share_label((number, slots): (u32, u32)) -> String {
+    format!("{number} {slots}")
+}
+
+fn parse_share(label: &str) -> Option<(u32, u32)> {
+    let (number, slots) = label.split_once(' ')?;
+    let share = (number.parse().ok()?, slots.parse().ok()?);
+    (share_label(share) == label).then_some(share)
+}
+
+/// Returns the label under which the master searches for tasks that require this one.
+pub(in crate::state) fn label_group<'a>((name, value): (&'a String, &'a String)) -> (&'a str, &'a str) {
+    if name.starts_with(OWN_LABELS.0) { OWN_LABELS } else { (name.as_str(), value.as_str()) }
+}
+
+/// The least of Tenure's own labels. It stands for all of them in a search, because an offer does not hold their texts.
+pub(in crate::state) const OWN_LABELS: (&str, &str) = ("tenure.", "");
+
+/// The release that announces no build.
+const FIRST_RELEASE: &str = "0.1.0";
+
+/// Size of a text in a message in addition to its characters, in bytes.
+const WORD_BYTES: usize = 8;
