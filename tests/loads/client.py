@@ -37,9 +37,9 @@ class Client:
         """Write the keys in one transaction."""
         self.post("/v1/txn", {"then": [{"put": key, "value": value} for key in keys]})
 
-    def request(self, method: str, path: str, body: bytes | None) -> Any:
+    def request(self, method: str, path: str, body: bytes | None, headers: dict[str, str] | None = None) -> Any:
         try:
-            self.connection.request(method, path, body)
+            self.connection.request(method, path, body, headers or {})
             response = self.connection.getresponse()
             answer = response.read()
         except (OSError, http.client.HTTPException) as error:

@@ -1,4 +1,4 @@
-"""Clusters of three processes on this machine."""
+"""Clusters of processes on this machine."""
 
 import os
 import socket
@@ -19,11 +19,12 @@ class Cluster(ABC):
     """Servers that run, with their data in a temporary folder, while the `with` block lasts."""
 
     name: str
+    size = NODES
 
     def __init__(self, binary: Path) -> None:
         self.binary = binary
-        ports = free_ports(2 * NODES)
-        self.peer_ports, self.http_ports = ports[:NODES], ports[NODES:]
+        ports = free_ports(2 * self.size)
+        self.peer_ports, self.http_ports = ports[: self.size], ports[self.size :]
 
     @abstractmethod
     def arguments(self, index: int, data: Path) -> list[str]:
@@ -40,7 +41,7 @@ class Cluster(ABC):
     def __enter__(self) -> Self:
         with ExitStack() as stack:
             self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tenure-load-")))
-            self.processes = [self.start(index, stack) for index in range(NODES)]
+            self.processes = [self.start(index, stack) for index in range(self.size)]
             for port in self.http_ports:
                 self.wait_until_writable(Client(port))
             self.stack = stack.pop_all()
@@ -51,13 +52,7 @@ class Cluster(ABC):
 
     def start(self, index: int, stack: ExitStack) -> subprocess.Popen[bytes]:
         command = [str(self.binary), *self.arguments(index, self.folder / str(index))]
-        # Variables of the caller would change the settings of the server.
-        environment = {name: value for name, value in os.environ.items() if not name.startswith(("TENURE_", "ETCD_"))}
-        with (self.folder / f"{index}.log").open("wb") as log:
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
-        stack.callback(process.wait)
-        stack.callback(process.kill)
-        return process
+        return spawn(command, self.folder / f"{index}.log", stack)
 
     def wait_until_writable(self, client: Client) -> None:
         deadline = time.monotonic() + TIMEOUT_S
@@ -93,7 +88,7 @@ class Tenure(Cluster):
             f"--data={data}",
             f"--listen={HOST}:{self.peer_ports[index]}",
             f"--http={HOST}:{self.http_ports[index]}",
-            "--join=" + ",".join(f"{HOST}:{port}" for port in self.peer_ports),
+            "--join=" + ",".join(f"{HOST}:{port}" for port in self.peer_ports[:NODES]),
         ]
 
     def write(self, client: Client) -> None:
@@ -134,6 +129,20 @@ class Etcd(Cluster):
 
     def epoch(self, client: Client) -> int:
         return int(client.post("/v3/maintenance/status", {})["raftTerm"])
+
+
+def spawn(command: list[str], log: Path, stack: ExitStack) -> subprocess.Popen[bytes]:
+    """Start a process that appends its output to the log, and is killed when the stack closes."""
+    with log.open("ab") as output:
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment())
+    stack.callback(process.wait)
+    stack.callback(process.kill)
+    return process
+
+
+def environment() -> dict[str, str]:
+    """Return the variables of this process, without those that would change the settings of a server or client."""
+    return {name: value for name, value in os.environ.items() if not name.startswith(("TENURE_", "ETCD_", "OTEL_"))}
 
 
 def free_ports(count: int) -> list[int]:
