@@ -1,6 +1,6 @@
-"""Measures the figures of docs/reference/performance.md that `tenure bench` does not have.
+"""Measures the figures of docs/reference/performance.md that `tenure bench` does not have, and tests upgrades.
 
-Each load starts three nodes on this machine, prints its figures as lines of JSON, and removes the nodes.
+Each load starts a cluster on this machine, prints its figures as lines of JSON, and removes the nodes.
 """
 
 import argparse
@@ -15,6 +15,7 @@ import map_job
 import overwrites
 import quiet_watches
 import schedules
+import upgrade
 
 LOADS = {
     "busy-machine": busy_machine,
@@ -23,6 +24,7 @@ LOADS = {
     "group": group,
     "map": map_job,
     "schedules": schedules,
+    "upgrade": upgrade,
 }
 
 
