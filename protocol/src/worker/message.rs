@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::outside::{Address, OutsideInput};
-use super::shares::Share;
 use crate::master::{Grant, ToWorker};
+use crate::state::compat::shares::Share;
 use crate::state::{Begun, Options, Outcome, WorkerOffer};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 

@@ -22,14 +22,13 @@ mod attempts;
 mod machine;
 mod message;
 mod outside;
-mod shares;
 #[cfg(test)]
 mod tests;
 mod workers;
 
+pub(crate) use crate::state::compat::shares::Room;
+pub use crate::state::compat::shares::Share;
 pub use machine::{GRACE, LAST_WORDS, LENT_MAX, Worker};
 pub use message::{AbortCause, Config, Held, Input, Run, ToMaster};
 pub use outside::{Address, FromOutside, Moved, News, OutsideInput, Registration};
-pub(crate) use shares::Room;
-pub use shares::Share;
 pub use workers::Workers;

@@ -14,6 +14,7 @@ mod offers;
 mod operations;
 mod packed_options;
 mod schedules;
+pub(crate) mod shares;
 mod ticks;
 mod undo;
 

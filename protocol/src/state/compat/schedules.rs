@@ -8,7 +8,7 @@ use super::labels::write_labels;
 use crate::numbered::Numbered as _;
 use crate::state::digest::{Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::tasks::schedules::{ScheduleRecord, Schedules, Tally};
+use crate::state::tasks::schedules::{LastSkip, ScheduleRecord, Schedules, Tally};
 use crate::state::{Schedule, ScheduleDefinition, ScheduleDetails, ScheduleRange, ScheduleView, TaskDefinition};
 use crate::types::{TaskId, UnixTime};
 use crate::version::Version;
@@ -106,6 +106,12 @@ impl Schedules {
     /// Returns the answer to the old queries.
     pub(in crate::state) fn views(&self, range: &ScheduleRange) -> Vec<ScheduleView> {
         self.details(range).into_iter().map(ScheduleView::from).collect()
+    }
+
+    /// Adds a last skip from a snapshot image. Returns false if it is a duplicate or has no schedule.
+    pub(in crate::state) fn restore_last_skip(&mut self, name: &str, skip: LastSkip) -> bool {
+        let is_new = self.records.get(name).is_some_and(|record| record.last_skip.is_none());
+        is_new && self.change(name, |record| record.last_skip = Some(skip)).is_ok()
     }
 
     /// Adds the tally of a schedule from a snapshot image. Returns false if it is a duplicate or has no schedule.

@@ -74,12 +74,6 @@ impl Schedules {
         let later = self.records.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
         later.map(|(name, record)| (&**name, &**record)).take_while(move |(name, _)| name.starts_with(prefix))
     }
-
-    /// Adds a last skip from a snapshot image. Returns false if it is a duplicate or has no schedule.
-    pub(in crate::state) fn restore_last_skip(&mut self, name: &str, skip: LastSkip) -> bool {
-        let is_new = self.records.get(name).is_some_and(|record| record.last_skip.is_none());
-        is_new && self.change(name, |record| record.last_skip = Some(skip)).is_ok()
-    }
 }
 
 /// The time for which a skip matters although the schedule has run again.

@@ -32,7 +32,7 @@ pub struct Share {
 
 impl Share {
     /// Adds shares to an offer, with their kinds and slots.
-    pub(super) fn add_all(shares: &[Self], offer: &mut WorkerOffer) {
+    pub(crate) fn add_all(shares: &[Self], offer: &mut WorkerOffer) {
         for (number, Self { kinds, slots }) in (0..).zip(shares) {
             offer.slots = offer.slots.saturating_add(*slots);
             offer.kinds.extend(kinds.iter().cloned());
