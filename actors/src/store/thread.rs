@@ -27,6 +27,7 @@ use std::io;
 use std::iter::Peekable;
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -38,7 +39,7 @@ use protocol::version::Version;
 use protocol::{LogId, NodeId};
 use tokio::sync::oneshot;
 
-use super::{Change, LogStore, payload_bytes};
+use super::{Change, LogStore, StoreError, payload_bytes};
 
 /// An event for the owner of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,6 +151,12 @@ impl StoreHandle {
         self.shared.push(Job::Sign(signed));
         sign
     }
+
+    /// Returns true if the store has failed with [`StoreError::Full`]. This is known before [`StoreEvent::Failed`].
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.shared.is_full.load(Ordering::Acquire)
+    }
 }
 
 /// A task for the thread.
@@ -208,6 +215,7 @@ impl Saving {
 struct Shared {
     queue: Mutex<Queue>,
     wake: Condvar,
+    is_full: AtomicBool,
 }
 
 impl Shared {
@@ -298,8 +306,14 @@ impl Worker {
             let done = if bytes > QUEUE_BYTES_MAX {
                 Err(format!("{bytes} bytes wait for the disk, more than the {QUEUE_BYTES_MAX} allowed"))
             } else {
-                catch_unwind(AssertUnwindSafe(|| self.round(jobs, on_event)))
-                    .unwrap_or_else(|panic| Err(reason(panic.as_ref())))
+                match catch_unwind(AssertUnwindSafe(|| self.round(jobs, on_event))) {
+                    Ok(Ok(())) => Ok(()),
+                    Ok(Err(error)) => {
+                        shared.is_full.store(matches!(error, StoreError::Full { .. }), Ordering::Release);
+                        Err(error.to_string())
+                    }
+                    Err(panic) => Err(reason(panic.as_ref())),
+                }
             };
             if let Err(message) = done {
                 shared.abandon();
@@ -315,7 +329,7 @@ impl Worker {
     }
 
     /// Makes the changes of all jobs durable in one commit, answers them, and then reads chunks.
-    fn round(&mut self, jobs: Vec<Job>, on_event: &dyn Fn(StoreEvent)) -> Result<(), String> {
+    fn round(&mut self, jobs: Vec<Job>, on_event: &dyn Fn(StoreEvent)) -> Result<(), StoreError> {
         let mut changes = Vec::with_capacity(jobs.len() + 1);
         let mut batches = 0u32;
         let mut persisted = None;
@@ -379,15 +393,15 @@ impl Worker {
             let _ = signed.send(());
         }
         for (to, last, place) in reads {
-            let found = self.store.read(last, place).map_err(|error| error.to_string())?;
+            let found = self.store.read(last, place)?;
             on_event(StoreEvent::Image(Done::Read { to, last, place, found }));
         }
         Ok(())
     }
 
-    fn commit(&mut self, changes: &[Change], batches: u32) -> Result<(), String> {
+    fn commit(&mut self, changes: &[Change], batches: u32) -> Result<(), StoreError> {
         let started = Instant::now();
-        self.is_untidy = self.store.commit(changes).map_err(|error| error.to_string())?;
+        self.is_untidy = self.store.commit(changes)?;
         metrics::counter!("tenure_store_commits_total").increment(1);
         metrics::histogram!("tenure_store_commit_seconds").record(started.elapsed());
         if batches > 0 {

@@ -12,9 +12,9 @@ use std::{fs, io};
 
 use tenure::Node;
 
-/// Returns true if a node that has stopped for this reason can still serve reads.
-pub(crate) async fn leaves_reads(node: &Node, why: &str) -> bool {
-    why.starts_with("disk full") && node.status().await.is_some_and(|status| status.voters == [node.id()])
+/// Returns true if a node that has stopped can still serve reads.
+pub(crate) async fn leaves_reads(node: &Node) -> bool {
+    node.is_disk_full() && node.status().await.is_some_and(|status| status.voters == [node.id()])
 }
 
 /// Serves reads until the disk of this folder has room, and then replaces this process by a new one. Returns only if

@@ -245,7 +245,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     tracing::info!(node = %node.id(), run = node.incarnation().0, listen = %node.address(), http, zookeeper, "started as {}", node.name());
     let fatal = async {
         let why = node.fatal().await;
-        if full_disk::leaves_reads(&node, &why).await {
+        if full_disk::leaves_reads(&node).await {
             full_disk::serve_reads(&node, &data, &why).await;
         }
         why

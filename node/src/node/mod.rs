@@ -87,6 +87,13 @@ pub struct Node {
 }
 
 impl Node {
+    /// Returns true if the node's store has failed because its disk was full.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.node_runtime.store().is_full()
+    }
+
     /// Lets the HTTP server answer every read from the data of this node, and refuse every write.
     #[doc(hidden)]
     pub fn serve_only_reads(&self) {

@@ -164,6 +164,20 @@ fn a_full_disk_is_called_full() {
     assert!(error.to_string().starts_with("disk full: cannot write test.journal: "), "{error}");
 }
 
+#[test]
+fn the_handle_tells_a_full_disk_from_other_failures() {
+    for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
+        let platter = Platter::new(Vec::new());
+        let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+        store.load().unwrap();
+        platter.arm(Fault::Fail { at: 0, kind, lasts: true });
+        let (thread, events) = super::thread::start(store);
+        assert!(thread.handle().sign().blocking_recv().is_err());
+        assert!(matches!(events.recv(), Ok(StoreEvent::Failed { .. })));
+        assert_eq!(thread.handle().is_full(), kind == ErrorKind::StorageFull);
+    }
+}
+
 /// Returns an error within the next few commits, once or permanently.
 fn random_failure(dice: &mut Dice) -> Fault {
     let kind = if dice.one_in(2) { ErrorKind::StorageFull } else { ErrorKind::Other };
