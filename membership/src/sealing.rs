@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use protocol::NodeId;
-use security::{Keyring, Seal, Warnings, is_sealed};
+use security::{Keyring, Seal, Unsealed, Warnings, is_sealed};
 use tracing::warn;
 
 /// Encrypts and decrypts datagrams, if this node has a secret.
@@ -33,17 +33,19 @@ impl Sealing {
 
     /// Returns the datagram for the engine, or `None` if it must be dropped.
     pub(crate) fn open<'a>(&mut self, from: SocketAddr, datagram: &'a mut [u8]) -> Option<&'a [u8]> {
-        let why = match &mut self.seal {
-            None if is_sealed(datagram) => "it is encrypted: this node was started without a secret".to_owned(),
+        let (why, is_other_secret) = match &mut self.seal {
+            None if is_sealed(datagram) => {
+                ("it is encrypted: this node was started without a secret".to_owned(), false)
+            }
             None => return Some(datagram),
             Some(seal) => match seal.open(datagram) {
                 Ok(datagram) => return Some(datagram),
-                Err(why) => why.to_string(),
+                Err(why) => (why.to_string(), matches!(why, Unsealed::OtherSecret(_))),
             },
         };
         self.dropped += 1;
-        // The name of the secret comes in parentheses. Anyone can forge it, so another name is no new reason.
-        let reason = why.split(" (").next().unwrap_or_default();
+        // Any sender can forge the name of a secret, so another name is no new reason.
+        let reason = if is_other_secret { "another secret" } else { why.as_str() };
         if self.warnings.is_new(Instant::now(), from.ip(), reason) {
             // Logs of this crate are normally hidden, so this line has another target.
             warn!(target: "security", %from, %why, "gossip is dropped");
