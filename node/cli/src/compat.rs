@@ -1,4 +1,4 @@
-//! Requests to nodes of earlier releases.
+//! Requests to nodes of earlier releases, and facts that they send or store only as text.
 
 use std::time::Duration;
 
@@ -6,10 +6,11 @@ use api::client::{Cluster, Request};
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::{task, workers};
-use api::types::{CompleteAttempt, EndedTasks, RecordedAttempt, TaskQuery};
+use api::types::{CompleteAttempt, EndedTasks, RecordedAttempt, Task, TaskQuery, TaskState};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::version::Version;
 use sdk::handler::exec::Order;
+use sdk::tasks::attached;
 
 /// Returns true if all nodes know the fields of an [`Order`] for home folders, preferred folders and the background.
 pub(crate) async fn knows_places(cluster: &Cluster) -> Result<bool, Diagnostic> {
@@ -48,6 +49,15 @@ pub(crate) async fn complete<F: Future<Output = Result<(), Diagnostic>>>(
         }
         sent => sent,
     }
+}
+
+/// Returns true if the cluster has ended the session and cancelled the task, because this process was stopped or cut
+/// off for too long.
+///
+/// A stored cancellation has only its reason. The end of the session is no proof: an operator may have cancelled the
+/// task before, and then it must not be submitted again.
+pub(crate) fn is_given_up(task: &Task) -> bool {
+    task.state == TaskState::Cancelled && task.message.as_deref() == Some(attached::REASON)
 }
 
 /// Time that a request about a single task waits at a node.

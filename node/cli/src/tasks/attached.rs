@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
-use api::types::{Task, TaskState};
 use sdk::tasks::attached;
 use tokio::sync::Mutex;
 
@@ -69,12 +68,6 @@ impl Presence {
             held.close().await;
         }
     }
-}
-
-/// Returns true if the cluster has ended the session and cancelled the task, because this process was stopped or cut
-/// off for too long.
-pub(crate) fn is_given_up(task: &Task) -> bool {
-    task.state == TaskState::Cancelled && task.message.as_deref() == Some(attached::REASON)
 }
 
 /// Time without a renewal after which the cluster ends the session. It is long, because a laptop that changes its

@@ -13,12 +13,13 @@ use jiff::Timestamp;
 use protocol::state::When;
 use protocol::{TaskId, UnixTime};
 
+use crate::compat::is_given_up;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::shell::signals::{interrupted, unread};
 use crate::shell::value::{Short, Source, shown};
-use crate::tasks::attached::{Presence, is_given_up};
+use crate::tasks::attached::Presence;
 use crate::tasks::options::TaskOptions;
 use crate::tasks::task;
 

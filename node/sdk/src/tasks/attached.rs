@@ -217,7 +217,7 @@ pub async fn output_of(client: &Client, task: &TaskView, saw_the_end: bool) -> O
     }
 }
 
-/// The reason that is recorded for the cancellation.
+/// The reason that is recorded for the cancellation. Clients compare it, so it must not change.
 pub const REASON: &str = "the client that waited for it has gone";
 
 /// Interval between two checks of a session.

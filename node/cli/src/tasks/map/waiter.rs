@@ -13,7 +13,7 @@ use futures_util::stream::{self, StreamExt as _};
 use super::acknowledgements::Acknowledgements;
 use super::ends::Ends;
 use super::work::{Ended, Submitter, Task};
-use crate::tasks::attached::is_given_up;
+use crate::compat::is_given_up;
 
 /// The waits of a run for the ends of its tasks.
 pub(super) struct Waiter<'a> {
