@@ -6,7 +6,7 @@ use api::client::{Cluster, Request};
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::{task, workers};
-use api::types::{CompleteAttempt, EndedTasks, RecordedAttempt, Task, TaskQuery, TaskState};
+use api::types::{CompleteAttempt, EndedTasks, RecordedAttempt, Task, TaskEvent, TaskEventKind, TaskQuery, TaskState};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::version::Version;
 use sdk::handler::exec::Order;
@@ -58,6 +58,11 @@ pub(crate) async fn complete<F: Future<Output = Result<(), Diagnostic>>>(
 /// task before, and then it must not be submitted again.
 pub(crate) fn is_given_up(task: &Task) -> bool {
     task.state == TaskState::Cancelled && task.message.as_deref() == Some(attached::REASON)
+}
+
+/// Returns the error of a failure from a node before release 0.8.0, which sends only the sentence.
+pub(crate) fn error_in_text(event: &TaskEvent) -> Option<&str> {
+    event.text.split_once(": ").filter(|_| event.event == TaskEventKind::Failed).map(|(_, error)| error)
 }
 
 /// Time that a request about a single task waits at a node.

@@ -531,6 +531,9 @@ pub struct TaskEvent {
     /// The reason why the attempt was taken back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<ReleaseCause>,
+    /// The error of a failure, at most 256 bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
     /// The fence of the late result that was refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<u64>,

@@ -1,14 +1,15 @@
 //! The history and the error of a task, as `tenure task get` shows them. An error that repeats is shown once.
 
-use api::types::{Task, TaskEvent, TaskEventKind, TaskState};
+use api::types::{Task, TaskEvent, TaskState};
 
+use crate::compat;
 use crate::shell::times;
 
 /// Returns the error with which a task has ended, or that of its last failed attempt if it may still succeed.
 pub(super) fn error(task: &Task) -> Option<&str> {
     match task.state {
         TaskState::Failed => task.message.as_deref(),
-        TaskState::Pending | TaskState::Assigned => task.history.iter().rev().find_map(failure).map(|(_, error)| error),
+        TaskState::Pending | TaskState::Assigned => task.history.iter().rev().find_map(failure),
         _ => None,
     }
 }
@@ -19,20 +20,25 @@ pub(super) fn lines(task: &Task) -> Vec<String> {
     let mut lines = Vec::new();
     for event in &task.history {
         let text = match failure(event) {
-            Some((what, error)) if last.is_some_and(|last| is_same(error, last)) => what.to_owned(),
-            Some((what, error)) if previous == Some(error) => format!("{what} with the same error"),
+            Some(error) if last.is_some_and(|last| is_same(error, last)) => failed(event, task),
+            Some(error) if previous == Some(error) => format!("{} with the same error", failed(event, task)),
             _ => event.text.clone(),
         };
-        previous = failure(event).map(|(_, error)| error).or(previous);
+        previous = failure(event).or(previous);
         let after = event.duration_ms.map(|ms| format!(" (after {})", times::rounded(ms))).unwrap_or_default();
         lines.push(format!("{}  {text}{after}", time(event, task)));
     }
     lines
 }
 
-/// Splits the sentence of a failure into `t42#1 failed` and the error.
-fn failure(event: &TaskEvent) -> Option<(&str, &str)> {
-    event.text.split_once(": ").filter(|_| event.event == TaskEventKind::Failed)
+/// Returns the error of an event, if it is a failure.
+fn failure(event: &TaskEvent) -> Option<&str> {
+    event.error.as_deref().or_else(|| compat::error_in_text(event))
+}
+
+/// Returns the sentence of a failure without the error: `t42#1 failed`.
+fn failed(event: &TaskEvent, task: &Task) -> String {
+    if event.attempt == 0 { "failed".to_owned() } else { format!("{}#{} failed", task.id, event.attempt) }
 }
 
 /// Returns true if an error of the history is `whole`. The history has only the beginning of a long error.
@@ -51,18 +57,23 @@ const LONG: usize = 253;
 
 #[cfg(test)]
 mod tests {
+    use api::types::TaskEventKind;
+
     use super::*;
 
     #[test]
     fn an_error_that_repeats_is_shown_once() {
-        let event = |(number, error): (u64, &str)| TaskEvent {
+        let event = |(number, error): (u32, &str)| TaskEvent {
             event: TaskEventKind::Failed,
-            at_ms: number * 1_000,
+            at_ms: u64::from(number) * 1_000,
+            attempt: number,
+            // The first event is that of a released node.
+            error: (number > 1).then(|| error.to_owned()),
             text: format!("t1#{number} failed: {error}"),
             ..TaskEvent::default()
         };
         let history = (1..).zip(["code 1", "code 1", "code 12"]).map(event).collect();
-        let task = Task { state: TaskState::Pending, history, ..Task::default() };
+        let task = Task { id: "t1".to_owned(), state: TaskState::Pending, history, ..Task::default() };
         assert_eq!(error(&task), Some("code 12"));
         let expected =
             ["    +1s  t1#1 failed: code 1", "    +2s  t1#2 failed with the same error", "    +3s  t1#3 failed"];

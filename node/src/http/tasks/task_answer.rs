@@ -82,7 +82,8 @@ fn event(task: TaskId, line: &HistoryLine, members: &[Member]) -> TaskEvent {
         }
         HistoryEvent::Released(cause) => event.cause = Some((*cause).into()),
         HistoryEvent::LateResultRefused(fence) => event.fence = Some(fence.0),
-        HistoryEvent::Done | HistoryEvent::Failed(_) | HistoryEvent::Cancelled => {}
+        HistoryEvent::Failed(message) => event.error = Some(message.clone()),
+        HistoryEvent::Done | HistoryEvent::Cancelled => {}
     }
     event
 }
