@@ -12,6 +12,7 @@ from unittest import mock
 from test_cluster import Cluster
 
 import tenure
+from tenure._tokens import masked
 
 CODE = "Qm9yaW5nVG9rZW5Gb3JUZXN0c09ubHlfMDEyMzQ1Njc"
 TOKEN = f"tenure-token-{CODE}"
@@ -34,6 +35,13 @@ def shown(call: Callable[[], object], *, variables: bool = True) -> str:
 
 
 class Tokens(Cluster):
+    def test_all_that_a_node_masks_is_masked_and_names_stay(self) -> None:
+        for kind in ("token", "join", "secret", "proof"):
+            for code in (CODE, CODE[:20], CODE[:32].lower(), f"17-{CODE}_"):
+                assert masked(f"a:tenure-{kind}-{code}@b") == f"a:tenure-{kind}-...@b"
+        for name in ("tenure-token-CI.txt", "tenure-token-for-the-night-builds"):
+            assert masked(name) == name
+
     def test_a_token_with_characters_that_no_header_holds_is_refused_without_its_text(self) -> None:
         for tail in ("\nmore", "\r\n more", "\0", "\u20ac", " b"):
             with mock.patch.dict(globals(), GIVEN=TOKEN + tail):

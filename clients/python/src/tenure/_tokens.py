@@ -15,9 +15,10 @@ class Hidden(str):
 
 
 def masked(text: str) -> str:
-    """Return a text without the tokens and secrets in it."""
+    """Return a text without the tokens, secrets and proofs in it."""
     return _SECRET.sub(r"\1...", text)
 
 
-#: Names that people choose are short, or have no capital letters.
-_SECRET = re.compile(r"(tenure-(?:token|secret|join)-)(?=[\w-]*[A-Z])[\w-]{16,}")
+#: Matches at least what ``security/src/redaction.rs`` hides. Names that people choose are shorter than a whole
+#: credential, and they are very short or have no capital letters.
+_SECRET = re.compile(r"(tenure-(?:token|secret|join|proof)-)(?:[\w-]{32,}|(?=[\w-]*[A-Z])[\w-]{16,})")
