@@ -1,5 +1,7 @@
 //! Dead tasks, grouped by their error: `/v1/tasks:dead`.
 
+use std::ops::Not;
+
 use serde::{Deserialize, Serialize};
 
 use crate::types::{Schema, TaskState};
@@ -54,4 +56,7 @@ pub struct DeadGroup {
     pub tasks: Vec<String>,
     /// The cluster time at which the last of these tasks ended, in milliseconds.
     pub ended_ms: u64,
+    /// True if the newest task still waited for other tasks when it died.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub needs_others: bool,
 }

@@ -7,9 +7,12 @@ use std::time::{Duration, Instant};
 use api::tasks::dead_groups::{self, DeadGroupsQuery};
 use api::types::{self, DeadGroup, DeadGroups, Schema};
 use axum::http::HeaderMap;
-use protocol::state::{TaskState, TaskView};
-use sdk::client::ClientInternals as _;
+use protocol::TaskId;
+use protocol::state::{TaskPart, TaskState, TaskView};
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
 use sdk::tasks::dead_tasks::{DeadTasks, find};
+use sdk::tasks::details;
 
 use super::error_pattern::pattern_of;
 use super::task::task_id;
@@ -34,12 +37,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: DeadGroupsQue
             break;
         }
     }
+    state.answer(groups.read_needs(&client)).await?;
     Ok(DeadGroups { schema: Schema, groups: groups.largest_first(), next: wanted.after.map(|last| last.to_string()) })
 }
 
-/// Groups by their kind, state and pattern.
+/// Groups by their kind, state and pattern, each with its newest task if that has had no attempt.
 #[derive(Default)]
-struct Groups(BTreeMap<(String, types::TaskState, String), DeadGroup>);
+struct Groups(BTreeMap<(String, types::TaskState, String), (DeadGroup, Option<TaskId>)>);
 
 impl Groups {
     fn add(&mut self, task: TaskView) {
@@ -49,15 +53,28 @@ impl Groups {
             _ => return,
         };
         let key = (task.kind, (&task.state).into(), shortened(&pattern_of(error)));
-        let group = self.0.entry(key).or_default();
+        let (group, unstarted) = self.0.entry(key).or_default();
+        *unstarted = (task.attempts == 0).then_some(task.id);
         group.tasks.push(task.id.to_string());
         group.example = shortened(error);
         group.ended_ms = group.ended_ms.max(ended.0);
     }
 
+    /// Sets [`DeadGroup::needs_others`]. A task that has had an attempt waits for no other one.
+    async fn read_needs(&mut self, client: &Client) -> Result<(), Error> {
+        for (group, unstarted) in self.0.values_mut() {
+            let Some(task) = *unstarted else { continue };
+            group.needs_others = match details::one(client, task, TaskPart::View).await {
+                Err(Error::NotFound) => false,
+                found => found?.unmet.is_some(),
+            };
+        }
+        Ok(())
+    }
+
     fn largest_first(self) -> Vec<DeadGroup> {
         let named =
-            self.0.into_iter().map(|((kind, state, pattern), group)| DeadGroup { kind, state, pattern, ..group });
+            self.0.into_iter().map(|((kind, state, pattern), (group, _))| DeadGroup { kind, state, pattern, ..group });
         let mut groups: Vec<DeadGroup> = named.collect();
         groups.sort_by_key(|group| Reverse(group.tasks.len()));
         groups

@@ -30,7 +30,7 @@ numbered! {
         4, V8 => pub replay: Option<TaskId>,
         /// The part of its plan that is not fulfilled. Only with [`TaskPart::View`].
         5, V8 => pub plan: Option<PlanView>,
-        /// The tasks for which it still waited when it died. Only with [`TaskPart::Input`].
+        /// The tasks for which it still waited when it died. Not with [`TaskPart::Brief`].
         6, V8 => pub unmet: Option<PlanView>,
         /// The limits for which it waits, if it waits for nothing else. Only with [`TaskPart::View`].
         7, V8 => pub limit_wait: Option<LimitWait>,
@@ -99,6 +99,7 @@ impl Tasks {
             TaskPart::View => TaskDetails {
                 view: Some(record.view()),
                 plan: self.plan_of(task),
+                unmet: self.unmet_of(task),
                 limit_wait: self.limit_wait(task, now),
                 stopping: self.stopping_of(task),
                 runners: self.runners_of(task),

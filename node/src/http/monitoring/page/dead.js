@@ -9,7 +9,8 @@ import { inputOf } from "./payload.js";
 import { badge, counted, number, shortened, span } from "./words.js";
 
 /**
- * @typedef {{kind: string, state: string, pattern: string, example: string, tasks: string[], ended_ms: number}} Group
+ * @typedef {{kind: string, state: string, pattern: string, example: string, tasks: string[], ended_ms: number,
+ *   needs_others?: boolean}} Group
  * @typedef {{groups: Group[], next: string | null}} Groups
  * @typedef {{total: number, replayed: number, expired: number, isStopped: boolean}} Replay
  * @typedef {import("./app.js").Context} Context
@@ -141,8 +142,8 @@ const outcome = ({ total, replayed, expired }) => `${number(replayed)} of ${coun
  * @param {Context} context
  * @param {Group} group
  */
-async function start({ act, refresh }, { kind, state, example, tasks }) {
-  const warning = state === "lost" ? LOST_WARNING : example.endsWith("this task needs it") ? ORDER_WARNING : "";
+async function start({ act, refresh }, { kind, state, needs_others: needsOthers, tasks }) {
+  const warning = state === "lost" ? LOST_WARNING : needsOthers ? ORDER_WARNING : "";
   if (running || !confirm(`Replay ${counted(tasks.length, "task")} of the kind ${kind}? ${warning}`)) return;
   const replay = { total: tasks.length, replayed: 0, expired: 0, isStopped: false };
   running = replay;

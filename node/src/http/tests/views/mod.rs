@@ -47,6 +47,20 @@ async fn dead_tasks_with_the_same_kind_and_reason_are_one_group_until_they_are_r
 }
 
 #[tokio::test]
+async fn a_group_of_dead_tasks_tells_that_they_need_others() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("a");
+    fixture.toy.upgrade();
+    for after in [json!([]), json!(["t1"])] {
+        fixture.post("/v1/tasks", json!({ "kind": "a", "queue": true, "after": after })).await.unwrap();
+    }
+    let outcome = Outcome::Failed { message: "broken".into(), output: "".into(), retry: false };
+    fixture.toy.finish(worker, api::parse::task("t1").unwrap(), outcome);
+    let groups = fixture.get("/v1/tasks:dead").await["groups"].take();
+    assert_eq!(rows(&groups, &["tasks", "needs_others"]), [r#"["t1"] null"#, r#"["t2"] true"#]);
+}
+
+#[tokio::test]
 async fn counters_are_listed_by_prefix_and_page() {
     let fixture = fixture();
     let early = fixture.cluster.get::<Value>("/v1/counters").await.unwrap_err();
