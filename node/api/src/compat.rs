@@ -1,6 +1,7 @@
 //! Answers that released nodes distinguish only by their text.
 //!
 //! Released clients compare these texts, too, so nodes must keep them. A new distinction gets a field, not a text.
+//! These have no finer code, because the public types [`Diagnostic`] and [`Code`] can get no field or variant.
 
 use protocol::state::bounds::NO_ROOM_FOR_RESULT;
 
