@@ -346,9 +346,11 @@ impl Judge<'_> {
             Query::FindTasks { filter, .. } => {
                 self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
             }
-            Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View) => self.tasks(Observer, tasks),
+            Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View) => {
+                self.tasks(Observer, tasks)
+            }
             // The inputs are for clients that may submit such tasks again.
-Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
+            Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
             Query::Describe { tasks, with_input } => {
                 self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
             }
@@ -357,7 +359,9 @@ Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, task
                 self.caller(&read.caller)?;
                 self.need(Observer, Scope::Key(&read.key))
             }
-            Query::ScheduleDetails(ScheduleRange::Named(name) | ScheduleRange::Page { prefix: name, .. }) | Query::Schedule(name) | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
+            Query::ScheduleDetails(ScheduleRange::Named(name) | ScheduleRange::Page { prefix: name, .. })
+            | Query::Schedule(name)
+            | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
             Query::Skips(names) => {
                 self.need(Observer, Scope::Common)?;
                 names.iter().try_for_each(|name| self.need(Observer, Scope::Name(name)))

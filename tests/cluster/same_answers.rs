@@ -84,6 +84,7 @@ impl Objects {
         let path = named.replace("{claim}", claim).replace("{session}", &self.session);
         let ids: &[&str] = match route.strip_prefix("/v1/tasks/{id}") {
             Some("/logs") => &["t1"],
+            Some("/input") => &["t2"],
             Some(_) => &["t1", "t2", "t3", "t4"],
             None => &[&self.session],
         };

@@ -8,6 +8,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::tasks::{task, workers};
 use api::types::{CompleteAttempt, EndedTasks, RecordedAttempt, Task, TaskEvent, TaskEventKind, TaskQuery, TaskState};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use protocol::state::compat::attached_to;
 use protocol::version::Version;
 use sdk::handler::exec::Order;
 use sdk::tasks::attached;
@@ -65,5 +66,26 @@ pub(crate) fn error_in_text(event: &TaskEvent) -> Option<&str> {
     event.text.split_once(": ").filter(|_| event.event == TaskEventKind::Failed).map(|(_, error)| error)
 }
 
+/// Returns the session with which a task ends, and its once key unless that only names the session. A node before
+/// release 0.8.0 shows only the key.
+pub(crate) fn session_and_key(task: &Task) -> (Option<String>, Option<&str>) {
+    let key = task.once_key.as_deref();
+    let in_key = key.and_then(attached_to).filter(|_| !task.is_detached);
+    (task.attached_to.clone().or(in_key.map(|session| session.to_string())), key.filter(|_| in_key.is_none()))
+}
+
 /// Time that a request about a single task waits at a node.
 const SHORT_WAIT: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_once_key_names_the_session_until_the_task_is_detached() {
+        let mut task = Task { once_key: Some(sdk::tasks::attached::prefix("s7")), ..Task::default() };
+        assert_eq!(session_and_key(&task), (Some("s7".into()), None));
+        task.is_detached = true;
+        assert_eq!(session_and_key(&task), (None, task.once_key.as_deref()));
+    }
+}

@@ -284,7 +284,7 @@ impl From<Refused> for Error {
             Refused::Ended => Self::Ended,
             Refused::Held { fence } => Self::Held { fence },
             Refused::NotHeld { current } => Self::NotHeld { current },
-            Refused::Coded(refusal) => crate::refusal::error(&refusal),
+            Refused::Coded(refusal) => Self::Invalid(crate::refusal::in_words(&refusal)),
             Refused::Settled => Self::Settled,
             // The cluster refuses a call as stale only after the client has dropped its answer. So the caller does not
             // know the outcome.

@@ -2,15 +2,13 @@
 
 use protocol::state::{Refusal, RefusalCode};
 
-use crate::error::Error;
-
-pub(crate) fn error(Refusal { code, field, .. }: &Refusal) -> Error {
-    Error::Invalid(match *code {
+pub(crate) fn in_words(Refusal { code, field, .. }: &Refusal) -> String {
+    match *code {
         RefusalCode::UNKNOWN_FIELD => {
             format!("the cluster does not know field {field} of the request; upgrade its nodes")
         }
         RefusalCode::PLANNED_SCHEDULE => "the task of a schedule cannot have a start, a deadline or `after`".into(),
         RefusalCode::PLANNED_UNDO => "an undo task cannot have a start, a deadline, `after` or limits".into(),
         code => format!("the cluster has refused with the code {code}, which needs a later release of this client"),
-    })
+    }
 }

@@ -25,8 +25,8 @@ impl Access {
                 self.keep_own(tasks);
                 *tenants = tasks.iter().filter_map(|task| tenants.remove_entry(&task.id)).collect();
             }
-Answer::Details(found) => found.iter_mut().for_each(|found| self.hide_in_details(found)),
-Answer::ScheduleDetails(found) => found.iter_mut().for_each(|it| self.hide_in_task(&mut it.schedule.task)),
+            Answer::Details(found) => found.iter_mut().for_each(|found| self.hide_in_details(found)),
+            Answer::ScheduleDetails(found) => found.iter_mut().for_each(|it| self.hide_in_task(&mut it.schedule.task)),
             Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
             Answer::LimitWait(wait) => wait.iter_mut().for_each(|wait| self.hide_in_wait(wait)),
             Answer::Stalls(stalls) => stalls.deadlocks.iter_mut().for_each(|found| self.hide_in_deadlock(found)),

@@ -382,8 +382,7 @@ pub struct Task {
     pub attempts: u32,
     /// The once key of the task, if it has one.
     pub once_key: Option<String>,
-    /// The tenant of the task, if it has one. Only in lists of tasks, and in the answer about a single task if the
-    /// request does not wait.
+    /// The tenant of the task, if it has one. Shown in lists, and with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// The time at which the task was recorded.
@@ -433,10 +432,13 @@ pub struct Task {
     /// The worker's warning about the output of a task that is done, for example that its end may be missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// The session with which the task ends, such as `s42`. Not in lists.
+    /// The session with which the task ends, such as `s42`. Shown with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attached_to: Option<String>,
-    /// The schedule that has submitted the task. Not in lists.
+    /// True if an operator has released the task from the session of its submitter. Shown with `options`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_detached: bool,
+    /// The schedule that has submitted the task. Shown with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
     /// The output of the task. It may also exist if the task has failed or was cancelled.
@@ -457,7 +459,7 @@ pub struct Task {
     /// The dead task that this one replays.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replay_of: Option<String>,
-    /// The task that replays this one. Only in the answer for a single task, and only if the request does not wait.
+    /// The task that replays this one. Only for a single task, unless a wait returns it as ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replay: Option<String>,
     /// The limits on further attempts. In the same answers as `replay`.
@@ -521,8 +523,7 @@ pub struct TaskEvent {
     /// The name of that node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// The id of the outside worker that got the attempt. Only in the answer about a single task, if the request does
-    /// not wait.
+    /// The id of the outside worker that got the attempt. Shown with the task's `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
     /// The name of that worker.

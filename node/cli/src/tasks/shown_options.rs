@@ -1,8 +1,8 @@
 //! The options of a task or a schedule, as the command line shows them.
 
 use api::types::{Task, TaskOptions};
-use protocol::state::compat::attached_to;
 
+use crate::compat;
 use crate::shell::times;
 
 /// Returns the options of a task on one line, without those that are not set.
@@ -19,9 +19,8 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     words.extend(limits.iter().map(|name| format!("limit {name}")));
     words.extend(one_per.iter().map(|key| format!("one per {key}")));
     words.extend(task.tenant.iter().map(|tenant| format!("tenant {tenant}")));
-    words.extend(task.attached_to.iter().map(|session| format!("ends with session {session}")));
-    // A key that only names the session tells the user nothing.
-    let key = task.once_key.as_deref().filter(|key| task.attached_to.is_none() || attached_to(key).is_none());
+    let (session, key) = compat::session_and_key(task);
+    words.extend(session.map(|session| format!("ends with session {session}")));
     words.extend(key.map(|key| format!("once key {key}")));
     words.push(format!("keep {}", times::exact(*keep_ms)));
     words.join(", ")

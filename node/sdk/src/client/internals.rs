@@ -52,6 +52,9 @@ pub trait ClientInternals {
     /// Returns the version of the cluster. `None` if this process has no log, and the nodes are too old to tell it.
     async fn version(&self) -> Result<Option<Version>, Error>;
 
+    /// Returns the last version that this process has learned, without a request.
+    fn seen_version(&self) -> Option<Version>;
+
     /// Returns true if the cluster has certainly reached this version. This decides between two encodings.
     async fn has_reached(&self, version: Version) -> Result<bool, Error>;
 
@@ -155,6 +158,10 @@ impl ClientInternals for Client {
     async fn version(&self) -> Result<Option<Version>, Error> {
         self.speaks(Version::NEWEST).await?;
         Ok(self.memo.version.get())
+    }
+
+    fn seen_version(&self) -> Option<Version> {
+        self.memo.version.get()
     }
 
     async fn has_reached(&self, version: Version) -> Result<bool, Error> {
@@ -265,11 +272,7 @@ impl ClientInternals for Client {
     }
 
     async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
-        let mut found = Vec::with_capacity(tasks.len());
-        while found.len() < tasks.len() {
-            found.extend(details::page(self, &tasks[found.len()..], TaskPart::Brief).await?);
-        }
-        Ok(found)
+        details::all(self, tasks, TaskPart::Brief).await
     }
 
     async fn record(&self, tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Error> {

@@ -80,14 +80,19 @@ fn is_worth_waiting(seen: Option<Version>, needed: Version, consistency: Consist
 
 /// Returns a version whose requests the cluster understands. It is the newest one if that is below `wanted`.
 ///
-/// A process without the log also goes by the builds of the nodes, because old ones cannot tell the version. If all
+/// Before version 6, a process without the log goes by the builds, because old nodes cannot tell the version. If all
 /// builds are new enough and the version has not risen yet, the leader refuses what it must.
 pub(super) async fn spoken(client: &Client, wanted: Version, consistency: Consistency) -> Result<Version, Error> {
     let seen = &client.memo.version;
     if seen.covers(wanted) || read_own_log(client).await {
         return Ok(seen.get().unwrap_or_default());
     }
-    ask(client, consistency).await
+    if seen.covers(Query::Version.since()) {
+        seen.note(client.send(Work::Read(Query::Version, consistency), client.timeout).await?.try_into()?);
+        return Ok(seen.get().unwrap_or_default());
+    }
+    let oldest = ask(client, consistency).await?;
+    Ok(seen.get().filter(|seen| *seen >= Query::Version.since()).unwrap_or(oldest))
 }
 
 /// Waits until the cluster has this version. Fails at once if a node's build is too old for it.
@@ -213,7 +218,7 @@ mod tests {
         remote.run(Version::V8);
         client.read(Query::Capacities).await.unwrap();
         client.clone().stale().read(Query::BareNodes).await.unwrap();
-        assert_eq!(remote.take_asked(), [Query::Nodes, Query::Version, Query::Capacities, Query::BareNodes]);
+        assert_eq!(remote.take_asked(), [Query::Version, Query::Capacities, Query::BareNodes]);
     }
 
     #[tokio::test]

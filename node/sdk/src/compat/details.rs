@@ -52,7 +52,10 @@ async fn add_part(client: &Client, details: &mut TaskDetails, part: TaskPart) ->
         details.unmet = client.read_if_known(Query::Unmet(task)).await?.flatten();
     }
     if part == TaskPart::View {
-        details.view = Some(client.wait(task, Duration::ZERO).await?);
+        details.view = match client.wait(task, Duration::ZERO).await {
+            Err(Error::NotFound) => None,
+            view => Some(view?),
+        };
         details.plan = client.read_if_known(Query::Plan(task)).await?.flatten();
         details.limit_wait = client.read_if_known(Query::LimitWait(task)).await?.flatten();
         details.stopping = client.read_if_known(Query::Stopping(task)).await?.flatten();

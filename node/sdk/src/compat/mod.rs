@@ -2,6 +2,7 @@
 
 pub(crate) mod batches;
 pub(crate) mod details;
+pub(crate) mod nodes;
 pub(crate) mod remedies;
 pub(crate) mod report_keys;
 pub mod search;

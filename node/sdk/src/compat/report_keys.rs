@@ -97,15 +97,16 @@ pub(crate) async fn all_progress(client: &Client) -> Vec<(Attempt, Progress)> {
 
 /// Returns true if the cluster has the outputs of cancelled commands in keys.
 pub(crate) async fn hold_outputs(client: &Client) -> Result<bool, Error> {
-    Ok(!client.speaks(Version::V8).await?)
+    Ok(!client.has_reached(Version::V8).await?)
 }
 
 pub(crate) async fn store_output(client: &Client, task: TaskId, output: Bytes) -> Result<(), Error> {
     client.kv().put(output_key(task), output).ttl(OUTPUT_KEPT).await.map(drop)
 }
 
-pub(crate) async fn output(client: &Client, task: TaskId) -> Result<Option<Bytes>, Error> {
-    Ok(client.kv().get(output_key(task)).await?.map(|found| found.value))
+/// Returns the output in the key, which outlasts the rise to version 8. A token with a prefix finds none.
+pub(crate) async fn output(client: &Client, task: TaskId) -> Option<Bytes> {
+    Some(client.kv().get(output_key(task)).await.ok()??.value)
 }
 
 /// The time for which the output of a cancelled command is stored.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use protocol::state::{Description, Query, TaskDetails};
 use protocol::version::Version;
 use protocol::worker::Run;
 
@@ -13,8 +14,9 @@ pub(crate) async fn of(client: &Client, run: &Run) -> Option<String> {
     if run.options.trace.is_some() || client.speaks(Version::V4).await != Ok(false) {
         return run.options.trace.clone();
     }
-    let mut found = client.describe(&[run.grant.attempt.task]).await.ok()?;
-    found.pop()??.definition.options.trace
+    let query = Query::Describe { tasks: vec![run.grant.attempt.task], with_input: false };
+    let mut found: Vec<Option<Description>> = client.read_if_known(query).await.ok()??;
+    TaskDetails::from(found.pop()??).definition.options.trace
 }
 
 /// The longest time for which an attempt waits for its label.

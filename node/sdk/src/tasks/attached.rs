@@ -187,10 +187,12 @@ async fn store_output(client: &Client, task: TaskId, fence: Fence, output: Bytes
 }
 
 async fn stored_output(client: &Client, task: TaskId) -> Result<Option<Bytes>, Error> {
-    if report_keys::hold_outputs(client).await? {
-        return report_keys::output(client, task).await;
+    match report_keys::output(client, task).await {
+        None if !report_keys::hold_outputs(client).await? => {
+            Ok(details::one(client, task, TaskPart::View).await?.cancelled_output)
+        }
+        in_key => Ok(in_key),
     }
-    Ok(details::one(client, task, TaskPart::View).await?.cancelled_output)
 }
 
 /// Returns true if a task is a command that was cancelled while it ran.

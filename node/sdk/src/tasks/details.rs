@@ -20,6 +20,15 @@ pub async fn page(client: &Client, tasks: &[TaskId], part: TaskPart) -> Result<V
     if found.is_empty() { Err(Error::Codec("the cluster's answer contains no task".into())) } else { Ok(found) }
 }
 
+/// Returns all of these tasks, in the same order.
+pub async fn all(client: &Client, tasks: &[TaskId], part: TaskPart) -> Result<Vec<Option<TaskDetails>>, Error> {
+    let mut found = Vec::with_capacity(tasks.len());
+    while found.len() < tasks.len() {
+        found.extend(page(client, &tasks[found.len()..], part).await?);
+    }
+    Ok(found)
+}
+
 /// Returns one task.
 pub async fn one(client: &Client, task: TaskId, part: TaskPart) -> Result<TaskDetails, Error> {
     page(client, &[task], part).await?.pop().flatten().ok_or(Error::NotFound)

@@ -4,6 +4,7 @@ use protocol::state::{OutsidePage, OutsideView, PauseView, Query, Runner, Worker
 use protocol::{NodeId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
+use crate::compat;
 use crate::error::Error;
 
 /// Returns at most `limit` outside workers with greater ids than `after`. A cluster of version 3 knows none.
@@ -35,24 +36,11 @@ pub(super) async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Res
     let workers = all(client).await?;
     let mut nodes = match client.read_if_known(Query::BareNodes).await? {
         Some(nodes) => nodes,
-        None => without(client.read(Query::Nodes).await?.try_into()?, &workers, pauses),
+        None => compat::nodes::without(client.read(Query::Nodes).await?.try_into()?, &workers, pauses),
     };
     pauses.workers.extend(workers.iter().filter(|view| view.is_drained).map(|view| view.worker.node));
     nodes.extend(workers.into_iter().map(|view| view.worker));
     Ok(nodes)
-}
-
-/// Takes the outside workers out of the views of their nodes. A node also loses a kind that both have.
-fn without(mut nodes: Vec<WorkerView>, workers: &[OutsideView], pauses: &PauseView) -> Vec<WorkerView> {
-    for OutsideView { worker, outside, .. } in workers {
-        if let Some(node) = nodes.iter_mut().find(|node| node.node == outside.via) {
-            let slots = if pauses.workers.contains(&worker.node) { 0 } else { worker.offer.slots };
-            node.offer.slots = node.offer.slots.saturating_sub(slots);
-            node.assigned = node.assigned.saturating_sub(worker.assigned);
-            node.offer.kinds.retain(|kind| !worker.offer.kinds.contains(kind));
-        }
-    }
-    nodes
 }
 
 /// Returns the number of attempts of a node or of an outside worker.

@@ -119,7 +119,9 @@ async fn conf(state: &HttpState, status: &replica::Status) -> (Vec<NodeId>, Vec<
 /// Returns the version of the cluster. A node without the log asks the master.
 async fn version(state: &HttpState, status: &replica::Status) -> Option<u16> {
     match status.part {
-        Part::Outside if status.cluster == ClusterId::NONE || !status.master_fresh => None,
+        Part::Outside if status.cluster == ClusterId::NONE || !status.master_fresh => {
+            Some(state.node.client().seen_version()?.0)
+        }
         Part::Outside => Some(state.node.client().timeout(ROSTER_TIMEOUT).version().await.ok()??.0),
         _ => Some(status.version.0),
     }

@@ -62,12 +62,10 @@ impl Groups {
 
     /// Sets [`DeadGroup::needs_others`]. A task that has had an attempt waits for no other one.
     async fn read_needs(&mut self, client: &Client) -> Result<(), Error> {
-        for (group, unstarted) in self.0.values_mut() {
-            let Some(task) = *unstarted else { continue };
-            group.needs_others = match details::one(client, task, TaskPart::View).await {
-                Err(Error::NotFound) => false,
-                found => found?.unmet.is_some(),
-            };
+        let (groups, tasks): (Vec<_>, Vec<_>) =
+            self.0.values_mut().filter_map(|(group, task)| Some((group, (*task)?))).unzip();
+        for (group, found) in groups.into_iter().zip(details::all(client, &tasks, TaskPart::View).await?) {
+            group.needs_others = found.is_some_and(|found| found.unmet.is_some());
         }
         Ok(())
     }

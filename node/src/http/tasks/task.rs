@@ -150,7 +150,9 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     };
     let (view, details) = match waited.transpose().map_err(|error| about(id, error))? {
         Some(view) if view.state.is_final() => (view, None),
-        _ => state.answer(details::with_view(&client, id)).await.map_err(|error| about(id, error))?,
+        // A wait must not fail for the details.
+        Some(view) => details::with_view(&client, id).await.unwrap_or((view, None)),
+        None => state.answer(details::with_view(&client, id)).await.map_err(|error| about(id, error))?,
     };
     let mut task = with_output(&state, &client, &view, begin).await;
     match details {

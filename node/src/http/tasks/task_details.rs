@@ -35,6 +35,7 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails) {
     task.budget = Some(Budget::from(&details));
     task.options = Some(TaskOptions::from(&details.definition));
     task.attached_to = details.definition.options.attached_to.map(|session| session.to_string());
+    task.is_detached = details.definition.options.is_detached;
     task.schedule = details.definition.options.schedule;
     task.replay = details.replay.map(|replay| replay.to_string());
     task.awaits = details.awaits.map(|other| other.to_string());

@@ -364,12 +364,25 @@ async fn payloads_may_have_the_stated_size_in_every_form() {
 }
 
 #[tokio::test]
+async fn a_command_that_was_cancelled_before_an_upgrade_keeps_its_output() {
+    let fixture = fixture();
+    let (session, task) = (fixture.toy.add_worker("exec"), TaskId(1));
+    let client = Client::new(fixture.toy.clone(), protocol::Profile::DEV);
+    let handle = client.submit_raw("exec", "").await.unwrap();
+    fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt: Attempt { task, number: 1 }, session }));
+    handle.cancel("").await.unwrap();
+    client.kv().put("tenure/output/t1", "so far").await.unwrap();
+    fixture.toy.upgrade();
+    assert_eq!(fixture.get("/v1/tasks/t1").await["output"], "so far");
+}
+
+#[tokio::test]
 async fn a_task_is_shown_with_its_tenant() {
     let fixture = fixture();
     fixture.toy.add_worker("tenure.echo");
     let submit = || fixture.post("/v1/tasks", json!({ "kind": "tenure.echo", "tenant": "acme" }));
     let early = submit().await.unwrap_err();
-    assert!(early.message.contains("version 3"), "{}", early.message);
+    assert!(early.message.contains("needs cluster version"), "{}", early.message);
     fixture.toy.upgrade();
     submit().await.unwrap();
     fixture.echo().await;

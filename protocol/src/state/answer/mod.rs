@@ -99,7 +99,7 @@ pub enum Answer {
     Found {
         /// The tasks, in the requested order.
         tasks: Vec<TaskView>,
-        /// The tenants of those that have one.
+        /// The tenants of those that have one. Only earlier releases read them here.
         tenants: BTreeMap<TaskId, String>,
         /// The last task that was visited, if there may be more.
         next: Option<TaskId>,

@@ -56,6 +56,7 @@ async fn a_group_of_dead_tasks_tells_that_they_need_others() {
     }
     let outcome = Outcome::Failed { message: "broken".into(), output: "".into(), retry: false };
     fixture.toy.finish(worker, api::parse::task("t1").unwrap(), outcome);
+    fixture.toy.pass(Duration::ZERO);
     let groups = fixture.get("/v1/tasks:dead").await["groups"].take();
     assert_eq!(rows(&groups, &["tasks", "needs_others"]), [r#"["t1"] null"#, r#"["t2"] true"#]);
 }

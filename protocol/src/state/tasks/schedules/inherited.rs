@@ -21,9 +21,9 @@ impl Schedules {
         self.records.iter().filter(|(_, record)| record.runs_at_most_once()).map(|(name, _)| name)
     }
 
-    /// Records that a successor has taken over a schedule at this time. Returns false if there is no such schedule.
-    pub(in crate::state) fn inherit(&mut self, name: &str, since: ClusterTime) -> bool {
-        self.change(name, |record| record.inherited = Some(since)).is_ok()
+    /// Records that a successor has taken over a schedule at this time.
+    pub(in crate::state) fn inherit(&mut self, name: &str, since: ClusterTime) {
+        self.change(name, |record| record.inherited = Some(since)).expect("the caller has listed the schedule");
     }
 }
 

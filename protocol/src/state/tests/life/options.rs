@@ -101,7 +101,7 @@ fn submissions_schedules_and_undo_records_carry_all_options() {
 #[test]
 fn an_old_cluster_gets_the_options_that_it_can_hold_or_nothing() {
     for version in (3..8).map(Version) {
-        assert_eq!(carried(of_tenant("ada"), version), ["ada"; 3].map(of_tenant));
+        assert_eq!(carried(of_tenant("ada"), version).map(|it| it.tenant.unwrap()), ["ada"; 3]);
         let refused = carriers(numbered(), TaskPlan::default(), Fence(1)).map(|it| it.downgraded(version));
         assert_eq!(refused, [None, None, None]);
     }
