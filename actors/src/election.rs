@@ -2,7 +2,7 @@
 //!
 //! These share one actor because a vote depends on the end of the log, and the answer to an append renews the lease.
 //!
-//! The actor answers requests for the [`Status`] and publishes the [`Mastership`].
+//! The actor answers requests for the [`Status`] and publishes the [`KnownMaster`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(crate) enum Message {
 /// The values and handles through which the actor shows what happened.
 #[derive(Clone)]
 pub(crate) struct Views {
-    pub(crate) mastership: watch::Sender<Mastership>,
+    pub(crate) mastership: watch::Sender<KnownMaster>,
     pub(crate) links: Arc<dyn Links>,
     pub(crate) fatal: Fatal,
     /// The workers that have joined with a token, or `None` while this node does not hold the log.
@@ -48,7 +48,7 @@ pub(crate) struct Views {
 
 /// The current leader and the role of this node, as far as this node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Mastership {
+pub struct KnownMaster {
     /// The role of this node.
     pub role: Role,
     /// The epoch of this role.
@@ -65,7 +65,7 @@ pub struct Mastership {
     pub is_removed: bool,
 }
 
-impl Mastership {
+impl KnownMaster {
     /// Returns true if this node, whose id is `node`, is the master.
     #[must_use]
     pub fn is_master(&self, node: NodeId) -> bool {
@@ -173,7 +173,7 @@ impl Views {
                     metrics::counter!("tenure_elections_won_total").increment(1);
                 }
                 metrics::gauge!("tenure_is_master").set(if role == Role::Leader { 1.0 } else { 0.0 });
-                self.mastership.send_modify(|view| *view = Mastership { role, epoch, leader, ..*view });
+                self.mastership.send_modify(|view| *view = KnownMaster { role, epoch, leader, ..*view });
             }
             Event::Founded(genesis) => {
                 tracing::info!(

@@ -15,7 +15,7 @@
 use std::io;
 
 use protocol::effects::{Effects, Event, Local};
-use protocol::gate::Gate;
+use protocol::gate::DiskGate;
 use protocol::{Nanos, UnixTime, client, master, replica, worker};
 
 use crate::deadline_timer::DeadlineTimer;
@@ -39,7 +39,7 @@ pub(crate) struct MachineDriver<M> {
     pub(crate) machine: M,
     pub(crate) outbound: Outbound,
     effects: Effects,
-    gate: Gate,
+    gate: DiskGate,
     timer: DeadlineTimer,
 }
 
@@ -54,7 +54,7 @@ impl<M: Machine> MachineDriver<M> {
             let outbound = outbound.clone();
             move || outbound.deliver(M::TICK())
         })?;
-        Ok(Self { machine, outbound, effects: Effects::new(), gate: Gate::default(), timer })
+        Ok(Self { machine, outbound, effects: Effects::new(), gate: DiskGate::default(), timer })
     }
 
     /// Handles one input and carries out the effects. `publish` receives the events for the application.

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * A message whose `after` names a batch passes only when [`Gate::open`] was called for that batch or a later one.
+//! * A message whose `after` names a batch passes only when [`DiskGate::open`] was called for that batch or a later one.
 //! * Held messages leave in the order in which they came.
 //! * Held acknowledgements do not accumulate when the disk hangs and a leader sends the same entries again and again. A
 //!   new acknowledgement replaces an earlier one that waits for the same batch, if it covers at least as much.
@@ -16,12 +16,12 @@ use crate::mutants::{Bug, is_on};
 
 /// Outgoing messages that wait for the disk. The actors and the simulator put a gate between a replica and its links.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Gate {
+pub struct DiskGate {
     durable: u64,
     held: VecDeque<Outgoing>,
 }
 
-impl Gate {
+impl DiskGate {
     /// Returns `outgoing` if it may be sent now. Otherwise keeps it.
     pub fn pass(&mut self, outgoing: Outgoing) -> Option<Outgoing> {
         if outgoing.after.is_none_or(|seq| seq <= self.durable) || is_on(Bug::GateStandsOpen) {
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_vote_waits_until_it_is_durable() {
-        let mut gate = Gate::default();
+        let mut gate = DiskGate::default();
         assert_eq!(gate.pass(outgoing(1, Some(3))), None);
         assert_eq!(gate.pass(outgoing(2, Some(4))), None);
         assert_eq!(gate.pass(outgoing(3, None)), Some(outgoing(3, None)));
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn what_a_disk_that_hangs_holds_back_does_not_grow() {
-        let mut gate = Gate::default();
+        let mut gate = DiskGate::default();
         let refused = Verdict::Rejected { at: Index(9), hint: crate::types::LogId::default() };
         for sent in 1..1_000 {
             for verdict in [refused, Verdict::Matched(Index(7)), Verdict::Matched(Index(8))] {

@@ -17,10 +17,10 @@ use super::settings::{Settings, StartError, Storage, Transport};
 use crate::actor_thread::Built;
 use crate::client::ClientHandle;
 use crate::connector;
-use crate::election::{self, Election, Mastership, Views};
+use crate::election::{self, Election, KnownMaster, Views};
 use crate::fatal::Fatal;
 use crate::join_names::JoinAddresses;
-use crate::links::cluster::Gate;
+use crate::links::cluster::JoinGate;
 use crate::links::{self, Inbox, Links, cluster};
 use crate::machine_driver::MachineDriver;
 use crate::mailbox::Mailbox;
@@ -46,7 +46,7 @@ pub(super) struct Parts {
     pub(super) election: Mailbox<election::Message>,
     pub(super) connector: ActorRef<connector::Message>,
     pub(super) join_addresses: watch::Receiver<JoinAddresses>,
-    pub(super) mastership: watch::Sender<Mastership>,
+    pub(super) mastership: watch::Sender<KnownMaster>,
     /// Becomes true when the worker has finished its work and sent its leave message.
     pub(super) is_idle: watch::Sender<bool>,
     pub(super) duty: watch::Sender<Duty>,
@@ -90,7 +90,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let (node, incarnation) = (durable.node, durable.incarnation);
     let workers = watch::Sender::new(None);
     let (requests, wanted) = mpsc::channel(admission::REQUESTS_MAX);
-    let (gate, known_workers) = (Gate { workers: workers.subscribe(), requests }, workers.subscribe());
+    let (gate, known_workers) = (JoinGate { workers: workers.subscribe(), requests }, workers.subscribe());
     let (links, inbox, fatal) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
 
     let late = Arc::new(OnceLock::new());
@@ -115,7 +115,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         ..
     } = settings;
     offer.build = Some(build.clone());
-    let mastership = watch::Sender::new(Mastership { cluster: durable.cluster(), ..Mastership::default() });
+    let mastership = watch::Sender::new(KnownMaster { cluster: durable.cluster(), ..KnownMaster::default() });
     let is_idle = watch::Sender::new(false);
     let is_ephemeral = matches!(settings.storage, Storage::Memory);
     // A node that was in a cluster waits for that cluster and does not create one. But if the operator gives a new join
@@ -284,7 +284,7 @@ async fn open_links(
     settings: &Settings,
     identity: links::Identity,
     tls: Option<Arc<Tls>>,
-    gate: Gate,
+    gate: JoinGate,
 ) -> Result<(Arc<dyn Links>, Inbox, Fatal), StartError> {
     Ok(match &settings.transport {
         Transport::Tcp { listen, advertise, insecure, .. } => {
@@ -304,7 +304,7 @@ async fn open_links(
 
 /// Tells the actor `Connector` whether this node votes, learns or holds no log. Begins when the node is in a cluster,
 /// and repeats it after each change.
-async fn pass_on_part(mut mastership: watch::Receiver<Mastership>, connector: ActorRef<connector::Message>) {
+async fn pass_on_part(mut mastership: watch::Receiver<KnownMaster>, connector: ActorRef<connector::Message>) {
     let mut told = None;
     loop {
         let now = *mastership.borrow_and_update();

@@ -22,7 +22,7 @@ pub use self::settings::{Notes, Settings, StartError, Storage, Transport};
 use crate::actor_thread::{ActorThread, Frozen};
 use crate::client::ClientHandle;
 use crate::connector::MemberUpdate;
-use crate::election::Mastership;
+use crate::election::KnownMaster;
 use crate::join_names::JoinAddresses;
 use crate::links::cluster;
 use crate::store::StoreHandle;
@@ -101,7 +101,7 @@ impl NodeRuntime {
 
     /// Returns a watch of the current leader and of this node's role.
     #[must_use]
-    pub fn mastership(&self) -> watch::Receiver<Mastership> {
+    pub fn mastership(&self) -> watch::Receiver<KnownMaster> {
         self.parts.mastership.subscribe()
     }
 

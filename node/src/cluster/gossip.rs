@@ -12,7 +12,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use actors::{JoinAddresses, Mastership, MemberUpdate, MembershipFeed};
+use actors::{JoinAddresses, KnownMaster, MemberUpdate, MembershipFeed};
 use membership::{Config, Event, EventStream, Membership, Timing, View};
 use protocol::effects::Part;
 use protocol::{ClusterId, NodeId, Profile};
@@ -107,7 +107,7 @@ pub(crate) async fn pass_on(
     mut events: EventStream,
     membership: Membership,
     membership_feed: MembershipFeed,
-    mut mastership: watch::Receiver<Mastership>,
+    mut mastership: watch::Receiver<KnownMaster>,
     sightings: Arc<Sightings>,
 ) {
     let mut reporter =
@@ -211,7 +211,7 @@ pub(crate) fn alarms(view: &View, ours: ClusterId) -> Vec<(String, Alarms)> {
 /// if it is this node.
 pub(crate) async fn show(
     identity: Identity,
-    mut mastership: watch::Receiver<Mastership>,
+    mut mastership: watch::Receiver<KnownMaster>,
     mut keys: Option<watch::Receiver<Arc<Keys>>>,
     mut alarms: watch::Receiver<Alarms>,
     membership: Membership,

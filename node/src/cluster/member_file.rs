@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use actors::Mastership;
+use actors::KnownMaster;
 use actors::store::Note;
 use membership::{MemberState, Membership};
 use protocol::{ClusterId, NodeId};
@@ -77,7 +77,7 @@ pub(crate) async fn keep(
     member_file: MemberFile,
     membership: Membership,
     mut changes: Members,
-    mut mastership: watch::Receiver<Mastership>,
+    mut mastership: watch::Receiver<KnownMaster>,
 ) {
     if mastership.wait_for(|now| now.cluster != ClusterId::NONE).await.is_err() {
         return;

@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant, SystemTime};
 
-use actors::Mastership;
+use actors::KnownMaster;
 use api::cron;
 use protocol::state::{Agenda, Operation, Query};
 use protocol::version::Version;
@@ -21,12 +21,12 @@ use sdk::tasks::schedules::unix_time;
 use tokio::sync::watch;
 
 /// Does this work while `node` is the master's, until the node has ended or the cluster has version 4.
-pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Receiver<Mastership>) {
+pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Receiver<KnownMaster>) {
     while mastership.wait_for(|now| now.is_master(node)).await.is_ok() {
         let mut keeper = Timekeeper { client: client.clone(), told: None, refused: HashMap::new() };
         // The clock of the cluster may stand still between two terms of this node, so each term tells the date again.
         let epoch = mastership.borrow().epoch;
-        let is_same_term = |now: &Mastership| now.epoch == epoch && now.is_master(node);
+        let is_same_term = |now: &KnownMaster| now.epoch == epoch && now.is_master(node);
         while is_same_term(&mastership.borrow()) {
             if client.has_reached(Version::V4).await == Ok(true) {
                 return;

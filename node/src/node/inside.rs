@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::links::cluster::Output;
-use actors::{Mastership, Probe};
+use actors::{KnownMaster, Probe};
 use api::diagnostic::{Code, Diagnostic};
 use api::types::Secret;
 use futures_util::FutureExt as _;
@@ -32,7 +32,7 @@ pub(super) struct Inside {
     pub(super) client: Client,
     pub(super) probe: Probe,
     pub(super) membership: Membership,
-    pub(super) mastership: watch::Receiver<Mastership>,
+    pub(super) mastership: watch::Receiver<KnownMaster>,
     pub(super) sightings: Arc<Sightings>,
     pub(super) is_leaving: AtomicBool,
     pub(super) join: Vec<String>,

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use actors::store::spare;
-use actors::{Clock, Fatal, Mastership, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport};
+use actors::{Clock, Fatal, KnownMaster, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport};
 use api::address;
 use api::types::short;
 use futures_util::FutureExt as _;
@@ -285,7 +285,7 @@ impl Node {
 }
 
 /// Restores the cluster's name in the data folder if it is missing there, after a master of that cluster was heard.
-async fn sign(file: NameFile, cluster: String, mut mastership: watch::Receiver<Mastership>) {
+async fn sign(file: NameFile, cluster: String, mut mastership: watch::Receiver<KnownMaster>) {
     if mastership.wait_for(|now| now.cluster != ClusterId::NONE && now.leader.is_some()).await.is_ok() {
         // This fails only if the node is stopping.
         let _ = tokio::task::spawn_blocking(move || file.restore(&cluster)).await;

@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use actors::{Done, Executor, KeptSession, Mastership};
+use actors::{Done, Executor, KeptSession, KnownMaster};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::client::{Consistency, Work};
@@ -72,7 +72,7 @@ pub(super) struct Finish {
 pub(super) struct View {
     pub(super) index: usize,
     pub(super) at: u64,
-    pub(super) mastership: Mastership,
+    pub(super) mastership: KnownMaster,
 }
 
 impl Default for Recorder {
@@ -93,7 +93,7 @@ impl Recorder {
     }
 
     /// Records the reports of a node about the master until the node has stopped.
-    pub(super) async fn follow(self: Arc<Self>, index: usize, mut masterships: watch::Receiver<Mastership>) {
+    pub(super) async fn follow(self: Arc<Self>, index: usize, mut masterships: watch::Receiver<KnownMaster>) {
         loop {
             let mastership = *masterships.borrow_and_update();
             self.lock().views.push(View { index, at: self.now(), mastership });

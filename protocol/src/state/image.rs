@@ -45,7 +45,7 @@ use super::rights::shards::Revocations;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::reports::Notes;
 use super::tasks::schedules::{LastSkip, ScheduleRecord, Tally};
-use super::tasks::{Conditions, Doubt, LimitedTask, PackedTask, Record, Seat, Totals, Undoing, Unmet, Window};
+use super::tasks::{Conditions, Doubt, LimitedTask, PackedTask, PermitSeat, Record, Totals, Undoing, Unmet, Window};
 use super::tokens::Token;
 use super::tree::Password;
 use crate::image::CHUNK_BYTES;
@@ -232,7 +232,7 @@ pub(super) enum Item {
     /// An attempt that has lost its grant and may still run. The tasks come before, and their plans after.
     Stopping(StoppingAttempt),
     /// Like [`Item::LimitedTask`], for a task with a seat.
-    SeatedTask(TaskId, LimitedTask, Seat),
+    SeatedTask(TaskId, LimitedTask, PermitSeat),
     /// The tasks that a dead task still waited for. The tasks come before.
     Unmet(TaskId, Unmet),
     /// The session of an outside worker.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use protocol::durable::{Durable, Entry, Persist, SnapMeta};
 use protocol::effects::{Effects, Local};
-use protocol::gate::Gate;
+use protocol::gate::DiskGate;
 use protocol::image::{Done, Work};
 use protocol::master::Mastership;
 use protocol::replica::{Remembered, Replica, Successor};
@@ -116,7 +116,7 @@ pub struct Machines {
     /// The client.
     pub client: client::Client,
     /// Holds back messages until the data that they depend on is durable.
-    pub gate: Gate,
+    pub gate: DiskGate,
     /// The ZooKeeper server, on the nodes of some runs.
     pub server: Option<Box<Server>>,
 }
@@ -293,7 +293,7 @@ impl Host {
         let config = client::Config { node, local_replica: self.is_node, ttl, timeout, first_number, now };
         let client = client::Client::new(config);
         let mut machines =
-            Machines { replica: None, mastership: None, worker: None, client, gate: Gate::default(), server: None };
+            Machines { replica: None, mastership: None, worker: None, client, gate: DiskGate::default(), server: None };
         if self.is_node {
             machines.replica = Some(Replica::new(
                 replica::Config {

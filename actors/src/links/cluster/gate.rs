@@ -18,7 +18,7 @@ use crate::links::{Closed, Refusal, Role};
 
 /// The knowledge of a member about workers that have joined with a token.
 #[derive(Debug)]
-pub struct Gate {
+pub struct JoinGate {
     /// The workers, or `None` while this node does not hold the log.
     pub workers: watch::Receiver<Option<Arc<WorkerList>>>,
     /// Receives the requests of workers for credentials.
@@ -27,7 +27,7 @@ pub struct Gate {
 
 impl ClusterLinks {
     /// Lets workers have links and credentials. Must be called at most once.
-    pub fn open_gate(&self, gate: Gate) {
+    pub fn open_gate(&self, gate: JoinGate) {
         let mut workers = gate.workers.clone();
         assert!(self.shared.gate.set(gate).is_ok(), "a process has one gate");
         let shared = self.shared.clone();

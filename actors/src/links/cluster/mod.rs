@@ -30,12 +30,12 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::copies::find_original;
 pub use self::credentials::{CredentialsError, CredentialsRequest, ask_for_credentials};
-pub use self::gate::Gate;
+pub use self::gate::JoinGate;
 use self::hello::Hello;
 use self::hello_stream::{HelloStream, LinkStream};
 use self::link_monitor::LinkMonitor;
 pub use self::output::{Output, OutputPart, OutputQuestion};
-use self::session::{Gateway, GatewayWire, gateway_name};
+use self::session::{GatewayWire, LinkGateway, gateway_name};
 use super::table::{Newcomer, Table, next_generation};
 use super::{Class, Closed, Counts, Identity, Inbox, Links, Peer, Refusal, Role, SendError, Target};
 use crate::fatal::Fatal;
@@ -97,7 +97,7 @@ pub enum StartError {
     },
     /// The gateway actor could not be started.
     #[error("cannot start the gateway: {0}")]
-    Gateway(String),
+    LinkGateway(String),
 }
 
 /// Links to other processes.
@@ -119,7 +119,7 @@ struct Shared {
     tls: Option<Arc<Tls>>,
     insecure: bool,
     /// Says which workers may have links. Unset if this process does not know.
-    gate: OnceLock<Gate>,
+    gate: OnceLock<JoinGate>,
     output: output::Exchange,
     /// The callers that were logged because they got no link, with the reason.
     turned_away: Mutex<Warnings>,
@@ -200,9 +200,9 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         stop: CancellationToken::new(),
         fatal: Fatal::default(),
     });
-    let failed = |error: ractor::SpawnErr| StartError::Gateway(error.to_string());
+    let failed = |error: ractor::SpawnErr| StartError::LinkGateway(error.to_string());
     let supervisor = Supervisor::start("links", node, shared.fatal.clone()).await;
-    Gateway::spawn(shared.table.clone(), shared.gateway_name(), supervisor.get_cell()).await.map_err(failed)?;
+    LinkGateway::spawn(shared.table.clone(), shared.gateway_name(), supervisor.get_cell()).await.map_err(failed)?;
     if let Some(listener) = listener {
         shared.spawn(accept::run(shared.clone(), listener));
     }

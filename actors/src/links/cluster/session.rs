@@ -32,7 +32,7 @@ use crate::links::table::Table;
 pub(super) struct Frame(Vec<u8>);
 
 /// The actor that all peers of this node write to.
-pub(super) struct Gateway {
+pub(super) struct LinkGateway {
     table: Arc<Table>,
 }
 
@@ -71,7 +71,7 @@ pub(super) struct Opening<'a> {
     pub is_dialled_by_us: bool,
 }
 
-impl Gateway {
+impl LinkGateway {
     /// Starts the gateway, which ends with its supervisor. Peers find it in the group `name`. The actor itself has no
     /// name, because ractor_cluster would send it to every peer.
     pub(super) async fn spawn(table: Arc<Table>, name: String, supervisor: ActorCell) -> Result<(), SpawnErr> {
@@ -165,7 +165,7 @@ impl ractor::Message for Frame {
     }
 }
 
-impl Actor for Gateway {
+impl Actor for LinkGateway {
     type Msg = Frame;
     type State = ();
     type Arguments = ();

@@ -211,7 +211,7 @@ async fn a_worker_without_the_secret_has_links_while_it_is_admitted() {
     let (member, mut inbox) = secure(1, &keys).await;
     let workers = watch::Sender::new(None);
     let (requests, mut wanted) = tokio::sync::mpsc::channel(1);
-    member.open_gate(Gate { workers: workers.subscribe(), requests });
+    member.open_gate(JoinGate { workers: workers.subscribe(), requests });
 
     let (pair, token) = (KeyPair::generate(), keys.join_token(vec![]).unwrap());
     let node = NodeId(pair.node());

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use protocol::Incarnation;
-use protocol::state::{Roster, Seat};
+use protocol::state::{PeerView, Roster};
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn nodes(list: &[u64]) -> BTreeSet<NodeId> {
 
 /// Three voters are wanted.
 fn view(voters: &[u64], here: &[u64]) -> RosterView {
-    let seat = |&node: &u64| Seat { node: NodeId(node), is_here: here.contains(&node), is_caught_up: true };
+    let seat = |&node: &u64| PeerView { node: NodeId(node), is_here: here.contains(&node), is_caught_up: true };
     RosterView {
         roster: Roster { target: 3, voters: nodes(voters), ..Roster::default() },
         seats: voters.iter().map(seat).collect(),

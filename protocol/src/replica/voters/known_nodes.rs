@@ -24,7 +24,7 @@ use crate::mutants::{Bug, is_on};
 use crate::profile::Profile;
 use crate::replica::Config;
 use crate::replica::snapshots::snapshot_sender::SnapshotSender;
-use crate::state::{Roster, Seat, State};
+use crate::state::{PeerView, Roster, State};
 use crate::types::{Incarnation, Nanos, NodeId};
 use crate::version::Version;
 
@@ -235,11 +235,11 @@ impl KnownNodes {
         consensus: &Consensus,
         snapshot_sender: &SnapshotSender,
         (state, version): (&State, Version),
-    ) -> (Vec<Seat>, Option<String>) {
+    ) -> (Vec<PeerView>, Option<String>) {
         let picture = self.picture(now, consensus, snapshot_sender, (state, version));
         let heard = picture.heard_since(since);
         let all = picture.voters.union(&picture.learners).chain(&picture.candidates);
-        let seat = |&node: &NodeId| Seat {
+        let seat = |&node: &NodeId| PeerView {
             node,
             is_here: heard.contains(&node) || picture.candidates.contains(&node),
             is_caught_up: picture.caught_up.contains(&node),

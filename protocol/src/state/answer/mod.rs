@@ -218,14 +218,15 @@ pub struct RosterView {
     /// The nodes that shall vote, and those that shall not.
     pub roster: Roster,
     /// The leader's view of all voters, learners and other nodes that could become voters. Empty if another node answers.
-    pub seats: Vec<Seat>,
+    pub seats: Vec<PeerView>,
     /// The reason why the next step towards the roster has not happened yet. `None` if there is no such step.
     pub waits_for: Option<String>,
 }
 
 /// The leader's view of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Seat {
+#[serde(rename = "Seat")]
+pub struct PeerView {
     /// The node.
     pub node: NodeId,
     /// True if the node is reachable: it answers the leader and keeps up, or has a link to it.

@@ -67,7 +67,7 @@ pub use self::doubts::{HeldQuery, HeldVerdict};
 use self::kinds::KindCounts;
 pub use self::kinds::KindView;
 use self::limits::permits::Permits;
-pub(super) use self::limits::permits::{LimitedTask, Seat, Window};
+pub(super) use self::limits::permits::{LimitedTask, PermitSeat, Window};
 pub use self::limits::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
 pub(super) use self::plans::Conditions;
 use self::plans::Plans;

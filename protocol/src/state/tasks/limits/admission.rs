@@ -4,7 +4,7 @@
 //! only then, so it takes no slot before. Permits that become free are given away in the same log entry, as far as
 //! its share of the work reaches. `Expire` does the rest.
 
-use super::permits::{LimitedTask, Seat, Stage, Window};
+use super::permits::{LimitedTask, PermitSeat, Stage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
 use crate::state::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::state::tasks::Tasks;
@@ -88,7 +88,7 @@ impl Tasks {
         if limits.is_empty() {
             return;
         }
-        let seat = (self.version >= Version::V4).then(|| Seat::first(priority));
+        let seat = (self.version >= Version::V4).then(|| PermitSeat::first(priority));
         self.add_limited(id, LimitedTask::new(limits, priority), seat);
         if !self.plans.holds_back(id) {
             self.permits.line_up(id);
@@ -105,7 +105,12 @@ impl Tasks {
     }
 
     /// Adds the limits of a task from a snapshot image. Returns false if they are invalid or a duplicate.
-    pub(in crate::state) fn restore_limited(&mut self, id: TaskId, task: LimitedTask, seat: Option<Seat>) -> bool {
+    pub(in crate::state) fn restore_limited(
+        &mut self,
+        id: TaskId,
+        task: LimitedTask,
+        seat: Option<PermitSeat>,
+    ) -> bool {
         let is_planned = self.plans.holds_back(id) || self.doubts.holds_back(id);
         let fits = match (self.stage(id), task.stage) {
             (_, stage) if self.stopping.has(id) => stage == Stage::Running,
@@ -124,7 +129,7 @@ impl Tasks {
         is_sound
     }
 
-    fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<Seat>) {
+    fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<PermitSeat>) {
         task.seat = seat;
         if let Some(stored) = self.records.get(&id) {
             let need = stored.record().need();

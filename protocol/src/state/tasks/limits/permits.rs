@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use self::needs::Needs;
 use self::recall::Recalls;
-pub(in crate::state) use self::turns::Seat;
+pub(in crate::state) use self::turns::PermitSeat;
 use self::turns::{Position, Turns};
 use super::{Limit, LimitView, LimitWait, TaskLimits, weight};
 use crate::mutants::{Bug, is_on};
@@ -53,7 +53,7 @@ pub(in crate::state) struct LimitedTask {
     pub(in crate::state::tasks) stage: Stage,
     /// Stored beside this record in a snapshot image.
     #[serde(skip)]
-    pub(in crate::state::tasks) seat: Option<Seat>,
+    pub(in crate::state::tasks) seat: Option<PermitSeat>,
     /// The need of the task, from its record.
     #[serde(skip)]
     need: Arc<Need>,

@@ -24,7 +24,8 @@ use crate::types::TaskId;
 
 /// The priority and the turn of a task in line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct Seat {
+#[serde(rename = "Seat")]
+pub(in crate::state) struct PermitSeat {
     /// The priority of the task, or a higher one if the task is old.
     priority: i32,
     turn: u64,
@@ -41,7 +42,7 @@ pub(super) struct Position {
 /// The tasks in line, also those behind a key, by limit and tenant.
 pub(super) type Turns = OrdSet<(Arc<str>, Arc<str>, Position)>;
 
-impl Seat {
+impl PermitSeat {
     /// Returns the seat before all others with this priority.
     pub(in crate::state::tasks) fn first(priority: i32) -> Self {
         Self { priority, turn: 0 }
@@ -62,7 +63,7 @@ impl Position {
 
 impl LimitedTask {
     pub(super) fn position(&self, task: TaskId) -> Position {
-        let Seat { priority, turn } = self.seat.unwrap_or(Seat::first(self.priority));
+        let PermitSeat { priority, turn } = self.seat.unwrap_or(PermitSeat::first(self.priority));
         Position { priority: Reverse(priority), turn, task }
     }
 }
@@ -70,7 +71,7 @@ impl LimitedTask {
 impl Permits {
     /// Returns the seat of a task that lines up. `before` is its stage until then. A task that has had its turn already
     /// goes to the front.
-    pub(super) fn next_seat(&self, task: &LimitedTask, before: Stage) -> Option<Seat> {
+    pub(super) fn next_seat(&self, task: &LimitedTask, before: Stage) -> Option<PermitSeat> {
         task.seat?;
         let priority = task.priority;
         let fronts = task.names.iter().filter_map(|name| self.first_with(name, priority));
@@ -83,7 +84,7 @@ impl Permits {
             Stage::Later(_) | Stage::Admitted => fronts.map(|front| front.turn).min().unwrap_or(0),
             _ => fronts.chain(lasts).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
         };
-        Some(Seat { priority, turn })
+        Some(PermitSeat { priority, turn })
     }
 
     /// Adds a task that stands in line to the turns of its tenant, or removes it.
@@ -109,7 +110,7 @@ impl Permits {
         let Some(oldest) = fronts.map(|front| front.task).min().filter(|oldest| *oldest < id) else { return };
         let Some(task) = self.tasks.get(&oldest).filter(|task| task.seat.is_some()).cloned() else { return };
         self.step_out(oldest, &task);
-        if let Some(task) = self.edit(oldest, |task| task.seat = Some(Seat::first(priority))) {
+        if let Some(task) = self.edit(oldest, |task| task.seat = Some(PermitSeat::first(priority))) {
             self.stand(oldest, &task);
         }
     }
