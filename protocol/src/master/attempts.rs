@@ -15,6 +15,7 @@ use super::message::{Grant, ToWorker};
 use super::worker_state::Report;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
+use crate::state::compat;
 use crate::state::{Assigned, Begun, Delivery, Host, LiveTask, ReleaseCause, Setbacks};
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::LAST_WORDS;
@@ -166,8 +167,7 @@ impl Master {
             timeout: spec.timeout,
             once_key: spec.once_key.clone(),
         };
-        // Only version 4 stores options.
-        let message = match record.options.clone() {
+        let message = match compat::dispatched(record, &self.workers[&grant.node].offer) {
             options if options.is_empty() => ToWorker::Dispatch { epoch: self.epoch, grant: given },
             options => ToWorker::DispatchWith { epoch: self.epoch, grant: given, options },
         };

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use super::PackedOptions;
 use crate::state::bounds::MAX_LABELS;
 use crate::state::tasks::definition::once_keys::{OVERLAP, REPLAY, SCHEDULE};
-use crate::state::{Options, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskView};
+use crate::state::{LiveTask, Options, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskView, WorkerOffer};
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 
@@ -115,6 +115,15 @@ pub(in crate::state) fn recorded<'a>(
         return (Cow::Owned(TaskDefinition::from(task.clone()).spec), options);
     }
     (Cow::Borrowed(task), options)
+}
+
+/// Returns the options that go to a worker with a grant. A record of version 3 has them in labels, which a grant lacks.
+pub(crate) fn dispatched(task: &LiveTask, worker: &WorkerOffer) -> PackedOptions {
+    if task.spec.has_encoded_labels() && worker.speaks() >= Version::V8 {
+        options_in(&task.spec).into()
+    } else {
+        task.options.clone()
+    }
 }
 
 /// Moves options to the labels of a task. Returns false if there is one that neither labels nor its once key hold.
