@@ -150,7 +150,7 @@ fn callers_take_their_paths_from_the_endpoints() {
 
 #[test]
 fn only_the_compatibility_modules_name_old_versions() {
-    let allowed = ["/compat/", "/compat.rs", "sdk/src/client/version.rs", "/tests/", "tests.rs"];
+    let allowed = ["/compat/", "/compat.rs", "/tests/", "tests.rs"];
     let old = ["Version::V", "Version::FIRST", "Version::TREE", " Version(", "(Version("];
     let mut files = sources(&["node"]);
     files.retain(|file| !allowed.iter().any(|part| file.contains(part)));

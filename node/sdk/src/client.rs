@@ -11,8 +11,8 @@
 //! * A read sees everything that was acknowledged before it began, unless the method is called `stale`.
 //! * Dropping a future of a client ends the wait, but does not cancel the write.
 
+mod compat;
 mod internals;
-mod version;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +30,8 @@ use protocol::version::Version;
 use protocol::{Profile, SessionId, TaskId};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
+use self::compat::SeenVersion;
 pub use self::internals::ClientInternals;
-use self::version::SeenVersion;
 use crate::actors::Received;
 use crate::coordination::session::Session;
 use crate::error::{self, Error};
@@ -298,9 +298,9 @@ impl Client {
     }
 
     async fn call(&self, mut work: Work, mut timeout: Duration) -> Result<Answer, Error> {
-        if !self.memo.version.covers(version::needed_by(&work)) {
+        if !self.memo.version.covers(compat::needed_by(&work)) {
             let began = tokio::time::Instant::now();
-            work = Box::pin(version::adapt(self, work, timeout)).await?;
+            work = Box::pin(compat::adapt(self, work, timeout)).await?;
             timeout = timeout.saturating_sub(began.elapsed());
         }
         self.send(work, timeout).await

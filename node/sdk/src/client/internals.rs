@@ -16,7 +16,7 @@ use protocol::{Epoch, Fence, NodeId, Profile, Revision, SessionId, TaskId};
 use security::{Token, audit};
 use tokio::time::Instant;
 
-use super::{Backend, Client, unexpected, version};
+use super::{Backend, Client, compat, unexpected};
 use crate::error::Error;
 use crate::handler::traces::SubmitSpan;
 use crate::tasks::{details, submission};
@@ -169,15 +169,15 @@ impl ClientInternals for Client {
     }
 
     async fn require(&self, version: Version) -> Result<(), Error> {
-        if self.speaks(version).await? { Ok(()) } else { Err(version::too_early(version)) }
+        if self.speaks(version).await? { Ok(()) } else { Err(compat::too_early(version)) }
     }
 
     async fn speaks(&self, version: Version) -> Result<bool, Error> {
-        Ok(version::spoken(self, version, self.consistency).await? >= version)
+        Ok(compat::spoken(self, version, self.consistency).await? >= version)
     }
 
     async fn await_newest_version(&self) -> Result<(), Error> {
-        version::await_rise(self, Version::NEWEST).await
+        compat::await_rise(self, Version::NEWEST).await
     }
 
     fn behind(&self, backend: Arc<dyn Backend>) -> Client {

@@ -1,4 +1,4 @@
-//! The client's knowledge of the cluster version.
+//! Adapts the client's requests to clusters of earlier versions.
 //!
 //! A node of an earlier release drops a request that it does not know, without an answer. So the client checks each
 //! request before it sends it. A process with the log reads the version there, and any other one asks the cluster.
