@@ -16,7 +16,8 @@
 //! * A new epoch or vote is always part of a batch. No message reveals it before that batch is durable.
 //! * A message with the same epoch never clears a vote.
 //! * A sticky node neither counts its own pre-vote nor starts an election (F3).
-//! * A pre-vote request changes nothing at its receiver.
+//! * A pre-vote request changes neither the epoch nor the vote of its receiver. It delays the receiver's own pre-vote
+//!   by at most a heartbeat interval, and not at all after four election timeouts without a leader (E11).
 
 use crate::durable::{ConfState, Payload};
 use crate::effects::Role;
@@ -52,13 +53,17 @@ impl Consensus {
     /// Starts a pre-vote, because no leader was heard for a while (E3). A node with a stalled disk, or one that is
     /// about to stop, does so only if there was no leader for four election timeouts (E8, F29).
     fn on_election_deadline(&mut self, effects: &mut Vec<Effect>) {
-        let heard = self.contact.map(|(at, _)| at).max(self.boot).unwrap_or(Nanos(0));
-        let is_abandoned = self.now >= heard + self.profile.election_timeout * 4;
         self.deadline = self.draw_deadline();
         let is_fit = self.now < self.stalls_at() && !self.is_leaving;
-        if is_fit || is_abandoned {
+        if is_fit || self.is_abandoned() {
             self.pre_campaign(effects);
         }
+    }
+
+    /// Returns true if this node has heard no leader for four election timeouts.
+    fn is_abandoned(&self) -> bool {
+        let heard = self.contact.map(|(at, _)| at).max(self.boot).unwrap_or(Nanos(0));
+        self.now >= heard + self.profile.election_timeout * 4
     }
 
     /// Asks the voters if they would elect this node (E3).
@@ -128,6 +133,27 @@ impl Consensus {
         // A rejection reveals this node's epoch, which may not be durable yet.
         let after = if granted { None } else { self.hard_pending() };
         effects.push(Effect::Send { to: from, message: Message::PreVoteReply { epoch: named, granted }, after });
+        // A node that can send but not receive asks forever. It must not keep the others from an election.
+        if granted && !self.is_abandoned() {
+            self.yield_to(from, last);
+        }
+    }
+
+    /// Gives a node whose pre-vote this node has granted a heartbeat interval to ask for votes (E11).
+    ///
+    /// Two nodes whose pre-votes cross would both become candidates, split the votes, and wait for E/2 or more. So only
+    /// the one with the newer log continues, or with equal logs the one with the higher id. A link keeps the order of
+    /// messages, so the other node gets the request of its rival before the rival's grant.
+    fn yield_to(&mut self, rival: NodeId, last: LogId) {
+        let until = self.now + self.profile.heartbeat;
+        match self.role {
+            Role::PreCandidate if (last, rival) > (self.log.last(), self.node) => {
+                self.role = Role::Follower;
+                self.deadline = until;
+            }
+            Role::PreCandidate | Role::Follower => self.deadline = self.deadline.max(until),
+            Role::Candidate | Role::Leader | Role::Halted => {}
+        }
     }
 
     fn on_pre_vote_reply(&mut self, from: NodeId, epoch: Epoch, granted: bool, effects: &mut Vec<Effect>) {

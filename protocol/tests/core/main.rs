@@ -4,6 +4,7 @@
 
 mod dice;
 mod disks;
+mod failover;
 mod founding;
 mod garbage;
 mod laws;
