@@ -91,6 +91,16 @@ pub trait System: Sync {
     /// Returns the first port of the range for outgoing connections.
     fn first_ephemeral_port(&self) -> Option<u16>;
 
+    /// Returns the number of TCP connections that all programs of this network namespace have tried to open.
+    fn opened_connections(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the bytes that have passed the loopback interface of this network namespace.
+    fn loopback_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Moves the calling thread into the network namespace of this file.
     fn enter_network(&self, namespace: &File) -> io::Result<()>;
 

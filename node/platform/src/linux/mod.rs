@@ -98,6 +98,19 @@ impl System for Linux {
         read("/proc/sys/net/ipv4/ip_local_port_range").split_whitespace().next()?.parse().ok()
     }
 
+    fn opened_connections(&self) -> Option<u64> {
+        let table = read("/proc/net/snmp");
+        let mut rows = table.lines().filter(|line| line.starts_with("Tcp:"));
+        let column = rows.next()?.split_whitespace().position(|name| name == "ActiveOpens")?;
+        rows.next()?.split_whitespace().nth(column)?.parse().ok()
+    }
+
+    fn loopback_bytes(&self) -> Option<u64> {
+        let table = read("/proc/net/dev");
+        let row = table.lines().find_map(|line| line.trim_start().strip_prefix("lo:"))?;
+        row.split_whitespace().next()?.parse().ok()
+    }
+
     fn enter_network(&self, namespace: &File) -> io::Result<()> {
         Ok(setns(namespace, CloneFlags::CLONE_NEWNET)?)
     }
