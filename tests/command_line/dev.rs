@@ -221,11 +221,25 @@ fn bench_compares_clusters_with_and_without_a_secret() {
     bench("secure", &names.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
+#[test]
+fn bench_measures_a_tiny_fleet() {
+    let _turn = Turn::take_heavy();
+    let flags = ["--sizes=7,8", "--idle-workers=5", "--departures=2", "--kills=1"];
+    let mut names = vec!["fleet.join.7.connections", "fleet.join.cpu.ratio", "fleet.churn.ratio"];
+    names.extend(["fleet.burst.time", "fleet.third_killed.time", "fleet.placement.alone", "fleet.failover.ratio"]);
+    bench_with("fleet", &flags, &names);
+}
+
 /// Runs a benchmark briefly, and checks that it prints these figures.
 fn bench(name: &str, figures: &[&str]) {
+    bench_with(name, &[], figures);
+}
+
+fn bench_with(name: &str, flags: &[&str], figures: &[&str]) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let args = ["bench", name, "--rounds", "1", "--length", "200ms", "--actors", "1000", "-o", "json"];
     let mut bench = command(&args, folder.path());
+    bench.args(flags);
     let bench = bench.env_remove("TENURE_SECRET_FILE").output().expect("the binary is there");
     let text = out(&bench);
     // Exit code 1 means that a target was missed. That depends on this machine, not on the program.

@@ -33,7 +33,7 @@ pub(super) async fn measure(rig: &mut Rig, rounds: u32, output: &Output) -> Resu
         for round in 1..=rounds {
             rig.mend().await?;
             let span = match case {
-                Case::MasterKilled => to_next_write(rig, Harm::Kill).await?,
+                Case::MasterKilled => kill_master(rig).await?,
                 Case::MasterPaused => to_next_write(rig, Harm::Pause).await?,
                 Case::Graceful => to_next_write(rig, Harm::Terminate).await?,
                 Case::MasterKilledTask => to_new_run(rig).await?,
@@ -80,6 +80,11 @@ async fn warm_up(client: &Client) -> Result<(), Diagnostic> {
         client.kv().put(KEY, "before").await?;
     }
     Ok(())
+}
+
+/// Kills the master. Returns the time until the next write is acknowledged.
+pub(super) async fn kill_master(rig: &mut Rig) -> Result<Duration, Diagnostic> {
+    to_next_write(rig, Harm::Kill).await
 }
 
 async fn to_next_write(rig: &mut Rig, harm: Harm) -> Result<Duration, Diagnostic> {

@@ -1,6 +1,6 @@
 //! `tenure bench`: benchmarks that compare each figure with its target.
 //!
-//! They run on their own clusters of three child processes, unless `--node` names a cluster. The benchmark is a
+//! They run on their own clusters of child processes, unless `--node` names a cluster. The benchmark is a
 //! client like any other: a process outside the cluster, on the links that the library offers. Only `decisions` runs
 //! the state machines in this process.
 //!
@@ -19,6 +19,7 @@ mod commands;
 mod decisions;
 mod failover;
 mod figure;
+mod fleet;
 mod http;
 mod idle;
 mod kv;
@@ -69,6 +70,8 @@ pub struct Args {
     /// Needs root
     #[arg(long)]
     netns: bool,
+    #[command(flatten)]
+    fleet: fleet::FleetArgs,
 }
 
 /// The benchmarks.
@@ -100,6 +103,8 @@ pub enum Name {
     Strangers,
     /// The port for ZooKeeper's clients, beside ZooKeeper itself; needs `java`, and ZooKeeper from Debian or in CLASSPATH
     Zookeeper,
+    /// Hundreds of nodes: the cost of joining, faults, idle workers, departures, and the slowest failover
+    Fleet,
     /// The first seven; the others need much memory or take minutes
     All,
 }
@@ -193,6 +198,9 @@ async fn bench(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     if args.name == Name::Zookeeper {
         figures.extend(zookeeper::measure(args.rounds, args.length, &frame.output).await?);
+    }
+    if args.name == Name::Fleet {
+        figures.extend(fleet::measure(&args.fleet, args.length, &frame.output).await?);
     }
     if args.name == Name::Backlog {
         let mut rig = Rig::start(SLOTS_FEW).await?;

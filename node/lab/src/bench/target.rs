@@ -14,7 +14,17 @@ impl Target {
     pub(super) fn of(name: &str) -> Option<Self> {
         // Tenure shall be at least as fast as ZooKeeper in every row.
         let beside_zookeeper = (name.starts_with("zookeeper.") && name.ends_with(".ratio")).then_some(AtLeast(1.0));
-        TARGETS.iter().find(|(named, _)| *named == name).map(|(_, target)| *target).or(beside_zookeeper)
+        let listed = TARGETS.iter().find(|(named, _)| *named == name).map(|(_, target)| *target);
+        listed.or(beside_zookeeper).or_else(|| Self::of_fleet(name))
+    }
+
+    /// Returns a target that holds for every size or phase of `fleet`.
+    fn of_fleet(name: &str) -> Option<Self> {
+        match name.strip_prefix("fleet.")?.rsplit_once('.')?.1 {
+            "connections" => Some(AtMost(20.0)),
+            "false_deaths" | "needless_epochs" | "needless_runs" => Some(AtMost(0.0)),
+            _ => None,
+        }
     }
 
     /// Returns true if a value meets the target. A value that was not measured (NaN) never does.
@@ -45,7 +55,7 @@ use Target::{AtLeast, AtMost};
 
 /// All targets. Times are in milliseconds, those of decisions in microseconds, rates per second, memory in MiB, and processor time in percent of one
 /// processor.
-const TARGETS: [(&str, Target); 75] = [
+const TARGETS: [(&str, Target); 79] = [
     ("kv.write_1.p50", AtMost(0.5)),
     ("kv.write_128.per_s", AtLeast(20_000.0)),
     ("kv.write_512.per_s", AtLeast(30_000.0)),
@@ -124,6 +134,10 @@ const TARGETS: [(&str, Target); 75] = [
     ("strangers.rss_growth", AtMost(32.0)),
     ("strangers.closed.max", AtMost(5000.0)),
     ("strangers.rejoin.median", AtMost(1000.0)),
+    ("fleet.join.cpu.ratio", AtMost(2.0)),
+    ("fleet.placement.ratio", AtMost(1.3)),
+    ("fleet.churn.ratio", AtMost(1.3)),
+    ("fleet.failover.ratio", AtMost(1.5)),
 ];
 
 #[cfg(test)]

@@ -115,7 +115,7 @@ pub struct Processes {
     /// Removes the folder when it is dropped.
     temporary: Option<tempfile::TempDir>,
     /// Keeps other clusters from the ports of a node that is down.
-    _ports: Vec<ReservedPort>,
+    ports: Vec<ReservedPort>,
 }
 
 /// One node of the cluster.
@@ -125,6 +125,7 @@ struct Node {
     link: SocketAddr,
     http: SocketAddr,
     zookeeper: Option<SocketAddr>,
+    slots: u32,
     child: Option<Child>,
 }
 
@@ -193,10 +194,11 @@ impl Processes {
                 link: pair[0],
                 http: settings.http.map_or(pair[1], |first| nth_address(first, index, || pair[1].port())),
                 zookeeper: settings.zookeeper.map(|first| nth_address(first, index, || spare[index].port())),
+                slots: settings.slots,
                 child: None,
             })
             .collect();
-        let mut processes = Self { settings, nodes, folder, temporary, _ports: ports };
+        let mut processes = Self { settings, nodes, folder, temporary, ports };
         for index in 0..processes.nodes.len() {
             processes.restart(index)?;
         }
@@ -289,6 +291,16 @@ impl Processes {
         self.get(index, &status::STATUS.path(())).await
     }
 
+    /// Starts an ephemeral node on the loopback interface, which joins the original nodes. Returns its index.
+    pub(crate) fn add_worker(&mut self, slots: u32) -> Result<usize, StartError> {
+        let ports = reserve_ports(2).map_err(io("find free ports"))?;
+        let (index, link, http) = (self.nodes.len(), ports[0].address, ports[1].address);
+        self.ports.extend(ports);
+        self.nodes.push(Node { label: format!("n{}", index + 1), link, http, zookeeper: None, slots, child: None });
+        self.restart(index)?;
+        Ok(index)
+    }
+
     /// Starts a node, or restarts it with the data that it has left.
     ///
     /// # Errors
@@ -342,13 +354,17 @@ impl Processes {
 
     /// Kills all nodes with SIGKILL, before it waits for any of them.
     pub fn kill_all(&mut self) {
-        for node in &mut self.nodes {
-            if let Some(child) = &mut node.child {
-                child.signal(Signal::SIGKILL);
-            }
+        let all: Vec<usize> = (0..self.nodes.len()).collect();
+        self.kill_together(&all);
+    }
+
+    /// Kills these nodes with SIGKILL, before it waits for any of them.
+    pub(crate) fn kill_together(&mut self, indexes: &[usize]) {
+        for &index in indexes {
+            self.signal(index, Signal::SIGKILL);
         }
-        for node in &mut self.nodes {
-            node.child = None;
+        for &index in indexes {
+            self.kill(index);
         }
     }
 
@@ -485,15 +501,19 @@ impl Processes {
 
     fn arguments(&self, index: usize) -> Vec<String> {
         let node = &self.nodes[index];
-        let join: Vec<_> = self.nodes.iter().map(|node| node.link.to_string()).collect();
-        let data = self.folder.join(&node.label).display().to_string();
-        let mut args: Vec<String> =
-            ["node", "--cluster", &self.settings.cluster, "--data", &data].map(String::from).into();
+        let is_added = index >= self.settings.nodes;
+        let join: Vec<_> = self.nodes.iter().take(self.settings.nodes).map(|node| node.link.to_string()).collect();
+        let mut args: Vec<String> = ["node", "--cluster", &self.settings.cluster].map(String::from).into();
+        if is_added {
+            args.push("--ephemeral".into());
+        } else {
+            args.extend(["--data".into(), self.folder.join(&node.label).display().to_string()]);
+        }
         args.extend(["--listen".into(), node.link.to_string(), "--http".into(), node.http.to_string()]);
         // A single node has no other node to join.
-        args.extend((join.len() > 1).then(|| format!("--join={}", join.join(","))));
+        args.extend((is_added || join.len() > 1).then(|| format!("--join={}", join.join(","))));
         args.extend(["--label".into(), format!("name={}", node.label)]);
-        args.extend(["--slots".into(), self.settings.slots.to_string()]);
+        args.extend(["--slots".into(), node.slots.to_string()]);
         args.extend(["--profile".into(), self.settings.profile.clone()]);
         args.extend(node.zookeeper.map(|address| format!("--zookeeper={address}")));
         args.extend(self.settings.allow_exec.then(|| "--allow-exec".into()));

@@ -1,0 +1,66 @@
+//! The number of nodes that a machine can hold.
+
+use api::diagnostic::{Code, Diagnostic};
+
+/// The resources of a machine.
+pub(super) struct Capacity {
+    /// `None` if the system does not tell.
+    memory_bytes: Option<u64>,
+    processors: u64,
+    /// The limit of one process.
+    open_files: u64,
+}
+
+impl Capacity {
+    pub(super) fn of_this_machine() -> Self {
+        Self {
+            memory_bytes: platform::system().memory_limit(),
+            processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
+            open_files: sdk::os::open_files::limit(),
+        }
+    }
+
+    /// Returns an error unless `nodes` nodes can run at once, after `departures` others have left.
+    pub(super) fn check(&self, nodes: usize, departures: usize) -> Result<(), Diagnostic> {
+        // A departed node keeps its two ports reserved.
+        let files = self.open_files.saturating_sub(FILES_SPARE + 2 * departures as u64);
+        let limits = [
+            (self.memory_bytes.unwrap_or(u64::MAX) / NODE_BYTES, "memory", "lower --sizes"),
+            (self.processors * NODES_PER_PROCESSOR, "processors", "lower --sizes"),
+            (files / FILES_PER_NODE, "open files", "lower --sizes or --departures, or raise `ulimit -Hn`"),
+        ];
+        match limits.into_iter().min() {
+            Some((most, resource, hint)) if most < nodes as u64 => {
+                let message = format!("cannot run {nodes} nodes: this machine has {resource} for {most}");
+                Err(Diagnostic::new(Code::Usage, message).hint(hint))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The memory that a node does not share with the others, with a margin.
+const NODE_BYTES: u64 = 24 << 20;
+
+/// More nodes would use most of a processor even at rest, and miss their timers.
+const NODES_PER_PROCESSOR: u64 = 150;
+
+/// A voter has this many open files for each node on its own machine.
+const FILES_PER_NODE: u64 = 4;
+
+const FILES_SPARE: u64 = 128;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_scarcest_resource() {
+        let machine = Capacity { memory_bytes: None, processors: 2, open_files: 2048 };
+        assert!(machine.check(250, 0).is_ok());
+        assert!(machine.check(1000, 0).unwrap_err().message.ends_with("processors for 300"));
+        assert!(machine.check(20, 1150).unwrap_err().message.ends_with("open files for 0"));
+        let small = Capacity { memory_bytes: Some(1 << 30), ..machine };
+        assert!(small.check(1000, 0).unwrap_err().message.ends_with("memory for 42"));
+    }
+}

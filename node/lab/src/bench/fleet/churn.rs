@@ -1,0 +1,71 @@
+//! The part `churn`: the traffic of a cluster at rest, before and after many workers have joined and left.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use api::cluster::status;
+use api::diagnostic::Diagnostic;
+use cli::shell::output::Output;
+
+use super::cluster::{Fleet, Wait};
+use crate::bench::figure::Figure;
+use crate::bench::rig::NODES;
+
+/// Measures a cluster of `size` nodes.
+pub(super) async fn measure(
+    secret: &Path,
+    size: usize,
+    departures: usize,
+    length: Duration,
+    output: &Output,
+) -> Result<[Figure; 4], Diagnostic> {
+    let mut fleet = Fleet::start(secret).await?;
+    fleet.grow(size - NODES).await?;
+    let before = bytes_per_s_at_rest(length).await / size as f64;
+    for done in (0..departures).step_by(AT_ONCE) {
+        if done.is_multiple_of(NOTE_EVERY) {
+            output.note(format!("fleet.churn {done}/{departures}"));
+        }
+        join_and_leave(&mut fleet, AT_ONCE.min(departures - done)).await?;
+    }
+    let after = bytes_per_s_at_rest(length).await / size as f64;
+    let listed = fleet.voters.fetch(status::MEMBERS.at(())).await?.members.len();
+    Ok([
+        Figure::new("fleet.churn.before", before, "B/s/node"),
+        Figure::new("fleet.churn.after", after, "B/s/node"),
+        Figure::new("fleet.churn.ratio", after / before, ""),
+        Figure::new("fleet.churn.still_listed", listed.saturating_sub(size) as f64, ""),
+    ])
+}
+
+/// Starts workers, and shuts them down gracefully as soon as they have sessions.
+async fn join_and_leave(fleet: &mut Fleet, count: usize) -> Result<(), Diagnostic> {
+    let workers = fleet.grow(count).await?;
+    fleet.exclude(&workers);
+    let (processes, wait) = (fleet.rig.own_mut()?, Wait::begin());
+    for &index in &workers {
+        processes.ask_to_end(index);
+    }
+    while workers.iter().any(|index| processes.is_alive(*index)) {
+        wait.pause("a worker has not shut down").await?;
+    }
+    Ok(())
+}
+
+/// Gives gossip one window to spread its news, and returns the traffic of the next window.
+async fn bytes_per_s_at_rest(length: Duration) -> f64 {
+    let window = length.saturating_mul(WINDOW_LENGTHS);
+    let bytes = || platform::system().loopback_bytes().map_or(f64::NAN, |count| count as f64);
+    tokio::time::sleep(window).await;
+    let (begin, before) = (Instant::now(), bytes());
+    tokio::time::sleep(window).await;
+    (bytes() - before) / begin.elapsed().as_secs_f64()
+}
+
+/// The number of workers that join and leave together.
+pub(super) const AT_ONCE: usize = 10;
+
+const NOTE_EVERY: usize = 100;
+
+/// With the default length, every node exchanges its table of members within a window.
+const WINDOW_LENGTHS: u32 = 4;

@@ -1,0 +1,132 @@
+//! The part `faults`: a burst of tasks and three faults, one after the other in the same cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use api::diagnostic::Diagnostic;
+use cli::shell::output::{Output, ms};
+use protocol::state::{TaskSpec, TaskState};
+use protocol::{NodeId, Profile, TaskId};
+
+use super::cluster::{Fleet, SLOTS, Wait};
+use super::harm::Harm;
+use crate::bench::figure::Figure;
+use crate::bench::tasks::batch;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    MasterKilled,
+    ThirdFrozen,
+    ThirdKilled,
+}
+
+/// Measures all phases in a cluster that has just assembled. `harm` has watched it since before its workers started.
+pub(super) async fn measure(fleet: &mut Fleet, mut harm: Harm, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = Vec::from(harm.count(fleet, "fleet.start", 0).await?);
+    output.note(BURST);
+    figures.extend(burst(fleet).await?);
+    figures.extend(harm.count(fleet, BURST, 0).await?);
+    let mut tasks = Vec::new();
+    for _ in fleet.workers() {
+        tasks.push(fleet.rig.client.submit_raw(SLEEP, r#"{"ms":3600000}"#).retries(RETRIES).await?.id());
+    }
+    for (name, fault) in FAULTS {
+        output.note(name);
+        figures.extend(survive(fleet, &mut harm, &tasks, name, fault).await?);
+        figures.extend(harm.count(fleet, name, u64::from(fault == Fault::MasterKilled)).await?);
+    }
+    Ok(figures)
+}
+
+/// Fills every slot several times with a short task.
+async fn burst(fleet: &Fleet) -> Result<[Figure; 2], Diagnostic> {
+    let count = fleet.workers().len() * SLOTS as usize * BURST_ROUNDS;
+    let (_, time) = batch(&fleet.rig.client, TaskSpec::new(SLEEP, r#"{"ms":400}"#), count).await?;
+    let attempts = fleet.rig.client.status().await?.attempts;
+    Ok(phase_figures(BURST, time, attempts.saturating_sub(count as u64)))
+}
+
+/// Causes a fault while `tasks` run, and waits until its consequences have ended.
+async fn survive(
+    fleet: &mut Fleet,
+    harm: &mut Harm,
+    tasks: &[TaskId],
+    name: &str,
+    fault: Fault,
+) -> Result<[Figure; 2], Diagnostic> {
+    until_assigned(fleet, tasks.len()).await?;
+    let victims: Vec<usize> = match fault {
+        Fault::MasterKilled => vec![fleet.rig.master().await?],
+        Fault::ThirdFrozen | Fault::ThirdKilled => fleet.workers().into_iter().skip(2).step_by(3).collect(),
+    };
+    fleet.exclude(&victims);
+    let spared = attempts_on_healthy_nodes(fleet, tasks).await?;
+
+    let begin = Instant::now();
+    let processes = fleet.rig.own_mut()?;
+    match fault {
+        Fault::ThirdFrozen => victims.iter().for_each(|index| processes.pause(*index)),
+        Fault::MasterKilled | Fault::ThirdKilled => processes.kill_together(&victims),
+    }
+    fleet.rig.client.kv().put("bench/fleet", "after").await?;
+    until_assigned(fleet, tasks.len()).await?;
+    let time = begin.elapsed();
+
+    // A node that the fault has cut off from the master loses its session only after this time.
+    tokio::time::sleep(Profile::LAN.session + Profile::LAN.renewal).await;
+    // Gossip needs as long for a false death as for a true one. A true one also proves that the logs show deaths.
+    let wait = Wait::begin();
+    while fault == Fault::ThirdFrozen && !harm.is_any_reported(fleet, &victims)? {
+        wait.pause("no log reports a frozen node (TENURE_LOG must allow warnings)").await?;
+    }
+    until_assigned(fleet, tasks.len()).await?;
+    let mut needless = 0;
+    for (task, before) in spared {
+        needless += u64::from(fleet.rig.client.task(task).view().await?.attempts.saturating_sub(before));
+    }
+    Ok(phase_figures(name, time, needless))
+}
+
+/// Waits until the healthy nodes hold `count` attempts.
+async fn until_assigned(fleet: &Fleet, count: usize) -> Result<(), Diagnostic> {
+    let wait = Wait::begin();
+    while fleet.sessions().await?.values().map(|view| view.assigned as usize).sum::<usize>() < count {
+        wait.pause("some tasks have no healthy worker").await?;
+    }
+    Ok(())
+}
+
+/// Returns the number of attempts of each task that a healthy node runs.
+async fn attempts_on_healthy_nodes(fleet: &Fleet, tasks: &[TaskId]) -> Result<BTreeMap<TaskId, u32>, Diagnostic> {
+    let healthy: BTreeSet<NodeId> = fleet.sessions().await?.values().map(|view| view.node).collect();
+    let mut attempts = BTreeMap::new();
+    for &task in tasks {
+        let view = fleet.rig.client.task(task).view().await?;
+        if matches!(view.state, TaskState::Assigned { node, .. } if healthy.contains(&node)) {
+            attempts.insert(task, view.attempts);
+        }
+    }
+    Ok(attempts)
+}
+
+fn phase_figures(name: &str, time: Duration, needless_runs: u64) -> [Figure; 2] {
+    [
+        Figure::new(format!("{name}.time"), ms(time), "ms"),
+        Figure::new(format!("{name}.needless_runs"), needless_runs as f64, ""),
+    ]
+}
+
+const FAULTS: [(&str, Fault); 3] = [
+    ("fleet.master_killed", Fault::MasterKilled),
+    ("fleet.third_frozen", Fault::ThirdFrozen),
+    ("fleet.third_killed", Fault::ThirdKilled),
+];
+
+const BURST: &str = "fleet.burst";
+
+const BURST_ROUNDS: usize = 5;
+
+const SLEEP: &str = "tenure.sleep";
+
+/// The master may grant a task to several failed workers before it knows of their failure.
+const RETRIES: u32 = 20;

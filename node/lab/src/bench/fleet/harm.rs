@@ -1,0 +1,96 @@
+//! False deaths and needless epochs, counted for each phase of the part `faults`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+
+use api::diagnostic::{Code, Diagnostic};
+use protocol::state::NodeView;
+
+use super::cluster::Fleet;
+use crate::bench::figure::Figure;
+
+/// The state of a cluster at the start of a phase, and the deaths that were reported since.
+pub(super) struct Harm {
+    epoch: u64,
+    /// The last known session of each node.
+    sessions: BTreeMap<usize, NodeView>,
+    /// The position in the log of each node.
+    read_bytes: BTreeMap<usize, u64>,
+    /// The ids of the nodes that a healthy node has reported as dead.
+    reported: BTreeSet<String>,
+}
+
+impl Harm {
+    /// Begins the first phase.
+    pub(super) async fn watch(fleet: &Fleet) -> Result<Self, Diagnostic> {
+        let (epoch, sessions) = (fleet.epoch().await?, fleet.sessions().await?);
+        Ok(Self { epoch, sessions, read_bytes: BTreeMap::new(), reported: BTreeSet::new() })
+    }
+
+    /// Ends a phase that needed this many elections, and begins the next one.
+    pub(super) async fn count(&mut self, fleet: &Fleet, name: &str, elections: u64) -> Result<[Figure; 2], Diagnostic> {
+        let (epoch, sessions) = (fleet.epoch().await?, fleet.sessions().await?);
+        self.read_logs(fleet)?;
+        let seemed_dead = |index: &&usize| {
+            let Some(now) = sessions.get(*index) else { return true };
+            self.reported.contains(&now.node.to_string())
+                || self.sessions.get(*index).is_some_and(|before| before.session != now.session)
+        };
+        let deaths = fleet.healthy.iter().filter(seemed_dead).count();
+        let epochs = epoch.saturating_sub(self.epoch + elections);
+        self.epoch = epoch;
+        self.sessions.extend(sessions);
+        self.reported.clear();
+        Ok([
+            Figure::new(format!("{name}.false_deaths"), deaths as f64, ""),
+            Figure::new(format!("{name}.needless_epochs"), epochs as f64, ""),
+        ])
+    }
+
+    /// Returns true if one of these nodes was reported as dead in this phase.
+    pub(super) fn is_any_reported(&mut self, fleet: &Fleet, nodes: &[usize]) -> Result<bool, Diagnostic> {
+        self.read_logs(fleet)?;
+        let mut views = nodes.iter().filter_map(|index| self.sessions.get(index));
+        Ok(views.any(|view| self.reported.contains(&view.node.to_string())))
+    }
+
+    /// Reads the logs, because a list of members does not show a death that the node has refuted.
+    fn read_logs(&mut self, fleet: &Fleet) -> Result<(), Diagnostic> {
+        for &index in &fleet.healthy {
+            let log = fleet.rig.own()?.log(index);
+            let text = read_lines(&log, self.read_bytes.entry(index).or_default())
+                .map_err(|error| Diagnostic::new(Code::Fatal, format!("cannot read {}: {error}", log.display())))?;
+            self.reported.extend(text.lines().filter_map(dead_node).map(str::to_owned));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the complete lines after `position`, and advances it.
+fn read_lines(path: &Path, position: &mut u64) -> io::Result<String> {
+    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    file.seek(SeekFrom::Start(*position))?;
+    file.read_to_end(&mut bytes)?;
+    let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+    *position += end as u64;
+    Ok(String::from_utf8_lossy(&bytes[..end]).into_owned())
+}
+
+/// Returns the id of the node whose death a line of a log reports.
+fn dead_node(line: &str) -> Option<&str> {
+    let (_, fields) = line.split_once("does not answer any more")?;
+    fields.split(|letter: char| !letter.is_ascii_hexdigit()).find(|word| word.len() == 16)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_death_names_a_dead_node() {
+        assert_eq!(dead_node("WARN n4 does not answer any more node=dfc4d2f0353cb8c0"), Some("dfc4d2f0353cb8c0"));
+        assert_eq!(dead_node("INFO n4 left node=dfc4d2f0353cb8c0"), None);
+    }
+}

@@ -1,0 +1,153 @@
+//! Benchmark of large clusters: three voters and many worker nodes, with a secret and the profile `lan`.
+//!
+//! `docs/reference/performance-fleet.md` defines the figures.
+//!
+//! # Invariants
+//!
+//! * No process starts before the sizes are checked against the machine.
+//! * One cluster runs at a time, because the system counts connections and bytes for the whole machine.
+
+mod capacity;
+mod churn;
+mod cluster;
+mod faults;
+mod harm;
+mod join;
+mod placement;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use clap::builder::RangedU64ValueParser;
+use cli::shell::output::{Output, ms};
+
+use self::capacity::Capacity;
+use self::cluster::Fleet;
+use self::harm::Harm;
+use super::figure::{Figure, median_and_max};
+use super::rig::{NODES, Rig};
+use super::{SLOTS_FEW, failover, secure};
+
+// Flags of `bench fleet`. A doc comment would become the description of the command.
+#[derive(Debug, clap::Args)]
+pub(super) struct FleetArgs {
+    /// With `fleet`: the parts to run, separated by commas; by default all
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "PART")]
+    parts: Vec<Part>,
+    /// With `fleet`: numbers of nodes, separated by commas; `faults` uses the largest, and `churn` the smallest
+    #[arg(long, default_value = "10,100,250", value_delimiter = ',', value_name = "N")]
+    #[arg(value_parser = between(7, 4096))]
+    sizes: Vec<usize>,
+    /// With `fleet`: number of idle outside workers in the part `placement`
+    #[arg(long, default_value_t = 3000, value_name = "N", value_parser = between(1, 3072))]
+    idle_workers: usize,
+    /// With `fleet`: number of nodes that join and leave in the part `churn`
+    #[arg(long, default_value_t = 1150, value_name = "N", value_parser = between(1, 4000))]
+    departures: usize,
+    /// With `fleet`: number of masters that the part `failover` kills
+    #[arg(long, default_value_t = 50, value_name = "N", value_parser = between(1, 1000))]
+    kills: usize,
+}
+
+/// The parts of the benchmark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    /// Connections and processor time for each worker, when all start at once
+    Join,
+    /// Harm to healthy nodes by a start, a burst, a killed master, and frozen and killed workers
+    Faults,
+    /// The master's processor time for a task, beside idle workers
+    Placement,
+    /// Traffic at rest, after many workers have left
+    Churn,
+    /// The slowest replacement of a killed master, beside the median
+    Failover,
+}
+
+impl FleetArgs {
+    fn wants(&self, part: Part) -> bool {
+        let needs_linux = matches!(part, Part::Placement | Part::Churn);
+        (self.parts.is_empty() || self.parts.contains(&part)) && !(needs_linux && platform::is_portable())
+    }
+
+    fn smallest(&self) -> usize {
+        self.sizes.iter().copied().min().unwrap_or(NODES)
+    }
+
+    fn largest(&self) -> usize {
+        self.sizes.iter().copied().max().unwrap_or(NODES)
+    }
+
+    /// Refuses sizes that this machine cannot hold.
+    fn check(&self) -> Result<(), Diagnostic> {
+        let capacity = Capacity::of_this_machine();
+        if self.wants(Part::Join) || self.wants(Part::Faults) {
+            capacity.check(self.largest(), 0)?;
+        }
+        if self.wants(Part::Churn) {
+            capacity.check(self.smallest() + churn::AT_ONCE, self.departures)?;
+        }
+        Ok(())
+    }
+}
+
+/// Measures the chosen parts.
+pub(super) async fn measure(args: &FleetArgs, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+    args.check()?;
+    if platform::is_portable() {
+        output.note("connections are counted only on Linux, and the parts `placement` and `churn` run only there");
+    }
+    let (_folder, secret) = secure::new_secret()?;
+    let mut figures = joins_and_faults(args, &secret, output).await?;
+    if args.wants(Part::Placement) {
+        figures.extend(placement::measure(&secret, args.idle_workers, length, output).await?);
+    }
+    if args.wants(Part::Churn) {
+        figures.extend(churn::measure(&secret, args.smallest(), args.departures, length, output).await?);
+    }
+    if args.wants(Part::Failover) {
+        figures.extend(killed_masters(&secret, args.kills, output).await?);
+    }
+    Ok(figures)
+}
+
+/// Measures the parts `join` and `faults`, which share the largest cluster.
+async fn joins_and_faults(args: &FleetArgs, secret: &Path, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+    let (mut joins, mut of_faults) = (Vec::new(), Vec::new());
+    for size in args.sizes.iter().copied().collect::<BTreeSet<usize>>() {
+        let has_faults = args.wants(Part::Faults) && size == args.largest();
+        if !has_faults && !args.wants(Part::Join) {
+            continue;
+        }
+        let mut fleet = Fleet::start(secret).await?;
+        let harm = Harm::watch(&fleet).await?;
+        joins.push(join::measure(&mut fleet, size, output).await?);
+        if has_faults {
+            of_faults = faults::measure(&mut fleet, harm, output).await?;
+        }
+    }
+    let mut figures = if args.wants(Part::Join) { join::figures(&joins) } else { Vec::new() };
+    figures.extend(of_faults);
+    Ok(figures)
+}
+
+/// Measures the part `failover`, on three nodes.
+async fn killed_masters(secret: &Path, kills: usize, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+    let mut rig = Rig::with(SLOTS_FEW, Some(secret), None).await?;
+    let mut spans = Vec::new();
+    for round in 1..=kills {
+        rig.mend().await?;
+        let span = failover::kill_master(&mut rig).await?;
+        output.note(format!("fleet.failover {round}/{kills}: {:.0} ms", ms(span)));
+        spans.push(span);
+    }
+    let [median, max] = median_and_max("fleet.failover", &spans);
+    let ratio = Figure::new("fleet.failover.ratio", max.value / median.value, "");
+    Ok(vec![median, max, ratio])
+}
+
+fn between(least: u64, most: u64) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::<usize>::new().range(least..=most)
+}
