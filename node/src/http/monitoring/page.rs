@@ -82,8 +82,8 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const INDEX: File = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
 const FILES: [File; 22] = [
-    ("style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
-    ("icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+    ("style.css", "text/css; charset=utf-8", include_str!("page/assets/style.css")),
+    ("icon.svg", "image/svg+xml", include_str!("page/assets/icon.svg")),
     ("app.js", SCRIPT, include_str!("page/app.js")),
     ("api.js", SCRIPT, include_str!("page/api.js")),
     ("dom.js", SCRIPT, include_str!("page/dom.js")),
