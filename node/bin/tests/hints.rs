@@ -17,6 +17,7 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/cli/src/tasks/schedule", &["schedule import"]),
     ("node/cli/src/tasks/options.rs", &["submit", "map", "schedule add", "schedule import"]),
     ("node/cli/src/tasks/map", &["map"]),
+    ("node/cli/src/cluster/fleet.rs", &["members", "worker ls"]),
     ("node/cli/src/tasks/submit.rs", &["submit"]),
     ("node/cli/src/tasks/task_list.rs", &["task ls"]),
     ("node/cli/src/tasks/dead_groups.rs", &["task dead ls"]),

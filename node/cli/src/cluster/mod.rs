@@ -1,6 +1,7 @@
 //! The cluster: its nodes, its master and its events.
 
 pub mod events;
+pub mod fleet;
 pub mod members;
 pub mod node_facts;
 mod problems;

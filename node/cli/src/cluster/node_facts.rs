@@ -3,8 +3,18 @@
 use std::net::SocketAddr;
 
 use api::client::Reply;
-use api::types::Member;
+use api::types::{Member, Part, Presence};
 use jiff::fmt::rfc2822::DateTimeParser;
+
+/// Returns the living nodes of the cluster, those with the log first. A command asks only the first ones.
+pub fn contacts(members: &[Member]) -> Vec<&Member> {
+    let is_here = |member: &&Member| {
+        member.state == Some(Presence::Alive) && member.foreign_cluster.as_ref().is_none_or(Option::is_none)
+    };
+    let mut alive: Vec<&Member> = members.iter().filter(is_here).collect();
+    alive.sort_by_key(|member| member.role == Some(Part::Member));
+    alive
+}
 
 /// Returns the HTTP address at which this machine reaches a node. Returns `None` if it is only for the node's own
 /// machine, which is another one.

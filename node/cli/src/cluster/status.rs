@@ -5,13 +5,14 @@ mod watch;
 
 use std::time::{Duration, Instant};
 
+use api::client::Cluster;
 use api::cluster::{monitoring, roster, status};
 use api::diagnostic::{Code, Diagnostic};
 use api::parse::duration_text;
-use api::types::{ClusterProblems, Document, Part, Role, Secret, Status};
+use api::types::{ClusterProblems, Document, Member, Part, Role, Secret, Status};
 use protocol::version::Version;
 
-use crate::cluster::problems;
+use crate::cluster::{fleet, problems};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
@@ -33,20 +34,33 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return watch::run(frame).await;
     }
     let status = if args.exit_when_ready { ready(frame).await? } else { status(frame).await? };
-    let is_name = frame.output.format() == Format::Name;
-    let found = if is_name { None } else { Some(problems::read(&frame.cluster()?).await) };
-    show(&status, found.as_ref(), &frame.output);
+    let (found, members) = match frame.output.format() {
+        Format::Name => (None, Vec::new()),
+        Format::Json | Format::Jsonl => (Some(problems::read(&frame.cluster()?).await), Vec::new()),
+        Format::Table | Format::Wide => {
+            let cluster = frame.cluster()?;
+            let (found, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
+            (Some(found), members)
+        }
+    };
+    show(&status, &members, found.as_ref(), &frame.output);
     if let Some(why) = unled(&status) {
         return Err(why);
     }
     if let [voter] = &status.voters[..] {
-        hint_at_growth(&status.cluster, voter, frame).await;
+        hint_at_growth(&status.cluster, voter, &members, frame).await;
     }
     Ok(Exit::OK)
 }
 
 async fn status(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
     frame.cluster()?.fetch(status::STATUS.document().at(())).await
+}
+
+/// Returns the nodes, or none if they cannot be read. The status is useful without them.
+async fn read_members(cluster: &Cluster) -> Vec<Member> {
+    let cluster = cluster.clone().timeout(MEMBERS_TIMEOUT);
+    cluster.fetch(status::MEMBERS.at(())).await.map(|answer| answer.members).unwrap_or_default()
 }
 
 /// Returns the reason why this node cannot serve any request, if there is one. The status is shown in any case.
@@ -57,10 +71,8 @@ fn unled(status: &Status) -> Option<Diagnostic> {
 }
 
 /// Prints how to add voters. A cluster with one voter works, but does not survive the loss of that voter.
-async fn hint_at_growth(cluster: &str, voter: &str, frame: &Frame) {
-    let Ok(nodes) = frame.cluster() else { return };
-    let Ok(answer) = nodes.fetch(status::MEMBERS.at(())).await else { return };
-    let voter = answer.members.iter().find(|member| member.node == voter);
+async fn hint_at_growth(cluster: &str, voter: &str, members: &[Member], frame: &Frame) {
+    let voter = members.iter().find(|member| member.node == voter);
     let (Some(voter), Format::Table | Format::Wide) = (voter, frame.output.format()) else { return };
     let link = or_dash(voter.link.as_ref());
     frame.output.note(
@@ -70,7 +82,7 @@ async fn hint_at_growth(cluster: &str, voter: &str, frame: &Frame) {
         let node = format!("tenure node --cluster {cluster} --data FOLDER --listen HOST:PORT --join {link}");
         return frame.output.note(format!("  {node}     {missing} times; the new nodes become voters automatically"));
     }
-    if answer.members.len() < 3 {
+    if members.len() < 3 {
         frame.output.note(format!(
             "  tenure node --cluster {cluster} --data FOLDER --listen HOST:PORT --join {link}     twice"
         ));
@@ -136,7 +148,7 @@ async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &Frame) -> R
     }
 }
 
-fn show(status: &Document<Status>, found: Option<&Document<ClusterProblems>>, output: &Output) {
+fn show(status: &Document<Status>, members: &[Member], found: Option<&Document<ClusterProblems>>, output: &Output) {
     match output.format() {
         Format::Json | Format::Jsonl => {
             let mut document = status.json.clone();
@@ -147,12 +159,17 @@ fn show(status: &Document<Status>, found: Option<&Document<ClusterProblems>>, ou
             output.json(document);
         }
         Format::Name => output.line(or_dash(status.master.as_ref())),
-        Format::Table | Format::Wide => lines(status, found, output).iter().for_each(|line| output.line(line)),
+        Format::Table | Format::Wide => lines(status, members, found, output).iter().for_each(|line| output.line(line)),
     }
 }
 
 /// Returns the status as people read it.
-fn lines(status: &Status, found: Option<&Document<ClusterProblems>>, output: &Output) -> Vec<String> {
+fn lines(
+    status: &Status,
+    members: &[Member],
+    found: Option<&Document<ClusterProblems>>,
+    output: &Output,
+) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = |name: &str, value: String| {
         lines.push(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
@@ -180,6 +197,9 @@ fn lines(status: &Status, found: Option<&Document<ClusterProblems>>, output: &Ou
     } else {
         line("voters", voters.to_string());
     }
+    if let Some(summary) = fleet::summary(members) {
+        line("nodes", summary);
+    }
     line("log", format!("commit {}  applied {}  revision {}", status.commit, status.applied, status.revision));
     if status.snapshot != 0 {
         line("snapshot", format!("at {}  log begins after {}", status.snapshot, status.log_base));
@@ -197,10 +217,11 @@ fn lines(status: &Status, found: Option<&Document<ClusterProblems>>, output: &Ou
         line("not ready", check.why.clone());
         check.causes.iter().chain(&check.hint).for_each(|text| line("", text.clone()));
     }
-    for (name, list) in [("drained", &status.drained), ("paused", &status.paused_kinds)] {
-        if !list.is_empty() {
-            line(name, list.join(", "));
-        }
+    if !status.drained.is_empty() {
+        line("drained", drained(&status.drained, output.has_terminal()));
+    }
+    if !status.paused_kinds.is_empty() {
+        line("paused", status.paused_kinds.join(", "));
     }
     if let Some(tasks) = &status.tasks {
         let cancelled = or_dash(tasks.cancelled);
@@ -214,6 +235,15 @@ fn lines(status: &Status, found: Option<&Document<ClusterProblems>>, output: &Ou
     }
     lines.extend(found.into_iter().flat_map(|found| problems::lines(found, output)));
     lines
+}
+
+/// Returns the names of the drained nodes. A terminal gets only the first of many.
+fn drained(names: &[String], has_terminal: bool) -> String {
+    if !has_terminal || names.len() <= fleet::SMALL_MAX {
+        return names.join(", ");
+    }
+    let (first, others) = names.split_at(NAMES_SHOWN);
+    format!("{} and {} more; `-o json` has all", first.join(", "), others.len())
 }
 
 /// Returns the nodes that know a secret, in words.
@@ -230,6 +260,9 @@ fn nodes_with(secret: &Secret) -> String {
 /// Maximum number of names in a line.
 const NAMES_SHOWN: usize = 5;
 
+/// Time limit for the list of nodes.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Pause between two requests while the node is not ready.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -239,3 +272,20 @@ const RISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A wait that is shorter than this is not mentioned.
 const QUIET: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shell::output::Color;
+
+    #[test]
+    fn a_thousand_nodes_add_one_line() {
+        let (members, output) = (fleet::tests::thousand(), Output::new(Format::Table, Color::Never, true, false));
+        let [small, mut large] = [3, 1000].map(|count| lines(&Status::default(), &members[..count], None, &output));
+        assert!(large.remove(4).starts_with("nodes      667 alive  333 unreachable"));
+        assert_eq!(small, large);
+        let names: Vec<String> = members.into_iter().map(|member| member.label).collect();
+        assert!(drained(&names, true).starts_with("n1, n2, n3, n4, n5 and 995 more"));
+        assert_eq!(drained(&names, false), names.join(", "));
+    }
+}

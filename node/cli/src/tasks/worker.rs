@@ -7,10 +7,11 @@ mod running;
 
 use api::diagnostic::Diagnostic;
 use api::tasks::workers;
-use api::types::{PageQuery, Worker};
+use api::types::{Document, PageQuery, Worker};
 use serde_json::json;
 
 use self::exec::ExecArgs;
+use crate::cluster::fleet::{self, Filter};
 use crate::cluster::roster::Whom;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -21,7 +22,7 @@ use crate::tasks::drain;
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List the workers outside of the nodes, with their kinds and their load
-    Ls,
+    Ls(ListArgs),
     /// Run a program for every task of a kind
     ///
     /// The program gets the input of the task on stdin, and its stdout becomes the result. TENURE_TASK, TENURE_ATTEMPT
@@ -43,38 +44,49 @@ pub enum Verb {
     Undrain(Whom),
 }
 
+/// Flags of `worker ls`.
+#[derive(Debug, clap::Args)]
+pub struct ListArgs {
+    /// List only the workers in one of these states, separated by commas
+    #[arg(long, value_delimiter = ',', value_parser = fleet::WORKER_STATES)]
+    state: Vec<String>,
+    #[command(flatten)]
+    filter: Filter,
+}
+
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
-        Verb::Ls => list(frame).await,
+        Verb::Ls(args) => list(&args, frame).await,
         Verb::Exec(args) => exec::run(args, frame).await,
         Verb::Drain(Whom { node }) => drain::drain(&node, frame).await,
         Verb::Undrain(Whom { node }) => drain::undrain(&node, frame).await,
     }
 }
 
-async fn list(frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn list(args: &ListArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
-    let mut list = frame.output.list("workers", &["ID", "NAME", "NODE", "STATE", "RUNNING", "KINDS"]);
     let mut pages = cluster.pages(workers::LIST.rows(), PageQuery::default(), u32::MAX);
-    let mut is_empty = true;
+    // The counts come first, and need all workers. The cluster limits their number.
+    let mut all: Vec<Document<Worker>> = Vec::new();
     while let Some(page) = pages.next().await? {
-        is_empty &= page.workers.is_empty();
-        list.page(&page.workers, |worker| &worker.id, |worker| cells(worker));
+        all.extend(page.workers);
     }
-    list.end(json!({}));
-    if is_empty && matches!(frame.output.format(), Format::Table | Format::Wide) {
+    let rows: Vec<_> = all.iter().map(fleet::worker).collect();
+    let selection = args.filter.select(rows, &args.state, fleet::is_for_person(&frame.output));
+    selection.show("worker", &frame.output, |shown| {
+        let mut list = frame.output.list("workers", &["ID", "NAME", "NODE", "STATE", "RUNNING", "KINDS"]);
+        list.page(shown, |worker| &worker.id, |worker| cells(worker));
+        list.end(json!({}));
+    });
+    if all.is_empty() && matches!(frame.output.format(), Format::Table | Format::Wide) {
         frame.output.note("no worker is connected; nodes run tasks, too, and `tenure node ls` lists them");
     }
     Ok(Exit::OK)
 }
 
 fn cells(worker: &Worker) -> Vec<String> {
-    let Worker { id, name, label, kinds, slots, assigned, is_drained, .. } = worker;
-    let state = match (is_drained, slots) {
-        (true, _) => "drained",
-        (false, 0) => "closed",
-        (false, _) => "open",
-    };
+    let Worker { id, name, label, kinds, slots, assigned, .. } = worker;
+    let state = fleet::worker_state(worker);
     let mut shown = kinds[..kinds.len().min(KINDS_SHOWN)].join(", ");
     if kinds.len() > KINDS_SHOWN {
         shown.push_str(&format!(" and {} more", kinds.len() - KINDS_SHOWN));

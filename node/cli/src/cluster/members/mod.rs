@@ -5,7 +5,9 @@ mod watch;
 use api::cluster::status;
 use api::diagnostic::Diagnostic;
 use api::types::{Document, Failing, Member, Part, Presence};
+use serde_json::json;
 
+use crate::cluster::fleet::{self, Filter, Selection};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
@@ -15,23 +17,44 @@ use crate::shell::times;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// After the list, print changes as they happen; with `-o json`, one object per line
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["state", "name", "label"])]
     watch: bool,
+    /// List only the nodes in one of these states, separated by commas
+    #[arg(long, value_delimiter = ',', value_parser = fleet::NODE_STATES)]
+    state: Vec<String>,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+impl Args {
+    fn select<'a>(&self, members: &'a [Document<Member>], output: &Output) -> Selection<'a, Document<Member>> {
+        self.filter.select(fleet::nodes(members), &self.state, fleet::is_for_person(output))
+    }
 }
 
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.watch {
-        return watch::run(frame).await;
+        return watch::run(&args, frame).await;
     }
     let answer = frame.cluster()?.fetch(status::MEMBERS.rows().document().at(())).await?;
-    match frame.output.format() {
-        Format::Json => frame.output.json(answer),
-        _ => show(&answer.members, &frame.output),
+    let selection = args.select(&answer.members, &frame.output);
+    if frame.output.format() == Format::Json {
+        let mut document = answer.json.clone();
+        if let Some(members) = document.get_mut("members") {
+            *members = json!(selection.items);
+        }
+        frame.output.json(document);
+    } else {
+        show(&selection, &frame.output);
     }
     Ok(Exit::OK)
 }
 
-fn show(members: &[Document<Member>], output: &Output) {
+fn show(selection: &Selection<'_, Document<Member>>, output: &Output) {
+    selection.show("node", output, |members| show_rows(members, output));
+}
+
+fn show_rows(members: &[&Document<Member>], output: &Output) {
     match output.format() {
         Format::Json | Format::Jsonl => members.iter().for_each(|member| output.json(member)),
         Format::Name => members.iter().for_each(|member| output.line(&member.node)),

@@ -20,7 +20,8 @@ use api::types::{Document, Member, Part, Presence};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{failure, show};
+use super::{Args, failure, show};
+use crate::cluster::fleet;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint};
@@ -28,26 +29,26 @@ use crate::shell::signals::{interrupted, unread};
 
 /// Prints changes until the user interrupts it, the reader closes the pipe, or no node has answered for as long as
 /// `--timeout` says.
-pub(super) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn run(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     tokio::select! {
-        result = follow(frame) => result.map(|never| match never {}),
+        result = follow(args, frame) => result.map(|never| match never {}),
         exit = interrupted() => Ok(exit),
         exit = unread() => Ok(exit),
     }
 }
 
-async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
+async fn follow(args: &Args, frame: &Frame) -> Result<Infallible, Diagnostic> {
     let (output, cluster) = (&frame.output, frame.cluster()?);
     let mut known = list(&cluster).await?;
     if output.is_json() {
         output.json_line(json!({ "event": "snapshot", "members": known }));
     } else {
-        show(&known, output);
+        show(&args.select(&known, output), output);
     }
     // Nodes that have answered once may come back.
     let cluster = cluster.patient();
     loop {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(fleet::pause(PAUSE, known.len())).await;
         let now = list(&cluster).await?;
         for change in changes(&known, &now) {
             tell(&change, output);
@@ -147,7 +148,7 @@ fn tell(change: &Change, output: &Output) {
     }
 }
 
-/// Pause between two requests for the list.
+/// Shortest pause between two requests for the list.
 const PAUSE: Duration = Duration::from_millis(200);
 
 #[cfg(test)]

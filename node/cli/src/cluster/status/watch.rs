@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{ClusterProblems, Document, Status};
+use api::types::{ClusterProblems, Document, Member, Status};
 
-use super::lines;
-use crate::cluster::problems;
+use super::{lines, read_members};
+use crate::cluster::{fleet, problems};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::live_screen::{can_redraw, replace};
@@ -33,15 +33,16 @@ pub(super) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
 async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
     let (output, mut cluster) = (&frame.output, frame.cluster()?);
     let is_in_place = matches!(output.format(), Format::Table | Format::Wide) && can_redraw();
-    let (mut shown, mut last) = (0, None);
+    let (mut shown, mut last, mut pause) = (0, None, PAUSE);
     loop {
         let document = cluster.fetch(status::STATUS.document().at(())).await?;
         // Nodes that have answered once may come back.
         cluster = cluster.patient();
         let status: &Status = &document;
         if is_in_place {
-            let found = problems::read(&cluster).await;
-            shown = replace(shown, &all_lines(status, &found, output))
+            let (found, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
+            pause = fleet::pause(PAUSE, members.len());
+            shown = replace(shown, &all_lines(status, &members, &found, output))
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot write to the terminal: {error}")))?;
         } else {
             let is_name = output.format() == Format::Name;
@@ -55,13 +56,13 @@ async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
                 last = Some(line);
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
 /// Returns the status with the reason why there is no master, which `tenure status` prints as an error.
-fn all_lines(status: &Status, found: &Document<ClusterProblems>, output: &Output) -> Vec<String> {
-    let mut lines = lines(status, Some(found), output);
+fn all_lines(status: &Status, members: &[Member], found: &Document<ClusterProblems>, output: &Output) -> Vec<String> {
+    let mut lines = lines(status, members, Some(found), output);
     if let Some(wait) = &status.waits_for {
         lines.push(String::new());
         lines.push(wait.why.clone());
@@ -87,7 +88,7 @@ fn in_a_line(status: &Status) -> String {
     line
 }
 
-/// Pause between two requests.
+/// Shortest pause between two requests.
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use view::View;
 
+use crate::cluster::fleet;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::live_screen;
@@ -103,7 +104,7 @@ async fn live(first: Snapshot, cluster: Cluster, output: &Output) -> Result<Exit
 
 /// Reads the cluster again and again.
 async fn follow(mut cluster: Cluster, news: mpsc::Sender<News>) -> Infallible {
-    let mut known_epoch = None;
+    let (mut known_epoch, mut pause) = (None, PAUSE);
     loop {
         let next = match Answers::read(&cluster).await.and_then(Snapshot::new) {
             Ok(snapshot) => {
@@ -111,6 +112,7 @@ async fn follow(mut cluster: Cluster, news: mpsc::Sender<News>) -> Infallible {
                 if cluster.nodes().len() < NODES_MAX {
                     cluster = cluster.also(snapshot.addresses());
                 }
+                pause = fleet::pause(PAUSE, snapshot.members.len());
                 News::Snapshot(Box::new(snapshot))
             }
             Err(error) => News::Silence(error),
@@ -124,7 +126,7 @@ async fn follow(mut cluster: Cluster, news: mpsc::Sender<News>) -> Infallible {
                 let _ = news.send(News::Age { epoch, age }).await;
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -137,7 +139,7 @@ async fn explain_task(task: TaskId, cluster: Cluster, output: Output, news: mpsc
     let _ = news.send(News::Explained(lines)).await;
 }
 
-/// Pause between two looks at the cluster.
+/// Shortest pause between two looks at the cluster.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Maximum number of addresses to ask, about.

@@ -12,13 +12,13 @@ use api::cluster::{monitoring, status};
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::{kinds, limits, task};
 use api::types::{
-    ClusterProblems, Kind, Kinds, Limit, Limits, Member, Members, PageQuery, Presence, Status, Task, Tasks, TasksQuery,
+    ClusterProblems, Kind, Kinds, Limit, Limits, Member, Members, PageQuery, Status, Task, Tasks, TasksQuery,
 };
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::cluster::node_facts::{address, epoch_age_s};
+use crate::cluster::node_facts::{address, contacts, epoch_age_s};
 use crate::cluster::problems;
 
 /// The documents that the nodes have sent.
@@ -100,12 +100,9 @@ impl Snapshot {
         })
     }
 
-    /// Returns the HTTP addresses of the members that this machine reaches.
+    /// Returns the HTTP addresses of some members that this machine reaches. A request tries one after the other.
     pub(super) fn addresses(&self) -> impl Iterator<Item = String> {
-        let is_here = |member: &&Member| {
-            member.state == Some(Presence::Alive) && member.foreign_cluster.as_ref().is_none_or(Option::is_none)
-        };
-        self.members.iter().filter(is_here).filter_map(address)
+        contacts(&self.members).into_iter().filter_map(address).take(ASKED_MAX)
     }
 }
 
@@ -138,7 +135,7 @@ fn or_empty(document: Value) -> Value {
 /// Maximum number of running tasks that are read, those that were submitted first.
 pub(super) const RUNNING_MAX: u32 = 300;
 
-/// Maximum number of nodes that are asked for the age of an epoch.
+/// Maximum number of nodes that are asked for the age of an epoch, or that one snapshot adds to the addresses.
 const ASKED_MAX: usize = 16;
 
 /// Time limit for each part of the view but the status.

@@ -7,7 +7,7 @@ use api::types::{Kind, KindState, Limit, Member, Part, Presence, Task};
 
 use super::News;
 use super::snapshot::{RUNNING_MAX, Snapshot};
-use crate::cluster::problems;
+use crate::cluster::{fleet, problems};
 use crate::shell::live_screen::Key;
 use crate::shell::output::{Output, Paint, or_dash};
 use crate::shell::times;
@@ -208,6 +208,7 @@ impl View {
             let (waiting, running, failed) = (tasks.pending, tasks.assigned, tasks.failed);
             lines.push(format!("tasks  {waiting} waiting  {running} running{many}  {failed} failed{rate}"));
         }
+        lines.extend(fleet::summary(&self.snapshot.members).map(|summary| format!("nodes  {summary}")));
         lines.extend(status.waits_for.as_ref().map(|wait| output.paint(Paint::Bad, &wait.why)));
         if let Some(why) = &self.silence {
             let age = in_words(self.snapshot.at.elapsed());
@@ -221,10 +222,14 @@ impl View {
         lines
     }
 
-    /// Returns the rows of the nodes. Those that do not answer come first.
+    /// Returns the rows of the nodes. Those that need attention come first.
     fn nodes(&self, output: &Output) -> Vec<Vec<String>> {
-        let mut members: Vec<&Member> = self.snapshot.members.iter().collect();
-        members.sort_by_key(|member| member.state == Some(Presence::Alive));
+        let mut members = fleet::nodes(&self.snapshot.members);
+        if members.len() > fleet::SMALL_MAX {
+            members.sort_by_cached_key(fleet::Row::rank);
+        } else {
+            members.sort_by_key(|member| member.item.state == Some(Presence::Alive));
+        }
         let row = |member: &Member| {
             let (paint, symbol) = match member.state {
                 Some(Presence::Alive) => (Paint::Good, "●"),
@@ -242,7 +247,7 @@ impl View {
                 or_dash(member.assigned.zip(member.slots).map(|(assigned, slots)| load(assigned, slots, output))),
             ]
         };
-        members.into_iter().map(row).collect()
+        members.iter().map(|member| row(member.item)).collect()
     }
 
     /// Returns the rows of the kinds that have unfinished tasks or are held up, those with the most tasks first.

@@ -137,3 +137,18 @@ fn an_explanation_is_shown_until_a_key_is_pressed() {
     view.press(Key::Char('s'));
     assert_eq!(shown(&view, None), ["t3", "t5", "t7"], "the key did nothing else");
 }
+
+#[test]
+fn a_thousand_nodes_fit_on_a_terminal_and_a_pipe_gets_all() {
+    let mut members = fleet::tests::thousand();
+    for member in &mut members {
+        (member.link, member.http) = (Some("127.0.0.1:1".into()), Some(Some("127.0.0.1:2".into())));
+    }
+    let view = View::new(Snapshot { members, ..snapshot("a:1", 0) });
+    let lines = view.lines(Some(24), &output());
+    assert!(lines[2].starts_with("nodes  667 alive  333 unreachable"), "{lines:#?}");
+    assert!(lines[5].starts_with("n999 "), "the unreachable voter is first: {lines:#?}");
+    assert_eq!(shown(&view, Some(24)), ["t3", "t5", "t7"]);
+    assert_eq!(view.lines(None, &output()).iter().filter(|line| line.contains(" 1/4 ")).count(), 1000);
+    assert_eq!(view.snapshot().addresses().count(), 16);
+}
