@@ -8,8 +8,9 @@ use std::time::Duration;
 use api::client::Cluster;
 use api::cluster::{monitoring, status};
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Member, Presence, Status};
-use cli::cluster::node_facts::{address, epoch_age_s};
+use api::types::{Member, Status};
+use cli::cluster::fleet::SMALL_MAX;
+use cli::cluster::node_facts::{address, contacts, epoch_age_s};
 use cli::shell::output::ms;
 use futures_util::future::join_all;
 use protocol::profile::Profile;
@@ -39,11 +40,11 @@ pub(super) struct Answer {
 }
 
 impl Nodes {
-    /// Asks the nodes at the addresses of `client`, and all members that can be reached from here.
+    /// Asks the nodes at the addresses of `client`, and at most [`ASKED_MAX`] members that can be reached from here.
     pub(super) async fn ask(client: &Cluster, members: &[Member]) -> Self {
-        let alive: Vec<&Member> = members.iter().filter(|member| is_alive(member)).collect();
+        let (alive, skipped) = sample(members);
         let reachable = |member: &&Member| Some((address(member)?, member.node.clone()));
-        let targets: Vec<(String, String)> = alive.iter().filter_map(reachable).take(ASKED_MAX).collect();
+        let targets: Vec<(String, String)> = alive.iter().filter_map(reachable).collect();
         let known: BTreeSet<&str> = targets.iter().map(|(address, _)| address.as_str()).collect();
         let others = client.nodes().iter().map(String::as_str).filter(|address| !known.contains(address));
         let addresses: Vec<&str> = known.iter().copied().chain(others.take(ASKED_MAX)).collect();
@@ -65,14 +66,16 @@ impl Nodes {
             errors.iter().find(|(other, _)| *other == address.as_str()).map(|(_, error)| error)
         };
         let is_answered = |member: &Member| answers.iter().any(|answer| answer.status.node == member.node);
-        let (mut missing, mut unasked) = (Vec::new(), Vec::new());
+        let (mut failed, mut unasked) = (Vec::new(), Vec::new());
         for member in alive.into_iter().filter(|member| !is_answered(member)) {
             match silent(member) {
-                Some(error) => missing.push(judge_silent(&member.label, error)),
+                Some(error) => failed.push((member.label.as_str(), error)),
                 None => unasked.push(member.label.as_str()),
             }
         }
+        let mut missing = judge_failed(&failed, members.len());
         missing.extend(judge_unasked(&unasked));
+        missing.extend(judge_skipped(skipped.into_iter().filter(|member| !is_answered(member)).count()));
         Self { answers, missing }
     }
 }
@@ -93,8 +96,16 @@ impl Answer {
     }
 }
 
-fn is_alive(member: &Member) -> bool {
-    member.state == Some(Presence::Alive) && member.foreign_cluster.is_none()
+/// Divides the living members into those that are checked and those beyond [`ASKED_MAX`].
+fn sample(members: &[Member]) -> (Vec<&Member>, Vec<&Member>) {
+    let mut reachable = 0;
+    let (mut checked, skipped): (Vec<&Member>, Vec<&Member>) = contacts(members).into_iter().partition(|member| {
+        let has_address = address(member).is_some();
+        reachable += usize::from(has_address);
+        !has_address || reachable <= ASKED_MAX
+    });
+    checked.sort_by(|one, other| one.label.cmp(&other.label));
+    (checked, skipped)
 }
 
 async fn ask(client: &Cluster, address: &str) -> Result<Answer, Diagnostic> {
@@ -112,6 +123,24 @@ async fn ask(client: &Cluster, address: &str) -> Result<Answer, Diagnostic> {
     let Ok(metrics) = metrics else { return Ok(Answer { status, clock, writes: None, epoch_age_s: None }) };
     let writes = Histogram::read(&String::from_utf8_lossy(&metrics.body));
     Ok(Answer { status, clock, writes, epoch_age_s: epoch_age_s(&metrics) })
+}
+
+/// Judges the nodes that did not answer. In a large cluster they share a finding, with the error of the first.
+fn judge_failed(failed: &[(&str, &Diagnostic)], nodes: usize) -> Vec<Finding> {
+    match failed.first() {
+        Some((_, error)) if nodes > SMALL_MAX => {
+            let labels: Vec<&str> = failed.iter().map(|(label, _)| *label).collect();
+            vec![judge_silent(&list(&labels), error)]
+        }
+        _ => failed.iter().map(|(label, error)| judge_silent(label, error)).collect(),
+    }
+}
+
+/// Returns the finding about the nodes beyond [`ASKED_MAX`].
+fn judge_skipped(count: usize) -> Option<Finding> {
+    let finding = Finding::new(Level::Note, "http", "nodes that were not asked", count.to_string());
+    let remedy = format!("{ASKED_MAX} nodes are asked, those with the log first; name further ones with --node");
+    (count > 0).then(|| finding.remedy(remedy))
 }
 
 fn judge_silent(label: &str, error: &Diagnostic) -> Finding {
@@ -168,6 +197,8 @@ const BUCKETS_MAX: usize = 100;
 
 #[cfg(test)]
 mod tests {
+    use api::types::{Part, Presence};
+
     use super::*;
 
     fn member(link: &str, http: &str) -> Member {
@@ -182,6 +213,21 @@ mod tests {
         assert_eq!(address("127.0.0.1:7400", "127.0.0.1:7480").as_deref(), Some("127.0.0.1:7480"));
         assert_eq!(address("10.0.0.1:7400", "127.0.0.1:7480"), None, "this would be another node");
         assert_eq!(address("", "x"), None);
+    }
+
+    #[test]
+    fn of_a_thousand_nodes_the_voters_and_a_few_others_are_asked() {
+        let node = |number: u32| Member {
+            state: Some(Presence::Alive),
+            role: Some(if number < 997 { Part::Member } else { Part::Voter }),
+            ..member("127.0.0.1:1", "127.0.0.1:2")
+        };
+        let members: Vec<Member> = (0..1000).map(node).collect();
+        let (checked, skipped) = sample(&members);
+        assert_eq!((checked.len(), skipped.len()), (ASKED_MAX, 1000 - ASKED_MAX));
+        assert!(skipped.iter().all(|member| member.role == Some(Part::Member)));
+        let error = Diagnostic::new(Code::Unreachable, "refused");
+        assert_eq!([SMALL_MAX, 1000].map(|nodes| judge_failed(&[("n", &error); 20], nodes).len()), [20, 1]);
     }
 
     #[test]
