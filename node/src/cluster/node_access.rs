@@ -32,6 +32,8 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     /// plane does not answer.
     fn stats(&self) -> BoxFuture<'_, Option<Stats>>;
     /// Returns the members that this node sees, itself included.
+    ///
+    /// This node is first, and the others follow by id.
     fn members(&self) -> Vec<Member>;
     /// Returns the members that belong to another cluster of the same name, each with the id of that cluster.
     fn foreigners(&self) -> BTreeMap<NodeId, String> {
@@ -167,9 +169,38 @@ impl Presence {
 }
 
 /// Returns the name of a node for display: its own name if it is known, or else the short form of its id.
+///
+/// `members` must be in the order in which a node lists them: itself first, and then the others by id.
 #[doc(hidden)]
 #[must_use]
 pub fn name_of(members: &[Member], node: NodeId) -> String {
-    let name = members.iter().find(|member| member.node == node).map(|member| member.name.clone());
+    let member = match members {
+        [] => None,
+        [own, ..] if own.node == node => Some(own),
+        [_, others @ ..] => others.binary_search_by_key(&node, |member| member.node).ok().map(|index| &others[index]),
+    };
+    let name = member.map(|member| member.name.clone());
     name.filter(|name| !name.is_empty()).unwrap_or_else(|| short(node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_of_a_thousand_nodes_is_found_by_its_id() {
+        let member = |number: u64| Member {
+            node: NodeId(number),
+            incarnation: Incarnation(1),
+            name: format!("n{number}"),
+            presence: Presence::Alive,
+            link: SocketAddr::from(([127, 0, 0, 1], 1)),
+            http: None,
+            part: Part::Outside,
+            rtt: None,
+        };
+        let members: Vec<Member> = std::iter::once(500).chain(0..500).chain(501..1000).map(member).collect();
+        assert!(members.iter().all(|member| name_of(&members, member.node) == member.name));
+        assert_eq!(name_of(&members, NodeId(1000)), short(NodeId(1000)));
+    }
 }
