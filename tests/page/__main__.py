@@ -19,6 +19,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 import access
 import dead_tasks
+import fleet
 import keys
 import overview
 import tasks
@@ -42,6 +43,7 @@ def main(binary: str, pictures: Path) -> None:
         tasks.check(browser, cluster, node)
         dead_tasks.check(browser, node)
         keys.check(browser, node)
+        fleet.check(browser, node)
         overview.check(browser, node)
 
         overview.lose_quorum(browser, cluster)

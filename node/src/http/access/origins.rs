@@ -17,9 +17,10 @@ use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use protocol::effects::Part;
 
 use super::{guard, newcomers};
-use crate::cluster::node_access::NodeAccess;
+use crate::cluster::node_access::{NodeAccess, Presence};
 use crate::http::HttpState;
 use crate::http::server::entrance::Next;
 
@@ -60,7 +61,10 @@ pub(crate) fn addresses(node: &dyn NodeAccess, headers: &HeaderMap) -> impl Iter
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
     let is_local = host.is_some_and(|host| address::is_local(host.host()));
     let foreigners = node.foreigners();
-    let ours = node.members().into_iter().filter(move |member| !foreigners.contains_key(&member.node));
+    let mut members = node.members();
+    // The policy of the page names only the first ones, and `remember` in `api.js` prefers the same.
+    members.sort_by_key(|member| (member.part == Part::Outside, member.presence != Presence::Alive));
+    let ours = members.into_iter().filter(move |member| !foreigners.contains_key(&member.node));
     let addresses = ours.filter_map(|member| member.http?.parse::<SocketAddr>().ok());
     addresses.filter(move |address| is_local || !address.ip().is_loopback())
 }

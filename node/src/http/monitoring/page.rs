@@ -81,7 +81,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 const INDEX: File = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
-const FILES: [File; 22] = [
+const FILES: [File; 23] = [
     ("style.css", "text/css; charset=utf-8", include_str!("page/assets/style.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/assets/icon.svg")),
     ("app.js", SCRIPT, include_str!("page/app.js")),
@@ -89,6 +89,7 @@ const FILES: [File; 22] = [
     ("dom.js", SCRIPT, include_str!("page/dom.js")),
     ("words.js", SCRIPT, include_str!("page/words.js")),
     ("charts.js", SCRIPT, include_str!("page/charts.js")),
+    ("fleet.js", SCRIPT, include_str!("page/fleet.js")),
     ("overview.js", SCRIPT, include_str!("page/overview.js")),
     ("activity.js", SCRIPT, include_str!("page/activity.js")),
     ("tasks.js", SCRIPT, include_str!("page/tasks.js")),

@@ -15,6 +15,8 @@ const SEARCH = 4000;
 const SKEW_MIN = 2000;
 /** The pause after a cached read, as a multiple of its duration. */
 const REST = 50;
+/** Maximum number of nodes that the page asks when its node does not answer. */
+const OTHERS_MAX = 32;
 
 /** An answer that is an error. */
 export class Refused extends Error {
@@ -32,7 +34,7 @@ export class Refused extends Error {
 const HOME = new URL("..", import.meta.url).href.slice(0, -1);
 /** The address of the node that answers. */
 let node = HOME;
-/** @type {string[]} The origins of the other nodes, living ones first. */
+/** @type {string[]} The origins of some other nodes, those with the log first. */
 let others = [];
 /** @type {string | null} The id of the cluster. The page sends nothing but a status request to another one. */
 let cluster = null;
@@ -234,10 +236,12 @@ export function remember(members, id) {
   const isLocal = (/** @type {string} */ host) => /^(localhost|127\.[\d.]+|\[::1\])$/.test(host);
   const isHere = isLocal(location.hostname);
   const usable = members.filter((member) => member.http && !member.foreign_cluster && member.state !== "left");
-  usable.sort((one, other) => Number(other.state === "alive") - Number(one.state === "alive"));
+  // The policy of the page allows only the first nodes in this order.
+  const rank = (/** @type {any} */ member) => 2 * Number(member.role === "member") + Number(member.state !== "alive");
+  usable.sort((one, other) => rank(one) - rank(other) || (one.node < other.node ? -1 : 1));
   // An address on loopback belongs to the machine of the browser.
   const origins = usable.map((member) => new URL(`${location.protocol}//${member.http}`));
-  others = origins.filter((url) => isHere || !isLocal(url.hostname)).map((url) => url.origin);
+  others = origins.filter((url) => isHere || !isLocal(url.hostname)).slice(0, OTHERS_MAX).map((url) => url.origin);
 }
 
 /** @param {string} text */

@@ -32,7 +32,7 @@ const VIEWS = {
   rights: ["Locks", rights], actors: ["Actors", actors], schedules: ["Schedules", schedules],
   kinds: ["Kinds and limits", kinds], events: ["Events", events],
 };
-/** Time between two refreshes, in milliseconds. */
+/** Shortest time between two refreshes, in milliseconds. */
 const EVERY = 1000;
 
 /** The number of the newest refresh. Older ones show nothing. */
@@ -105,8 +105,9 @@ function navigate() {
   const link = (/** @type {[string, [string, View]]} */ [id, [title]]) =>
     h("a", { href: `#/${id}`, "aria-current": id === name && "page" }, title);
   show(byId("nav"), Object.entries(VIEWS).map(link));
-  // On a narrow screen, the names do not all fit.
-  byId("nav").querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
+  // On a narrow screen, the names do not all fit. The filters of nodes and workers lie far below, and stay in sight.
+  const staysPut = present === name && ["overview", "workers"].includes(name);
+  if (!staysPut) byId("nav").querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
   document.title = `${VIEWS[name][0]} · Tenure`;
   const before = present;
   present = [name, ...path].join("/");
@@ -118,6 +119,7 @@ async function refresh() {
   const mine = ++turn;
   clearTimeout(timer);
   const { name, path, query } = place();
+  let pause = EVERY;
   try {
     if (!isKnown) {
       await api.readAccess();
@@ -125,6 +127,8 @@ async function refresh() {
     }
     const [status, { members }] = await Promise.all([api.read("/v1/status", 0), api.read("/v1/members", 0)]);
     api.remember(members, status.cluster_id);
+    // The page reads at most 1,000 nodes per second.
+    pause = Math.max(EVERY, members.length);
     const now = status.tasks?.time_ms ?? 0;
     if (mine !== turn) return;
     head(status, members);
@@ -139,7 +143,7 @@ async function refresh() {
     notify(`${api.reason(error)}. The view below is not up to date.`);
     byId("main").classList.add("stale");
   }
-  if (!document.hidden) timer = setTimeout(refresh, EVERY);
+  if (!document.hidden) timer = setTimeout(refresh, pause);
 }
 
 /** @param {string} why */

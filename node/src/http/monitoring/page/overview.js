@@ -5,6 +5,7 @@
 import { activity, rate } from "./activity.js";
 import { Cached, enc, optional, read } from "./api.js";
 import { address, h, prose, remark, section, table, tooOld } from "./dom.js";
+import { nodeRows, select } from "./fleet.js";
 import { badge, counted, number, span } from "./words.js";
 
 /**
@@ -24,8 +25,9 @@ const checked = new Cached(3000, 10_000);
 /** @type {import("./app.js").View} */
 export async function overview(context) {
   const { status, members, query } = context;
-  // A change of the master or of a node is a reason to check at once.
-  const health = [status.master_is_fresh, ...members.map((member) => member.state)].join();
+  // A change of the master or of a voter is a reason to check at once. Among many workers, one always changes.
+  const seats = members.filter((member) => member.role !== "member");
+  const health = [status.master_is_fresh, ...seats.map((member) => member.state)].join();
   const [found, history, terms] = await Promise.all([
     checked.read(health, () => optional(read("/v1/problems"))).catch((/** @type {Error} */ error) => error),
     optional(read("/v1/history")).catch((error) => error),
@@ -36,12 +38,19 @@ export async function overview(context) {
     problems(found),
     cards(context, terms, history?.samples),
     activity(history, terms, query),
-    section("Nodes", table(NODE, members.map((member) => [
-      member.label, member.role === "master" ? badge("master") : member.role, badge(member.state), member.http ?? "–",
-      member.rtt_ms ? `${member.rtt_ms.toFixed(1)} ms` : "–",
-      member.slots === undefined ? "–" : `${member.assigned} of ${member.slots}`, member.build ?? "–",
-    ]))),
+    nodes(context),
   ];
+}
+
+/** @param {import("./app.js").Context} context */
+function nodes(context) {
+  const { rows, above, below } = select(nodeRows(context.members), context, "overview", "nodes");
+  return section("Nodes", above, table(NODE, rows.map(({ item: member, states }) => [
+    member.label, member.role === "master" ? badge("master") : member.role,
+    above ? states.flatMap((state) => [badge(state), " "]) : badge(member.state), member.http ?? "–",
+    member.rtt_ms ? `${member.rtt_ms.toFixed(1)} ms` : "–",
+    member.slots === undefined ? "–" : `${member.assigned} of ${member.slots}`, member.build ?? "–",
+  ])), below);
 }
 
 /** @param {Problems | Error | null} found null if the node lacks the route */
@@ -73,7 +82,7 @@ function item(problem) {
 /** Returns the name and the address of the view that tells more. @param {Problem} problem */
 function target({ code, subject, task }) {
   switch (code) {
-    case "no-master": case "master-changes": return ["Events", "#/events"];
+    case "no-master": case "master-changes": case "nodes-down": return ["Events", "#/events"];
     case "voter-down": case "disk": case "certificate": return ["Its events", address("events", { node: subject })];
     case "quota": return ["Keys", "#/keys"];
     case "backlog": case "paused": case "draining": return ["Kinds", "#/kinds"];
@@ -119,7 +128,7 @@ function cards({ status, members }, { masters, watched_ms: watched }, samples) {
   return h("dl", { class: "cards" },
     card("Master", status.master_is_fresh ? `★ ${status.master_label}` : bad("none"), since || status.waits_for?.why),
     card("Quorum", !voters.all ? "unknown" : 2 * voters.alive > voters.all ? "✓ yes" : bad("no"), voters.text),
-    card("Nodes", `${alive.length} of ${members.length}`, "alive"),
+    card("Nodes", `${number(alive.length)} of ${number(members.length)}`, "alive"),
     card("Done", recent?.length ? `${rate(recent, "done").toFixed(1)}/s` : "–", "in the last minute"),
     card("Waiting", count("waiting", status.tasks?.pending), "tasks"),
     card("Running", count("running", status.tasks?.assigned), "tasks"),

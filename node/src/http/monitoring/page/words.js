@@ -56,7 +56,7 @@ const STATES = {
   waiting: ["○", "dim"], running: ["▶", "busy"], done: ["✓", "good"], failed: ["✕", "bad"], lost: ["?", "bad"],
   cancelled: ["⊘", "dim"], alive: ["●", "good"], suspect: ["◐", "odd"], unreachable: ["✕", "bad"], left: ["○", "dim"],
   master: ["★", "good"], open: ["●", "good"], paused: ["❚❚", "odd"], draining: ["↓", "odd"], drained: ["↓", "odd"],
-  "taken back": ["↻", "odd"],
+  "taken back": ["↻", "odd"], failing: ["⚠", "odd"], "no-session": ["⚠", "odd"], "other-cluster": ["⚠", "odd"],
 };
 
 /**

@@ -1,9 +1,10 @@
 // The workers: a lane for each slot of a node, with the attempts of the last minute, and the workers outside of nodes.
 
-import { change, enc, may, read } from "./api.js";
+import { Cached, change, enc, may, read } from "./api.js";
 import { LOOKS, attemptsOf } from "./attempts.js";
 import { fitting, scale } from "./charts.js";
 import { button, h, remark, s, table, taskLink } from "./dom.js";
+import { nodeRows, select, workerRow } from "./fleet.js";
 import { badge, span } from "./words.js";
 
 /** Time that the lanes show, in milliseconds. */
@@ -15,15 +16,21 @@ const LANE = 22;
 const LANES_MAX = 32;
 /** Maximum number of shown kinds of one outside worker. */
 const KINDS_MAX = 5;
+/** Maximum number of requests for the outside workers. */
+const PAGES_MAX = 20;
+
+/** @type {Cached<{workers: any[], next: string | null}>} Thousands of workers are read less often. */
+const listed = new Cached(0, 5000);
 
 /** @typedef {import("./attempts.js").Attempt & {task: string, kind: string}} Run */
 
 /** @type {import("./app.js").View} */
-export async function workers({ members, now, act }) {
+export async function workers(context) {
+  const { members, now, act } = context;
   // Behind a backlog, the newest tasks are all still waiting. So each group of states has a list of its own.
   const states = ["pending", "assigned", "done,failed,cancelled,lost"];
   const pages = await Promise.all(states.map((state) => read(`/v1/tasks?state=${state}&newest&limit=${TASKS_MAX}`)));
-  const outside = await read("/v1/workers?limit=200");
+  const outside = await listed.read("", readOutside);
   const tasks = new Map(pages.flatMap((page) => page.tasks).map((task) => [task.id, task]));
   /** @type {Map<string, Run[]>} */
   const runs = new Map();
@@ -33,18 +40,38 @@ export async function workers({ members, now, act }) {
     }
   }
   const nodes = members.filter((member) => member.slots !== undefined);
+  const isCut = pages[states.indexOf("assigned")].tasks.length >= TASKS_MAX;
+  const inner = select(nodeRows(nodes), context, "workers", "nodes");
+  const outer = select(outside.workers.map(workerRow), context, "workers", "outside");
   return [
     h("h1", {}, "Workers"),
     remark(`The last minute, with at most ${TASKS_MAX} ended tasks: ` +
       "▶ running, ✓ done, ✕ failed, ↻ taken back, ⊘ cancelled."),
     nodes.length === 0 && h("p", {}, "No node runs tasks at the moment."),
-    nodes.map((member) => worker(member, runs.get(member.node) ?? [], now, act)),
+    inner.above,
+    inner.rows.map(({ item }) => worker(item, runs.get(item.node) ?? [], now, act, isCut)),
+    inner.below,
     outside.workers.length > 0 && h("section", {},
       h("h2", {}, "Outside workers"),
+      outer.above,
       table(["Name", "Node", "State", "Running", "Kinds", "Action"],
-        outside.workers.map((/** @type {any} */ one) => row(one, act))),
+        outer.rows.map(({ item }) => row(item, act))),
+      outer.below,
       outside.next && remark("There are more: `tenure worker ls` lists all.")),
   ].flat();
+}
+
+/** Reads all outside workers, so that they can be counted and searched. */
+async function readOutside() {
+  const all = [];
+  let next = "";
+  for (let request = 0; request < PAGES_MAX; request += 1) {
+    const page = await read(`/v1/workers?limit=1000&after=${next}`);
+    all.push(...page.workers);
+    next = page.next;
+    if (!next) break;
+  }
+  return { workers: all, next };
 }
 
 /** @param {any} one an outside worker @param {import("./app.js").Context["act"]} act */
@@ -73,9 +100,11 @@ function order(id, name, isDrained, act) {
  * @param {Run[]} runs
  * @param {number} now
  * @param {import("./app.js").Context["act"]} act
+ * @param {boolean} isCut true if more tasks may run than were read
  */
-function worker(member, runs, now, act) {
+function worker(member, runs, now, act, isCut) {
   const running = runs.filter((run) => run.until === null);
+  const unlisted = isCut && member.assigned > 0 ? `Its tasks are not among the ${TASKS_MAX} newest that run.` : "Idle.";
   return h("section", {},
     h("div", { class: "row" },
       h("h2", {}, member.label),
@@ -85,7 +114,7 @@ function worker(member, runs, now, act) {
     member.failing && h("p", { class: "odd" }, `⚠ ${member.failing.kind} fails here: ${member.failing.last_failure}`),
     lanes(member, runs, now),
     scale([0, 0.25, 0.5, 0.75, 1].map((at) => ({ at, text: at < 1 ? `−${span(SPAN * (1 - at))}` : "now" }))),
-    h("p", {}, running.length ? "Runs " : "Idle.", running.flatMap((run, place) => [
+    h("p", {}, running.length ? "Runs " : unlisted, running.flatMap((run, place) => [
       place > 0 && " · ", taskLink(run.task), ` ${run.kind} (${span(now - run.from)})`,
     ])));
 }
