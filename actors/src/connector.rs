@@ -1,13 +1,10 @@
-//! The actor that decides which nodes to connect to. It uses the join list and the updates from membership, and passes
-//! suspicions of the gossip to the state machines.
+//! The actor that drives the [`LinkPlan`] with the join list and the updates from membership. It also passes members
+//! and suspicions of the gossip to the state machines.
 //!
 //! All of this is only a hint. No lease, lock or other right depends on it.
 //!
 //! # Invariants
 //!
-//! * A node that holds no log keeps links only to nodes that hold it, as soon as it knows one. So a cluster can have a
-//!   thousand workers.
-//! * An address belongs to the node that was seen there last.
 //! * The actor never waits for a name server (see [`JoinNames`]).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +12,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use protocol::effects::{Local, Part};
+use protocol::link_plan::LinkPlan;
 use protocol::{Incarnation, NodeId, replica};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
@@ -33,8 +31,8 @@ pub enum MemberUpdate {
         node: NodeId,
         /// The address of its links.
         link: SocketAddr,
-        /// Its role in the log, as it reports it.
-        part: Part,
+        /// Its role in the log, as it reports it. `None` until it reports that it is in a cluster.
+        part: Option<Part>,
         /// True if it reports that it loses its data when it restarts.
         is_ephemeral: bool,
         /// True if it reports that it needs the log also while it has no vote.
@@ -60,6 +58,8 @@ pub enum MemberUpdate {
     },
     /// A member has left with a leave message.
     Left(NodeId),
+    /// Membership has forgotten a member that left, died long ago or was removed.
+    Forgotten(NodeId),
     /// A cluster with the name of ours exists already.
     ClusterExists,
     /// A member reports that it is in another cluster with the same name.
@@ -79,8 +79,12 @@ pub(crate) enum Message {
         /// The node at this address. It may be this node itself.
         node: NodeId,
     },
-    /// A link came up. It may have been dialled before it was known that neither side needs it.
-    LinkUp,
+    /// A link to a node came up.
+    LinkUp(NodeId),
+    /// The link to a node has ended.
+    LinkDown(NodeId),
+    /// Begins the next round of the plan.
+    NextRound,
     /// The role of this node in the log. Sent when the node is in a cluster, and after each change.
     Part(Part),
     /// Looks up the names of the join list at whose addresses no node answers.
@@ -110,9 +114,9 @@ pub(crate) struct State {
     fatal: Fatal,
     names: JoinNames,
     members: BTreeMap<NodeId, Acquaintance>,
-    /// The role of this node in the log. `None` until it is in a cluster.
-    part: Option<Part>,
-    /// The node that answered at each address.
+    plan: LinkPlan,
+    is_in_cluster: bool,
+    /// The node that answered at each address, while that address is a target or in the join list.
     identified: BTreeMap<SocketAddr, NodeId>,
 }
 
@@ -120,7 +124,7 @@ pub(crate) struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Acquaintance {
     link: SocketAddr,
-    part: Part,
+    part: Option<Part>,
     is_ephemeral: bool,
     is_observer: bool,
     name: u64,
@@ -147,9 +151,11 @@ impl Actor for Connector {
         if names.has_names() {
             myself.cast(Message::LookUp)?;
         }
-        let (members, identified) = Default::default();
-        let state = State { outbound, node, fatal, names, members, part: None, identified };
-        state.dial();
+        myself.cast(Message::NextRound)?;
+        let (members, plan, identified) = Default::default();
+        let mut state = State { outbound, node, fatal, names, members, plan, is_in_cluster: false, identified };
+        state.note_join_list();
+        state.follow_plan();
         Ok(state)
     }
 
@@ -168,10 +174,15 @@ impl Actor for Connector {
             }
             Message::LookAgain(node) => state.look_again(node),
             Message::Identified { addr, node } => state.on_identified(addr, node),
-            Message::LinkUp => state.close_needless(),
+            Message::LinkUp(node) => state.plan.link_up(node),
+            Message::LinkDown(node) => state.plan.link_down(node),
+            Message::NextRound => {
+                state.plan.next_round();
+                myself.send_after(LinkPlan::ROUND, || Message::NextRound);
+            }
             Message::Part(part) => {
-                state.part = Some(part);
-                state.dial();
+                state.is_in_cluster = true;
+                state.plan.set_part(part);
             }
             Message::LookUp => {
                 state.look_up(&myself);
@@ -180,6 +191,7 @@ impl Actor for Connector {
             Message::LookupIsLate(place) => state.names.is_late(place, Instant::now()),
             Message::LookedUp { place, answer } => state.on_looked_up(place, answer),
         }
+        state.follow_plan();
         Ok(())
     }
 }
@@ -194,13 +206,8 @@ impl State {
                 if !self.members.contains_key(&node) {
                     // Its name is not known. The node id takes the place of its hash, which no other name is likely to
                     // have.
-                    let member = Acquaintance {
-                        link,
-                        part: Part::Outside,
-                        is_ephemeral: false,
-                        is_observer: false,
-                        name: node.0,
-                    };
+                    let member =
+                        Acquaintance { link, part: None, is_ephemeral: false, is_observer: false, name: node.0 };
                     self.tell_member(node, member, false);
                 }
             }
@@ -210,6 +217,10 @@ impl State {
                 self.outbound.links().close_if_silent(node, SILENCE);
             }
             MemberUpdate::Left(node) => self.on_gone(node),
+            MemberUpdate::Forgotten(node) => {
+                self.on_gone(node);
+                self.outbound.deliver(Local::Replica(replica::Input::Forgotten { node }));
+            }
             MemberUpdate::Foreign(node) => self.on_gone(node),
             MemberUpdate::Doubled => self.on_doubled(),
             MemberUpdate::ClusterExists => self.outbound.deliver(Local::Replica(replica::Input::ClusterExists)),
@@ -220,24 +231,17 @@ impl State {
         if node == self.node || self.members.insert(node, member) == Some(member) {
             return;
         }
-        // Two processes cannot listen at one address, so the node that was there before has ended.
-        let before = self
-            .members
-            .iter()
-            .find(|(other, known)| **other != node && known.link == member.link)
-            .map(|(&other, _)| other);
-        if let Some(before) = before {
+        if let Some(before) = self.plan.note_member(node, member.link, member.part) {
             self.on_gone(before);
         }
         self.tell_member(node, member, true);
-        self.dial();
     }
 
     fn on_gone(&mut self, node: NodeId) {
         if let Some(member) = self.members.remove(&node) {
             self.tell_member(node, member, false);
         }
-        self.dial();
+        self.plan.remove_member(node);
     }
 
     /// Handles a second process with the identity of this node. The other nodes keep a link to only one of the two, and
@@ -287,7 +291,7 @@ impl State {
     /// Starts the lookups that are due.
     fn look_up(&mut self, myself: &ActorRef<Message>) {
         let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == Role::Node);
-        let pause = if is_linked && self.part.is_some() { LOOK_UP_SELDOM } else { LOOK_UP_AGAIN };
+        let pause = if is_linked && self.is_in_cluster { LOOK_UP_SELDOM } else { LOOK_UP_AGAIN };
         let answering = self.answering();
         for (place, name) in self.names.due(Instant::now(), pause, &answering) {
             let myself = myself.clone();
@@ -305,7 +309,7 @@ impl State {
         if let Some(&node) = self.identified.get(&addr) {
             self.outbound.deliver(Local::Replica(replica::Input::Resolved { place, node }));
         }
-        self.dial();
+        self.note_join_list();
     }
 
     /// Returns the addresses at which this node or a linked one has answered.
@@ -315,37 +319,19 @@ impl State {
         self.identified.iter().filter(|(_, node)| is_here(**node)).map(|(addr, _)| *addr).collect()
     }
 
-    fn dial(&self) {
-        let known = |(&node, member): (&NodeId, &Acquaintance)| Target { addr: member.link, node: Some(node) };
-        if self.needs_holders_only() {
-            let holders = self.members.iter().filter(|(_, member)| member.part != Part::Outside).map(known);
-            self.outbound.links().set_targets(holders.collect());
-            return self.close_needless();
-        }
-        let listed: BTreeSet<SocketAddr> = self.names.chosen().map(|(_, addr)| addr).collect();
-        // An address in both lists is dialled without an expected node, because another node may have taken it over.
-        let known = self.members.iter().map(known).filter(|target| !listed.contains(&target.addr));
-        let targets = listed.iter().map(|&addr| Target { addr, node: None }).chain(known).collect();
-        self.outbound.links().set_targets(targets);
+    fn note_join_list(&mut self) {
+        self.plan.set_join_list(self.names.chosen().map(|(_, addr)| addr));
     }
 
-    /// Returns true if this node holds no log and knows nodes that do.
-    fn needs_holders_only(&self) -> bool {
-        self.part == Some(Part::Outside) && self.members.values().any(|member| member.part != Part::Outside)
-    }
-
-    /// Closes links to nodes that hold no log either. They were opened before that was known.
-    fn close_needless(&self) {
-        if !self.needs_holders_only() {
-            return;
-        }
+    /// Carries out the changes of the plan.
+    fn follow_plan(&mut self) {
         let links = self.outbound.links();
-        let is_plain = |node: &NodeId| self.members.get(node).is_some_and(|member| member.part == Part::Outside);
-        links
-            .peers()
-            .iter()
-            .filter(|peer| peer.role == Role::Node && is_plain(&peer.node))
-            .for_each(|peer| links.close(peer.node));
+        if let Some(targets) = self.plan.take_targets() {
+            let listed: BTreeSet<SocketAddr> = self.names.chosen().map(|(_, addr)| addr).collect();
+            self.identified.retain(|addr, _| targets.contains_key(addr) || listed.contains(addr));
+            links.set_targets(targets.into_iter().map(|(addr, node)| Target { addr, node }).collect());
+        }
+        self.plan.take_needless().into_iter().for_each(|node| links.close(node));
     }
 }
 

@@ -62,8 +62,8 @@ pub(crate) async fn run(
                     "link up"
                 );
                 kind.on_up();
-                if let Some(connector) = &connector {
-                    let _ = connector.cast(connector::Message::LinkUp);
+                if let Some(connector) = connector.as_ref().filter(|_| peer.role.is_node()) {
+                    let _ = connector.cast(connector::Message::LinkUp(peer.node));
                 }
                 let inputs = match peer.role {
                     Role::Node => route::link_up(peer.node, peer.incarnation, true),
@@ -78,6 +78,9 @@ pub(crate) async fn run(
                     peer = %peer.node, incarnation = %peer.incarnation, ?why,
                     "link down"
                 );
+                if let Some(connector) = connector.as_ref().filter(|_| peer.role.is_node()) {
+                    let _ = connector.cast(connector::Message::LinkDown(peer.node));
+                }
                 route::link_down(peer.node, peer.incarnation, peer.role.is_node())
                     .into_iter()
                     .for_each(|local| outbound.deliver(local));

@@ -21,6 +21,7 @@ pub mod gate;
 pub mod hosting;
 pub mod image;
 pub mod linearizability;
+pub mod link_plan;
 pub mod master;
 pub mod message;
 #[doc(hidden)]

@@ -178,7 +178,7 @@ impl Reporter {
         self.membership_feed.tell(MemberUpdate::Here {
             node: member.node,
             link: member.link,
-            part: part(member),
+            part: member.tags.contains_key(CLUSTER).then(|| part(member)),
             is_ephemeral,
             is_observer: member.tags.contains_key(OBSERVER),
             name,

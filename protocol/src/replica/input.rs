@@ -141,6 +141,11 @@ pub enum Input {
         /// True if the member is an observer: it needs the log also while it has no vote.
         is_observer: bool,
     },
+    /// Gossip has forgotten a member.
+    Forgotten {
+        /// The member.
+        node: NodeId,
+    },
     /// Gossip suspects that a node has failed.
     Suspected {
         /// The suspected node.

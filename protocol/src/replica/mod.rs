@@ -408,6 +408,7 @@ impl Replica {
                     GossipMember { address, name, is_alive, is_ephemeral, is_observer },
                 );
             }
+            Input::Forgotten { node } => self.known_nodes.forget(node, self.state.roster()),
             Input::Suspected { node } => {
                 self.observe_suspicion(node);
                 self.core(now, consensus::Input::Suspected { node }, effects);

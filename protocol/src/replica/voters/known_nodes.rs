@@ -119,6 +119,15 @@ impl KnownNodes {
         self.met.entry(node).or_insert(now);
     }
 
+    /// Forgets a member, unless it has a seat or the promise of one. Its successor may still appear at its address.
+    pub(in crate::replica) fn forget(&mut self, node: NodeId, roster: &Roster) {
+        if !roster.voters.contains(&node) && !roster.preferred.contains(&node) {
+            self.members.remove(&node);
+            self.met.remove(&node);
+            self.parted.remove(&node);
+        }
+    }
+
     pub(in crate::replica) fn link_up(&mut self, node: NodeId, incarnation: Incarnation) {
         self.links.insert(node, incarnation);
         self.parted.remove(&node);
