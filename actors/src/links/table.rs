@@ -180,6 +180,11 @@ impl Table {
         self.all.read().expect("nobody panics under this lock").current.values().cloned().collect()
     }
 
+    /// Returns true if the peer of a link claims to listen at `addr`.
+    pub(super) fn has_link_to(&self, addr: SocketAddr) -> bool {
+        self.all.read().expect("nobody panics under this lock").current.values().any(|link| link.peer.addr == addr)
+    }
+
     pub(super) fn peers(&self) -> Vec<Peer> {
         self.links().iter().filter(|link| link.is_up()).map(|link| link.peer).collect()
     }

@@ -236,6 +236,7 @@ async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Re
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare the request to join: {error}")))?;
     let begin = Instant::now();
     let mut last = "the join token names no member".to_owned();
+    let mut pause = PAUSE;
     while begin.elapsed() < TIMEOUT {
         for address in token.addresses() {
             let found = match tokio::net::lookup_host(address).await {
@@ -255,7 +256,8 @@ async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Re
                 Err(CredentialsError::NoAnswer(why)) => last = why,
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+        pause = (pause * 2).min(PAUSE_MAX);
     }
     let error = Diagnostic::new(Code::Unreachable, format!("no node has admitted this worker within {TIMEOUT:?}"));
     if newcomer.doubts_clocks() {
@@ -407,8 +409,9 @@ const KNOWN_MAX: usize = 16;
 /// Time in which a member must admit a new worker.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pause before the members are asked again.
+/// First pause before the members are asked again. It doubles and has jitter, because many workers may start at once.
 const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum size of a file with a join token, in bytes.
 const TOKEN_MAX: u64 = 16 * 1024;

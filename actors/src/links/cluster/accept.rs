@@ -1,44 +1,44 @@
-//! The accept loop. A connection has three seconds for its hello, and only few may be without one.
+//! The accept loop. A connection has three seconds for its hello.
 //!
 //! # Invariants
 //!
-//! * The number of connections without a complete hello is limited, in all and per address. If there are too many, the
-//!   oldest one is closed. So silent connections cannot delay a real peer, however many there are.
-//! * Callers from many addresses end no handshake of a node that this process dials, too.
+//! * [`Handshakes`] limits and paces the connections without a complete hello. A silent one takes no turn there.
 //! * No connection stops the loop. Handshakes and hellos happen outside of it.
 //! * A client that uses another protocol is told that this is the wrong port, or that this process does not encrypt.
 
-use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
+use super::handshakes::{Handshakes, Turn};
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
 use super::{Shared, credentials, output, stream};
 use crate::links::counts::Dropped;
 use crate::links::{Refusal, Role};
 
-/// The connections that have not finished their hello, oldest first.
-#[derive(Default)]
-struct PendingHandshakes(VecDeque<(IpAddr, AbortHandle)>);
-
 /// Accepts connections until the links are shut down.
 pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
-    let mut pending = PendingHandshakes::default();
+    let mut handshakes = Handshakes::new();
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                pending.make_room(from.ip(), &shared);
-                let task =
-                    tokio::spawn(shared.stop.clone().run_until_cancelled_owned(greet(shared.clone(), stream, from)));
-                pending.0.push_back((from.ip(), task.abort_handle()));
+                let ip = from.ip().to_canonical();
+                let is_target = shared.targets().keys().any(|target| target.ip() == ip);
+                let spawn = |turn| {
+                    let greeting = greet(shared.clone(), stream, from, turn);
+                    tokio::spawn(shared.stop.clone().run_until_cancelled_owned(greeting)).abort_handle()
+                };
+                if handshakes.add(ip, is_target, spawn) {
+                    shared.table.common.counters.count(Dropped::Stranger);
+                    // The aborted task closes its socket only when it runs.
+                    tokio::task::yield_now().await;
+                }
             }
             Err(error) => {
                 // Most likely there are no file descriptors left. Trying again at once would not help.
@@ -49,31 +49,9 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
     }
 }
 
-impl PendingHandshakes {
-    fn make_room(&mut self, from: IpAddr, shared: &Shared) {
-        self.0.retain(|(_, task)| !task.is_finished());
-        let is_target = |ip: IpAddr| shared.targets().keys().any(|target| target.ip() == ip.to_canonical());
-        if let Some((_, task)) = self.victim(from, is_target).and_then(|at| self.0.remove(at)) {
-            task.abort();
-            shared.table.common.counters.count(Dropped::Stranger);
-        }
-    }
-
-    /// Returns the place of the handshake that must end before there is room for one from this address.
-    fn victim(&self, from: IpAddr, is_target: impl Fn(IpAddr) -> bool) -> Option<usize> {
-        let of_address = self.0.iter().filter(|(ip, _)| *ip == from).count();
-        let most = if from.is_loopback() { MAX_PER_LOOPBACK } else { MAX_PER_ADDRESS };
-        if of_address >= most {
-            return self.0.iter().position(|(ip, _)| *ip == from);
-        }
-        let oldest_stranger = || self.0.iter().position(|(ip, _)| !is_target(*ip));
-        (self.0.len() >= MAX_PENDING).then(|| oldest_stranger().unwrap_or(0))
-    }
-}
-
 /// Exchanges hellos. If both sides want a link, it gets a task of its own.
-async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr) {
-    let why = match timeout(hello::DEADLINE, exchange(&shared, stream, from)).await {
+async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr, turn: Turn) {
+    let why = match timeout(hello::DEADLINE, exchange(&shared, stream, from, turn)).await {
         Ok(Ok(Some((stream, ours, theirs)))) => {
             let _admission = shared.admission.lock().await;
             return shared.begin(stream, from, &ours, theirs, false);
@@ -116,10 +94,19 @@ async fn exchange(
     shared: &Shared,
     mut stream: TcpStream,
     from: SocketAddr,
+    turn: Turn,
 ) -> io::Result<Option<(HelloStream, Hello, Hello)>> {
     stream::tune(&stream)?;
     let mut first = [0; 4];
-    if stream.peek(&mut first).await? == first.len() {
+    let peeked = stream.peek(&mut first).await?;
+    if peeked == 0 {
+        return Ok(None);
+    }
+    if !turn.wait().await {
+        shared.table.common.counters.count(Dropped::Stranger);
+        return Ok(None);
+    }
+    if peeked == first.len() {
         match first {
             credentials::MAGIC => return credentials::serve(shared, stream, from).await.map(|()| None),
             output::MAGIC => return output::accept(shared, stream).await.map(|()| None),
@@ -153,13 +140,6 @@ fn known_as_newer(shared: &Shared, theirs: &Hello) -> Option<Refusal> {
     (newer > theirs.incarnation).then_some(Refusal::OldIncarnation { newer })
 }
 
-/// The most connections without a hello, in all.
-const MAX_PENDING: usize = 64;
-
-/// The same per address. On loopback, all nodes of a test share one address.
-const MAX_PER_ADDRESS: usize = 8;
-const MAX_PER_LOOPBACK: usize = 16;
-
 /// The first bytes of the HTTP methods that a client may send.
 const METHODS: [&[u8; 4]; 7] = [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"PATC", b"OPTI"];
 
@@ -174,24 +154,3 @@ const WRONG_PORT: &str = r#"{"type":"about:blank#usage","title":"Invalid request
 const REQUEST_MAX: u64 = 64 * 1024;
 
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn callers_from_many_addresses_do_not_end_the_handshake_of_a_node() {
-        let node = IpAddr::from([10, 0, 0, 1]);
-        let strangers = (1_u8..).map(|last| IpAddr::from([192, 0, 2, last]));
-        let handshake = |from: IpAddr| (from, tokio::spawn(std::future::pending::<()>()).abort_handle());
-        let mut pending = PendingHandshakes::default();
-        pending.0.extend([node].into_iter().chain(strangers).take(MAX_PENDING).map(handshake));
-        let (next, is_node) = (IpAddr::from([192, 0, 2, 200]), |ip: IpAddr| ip == node);
-        assert_eq!(pending.victim(next, is_node), Some(1), "the oldest one of a stranger");
-        assert_eq!(pending.victim(next, |_| true), Some(0));
-        pending.0.pop_back();
-        assert_eq!(pending.victim(next, is_node), None);
-        pending.0.extend([next; MAX_PER_ADDRESS].map(handshake));
-        assert_eq!(pending.victim(next, is_node), Some(MAX_PENDING - 1), "the oldest one from this address");
-    }
-}

@@ -2,7 +2,8 @@
 //!
 //! If a node is known, the greater NodeId dials it. The smaller NodeId dials only after it has waited a while, because
 //! the other node may not know its address. At an address of the join list any node may answer, so every node dials it.
-//! A client dials all its targets. If both nodes dial at once, the hello decides which link stays.
+//! A client and a node without the log dial all their targets at once. If both nodes dial at the same time, the hello
+//! decides which link stays.
 //!
 //! # Invariants
 //!
@@ -10,6 +11,8 @@
 //! * The pauses between attempts grow from 20 ms to half a second, with jitter, and start again when a link was lost. A
 //!   pause ends early when a node at this address has made a link to this one. So a new cluster starts as soon as each
 //!   address has answered.
+//! * A node without the log pauses four times as long after a connection on which its hello got no answer. The other
+//!   node may have thousands of callers.
 //! * Where no process listens yet, a pause is at most an eighth of the time that this has lasted. So a node that is
 //!   starting is found soon after it listens.
 //! * While there is no answer, a new connection is tried every quarter of a second. The kernel repeats the first packet
@@ -39,6 +42,8 @@ enum Outcome {
     Settled(NodeId),
     /// No process listens at this address. Try again.
     Closed,
+    /// A process has accepted the connection, but has not answered the hello. Try again.
+    Busy,
     /// There is no link. Try again.
     Failed,
     /// A node of another cluster uses this address, or a worker that gets no link. Another node will rarely replace it.
@@ -61,6 +66,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
     let mut attempt = 0;
     let mut dialled = Instant::now();
     let mut is_foreign = false;
+    let mut is_busy = false;
     let mut closed_since: Option<Instant> = None;
     loop {
         changes.mark_unchanged();
@@ -80,6 +86,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                     attempt = attempt.min(1);
                 }
                 let pause = if is_foreign { FOREIGN_PAUSE } else { pause(attempt) };
+                let pause = if is_busy && shared.lacks_log() { pause * BUSY_FACTOR } else { pause };
                 let pause = closed_since.map_or(pause, |since| pause.min(CLOSED_PAUSE + since.elapsed() / 8));
                 wait(&shared, addr, handicap + pause, &mut changes).await;
                 // The other node may have dialled meanwhile.
@@ -88,6 +95,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                     attempt += 1;
                     dialled = Instant::now();
                     is_foreign = matches!(outcome, Outcome::Foreign);
+                    is_busy = matches!(outcome, Outcome::Busy);
                     closed_since = matches!(outcome, Outcome::Closed).then(|| closed_since.unwrap_or(dialled));
                     if let Outcome::Settled(node) = outcome {
                         shared.identified(addr, node);
@@ -109,7 +117,9 @@ fn need(shared: &Shared, addr: SocketAddr, dialler: u64) -> Need {
     let us = &shared.table.identity;
     match expected.or(found) {
         Some(node) if node == us.node || shared.table.link(node).is_some() => Need::Rest,
-        Some(node) if expected.is_some() && us.role == Role::Node && us.node < node => Need::Dial(HANDICAP),
+        Some(node) if expected.is_some() && us.role == Role::Node && us.node < node && !shared.lacks_log() => {
+            Need::Dial(HANDICAP)
+        }
         _ => Need::Dial(Duration::ZERO),
     }
 }
@@ -117,7 +127,7 @@ fn need(shared: &Shared, addr: SocketAddr, dialler: u64) -> Need {
 /// Waits for `pause`, or until a node that claims to listen at `addr` has made a link to this one. Only an answer from
 /// that address proves the claim. A false claim shortens only one pause.
 pub(super) async fn wait(shared: &Shared, addr: SocketAddr, pause: Duration, changes: &mut watch::Receiver<u64>) {
-    let is_said = || shared.table.links().iter().any(|link| link.peer.addr == addr);
+    let is_said = || shared.table.has_link_to(addr);
     if is_said() {
         return sleep(pause).await;
     }
@@ -132,9 +142,8 @@ async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> Outcome {
     let (mut stream, answer) = match talk(shared, stream, &ours).await {
         Ok(talked) => talked,
         Err(error) => {
-            if let Some(why) = hello::refusal(&error) {
-                shared.refused(addr, why);
-            }
+            let Some(why) = hello::refusal(&error) else { return Outcome::Busy };
+            shared.refused(addr, why);
             return Outcome::Failed;
         }
     };
@@ -275,6 +284,9 @@ const CALM: Duration = Duration::from_secs(2);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// The factor of the pause after [`Outcome::Busy`], for a node without the log.
+const BUSY_FACTOR: u32 = 4;
 
 /// The first pause at an address where no process listens. Such an attempt costs only two packets.
 const CLOSED_PAUSE: Duration = Duration::from_millis(2);

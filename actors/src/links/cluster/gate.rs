@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use super::credentials::CredentialsRequest;
 use super::hello::Hello;
 use super::{ClusterLinks, Shared};
+use crate::links::link::Link;
 use crate::links::{Closed, Refusal, Role};
 
 /// The knowledge of a member about workers that have joined with a token.
@@ -33,7 +34,7 @@ impl ClusterLinks {
         let shared = self.shared.clone();
         self.shared.spawn(async move {
             while workers.changed().await.is_ok() {
-                shared.end_removed();
+                shared.end_removed(&shared.table.links());
             }
         });
     }
@@ -59,15 +60,20 @@ impl Shared {
         }
     }
 
-    /// Closes the links to all workers that may not have one any more.
-    pub(super) fn end_removed(&self) {
+    /// Returns true if this process is a node that is known not to hold the log.
+    pub(super) fn lacks_log(&self) -> bool {
+        self.gate.get().is_some_and(|gate| gate.workers.borrow().is_none())
+    }
+
+    /// Closes those of these links whose workers may not have one any more.
+    pub(super) fn end_removed(&self, links: &[Arc<Link>]) {
         if self.table.identity.role != Role::Node {
             return;
         }
-        for link in self.table.links().into_iter().filter(|link| link.peer.role == Role::Worker) {
+        for link in links.iter().filter(|link| link.peer.role == Role::Worker) {
             if let Some(why) = self.refuse_worker(link.peer.node) {
                 tracing::info!(peer = %link.peer.node, %why, "the link to a worker ends");
-                self.table.close(&link, Closed::BySelf);
+                self.table.close(link, Closed::BySelf);
             }
         }
     }

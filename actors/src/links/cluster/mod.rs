@@ -50,6 +50,7 @@ mod evidence;
 #[cfg(test)]
 mod forms;
 mod gate;
+mod handshakes;
 mod hello;
 mod hello_stream;
 mod link_monitor;
@@ -325,13 +326,12 @@ impl Shared {
         let dialler = if is_dialled_by_us { ours.node } else { node };
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
         self.suspects().forget(node);
-        let monitor = LinkMonitor { shared: self.clone(), link, guard, ended, is_dialled_by_us, peers_gateway };
+        let monitor =
+            LinkMonitor { shared: self.clone(), link: link.clone(), guard, ended, is_dialled_by_us, peers_gateway };
         tokio::spawn(self.fatal.guard("the monitor of a link", monitor.run(halves)));
         self.changed();
-        if role == Role::Worker {
-            // An operator may have removed the worker since its hello was judged.
-            self.end_removed();
-        }
+        // An operator may have removed a worker since its hello was judged.
+        self.end_removed(&[link]);
     }
 
     /// Returns the hello of this process, with a new number for the link.
@@ -381,8 +381,10 @@ async fn listener(role: Role, listen: SocketAddr, may_leave: bool) -> Result<Opt
     if !may_leave && !listen.ip().is_loopback() {
         return Err(StartError::NotLoopback(listen));
     }
-    let listener = TcpListener::bind(listen).await;
-    listener.map(Some).map_err(|source| StartError::Listen { addr: listen, source })
+    let listener = TcpListener::bind(listen).await.map_err(|source| StartError::Listen { addr: listen, source })?;
+    // If the kernel refuses, the default backlog stays, and callers try again.
+    let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
+    Ok(Some(listener))
 }
 
 fn cookie(cluster_name: &str, secret: Option<&str>) -> String {
@@ -403,3 +405,7 @@ async fn warn_for_ever() {
 
 /// Limit for waiting until the peers have closed their links.
 const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The most connections that wait in the kernel: one for each node of the largest cluster. A full backlog would drop
+/// those of voters, too.
+const BACKLOG: i32 = 4096;

@@ -1,0 +1,187 @@
+//! The connections that have not finished their hello: their number, and the pace at which their handshakes begin.
+//!
+//! Handshakes use the thread that also sends heartbeats, and after a power cut thousands of workers call at once. So a
+//! caller waits for its turn before this node spends any work on it.
+//!
+//! # Invariants
+//!
+//! * Callers from the addresses that this process dials have a queue of their own, and no other caller ends their
+//!   handshakes. So voters do not wait for the workers of other machines.
+//! * In each queue, the addresses take turns, and at most one handshake begins per [`GAP`].
+//! * A turn does not wait for the end of an earlier handshake, so a slow caller delays no other one.
+//! * If there are too many connections, the address with most of them loses one, if possible one that still waits.
+//!   Otherwise a crowd would end every handshake before it is complete.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use nix::sys::resource::{Resource, getrlimit};
+use tokio::sync::Mutex;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// The pending connections of one listener.
+pub(super) struct Handshakes {
+    /// The connections, oldest first.
+    pending: Vec<Pending>,
+    capacity: usize,
+    of_targets: Queue,
+    of_others: Queue,
+}
+
+/// The earliest time of the next handshake. Callers get the lock in the order of their arrival.
+type Queue = Arc<Mutex<Instant>>;
+
+struct Pending {
+    /// Shared by the connections of one address, so its reference count is their number.
+    source: Arc<Source>,
+    is_target: bool,
+    has_begun: Arc<AtomicBool>,
+    task: AbortHandle,
+}
+
+struct Source {
+    ip: IpAddr,
+    /// Held by the one connection of this address that is in a queue.
+    head: Arc<Mutex<()>>,
+}
+
+/// The place of one connection among the waiting ones.
+pub(super) struct Turn {
+    head: Arc<Mutex<()>>,
+    queue: Queue,
+    has_begun: Arc<AtomicBool>,
+}
+
+impl Handshakes {
+    /// Creates an empty list that takes a sixteenth of the files of this process, within fixed bounds.
+    pub(super) fn new() -> Self {
+        let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft);
+        let capacity = usize::try_from(files / 16).unwrap_or(usize::MAX).clamp(CAPACITY_MIN, CAPACITY_MAX);
+        let queue = || Arc::new(Mutex::new(Instant::now()));
+        Self { pending: Vec::new(), capacity, of_targets: queue(), of_others: queue() }
+    }
+
+    /// Adds a connection, whose task `spawn` starts. Returns true if a connection was closed because there are too many.
+    pub(super) fn add(&mut self, ip: IpAddr, is_target: bool, spawn: impl FnOnce(Turn) -> AbortHandle) -> bool {
+        self.pending.retain(|pending| !pending.task.is_finished());
+        let source = match self.pending.iter().find(|pending| pending.source.ip == ip) {
+            Some(same) => same.source.clone(),
+            None => Arc::new(Source { ip, head: Arc::default() }),
+        };
+        let queue = Arc::clone(if is_target { &self.of_targets } else { &self.of_others });
+        let has_begun = Arc::new(AtomicBool::new(false));
+        let task = spawn(Turn { head: source.head.clone(), queue, has_begun: has_begun.clone() });
+        self.pending.push(Pending { source, is_target, has_begun, task });
+        let Some(victim) = self.victim() else { return false };
+        self.pending.remove(victim).task.abort();
+        true
+    }
+
+    /// Returns the place of the connection that must end, if there are too many.
+    fn victim(&self) -> Option<usize> {
+        if self.pending.len() <= self.capacity {
+            return None;
+        }
+        // A protected group could take all places, so it is protected only while it has at most half of them.
+        let is_minority = |count: usize| count <= self.capacity / 2;
+        let spares_targets = is_minority(self.pending.iter().filter(|pending| pending.is_target).count());
+        let spares_begun = is_minority(self.pending.iter().filter(|pending| pending.has_begun()).count());
+        let rank = |at: &usize| {
+            let pending = &self.pending[*at];
+            let crowd = std::cmp::Reverse(Arc::strong_count(&pending.source));
+            (spares_targets && pending.is_target, crowd, spares_begun && pending.has_begun())
+        };
+        (0..self.pending.len()).min_by_key(rank)
+    }
+}
+
+impl Pending {
+    fn has_begun(&self) -> bool {
+        self.has_begun.load(Ordering::Relaxed)
+    }
+}
+
+impl Turn {
+    /// Waits until the handshake may begin. Returns false if that takes too long.
+    pub(super) async fn wait(self) -> bool {
+        let turn = async {
+            let _head = self.head.lock().await;
+            let mut next = self.queue.lock().await;
+            // The timer would round a time that has just passed up to the next millisecond.
+            if *next > Instant::now() {
+                sleep_until(*next).await;
+            }
+            *next = Instant::now() + GAP;
+            self.has_begun.store(true, Ordering::Relaxed);
+        };
+        timeout(WAIT_MAX, turn).await.is_ok()
+    }
+}
+
+/// The least time between the beginnings of two handshakes of one queue. A busy thread makes it longer.
+const GAP: Duration = Duration::from_millis(2);
+
+/// The longest wait for a turn. It leaves half of the deadline of a hello for the handshake.
+const WAIT_MAX: Duration = Duration::from_millis(1500);
+
+/// The most pending connections of a process that may open few files.
+const CAPACITY_MIN: usize = 64;
+
+/// The most pending connections. Many more would get no turn within [`WAIT_MAX`].
+const CAPACITY_MAX: usize = 512;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ip(last: u8) -> IpAddr {
+        IpAddr::from([192, 0, 2, last])
+    }
+
+    fn call(handshakes: &mut Handshakes, from: u8, is_target: bool) -> Turn {
+        let mut given = None;
+        handshakes.add(ip(from), is_target, |turn| {
+            given = Some(turn);
+            tokio::spawn(std::future::pending::<()>()).abort_handle()
+        });
+        given.unwrap()
+    }
+
+    fn sources(handshakes: &Handshakes) -> Vec<IpAddr> {
+        handshakes.pending.iter().map(|pending| pending.source.ip).collect()
+    }
+
+    #[tokio::test]
+    async fn a_crowd_ends_no_handshake_of_a_voter_and_none_that_has_begun() {
+        let mut handshakes = Handshakes { capacity: 4, ..Handshakes::new() };
+        call(&mut handshakes, 1, true);
+        assert!(call(&mut handshakes, 2, false).wait().await);
+        for from in 3..=200 {
+            call(&mut handshakes, from, false);
+        }
+        assert_eq!(sources(&handshakes), [1, 2, 199, 200].map(ip));
+    }
+
+    #[tokio::test]
+    async fn one_address_cannot_take_the_places_of_others() {
+        for is_target in [false, true] {
+            let mut handshakes = Handshakes { capacity: 4, ..Handshakes::new() };
+            call(&mut handshakes, 1, false);
+            for _ in 0..100 {
+                call(&mut handshakes, 2, is_target);
+            }
+            assert_eq!(sources(&handshakes), [1, 2, 2, 2].map(ip));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_voter_does_not_wait_in_the_queue_of_the_workers() {
+        let mut handshakes = Handshakes::new();
+        let worker = call(&mut handshakes, 2, false);
+        let _blocked = worker.queue.lock().await;
+        assert!(call(&mut handshakes, 1, true).wait().await);
+    }
+}
