@@ -9,7 +9,7 @@ use std::time::Duration;
 use security::Tls;
 use tokio::task::JoinSet;
 
-use super::settings::{Settings, StartError, Transport};
+use super::settings::{Settings, StartError, Storage, Transport};
 use crate::fatal::Fatal;
 use crate::links::{self, Links, cluster};
 
@@ -17,7 +17,11 @@ use crate::links::{self, Links, cluster};
 /// node must not connect.
 pub(super) async fn known(settings: &Settings) -> BTreeSet<SocketAddr> {
     let Transport::Tcp { insecure, keyring, .. } = &settings.transport else { return BTreeSet::new() };
-    let mut known: BTreeSet<SocketAddr> = settings.known.iter().copied().collect();
+    // A node without a folder has a new identity, so it cannot be a copy.
+    if matches!(settings.storage, Storage::Memory) {
+        return BTreeSet::new();
+    }
+    let mut known: BTreeSet<SocketAddr> = settings.known.iter().take(KNOWN_MAX).copied().collect();
     let mut names: JoinSet<Option<SocketAddr>> = settings
         .join
         .iter()
@@ -62,8 +66,11 @@ pub(super) async fn look_for_original(
     links: Arc<dyn Links>,
     fatal: Fatal,
 ) {
-    while !known.is_empty() && !links.peers().iter().any(|peer| peer.role == links::Role::Node) {
+    loop {
         tokio::time::sleep(LOOK_AGAIN).await;
+        if known.is_empty() || links.peers().iter().any(|peer| peer.role == links::Role::Node) {
+            return;
+        }
         let known = known.iter().copied();
         if let Some(at) = cluster::find_original(&identity, links.address(), None, tls.as_ref(), known).await {
             let node = identity.node;
@@ -74,6 +81,9 @@ pub(super) async fn look_for_original(
 
 /// Pause between two searches for another process with this identity, while no node is linked.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
+
+/// The most members from before the restart that are asked. The first ones hold the log, so they have links to all nodes.
+const KNOWN_MAX: usize = 8;
 
 /// Limit for resolving the join list before the node starts.
 const LOOKUP_MAX: Duration = Duration::from_secs(1);
