@@ -26,6 +26,7 @@
 //! * A node that is no voter of a genesis accepts it only from an elected leader. A genesis without a leader may never
 //!   become a cluster.
 
+mod guests;
 mod message;
 mod wait;
 
@@ -35,6 +36,7 @@ pub use wait::Wait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use self::guests::Guests;
 use crate::durable::{Ballot, Durable, Genesis};
 use crate::mutants::{self, Bug};
 use crate::types::{ClusterId, Nanos, NodeId};
@@ -92,8 +94,7 @@ pub struct Founding {
     is_outbid: bool,
     /// The nodes that are known to have accepted the genesis which this node passes on.
     confirmed: BTreeSet<NodeId>,
-    /// The nodes with a link to this one.
-    links: BTreeSet<NodeId>,
+    guests: Guests,
     /// The positions of the join list that an operator has excluded.
     without: BTreeSet<usize>,
     /// The time of the next attempt.
@@ -127,7 +128,7 @@ impl Founding {
             proposal: None,
             is_outbid: false,
             confirmed,
-            links: BTreeSet::new(),
+            guests: Guests::default(),
             without: BTreeSet::new(),
             deadline: now,
             compares_at,
@@ -168,13 +169,15 @@ impl Founding {
 
     /// Notes a new link to a node. Messages that were lost with the last link are sent again.
     pub fn link_up(&mut self, now: Nanos, node: NodeId) {
-        self.links.insert(node);
+        if !self.confirmed.contains(&node) {
+            self.guests.add(node);
+        }
         self.wake(now);
     }
 
     /// Notes that the link to a node broke.
     pub fn link_down(&mut self, node: NodeId) {
-        self.links.remove(&node);
+        self.guests.remove(node);
         // Without this removal the set would grow forever. A node that has joined confirms the genesis again over its next
         // link.
         if self.genesis.as_ref().is_some_and(|genesis| !genesis.voters.contains(&node)) {
@@ -385,7 +388,11 @@ impl Founding {
     /// they would interrupt each other's elections.
     fn on_confirmed(&mut self, now: Nanos, from: NodeId, genesis: &Genesis, effects: &mut Vec<Effect>) {
         let is_ours = self.handed_on().is_some_and(|own| own.cluster == genesis.cluster);
-        if !is_ours || !self.confirmed.insert(from) {
+        if !is_ours {
+            return;
+        }
+        self.guests.remove(from);
+        if !self.confirmed.insert(from) {
             return;
         }
         if self.genesis.is_none() {
@@ -497,13 +504,25 @@ impl Founding {
         let mut missing = false;
         let is_initial = self.proposal.is_some() || genesis.voters.contains(&self.config.node);
         let voters = genesis.voters.iter().filter(|_| is_initial || leads);
-        let guests = self.links.iter().filter(|node| leads && !genesis.voters.contains(node));
-        for &node in voters.chain(guests).filter(|node| !self.confirmed.contains(node)) {
+        for &node in voters.filter(|node| !self.confirmed.contains(node)) {
             missing = true;
             let message = if leads { Message::Established(genesis.clone()) } else { Message::Genesis(genesis.clone()) };
             effects.push(Effect::Send(node, message));
         }
         self.deadline = if missing { now + self.config.retry } else { Nanos::NEVER };
+        if leads {
+            self.offer_to_guests(now, effects);
+        }
+    }
+
+    /// Sends the genesis to the next linked nodes that are no initial voters.
+    fn offer_to_guests(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
+        let Some(genesis) = self.handed_on().cloned() else { return };
+        genesis.voters.iter().for_each(|&voter| self.guests.remove(voter));
+        for node in self.guests.take_due(now, self.config.retry) {
+            effects.push(Effect::Send(node, Message::Established(genesis.clone())));
+        }
+        self.deadline = self.deadline.min(self.guests.next_deadline());
     }
 
     /// Returns the genesis that this node passes on.

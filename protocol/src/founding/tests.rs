@@ -242,6 +242,23 @@ fn a_leader_offers_its_cluster_to_every_node_until_that_is_in_it() {
 }
 
 #[test]
+fn a_leader_offers_its_cluster_to_a_crowd_in_turn() {
+    let mut leader = founding(1, 0);
+    leader.tick(Nanos(1), false, &mut Vec::new());
+    let mut effects = Vec::new();
+    for node in (2..).take(4 * guests::OFFERS_MAX) {
+        leader.link_up(Nanos(2), NodeId(node));
+        leader.tick(Nanos(2), true, &mut effects);
+    }
+    assert_eq!(effects.len(), guests::OFFERS_MAX);
+    for _ in 0..3 {
+        leader.tick(leader.next_deadline(), true, &mut effects);
+    }
+    let offered: BTreeSet<NodeId> = sent(&effects).into_iter().map(|(node, _)| node).collect();
+    assert_eq!([effects.len(), offered.len()], [4 * guests::OFFERS_MAX; 2], "each once, although none has answered");
+}
+
+#[test]
 fn an_operator_founds_without_an_address_that_cannot_answer() {
     let mut second = founding(2, 3);
     let mut effects = Vec::new();
