@@ -8,19 +8,22 @@
 //!
 //! * The list is written only when this node is in a cluster. A node that has a list but no log has lost its log.
 //! * The file is replaced durably as soon as another member is known. An invalid line is skipped.
-//! * A node stays in the list until it joins another cluster or another node takes its address. A node that sees no
-//!   others now may need the list later, and a leader that restarts must know the address of a voter that died before
-//!   (F27).
-//! * Nodes that left are last in the list, and are dropped first when it is full. They stay because a whole cluster may
-//!   be stopped and started again, with some nodes at other addresses.
+//! * The list begins with the nodes that hold the log. They stay until they join another cluster or another node takes
+//!   their address. A node that sees no others may need them later, and a leader that restarts must know the address of
+//!   a voter that died before (F27).
+//! * Of the other members, the list has a sample, so the joins of a large cluster cause no writes. They stay until gossip
+//!   forgets them, because a whole cluster may be stopped and started again, with some nodes at other addresses.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use actors::KnownMaster;
 use actors::store::Note;
-use membership::{MemberState, Membership};
+use futures_util::FutureExt as _;
+use membership::Membership;
+use protocol::effects::Part;
 use protocol::{ClusterId, NodeId};
 use tokio::sync::watch;
 
@@ -82,44 +85,108 @@ pub(crate) async fn keep(
     if mastership.wait_for(|now| now.cluster != ClusterId::NONE).await.is_err() {
         return;
     }
-    let mut written = member_file.read();
+    let mut list = List { lines: member_file.read(), outside: BTreeSet::new() };
     loop {
-        let view = membership.members();
         let cluster = mastership.borrow().cluster;
-        let is_foreign = |member: &membership::Member| member_tags::foreign_cluster(member, cluster).is_some();
-        let is_left = |node| view.members.get(&node).is_some_and(|member| member.state == MemberState::Left);
-        let mut older = written.clone();
-        older.retain(|known| !view.members.get(&known.node).is_some_and(is_foreign));
-        let here = view.members.values().filter(|member| member.state != MemberState::Left && !is_foreign(member));
-        let here = here.map(|member| Known { node: member.node, gossip: member.addr, link: member.link });
-        let list = updated(&older, here.collect(), is_left);
-        if list != written {
-            written.clone_from(&list);
-            let member_file = member_file.clone();
+        let seen: Vec<Seen> = membership.members().members.values().map(|member| Seen::new(member, cluster)).collect();
+        let has_changed = list.update(&seen);
+        if has_changed {
+            let (member_file, lines) = (member_file.clone(), list.lines.clone());
             // A write may take long, and this thread also serves HTTP. Joining the task fails only if the node is
             // stopping.
-            let _ = tokio::task::spawn_blocking(move || member_file.write(&list)).await;
+            let _ = tokio::task::spawn_blocking(move || member_file.write(&lines)).await;
+        }
+        if has_changed || seen.len() > SAMPLE {
             tokio::time::sleep(REST).await;
         }
-        if changes.next().await.is_none() {
+        if matches!(tokio::time::timeout(LOOK_AGAIN, changes.next()).await, Ok(None)) {
             return;
         }
+        // One update covers all changes that have arrived.
+        while changes.next().now_or_never().flatten().is_some() {}
     }
 }
 
-/// Returns the new list: first the visible members, then missing ones whose address is not taken by another node, then
-/// those that left.
-fn updated(older: &[Known], seen: Vec<Known>, is_left: impl Fn(NodeId) -> bool) -> Vec<Known> {
-    let is_missing = |known: &&Known| !seen.iter().any(|other| other.node == known.node || other.link == known.link);
-    let (left, missing): (Vec<Known>, Vec<Known>) =
-        older.iter().filter(is_missing).copied().partition(|known| is_left(known.node));
-    seen.into_iter().chain(missing).chain(left).take(LINES_MAX).collect()
+/// The content of the file.
+struct List {
+    lines: Vec<Known>,
+    /// The listed members that were last seen in this cluster and without the log.
+    outside: BTreeSet<NodeId>,
 }
+
+/// A member that gossip knows.
+#[derive(Clone, Copy)]
+struct Seen {
+    known: Known,
+    /// Its part in the log. `None` until it says that it is in a cluster.
+    part: Option<Part>,
+    is_active: bool,
+    is_foreign: bool,
+}
+
+impl Seen {
+    fn new(member: &membership::Member, cluster: ClusterId) -> Self {
+        Self {
+            known: Known { node: member.node, gossip: member.addr, link: member.link },
+            part: member.tags.contains_key(member_tags::CLUSTER).then(|| member_tags::part(member)),
+            is_active: member.state.is_active(),
+            is_foreign: member_tags::foreign_cluster(member, cluster).is_some(),
+        }
+    }
+
+    fn holds_log(&self) -> bool {
+        matches!(self.part, Some(Part::Learner | Part::Voter))
+    }
+}
+
+impl List {
+    /// Updates the list from the members that gossip knows, which are sorted by id. Returns true if it has changed.
+    fn update(&mut self, seen: &[Seen]) -> bool {
+        let find = |node: NodeId| seen.binary_search_by_key(&node, |seen| seen.known.node).ok().map(|at| seen[at]);
+        let ours = || seen.iter().filter(|seen| !seen.is_foreign);
+        let is_taken = |link: SocketAddr| ours().any(|seen| seen.is_active && seen.known.link == link);
+        let mut holders: Vec<&Seen> = ours().filter(|seen| seen.holds_log()).collect();
+        holders.retain(|seen| seen.is_active || !is_taken(seen.known.link));
+        let mut lines: Vec<Known> = holders.iter().map(|seen| seen.known).collect();
+        let mut active = 0;
+        for line in &self.lines {
+            match find(line.node) {
+                Some(seen) if seen.is_foreign || seen.holds_log() => {}
+                Some(seen) if seen.is_active => {
+                    active += 1;
+                    lines.push(seen.known);
+                }
+                None if self.outside.contains(&line.node) => {}
+                _ if is_taken(line.link) => {}
+                _ => lines.push(*line),
+            }
+        }
+        let is_listed = |node: NodeId| self.lines.iter().any(|line| line.node == node);
+        let others = ours().filter(|seen| seen.is_active && !seen.holds_log() && !is_listed(seen.known.node));
+        lines.extend(others.take(SAMPLE.saturating_sub(active)).map(|seen| seen.known));
+        if lines.is_empty() {
+            // A line shows that this node was not alone, so it creates no cluster after the loss of its log.
+            lines.extend(self.lines.iter().find(|line| find(line.node).is_none()));
+        }
+        lines.truncate(LINES_MAX);
+        let is_outside = |node: &NodeId| find(*node).is_some_and(|seen| seen.part == Some(Part::Outside));
+        self.outside = lines.iter().map(|line| line.node).filter(is_outside).collect();
+        let has_changed = lines != self.lines;
+        self.lines = lines;
+        has_changed
+    }
+}
+
+/// The number of living members without the log at which the list takes no further ones.
+const SAMPLE: usize = 16;
+
+/// The longest pause between two updates. Not every change of a member's tags is an event.
+const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
 /// Maximum number of lines. A part of a large cluster is enough to find the other nodes.
 const LINES_MAX: usize = 256;
 
-/// Pause between two writes, so that the simultaneous start of a large cluster does not keep the disk busy.
+/// Pause between two updates, so that the start of a large cluster keeps neither disk nor processor busy.
 const REST: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
@@ -141,15 +208,32 @@ mod tests {
         assert_eq!(member_file.read(), [known(2), known(3)]);
     }
 
+    fn alive(number: u64, part: Part) -> Seen {
+        Seen { known: known(number), part: Some(part), is_active: true, is_foreign: false }
+    }
+
     #[test]
-    fn whoever_died_or_left_stays_until_it_is_replaced() {
-        let nobody_left = |_| false;
-        let older = [known(1), known(2)];
-        assert_eq!(updated(&older, vec![], nobody_left), older);
-        assert_eq!(updated(&older, vec![known(2), known(3)], nobody_left), [known(2), known(3), known(1)]);
-        assert_eq!(updated(&older, vec![], |node| node == NodeId(1)), [known(2), known(1)]);
+    fn a_voter_stays_until_it_is_replaced_and_a_worker_until_it_is_forgotten() {
+        let mut list = List { lines: vec![known(1), known(2)], outside: BTreeSet::new() };
+        assert!(!list.update(&[]));
+        assert!(list.update(&[alive(2, Part::Voter), alive(3, Part::Outside)]));
+        assert_eq!(list.lines, [known(2), known(1), known(3)]);
+        assert!(!list.update(&[Seen { is_active: false, ..alive(3, Part::Outside) }]));
+        assert!(list.update(&[]));
+        assert_eq!(list.lines, [known(2), known(1)]);
         let successor = Known { node: NodeId(9), ..known(1) };
-        assert_eq!(updated(&older, vec![successor], nobody_left), [successor, known(2)]);
+        let foreigner = Seen { is_foreign: true, ..alive(2, Part::Voter) };
+        assert!(list.update(&[foreigner, Seen { known: successor, ..alive(9, Part::Outside) }]));
+        assert_eq!(list.lines, [successor]);
+    }
+
+    #[test]
+    fn the_joins_of_a_large_cluster_cause_few_writes_and_displace_no_voter() {
+        let mut list = List { lines: Vec::new(), outside: BTreeSet::new() };
+        let mut seen: Vec<Seen> = (1..500).map(|number| alive(number, Part::Outside)).collect();
+        seen.push(alive(500, Part::Voter));
+        let writes = (0..seen.len()).rev().filter(|&first| list.update(&seen[first..])).count();
+        assert_eq!((writes, list.lines[0]), (1 + SAMPLE, known(500)));
     }
 
     #[test]
