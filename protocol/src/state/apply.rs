@@ -219,10 +219,13 @@ impl State {
                 Ok(Answer::Ok)
             }
             Operation::CreateJoinToken(token) => {
-                self.joins.create(*token, now)?;
+                self.joins.create(*token, now, self.version)?;
                 Ok(Answer::Ok)
             }
-            Operation::Join(join) => self.joins.admit(join, now).map(|since| Answer::Joined { since }),
+            Operation::Join(join) => {
+                let has_session = |node: NodeId| self.nodes.of_node(node).is_some();
+                self.joins.admit(join, now, self.version, has_session).map(|since| Answer::Joined { since })
+            }
             Operation::Token(operation) => self.tokens.execute(operation, now),
             Operation::DecideHeld(verdict, tasks) => self.tasks.decide_held(*verdict, tasks, step),
             Operation::Acknowledge(tasks) => self.tasks.acknowledge(tasks),
@@ -507,6 +510,7 @@ impl State {
         if outside.is_some() {
             self.pauses.forget_worker(node);
         }
+        self.joins.note_absence(node, self.time, self.version);
         self.review_offer(node);
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.end_session(session, cause, step);

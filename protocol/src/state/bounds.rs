@@ -37,9 +37,10 @@ pub const MAX_RENEWED: usize = 1_024;
 /// The greatest number of live node sessions.
 pub const MAX_NODES: usize = 4_096;
 /// The greatest number of join tokens that are valid at the same time.
-pub const MAX_JOIN_TOKENS: usize = 1_024;
-/// The greatest number of workers that have joined with a token. Removed ones are forgotten if there is no room.
-pub const MAX_WORKERS: usize = 4_096;
+pub const MAX_JOIN_TOKENS: usize = 16_384;
+/// The greatest number of workers that have joined with a token. Absent ones are forgotten if there is no room.
+/// Their list fits into one message, also with the longest names.
+pub const MAX_WORKERS: usize = 7_000;
 /// The greatest total size of what all nodes offer, in bytes. The list of all nodes must fit into one message.
 pub const MAX_OFFERED: usize = 1024 * 1024;
 /// The greatest number of outside workers.

@@ -10,6 +10,8 @@
 //!   first answer may have been lost.
 //! * A worker never gets a vote or the log (`State::execute`, `KnownNodes::picture`).
 //! * The token itself is not stored, only its hash.
+//! * If the list is full, an absent worker gives way to a new one. A worker with a session never does. A forgotten
+//!   worker is not in the list, so it needs a new token, as a removed one does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,11 +22,13 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_JOIN_TOKENS, MAX_KIND, MAX_WORKERS, check_size};
 use super::calendar::Now;
+use super::compat::joins::{forgets_absent_workers, max_tokens, max_workers};
 use super::digest::{Sum, Tag, fingerprint};
 use super::expiry_dates::ExpiryDates;
 use super::image::Item;
 use crate::state::Refused;
 use crate::types::{ClusterTime, NodeId, UnixTime};
+use crate::version::Version;
 
 /// The SHA-256 hash of a join token, or of a client's token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -119,7 +123,7 @@ enum RecordId {
 
 impl Joins {
     /// Records a new token. A repetition changes nothing.
-    pub(super) fn create(&mut self, token: NewJoinToken, now: Now) -> Result<(), Refused> {
+    pub(super) fn create(&mut self, token: NewJoinToken, now: Now, version: Version) -> Result<(), Refused> {
         if self.tokens.contains_key(&token.hash) {
             return Ok(());
         }
@@ -127,8 +131,9 @@ impl Joins {
             let (least, most) = (TOKEN_TTL_MIN.as_secs(), TOKEN_TTL_MAX.as_secs() / 3600);
             return Err(Refused::Invalid(format!("a join token is valid for {least} s to {most} h")));
         }
-        if self.tokens.len() >= MAX_JOIN_TOKENS {
-            return Err(Refused::Quota(format!("{MAX_JOIN_TOKENS} join tokens are valid: wait until some expire")));
+        let most = max_tokens(version);
+        if self.tokens.len() >= most {
+            return Err(Refused::Quota(format!("{most} join tokens are valid: wait until some expire")));
         }
         let until = now.time + token.ttl;
         self.set_token(token.hash, TokenRecord { until, used_by: None });
@@ -143,7 +148,13 @@ impl Joins {
 
     /// Admits a worker with an unused token, or renews its admission. Returns the time at which its certificate begins,
     /// in seconds since 1970.
-    pub(super) fn admit(&mut self, join: &Join, now: Now) -> Result<u64, Refused> {
+    pub(super) fn admit(
+        &mut self,
+        join: &Join,
+        now: Now,
+        version: Version,
+        has_session: impl Fn(NodeId) -> bool,
+    ) -> Result<u64, Refused> {
         check_size(join.name.len(), MAX_KIND)?;
         let Some(hash) = join.token else {
             self.joined(join)?;
@@ -162,7 +173,7 @@ impl Joins {
                 Err(Refused::Invalid("another worker has the same id: try again with an empty data folder".into()))
             }
             None => {
-                self.make_room(join.node)?;
+                self.make_room(join.node, now.time, version, has_session)?;
                 self.set_token(hash, TokenRecord { used_by: Some(join.node), ..token });
                 Ok(self.set_joined(join, now.time))
             }
@@ -184,18 +195,46 @@ impl Joins {
         since
     }
 
-    /// Forgets a removed worker if there is no room for another one.
-    fn make_room(&mut self, newcomer: NodeId) -> Result<(), Refused> {
-        if self.workers.len() < MAX_WORKERS || self.workers.contains_key(&newcomer) {
+    /// Forgets a worker if there is no room for another one.
+    fn make_room(
+        &mut self,
+        newcomer: NodeId,
+        now: ClusterTime,
+        version: Version,
+        has_session: impl Fn(NodeId) -> bool,
+    ) -> Result<(), Refused> {
+        let most = max_workers(version);
+        if self.workers.len() < most || self.workers.contains_key(&newcomer) {
             return Ok(());
         }
-        let Some(&removed) = self.list.removed.first() else {
+        let absent = if forgets_absent_workers(version) { self.first_absent(now, has_session) } else { None };
+        let Some(node) = absent.or_else(|| self.list.removed.first().copied()) else {
             return Err(Refused::Quota(format!(
-                "{MAX_WORKERS} workers have joined with a token: remove some with `tenure node remove`"
+                "{most} workers have joined with a token: remove some with `tenure node remove`"
             )));
         };
-        self.forget_worker(removed);
+        self.forget_worker(node);
         Ok(())
+    }
+
+    /// Returns the worker without a session whose record would expire first. Spares those that were just removed.
+    fn first_absent(&self, now: ClusterTime, has_session: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        // The tokens expire before this time, so the search skips them, and only workers that expire soon anyway.
+        let after_tokens = (now + TOKEN_TTL_MAX, RecordId::Worker(NodeId(0)));
+        self.deadlines.range(after_tokens..).find_map(|&(until, id)| {
+            let RecordId::Worker(node) = id else { return None };
+            let is_just_removed = self.is_removed(node) && until + REMOVED_KEEP_MIN > now + REMOVED_KEEP;
+            (!is_just_removed && !has_session(node)).then_some(node)
+        })
+    }
+
+    /// Notes that the session of a node has ended. The absence of a worker counts from this time, so a worker that only
+    /// restarts is the last one to give way.
+    pub(super) fn note_absence(&mut self, node: NodeId, now: ClusterTime, version: Version) {
+        let worker = self.workers.get(&node).filter(|worker| !worker.is_removed && forgets_absent_workers(version));
+        if let Some(worker) = worker.cloned() {
+            self.set_worker(node, WorkerRecord { until: now + WORKER_KEEP, ..worker });
+        }
     }
 
     /// Ends the admission of a worker. Its record stays as long as its last certificate may be valid.
@@ -302,23 +341,33 @@ impl Joins {
     }
 
     fn set_worker(&mut self, node: NodeId, worker: WorkerRecord) {
-        self.forget_worker(node);
+        let before = self.take_worker(node);
         self.digest.add(fingerprint(Tag::Worker, &(node, &worker)));
         self.deadlines.insert((worker.until, RecordId::Worker(node)));
-        let list = Arc::make_mut(&mut self.list);
-        let nodes = if worker.is_removed { &mut list.removed } else { &mut list.admitted };
-        nodes.insert(node);
+        // A change of the list copies it, and makes the node check all its links.
+        if before.is_none_or(|before| before.is_removed != worker.is_removed) {
+            let WorkerList { admitted, removed, .. } = Arc::make_mut(&mut self.list);
+            let (from, to) = if worker.is_removed { (admitted, removed) } else { (removed, admitted) };
+            from.remove(&node);
+            to.insert(node);
+        }
         self.workers.insert(node, worker);
     }
 
     fn forget_worker(&mut self, node: NodeId) {
-        if let Some(worker) = self.workers.remove(&node) {
-            self.digest.remove(fingerprint(Tag::Worker, &(node, &worker)));
-            self.deadlines.remove(&(worker.until, RecordId::Worker(node)));
+        if self.take_worker(node).is_some() {
             let list = Arc::make_mut(&mut self.list);
             list.admitted.remove(&node);
             list.removed.remove(&node);
         }
+    }
+
+    /// Removes the record of a worker, but leaves the worker in the list for the links.
+    fn take_worker(&mut self, node: NodeId) -> Option<WorkerRecord> {
+        let worker = self.workers.remove(&node)?;
+        self.digest.remove(fingerprint(Tag::Worker, &(node, &worker)));
+        self.deadlines.remove(&(worker.until, RecordId::Worker(node)));
+        Some(worker)
     }
 }
 
@@ -334,6 +383,9 @@ const WORKER_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The time for which a removed worker is remembered, several times as long as a certificate is valid.
 const REMOVED_KEEP: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The same time if the list is full. It lets the links of the worker close, and the worker learn of its removal.
+const REMOVED_KEEP_MIN: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 impl Joins {

@@ -9,6 +9,7 @@
 //! * A conversion for an old cluster drops nothing but a trace. If the old form cannot hold a fact, the client refuses.
 
 mod descriptions;
+pub(super) mod joins;
 mod labels;
 mod offers;
 mod operations;

@@ -1,6 +1,7 @@
 //! Tests of join tokens: each admits one worker, which can be removed and never votes.
 
 use super::*;
+use crate::version::Version;
 
 const TTL: Duration = Duration::from_secs(600);
 
@@ -145,13 +146,48 @@ fn tokens_and_workers_are_in_snapshots_and_bounded() {
     world.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     assert!(restore.finish().unwrap() == world.state);
 
-    let mut joins = Joins::default();
-    let token = |number: usize| {
-        let mut hash = [0; 32];
-        hash[..8].copy_from_slice(&number.to_le_bytes());
-        NewJoinToken { hash: TokenHash(hash), ttl: TTL }
-    };
     let now = Calendar::default().now(ClusterTime(0));
-    let fits = (0..).take_while(|&number| joins.create(token(number), now).is_ok()).count();
-    assert_eq!(fits, bounds::MAX_JOIN_TOKENS);
+    for (version, most) in [(Version::V7, 1_024), (Version::V8, bounds::MAX_JOIN_TOKENS)] {
+        let mut joins = Joins::default();
+        let fits = (0..).take_while(|&number| joins.create(numbered_token(number), now, version).is_ok()).count();
+        assert_eq!(fits, most);
+    }
+}
+
+fn numbered_token(number: u64) -> NewJoinToken {
+    let mut hash = [0; 32];
+    hash[..8].copy_from_slice(&number.to_le_bytes());
+    NewJoinToken { hash: TokenHash(hash), ttl: TTL }
+}
+
+#[test]
+fn absent_workers_give_way_to_new_ones_and_a_removed_one_stays_out() {
+    let (present, restarting, removed) = (NodeId(1), NodeId(2), NodeId(3));
+    let has_session = |node: NodeId| node == present;
+    let request = |node, token| Join { node, key: WorkerKey([1; 32]), name: String::new(), token, at: 5 };
+    // Before V8, only the removed worker gives way.
+    for (version, expected) in [(Version::V7, 4_097), (Version::V8, 10_000)] {
+        let (mut joins, mut time, mut admitted) = (Joins::default(), ClusterTime(0), 0);
+        for number in 1..=10_000 {
+            time = time + Duration::from_secs(8);
+            while joins.forget_one(time) {}
+            let (token, now) = (numbered_token(number), Calendar::default().now(time));
+            joins.create(token, now, version).unwrap();
+            let join = request(NodeId(number), Some(token.hash));
+            admitted += usize::from(joins.admit(&join, now, version, has_session).is_ok());
+            match number {
+                10 => joins.remove(removed, time),
+                6_000 => joins.note_absence(restarting, time, version),
+                _ => {}
+            }
+        }
+        assert_eq!(admitted, expected);
+        assert!(joins.has(present) && joins.has(restarting) && !joins.has(removed));
+        for token in [None, Some(numbered_token(removed.0).hash)] {
+            assert!(
+                joins.admit(&request(removed, token), Calendar::default().now(time), version, has_session).is_err()
+            );
+        }
+        joins.assert_coherent();
+    }
 }
