@@ -343,6 +343,15 @@ impl LiveTasks {
         fresh.chain(others.map(|(demand, ranks)| (demand.wish(), ReadyTasks::Returned(ranks)))).collect()
     }
 
+    /// Returns a need for each beginning that [`LiveTasks::ready`] finds only with an offer.
+    pub(super) fn searched_needs(&self) -> impl Iterator<Item = &Need> {
+        let seek = move |need: Need| {
+            let begin = Demand { is_isolated: false, need, avoids: Vec::new(), is_choosy: false };
+            self.ready.range(begin..).next().filter(|(demand, _)| !demand.is_isolated).map(|(demand, _)| &demand.need)
+        };
+        self.fresh.searched_needs().chain(Need::searched(self.ready.len(), seek))
+    }
+
     /// Returns the ready tasks that have had an attempt, like [`LiveTasks::ready`].
     fn ready_again<'a>(
         &'a self,

@@ -13,14 +13,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::candidates::Ground;
 use super::clock::Clock;
 use super::decisions::{Decisions, UNDER_WAY_MAX};
 use super::faults::Faults;
 use super::live_tasks::{DispatchState, LiveTasks, is_suspect};
 use super::message::{IncomingTask, ToWorker};
-use super::placement::{self, Ground};
+use super::placement;
 use super::turns::Turns;
-use super::worker_state::{Opening, Report, WorkerState};
+use super::worker_state::{Opening, Report};
+use super::worker_table::WorkerTable;
 use crate::effects::{Effects, Local};
 use crate::profile::Profile;
 use crate::replica;
@@ -41,7 +43,7 @@ pub(super) struct Master {
     pub(super) epoch: Epoch,
     pub(super) clock: Clock,
     pub(super) live_tasks: LiveTasks,
-    pub(super) workers: BTreeMap<NodeId, WorkerState>,
+    pub(super) workers: WorkerTable,
     pub(super) faults: Faults,
     pub(super) sessions: BTreeMap<SessionId, NodeId>,
     /// Sessions to open or to change.
@@ -52,6 +54,8 @@ pub(super) struct Master {
     pub(super) finishes: Decisions<(TaskId, Fence), (NodeId, Outcome)>,
     /// Attempts that have lost their grant and may still run.
     pub(super) stopping: BTreeMap<Fence, StoppingAttempt>,
+    /// The same attempts, by their workers.
+    pub(super) stopping_at: BTreeSet<(NodeId, Fence)>,
     /// Those of them whose workers have confirmed the end.
     pub(super) stops: Decisions<(TaskId, Fence), ()>,
     /// Sessions of workers that have left, and the attempts that may have started under them.
@@ -95,13 +99,14 @@ impl Master {
             epoch: view.epoch,
             clock: Clock::new(now, view.time),
             live_tasks: LiveTasks::default(),
-            workers: BTreeMap::new(),
+            workers: WorkerTable::new(node),
             faults: Faults::default(),
             sessions: BTreeMap::new(),
             openings: Decisions::default(),
             releases: Decisions::default(),
             finishes: Decisions::default(),
             stopping: BTreeMap::new(),
+            stopping_at: BTreeSet::new(),
             stops: Decisions::default(),
             endings: Decisions::default(),
             releasing: Decisions::default(),
@@ -120,6 +125,7 @@ impl Master {
             review_at: Nanos::NEVER,
         };
         let (tasks, nodes) = (view.tasks.len() + view.returned.len() + view.waiting.len(), view.nodes.len());
+        master.workers.set_pauses(view.waiting.pauses());
         master.live_tasks.renew_fresh(view.waiting);
         master.live_tasks.take_over(view.returned);
         for session in view.nodes {
@@ -181,7 +187,10 @@ impl Master {
         effects: &mut Effects,
     ) {
         self.clock.observe(now, time);
-        self.has_news |= self.live_tasks.renew_fresh(waiting);
+        if self.live_tasks.renew_fresh(waiting) {
+            self.workers.set_pauses(self.live_tasks.pauses());
+            self.has_news = true;
+        }
         for change in changes {
             self.on_change(now, change, effects);
         }
@@ -198,7 +207,8 @@ impl Master {
         incoming.truncate(UNDER_WAY_MAX.saturating_sub(self.tickets.len()));
         if now >= self.hold_until {
             let time = self.clock.time(now);
-            for (ticket, kind, node, session) in placement::place_incoming(self.ground(time), incoming) {
+            self.workers.refresh(time);
+            for (ticket, kind, node, session) in placement::place_incoming(self.ground(time), &incoming) {
                 self.faults.on_placed(&kind, self.location(node), time);
                 self.tickets.insert(ticket, node);
                 self.workers.entry(node).or_default().expected += 1;
@@ -222,7 +232,10 @@ impl Master {
         self.expire_after = now;
         self.tickets.clear();
         let time = self.clock.time(now);
-        for worker in self.workers.values_mut() {
+        let in_flight = self.workers.iter().filter(|(_, it)| it.load() > it.grants.len() || it.proposed.is_some());
+        let in_flight: Vec<NodeId> = in_flight.map(|(&node, _)| node).collect();
+        for node in in_flight {
+            let worker = self.workers.entry(node).or_default();
             worker.expected = 0;
             for task in std::mem::take(&mut worker.reserved).into_keys() {
                 self.live_tasks.put_back(task, time, time);
@@ -237,6 +250,7 @@ impl Master {
 
     /// Turns the recorded facts into one proposal, and sends the messages that are due.
     pub(super) fn decide(&mut self, now: Nanos, effects: &mut Effects) {
+        self.workers.refresh(self.clock.time(now));
         self.say_here(now, effects);
         self.has_news |= self.live_tasks.read(self.clock.time(now));
         if now < self.hold_until {
@@ -409,7 +423,7 @@ impl Master {
             || self.endings.has_fresh()
             || self.releasing.has_fresh()
             || self.openings.has_fresh()
-            || (self.is_expiry_due(now) && self.ends_a_session(now))
+            || (self.is_expiry_due(now) && self.workers.expired().next().is_some())
     }
 
     /// Takes back the spared attempts of workers whose sessions have ended by now, before these sessions expire in the
@@ -418,19 +432,8 @@ impl Master {
         if !self.is_expiry_due(now) {
             return;
         }
-        let time = self.clock.time(now);
-        let is_over = |worker: &WorkerState| {
-            worker.proposed.is_none() && worker.session.as_ref().is_some_and(|session| session.deadline < time)
-        };
-        let over: Vec<NodeId> =
-            self.workers.iter().filter(|(_, worker)| is_over(worker)).map(|(&node, _)| node).collect();
+        let over: Vec<NodeId> = self.workers.expired().filter(|node| self.workers[node].proposed.is_none()).collect();
         over.into_iter().for_each(|node| self.spare(now, node));
-    }
-
-    /// Returns true if a worker's session has ended by now.
-    fn ends_a_session(&self, now: Nanos) -> bool {
-        let time = self.clock.time(now);
-        self.workers.values().filter_map(|worker| worker.session.as_ref()).any(|session| session.deadline < time)
     }
 
     fn propose_expiry(&mut self, now: Nanos, commands: &mut Vec<Command>) {
@@ -450,8 +453,8 @@ impl Master {
         if !std::mem::take(&mut self.has_news) {
             return;
         }
-        let reserved: usize = self.workers.values().map(|worker| worker.reserved.len()).sum();
-        let limit = UNDER_WAY_MAX.saturating_sub(reserved);
+        self.workers.refresh(time);
+        let limit = UNDER_WAY_MAX.saturating_sub(self.workers.reserved());
         let mut turns = std::mem::take(&mut self.turns);
         let placements = placement::place(self.ground(time), &mut turns, limit);
         self.turns = turns;
@@ -493,7 +496,7 @@ impl Master {
         }
         self.here_at = now + self.profile.renewal;
         self.forget_outside();
-        for (&node, worker) in &self.workers {
+        for (&node, worker) in self.workers.iter() {
             if worker.is_linked && worker.greeted.is_none() {
                 self.send(node, ToWorker::Here { epoch: self.epoch }, effects);
             }

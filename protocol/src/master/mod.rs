@@ -17,12 +17,14 @@
 //! * The number of pending decisions is bounded. Further ones are made again later.
 
 mod attempts;
+mod candidates;
 mod clock;
 mod decisions;
 mod faults;
 mod live_tasks;
 mod machine;
 mod message;
+mod offer_index;
 mod offers;
 mod order;
 mod outside;
@@ -33,6 +35,7 @@ mod stops;
 mod tests;
 mod turns;
 mod worker_state;
+mod worker_table;
 
 pub use message::{Grant, IncomingTask, Input, ToWorker};
 
@@ -44,6 +47,7 @@ use crate::effects::{Effects, Local};
 use crate::profile::Profile;
 use crate::replica;
 use crate::state::MasterView;
+use crate::state::bounds::MAX_NODES;
 use crate::types::{Epoch, Incarnation, Nanos, NodeId};
 
 /// The master while this node leads, and the facts that a new master needs at once: the links, and the nodes that seem
@@ -208,4 +212,4 @@ impl Mastership {
 }
 
 /// The number of dead incarnations that are remembered. Forgetting one costs only time, because its session expires.
-const DEAD_MAX: usize = 1024;
+const DEAD_MAX: usize = MAX_NODES;

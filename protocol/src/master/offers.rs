@@ -52,7 +52,7 @@ impl Master {
         self.note_faults_at = now + self.profile.renewal;
         let failing = self.faults.failing();
         let mut changed = Vec::new();
-        for (&node, worker) in &self.workers {
+        for (&node, worker) in self.workers.iter() {
             let Some(session) = worker.session.as_ref().filter(|_| worker.route.is_none()) else { continue };
             let (before, after) = (session.offer.failing.as_deref(), failing.get(&node));
             if before.map(|before| before.since) == after.map(|(_, fault)| fault.since) {

@@ -59,14 +59,13 @@ impl Master {
     }
 
     /// Returns the outside workers that work through a node.
-    pub(super) fn outside_at(&self, node: NodeId) -> Vec<NodeId> {
-        let there = self.workers.iter().filter(|(_, worker)| worker.route.is_some_and(|route| route.via == node));
-        there.map(|(&id, _)| id).collect()
+    pub(super) fn outside_at(&mut self, node: NodeId) -> Vec<NodeId> {
+        self.workers.outside_at(node)
     }
 
     /// Returns the node at which the attempts of a worker run.
     pub(super) fn location(&self, worker: NodeId) -> NodeId {
-        self.workers.get(&worker).and_then(|known| known.route).map_or(worker, |route| route.via)
+        self.workers.get(&worker).map_or(worker, |known| known.location(worker))
     }
 
     /// Names the worker in the grant of a task. The state names only its node.

@@ -167,17 +167,13 @@ impl Master {
         if self.renew_at.is_none_or(|at| now < at) {
             return;
         }
-        self.renew_at = None;
+        let (due, has_deferred) = self.workers.due_renewals();
+        self.renew_at = has_deferred.then_some(now + self.profile.heartbeat);
         let mut sessions = Vec::new();
-        for worker in self.workers.values_mut() {
-            let Some(session) = &worker.session else { continue };
-            // While a renewal is in flight, the next one waits, so that no answer is taken for that of the other.
-            if worker.proposed.is_none() {
-                worker.proposed = worker.asked.take();
-                sessions.extend(worker.proposed.map(|_| session.session));
-            } else if worker.asked.is_some() {
-                self.renew_at = Some(now + self.profile.heartbeat);
-            }
+        for node in due {
+            let worker = self.workers.entry(node).or_default();
+            worker.proposed = worker.asked.take();
+            sessions.extend(worker.session.as_ref().map(|session| session.session));
         }
         if !sessions.is_empty() {
             commands.push(Command::Renew { sessions });

@@ -17,14 +17,15 @@ impl Master {
         // The state names only the node of an outside worker.
         stopping.node = self.sessions.get(&stopping.session).copied().unwrap_or(stopping.node);
         self.stopping.insert(stopping.fence, stopping);
+        self.stopping_at.insert((stopping.node, stopping.fence));
         self.ask_to_stop(&stopping, effects);
     }
 
     /// Repeats the requests to a worker that has reported, because they or their answers may be lost.
     pub(super) fn repeat_stops(&self, node: NodeId, effects: &mut Effects) {
-        let unconfirmed = self.stopping.values().filter(|stopping| {
-            stopping.node == node && self.stops.get(&(stopping.attempt.task, stopping.fence)).is_none()
-        });
+        let fences = self.stopping_at.range((node, Fence(0))..=(node, Fence(u64::MAX)));
+        let there = fences.filter_map(|(_, fence)| self.stopping.get(fence));
+        let unconfirmed = there.filter(|stopping| self.stops.get(&(stopping.attempt.task, stopping.fence)).is_none());
         unconfirmed.for_each(|stopping| self.ask_to_stop(stopping, effects));
     }
 
@@ -37,7 +38,9 @@ impl Master {
 
     /// Handles a stop that the log has recorded.
     pub(super) fn on_stopped(&mut self, task: TaskId, fence: Fence) {
-        self.stopping.remove(&fence);
+        if let Some(stopping) = self.stopping.remove(&fence) {
+            self.stopping_at.remove(&(stopping.node, fence));
+        }
         self.stops.remove(&(task, fence));
     }
 

@@ -114,6 +114,11 @@ impl WorkerState {
         Some(Outside { via: self.route?.via, program: self.program.clone()? })
     }
 
+    /// Returns the node at which its attempts run. `id` is its own id.
+    pub(super) fn location(&self, id: NodeId) -> NodeId {
+        self.route.map_or(id, |route| route.via)
+    }
+
     /// Returns the number of attempts that it has or will have.
     pub(super) fn load(&self) -> usize {
         self.grants.len() + self.reserved.len() + self.expected

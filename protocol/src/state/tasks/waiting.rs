@@ -107,13 +107,31 @@ impl Need {
         offer.kinds.contains(&self.kind) && self.labels.iter().all(|(name, value)| offer.has_label(name, value))
     }
 
+    /// Returns the labels under which a search finds a worker with this offer. A label may occur twice.
+    pub(crate) fn offered_labels(offer: &WorkerOffer) -> impl Iterator<Item = (&str, &str)> {
+        offer.labels.iter().map(label_group).chain([("name", offer.label.as_str()), OWN_LABELS])
+    }
+
+    /// Returns labels that are among the [`Self::offered_labels`] of every worker that meets this need.
+    pub(crate) fn searched_labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.labels.iter().map(label_group)
+    }
+
+    /// Returns one need for each kind and first label in a sorted list of `len` entries, or none if the list is so short
+    /// that all entries are visited. `seek` returns the first need of the list from a given one on.
+    pub(crate) fn searched<'a>(len: usize, seek: impl Fn(Self) -> Option<&'a Self>) -> impl Iterator<Item = &'a Self> {
+        let first = if len > Self::VISITED_MAX { seek(Self::default()) } else { None };
+        std::iter::successors(first, move |need| {
+            let next_label = need.labels.first_key_value().map(|(name, value)| (name.clone(), format!("{value}\0")));
+            seek(Self { kind: need.kind.clone(), labels: [next_label.unwrap_or_default()].into(), ..Self::default() })
+        })
+    }
+
     /// Returns the beginnings of all needs that workers with these offers can meet.
     pub fn beginnings<'a>(offers: impl Iterator<Item = &'a WorkerOffer>) -> BTreeSet<Beginning<'a>> {
         let mut beginnings = BTreeSet::new();
         for offer in offers {
-            let implied = [("name", offer.label.as_str()), OWN_LABELS];
-            let labels = offer.labels.iter().map(label_group).chain(implied);
-            let firsts: Vec<_> = labels.map(Some).chain([None]).collect();
+            let firsts: Vec<_> = Self::offered_labels(offer).map(Some).chain([None]).collect();
             for kind in &offer.kinds {
                 beginnings.extend(firsts.iter().map(|&first| (kind.as_str(), first)));
             }
@@ -269,6 +287,12 @@ impl WaitingTasks {
     #[must_use]
     pub fn pauses(&self) -> &Pauses {
         &self.pauses
+    }
+
+    /// Returns a need for each beginning that [`Self::for_workers`] finds only with an offer.
+    pub(crate) fn searched_needs(&self) -> impl Iterator<Item = &Need> {
+        let seek = move |from: Need| self.queues.range::<_, Need>(from..).next().map(|(need, _)| &**need);
+        Need::searched(self.queues.len(), seek)
     }
 
     /// Returns all queues whose tasks workers with these offers can run, and perhaps others. Those of paused kinds are

@@ -1,0 +1,171 @@
+//! The index of the workers that may get tasks, by kind, by label and by load.
+//!
+//! # Invariants
+//!
+//! * A worker is in the group of each of its kinds and labels. No group is empty.
+//! * A change of a worker costs one search in each of its groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use crate::state::{Need, WorkerOffer};
+use crate::types::NodeId;
+
+/// The workers that may get tasks, with or without room.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct OfferIndex {
+    listed: BTreeMap<NodeId, (WorkerOffer, Listing)>,
+    all: Group,
+    kinds: Groups,
+    /// The groups by the name of the label, and then by its value.
+    labels: BTreeMap<String, Groups>,
+}
+
+type Groups = BTreeMap<String, Group>;
+
+/// The workers with one kind or one label.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Group {
+    /// The location and the id of each worker.
+    members: BTreeSet<(NodeId, NodeId)>,
+    /// The workers with room, the least loaded one first.
+    pub(super) free: BTreeSet<Standing>,
+}
+
+/// The entry of a worker in its groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Listing {
+    /// The node at which its attempts run.
+    pub(super) location: NodeId,
+    /// `None` if it has no room.
+    pub(super) standing: Option<Standing>,
+}
+
+/// The position of a worker among those with room. The least one gets the next task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Standing {
+    /// The load divided by the slots, with 64 binary places. These tell all fractions of 32-bit numbers apart.
+    share: u64,
+    is_at_master: bool,
+    pub(super) node: NodeId,
+}
+
+impl OfferIndex {
+    /// Records the offer and the load of a worker, or that it gets no tasks.
+    pub(super) fn set(&mut self, node: NodeId, new: Option<(&WorkerOffer, Listing)>) {
+        if self.listed.get(&node).map(|(offer, listing)| (offer, *listing)) == new {
+            return;
+        }
+        match (self.listed.remove(&node), new) {
+            (Some((known, old)), Some((offer, new))) if old.location == new.location && known == *offer => {
+                self.change_groups(offer, |group| group.reorder(old.standing, new.standing));
+                self.listed.insert(node, (known, new));
+            }
+            (old, new) => {
+                if let Some((offer, old)) = old {
+                    self.change_groups(&offer, |group| group.remove(node, old));
+                }
+                if let Some((offer, new)) = new {
+                    self.change_groups(offer, |group| group.insert(node, new));
+                    self.listed.insert(node, (offer.clone(), new));
+                }
+            }
+        }
+    }
+
+    /// Returns the offer of a worker, if it may get tasks.
+    pub(super) fn offer(&self, node: NodeId) -> Option<&WorkerOffer> {
+        self.listed.get(&node).map(|(offer, _)| offer)
+    }
+
+    /// Returns the group of all workers.
+    pub(super) fn all(&self) -> &Group {
+        &self.all
+    }
+
+    /// Returns the smallest group that contains all workers that meet a need. `None` if there is certainly no such worker.
+    pub(super) fn narrowest(&self, need: &Need) -> Option<&Group> {
+        need.searched_labels().try_fold(self.kinds.get(&need.kind)?, |narrowest, label| {
+            Some(std::cmp::min_by_key(narrowest, self.with_label(label)?, |group| group.size()))
+        })
+    }
+
+    /// Returns the workers with room that have the kind and the first label of a need.
+    pub(super) fn free_with_beginning(&self, need: &Need) -> Option<impl Iterator<Item = NodeId> + use<'_>> {
+        let of_kind = self.kinds.get(&need.kind)?;
+        let of_label = need.searched_labels().next().map_or(Some(of_kind), |label| self.with_label(label))?;
+        Some(of_kind.free.intersection(&of_label.free).map(|standing| standing.node))
+    }
+
+    fn with_label(&self, (name, value): (&str, &str)) -> Option<&Group> {
+        self.labels.get(name)?.get(value)
+    }
+
+    /// Changes each group of an offer. It may change a group twice.
+    fn change_groups(&mut self, offer: &WorkerOffer, change: impl Fn(&mut Group)) {
+        change(&mut self.all);
+        for kind in &offer.kinds {
+            change_entry(&mut self.kinds, kind, &change);
+        }
+        for (name, value) in Need::offered_labels(offer) {
+            change_entry(&mut self.labels, name, |values| change_entry(values, value, &change));
+        }
+    }
+}
+
+impl Group {
+    /// Returns the number of workers.
+    pub(super) fn size(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Returns the nodes at which these workers run their attempts.
+    pub(super) fn locations(&self) -> impl Iterator<Item = NodeId> {
+        let firsts = std::iter::successors(self.members.first(), move |first| {
+            self.members.range((Bound::Excluded((first.0, NodeId(u64::MAX))), Bound::Unbounded)).next()
+        });
+        firsts.map(|&(location, _)| location)
+    }
+
+    /// Returns the workers at one location.
+    pub(super) fn at(&self, location: NodeId) -> impl Iterator<Item = NodeId> {
+        self.members.range((location, NodeId(0))..=(location, NodeId(u64::MAX))).map(|&(_, node)| node)
+    }
+
+    fn insert(&mut self, node: NodeId, listing: Listing) {
+        self.members.insert((listing.location, node));
+        self.reorder(None, listing.standing);
+    }
+
+    fn remove(&mut self, node: NodeId, listing: Listing) {
+        self.members.remove(&(listing.location, node));
+        self.reorder(listing.standing, None);
+    }
+
+    fn reorder(&mut self, old: Option<Standing>, new: Option<Standing>) {
+        if let Some(old) = old {
+            self.free.remove(&old);
+        }
+        self.free.extend(new);
+    }
+}
+
+impl Standing {
+    /// Returns the standing of a worker, if it has a free slot.
+    pub(super) fn new(node: NodeId, load: usize, slots: u32, is_at_master: bool) -> Option<Self> {
+        let share = u64::try_from(((load as u128) << 64).checked_div(u128::from(slots))?).ok()?;
+        Some(Self { share, is_at_master, node })
+    }
+}
+
+/// Changes a value in a map that holds no default values. The key is copied only if it is new.
+fn change_entry<V: Default + PartialEq>(map: &mut BTreeMap<String, V>, key: &str, change: impl FnOnce(&mut V)) {
+    let value = match map.get_mut(key) {
+        Some(value) => value,
+        None => map.entry(key.to_owned()).or_default(),
+    };
+    change(value);
+    if *value == V::default() {
+        map.remove(key);
+    }
+}

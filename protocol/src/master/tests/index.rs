@@ -1,0 +1,165 @@
+//! Tests of the indexes of workers, against a walk over all workers.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::dice::Dice;
+use crate::master::candidates::{Candidates, Choice, Ground, rank};
+use crate::master::faults::{Faults, Trust};
+use crate::master::live_tasks::{LiveTasks, Wish};
+use crate::master::worker_state::{Route, WorkerState};
+use crate::master::worker_table::WorkerTable;
+use crate::state::{Need, NodeSession, Pauses, WorkerOffer};
+
+#[test]
+fn the_index_chooses_the_same_workers_as_a_walk_over_all() {
+    let mut bench = Bench::with_workers(&[(B, 1)]);
+    bench.pause(PauseOperation::DrainWorker(B));
+    let orders = [Pauses::default(), bench.state.waiting_tasks().pauses().clone()];
+    let (live_tasks, mut placed) = (LiveTasks::default(), 0);
+    for seed in 0..40 {
+        let (dice, mut workers, mut faults) = (&mut Dice(seed), WorkerTable::new(OWN), Faults::default());
+        for round in 0..200 {
+            let (now, pauses) = (ClusterTime(100 * (round + dice.below(3))), &orders[dice.below(2) as usize]);
+            (0..3).for_each(|_| change(dice, &mut workers, &mut faults, now));
+            workers.set_pauses(pauses);
+            workers.refresh(now);
+            let ground = Ground { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now };
+            placed += compare(dice, Walk { ground, pauses, taken: Vec::new(), probed: BTreeSet::new() }, seed);
+
+            let has_expired = |node: &NodeId| workers[node].session.as_ref().is_some_and(|it| it.deadline < now);
+            let expired: BTreeSet<NodeId> = workers.keys().copied().filter(has_expired).collect();
+            assert_eq!(workers.expired().collect::<BTreeSet<_>>(), expired, "seed {seed}");
+            assert_eq!(workers.nodes(), workers.values().filter(|it| it.route.is_none()).count(), "seed {seed}");
+        }
+        workers.retain(|_, _| false);
+        workers.set_pauses(&orders[0]);
+        workers.refresh(ClusterTime(0));
+        assert_eq!(workers, WorkerTable::new(OWN), "seed {seed}: departed workers leave nothing behind");
+    }
+    assert!(placed > 5_000, "only {placed} tasks found a worker");
+}
+
+#[test]
+fn a_task_is_placed_without_a_look_at_thousands_of_idle_workers() {
+    let mut workers = WorkerTable::new(OWN);
+    for node in (1..=3_000).map(NodeId) {
+        let offer = Offer { label: format!("n{}", node.0), ..offer() };
+        *workers.entry(node).or_default() = worker(node, offer.into(), ClusterTime::NEVER);
+    }
+    let (now, faults, mut live_tasks) = (ClusterTime(1), Faults::default(), LiveTasks::default());
+    workers.refresh(now);
+    let pinned = TaskSpec { needs: [("name".to_owned(), "n2999".to_owned())].into(), ..echo() };
+    assert_eq!(workers.offers().narrowest(&Need::of(&pinned)).unwrap().size(), 1);
+
+    let mut bench = Bench::new();
+    let unserved = (0..Need::VISITED_MAX).map(|number| TaskSpec::new(format!("a{number}"), ""));
+    bench.submit_all(unserved.chain([echo(), pinned]).collect());
+    live_tasks.renew_fresh(bench.state.waiting_tasks());
+    let need = Need::of(&echo());
+    let mut candidates =
+        Candidates::new(Ground { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now });
+    let sample: Vec<&str> = candidates.sample_offers().into_iter().map(|offer| offer.label.as_str()).collect();
+    assert_eq!(sample, ["n2", "n2999"]);
+    let wish = Wish { need: &need, avoids: &[], is_choosy: false, is_isolated: false };
+    let mut choice = Choice::new(wish, &candidates).unwrap();
+    assert_eq!((choice.pick(&mut candidates), candidates.compared()), (Some(B), 1));
+}
+
+/// A placement that looks at every worker for every task.
+struct Walk<'a> {
+    ground: Ground<'a>,
+    pauses: &'a Pauses,
+    taken: Vec<NodeId>,
+    probed: BTreeSet<NodeId>,
+}
+
+impl Walk<'_> {
+    fn pick(&mut self, wish: Wish<'_>) -> Option<NodeId> {
+        let Ground { workers, faults, now, .. } = self.ground;
+        let (mut best, mut free) = (u8::MAX, Vec::new());
+        for (&node, worker) in workers.iter() {
+            let Some(NodeSession { offer, .. }) = worker.present(now) else { continue };
+            let (at, slots) = (worker.location(node), offer.slots as usize);
+            if slots == 0 || !wish.need.is_met_by(offer) || self.pauses.is_drained(node) || self.pauses.is_drained(at) {
+                continue;
+            }
+            let fault = faults.of(&wish.need.kind).and_then(|nodes| nodes.get(&at));
+            let (trust, is_avoided) = (fault.map_or(Trust::Full, |it| it.trust(now)), wish.avoids.contains(&at));
+            best = best.min(rank(trust, is_avoided));
+            let load = worker.load() + self.taken.iter().filter(|&&other| other == node).count();
+            if worker.is_full || load >= slots {
+                continue;
+            }
+            let may_probe = trust != Trust::Full && !is_avoided && !wish.need.is_last_try;
+            if may_probe && fault.is_some_and(|it| it.may_probe(now)) && self.probed.insert(node) {
+                return Some(node);
+            }
+            // All numbers of slots divide 60.
+            free.push((rank(trust, is_avoided), 60 * load / slots, at == OWN, node));
+        }
+        let worst = best.max(if wish.is_choosy { 1 } else { 2 });
+        free.into_iter().filter(|&(rank, ..)| rank <= worst).min().map(|(.., node)| node)
+    }
+}
+
+/// Places tasks of three random demands in both ways, and returns the number of those that found a worker.
+fn compare(dice: &mut Dice, mut walk: Walk<'_>, seed: u64) -> usize {
+    let needs = [(); 3].map(|()| Need::new(word(dice), labels(dice, 4), dice.below(2) == 0));
+    let avoids = [(); 2].map(|()| NodeId(dice.below(5)));
+    let wishes = needs.each_ref().map(|need| Wish {
+        need,
+        avoids: &avoids[..dice.below(3) as usize],
+        is_choosy: dice.below(2) == 0,
+        is_isolated: false,
+    });
+    let mut candidates = Candidates::new(walk.ground);
+    let mut choices = wishes.map(|wish| Choice::new(wish, &candidates));
+    for _ in 0..20 {
+        let number = dice.below(3) as usize;
+        let picked = choices[number].as_mut().and_then(|choice| choice.pick(&mut candidates));
+        assert_eq!(picked, walk.pick(wishes[number]), "seed {seed}");
+        if let Some(node) = picked {
+            assert!(candidates.has_room(), "seed {seed}");
+            candidates.take(node, &needs[number].kind);
+            walk.taken.push(node);
+        }
+    }
+    walk.taken.len()
+}
+
+/// Changes a random worker, or the trust in a node.
+fn change(dice: &mut Dice, workers: &mut WorkerTable, faults: &mut Faults, now: ClusterTime) {
+    let (node, at, task) = (NodeId(dice.below(16)), NodeId(dice.below(5)), TaskId(dice.any()));
+    match dice.below(14) {
+        0 => workers.remove(&node),
+        1 => workers.entry(node).or_default().is_full ^= true,
+        2 => workers.entry(node).or_default().is_dead ^= true,
+        3 | 4 => workers.entry(node).or_default().route = Some(Route { via: at, moves: Incarnation(1) }),
+        5 | 6 => workers.entry(node).or_default().expected = dice.below(4) as usize,
+        7 | 8 => faults.on_failed(&word(dice), (at, Incarnation(1), task), &[], "no", now),
+        9 => faults.on_done(&word(dice), (node, task), &[at]),
+        _ => {
+            let (kinds, slots) = ([word(dice), word(dice)].into(), dice.below(7) as u32);
+            let offer = Offer { label: word(dice), slots, kinds, labels: labels(dice, 2) };
+            let deadline = ClusterTime(now.0 + 100 * dice.below(50));
+            *workers.entry(node).or_default() = worker(node, offer.into(), deadline);
+        }
+    }
+}
+
+fn worker(node: NodeId, offer: WorkerOffer, deadline: ClusterTime) -> WorkerState {
+    let (incarnation, session) = (Incarnation(1), SessionId(node.0));
+    let session = NodeSession { node, incarnation, session, offer, ttl: LAN.session, deadline, outside: None };
+    WorkerState { session: Some(session), is_linked: true, greeted: Some(incarnation), ..WorkerState::default() }
+}
+
+fn word(dice: &mut Dice) -> String {
+    dice.below(2).to_string()
+}
+
+/// Returns each of three labels in one of `odds` cases.
+fn labels(dice: &mut Dice, odds: u64) -> BTreeMap<String, String> {
+    let all = ["name", "tenure.x", "zone"].map(|name| (name.to_owned(), word(dice)));
+    all.into_iter().filter(|_| dice.below(odds) == 0).collect()
+}

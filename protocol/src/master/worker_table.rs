@@ -1,0 +1,191 @@
+//! The master's table of workers, with the indexes that spare each step a walk over all of them.
+//!
+//! The table notes each worker that it lends out for a change, and indexes it again later. So no handler has to know
+//! which fields the indexes depend on.
+//!
+//! # Invariants
+//!
+//! * The indexes follow from the workers that are not in `changed`, the time and the pauses.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+
+use super::offer_index::{Listing, OfferIndex, Standing};
+use super::worker_state::WorkerState;
+use crate::state::Pauses;
+use crate::types::{ClusterTime, NodeId};
+
+/// All workers that the master knows. It can be read like a map.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct WorkerTable {
+    /// The master's node.
+    own: NodeId,
+    now: ClusterTime,
+    pauses: Pauses,
+    workers: BTreeMap<NodeId, WorkerState>,
+    changed: BTreeSet<NodeId>,
+    indexed: BTreeMap<NodeId, Keys>,
+    offers: OfferIndex,
+    deadlines: BTreeSet<(ClusterTime, NodeId)>,
+    /// The outside workers, by the nodes that speak for them.
+    routes: BTreeSet<(NodeId, NodeId)>,
+    renewals: BTreeSet<(Renewal, NodeId)>,
+    reserved: usize,
+}
+
+/// The values under which a worker is indexed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Keys {
+    deadline: Option<ClusterTime>,
+    via: Option<NodeId>,
+    renewal: Option<Renewal>,
+    reserved: usize,
+}
+
+/// The stage of a renewal that is requested and not proposed yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Renewal {
+    Due,
+    /// It waits for one that is in flight, so that no answer is taken for that of the other.
+    Deferred,
+}
+
+impl WorkerTable {
+    /// Creates the empty table of the master on this node.
+    pub(super) fn new(own: NodeId) -> Self {
+        Self { own, ..Self::default() }
+    }
+
+    pub(super) fn get_mut(&mut self, node: &NodeId) -> Option<&mut WorkerState> {
+        self.changed.insert(*node);
+        self.workers.get_mut(node)
+    }
+
+    pub(super) fn entry(&mut self, node: NodeId) -> Entry<'_, NodeId, WorkerState> {
+        self.changed.insert(node);
+        self.workers.entry(node)
+    }
+
+    pub(super) fn remove(&mut self, node: &NodeId) {
+        self.changed.insert(*node);
+        self.workers.remove(node);
+    }
+
+    /// Removes the workers that are not to be kept. It visits all workers.
+    pub(super) fn retain(&mut self, keeps: impl Fn(&NodeId, &WorkerState) -> bool) {
+        self.changed.extend(self.workers.extract_if(.., |node, worker| !keeps(node, worker)).map(|(node, _)| node));
+    }
+
+    /// Records the orders of operators. It visits all workers.
+    pub(super) fn set_pauses(&mut self, pauses: &Pauses) {
+        let differs = |node: NodeId| self.pauses.is_drained(node) != pauses.is_drained(node);
+        let affected = self.workers.iter().filter(|&(&node, worker)| differs(node) || differs(worker.location(node)));
+        self.changed.extend(affected.map(|(&node, _)| node));
+        self.pauses = pauses.clone();
+    }
+
+    /// Brings the indexes up to this time. The master's estimate of the time may also fall.
+    pub(super) fn refresh(&mut self, now: ClusterTime) {
+        let before = std::mem::replace(&mut self.now, now);
+        if before != now {
+            let passed = self.deadlines.range((before.min(now), NodeId(0))..=(before.max(now), NodeId(u64::MAX)));
+            self.changed.extend(passed.map(|&(_, node)| node));
+        }
+        self.index_changed();
+    }
+
+    /// Returns the workers that may get tasks. The table must be [refreshed](Self::refresh).
+    pub(super) fn offers(&self) -> &OfferIndex {
+        assert!(self.changed.is_empty(), "the index of offers is read before a refresh");
+        &self.offers
+    }
+
+    /// Returns the workers whose sessions had ended at the last refresh.
+    pub(super) fn expired(&self) -> impl Iterator<Item = NodeId> {
+        self.deadlines.range(..(self.now, NodeId(0))).map(|&(_, node)| node)
+    }
+
+    /// Returns the number of tasks for which a grant was in flight at the last refresh.
+    pub(super) fn reserved(&self) -> usize {
+        self.reserved
+    }
+
+    /// Returns the number of nodes that had a link or a session at the last refresh.
+    pub(super) fn nodes(&self) -> usize {
+        self.indexed.len() - self.routes.len()
+    }
+
+    /// Returns the outside workers that work through a node.
+    pub(super) fn outside_at(&mut self, node: NodeId) -> Vec<NodeId> {
+        self.index_changed();
+        self.routes.range((node, NodeId(0))..=(node, NodeId(u64::MAX))).map(|&(_, worker)| worker).collect()
+    }
+
+    /// Returns the workers whose renewals can be proposed, and true if others wait for a renewal in flight.
+    pub(super) fn due_renewals(&mut self) -> (Vec<NodeId>, bool) {
+        self.index_changed();
+        let due: Vec<NodeId> = self.renewals.range(..(Renewal::Deferred, NodeId(0))).map(|&(_, node)| node).collect();
+        let has_deferred = due.len() < self.renewals.len();
+        (due, has_deferred)
+    }
+
+    fn index_changed(&mut self) {
+        while let Some(node) = self.changed.pop_first() {
+            self.index_keys(node);
+            self.index_offer(node);
+        }
+    }
+
+    fn index_keys(&mut self, node: NodeId) {
+        let new = self.workers.get(&node).map(Keys::of);
+        let old = match new {
+            Some(keys) => self.indexed.insert(node, keys),
+            None => self.indexed.remove(&node),
+        };
+        let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
+        rekey(&mut self.deadlines, node, old.deadline, new.deadline);
+        rekey(&mut self.routes, node, old.via, new.via);
+        rekey(&mut self.renewals, node, old.renewal, new.renewal);
+        self.reserved = self.reserved - old.reserved + new.reserved;
+    }
+
+    fn index_offer(&mut self, node: NodeId) {
+        let listed = self.workers.get(&node).and_then(|worker| {
+            let (offer, location) = (&worker.present(self.now)?.offer, worker.location(node));
+            let standing = Standing::new(node, worker.load(), offer.slots, location == self.own);
+            let listing = Listing { location, standing: standing.filter(|_| !worker.is_full) };
+            let is_drained = self.pauses.is_drained(node) || self.pauses.is_drained(location);
+            (offer.slots > 0 && !is_drained).then_some((offer, listing))
+        });
+        self.offers.set(node, listed);
+    }
+}
+
+impl Deref for WorkerTable {
+    type Target = BTreeMap<NodeId, WorkerState>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.workers
+    }
+}
+
+impl Keys {
+    fn of(worker: &WorkerState) -> Self {
+        let deadline = worker.session.as_ref().map(|session| session.deadline);
+        let stage = if worker.proposed.is_some() { Renewal::Deferred } else { Renewal::Due };
+        let renewal = (deadline.is_some() && worker.asked.is_some()).then_some(stage);
+        Self { deadline, via: worker.route.map(|route| route.via), renewal, reserved: worker.reserved.len() }
+    }
+}
+
+/// Moves a worker to another key of an index.
+fn rekey<K: Ord>(index: &mut BTreeSet<(K, NodeId)>, node: NodeId, old: Option<K>, new: Option<K>) {
+    if old == new {
+        return;
+    }
+    if let Some(old) = old {
+        index.remove(&(old, node));
+    }
+    index.extend(new.map(|new| (new, node)));
+}
