@@ -41,8 +41,9 @@ pub const MAX_JOIN_TOKENS: usize = 16_384;
 /// The greatest number of workers that have joined with a token. Absent ones are forgotten if there is no room.
 /// Their list fits into one message, also with the longest names.
 pub const MAX_WORKERS: usize = 7_000;
-/// The greatest total size of what all nodes offer, in bytes. The list of all nodes must fit into one message.
-pub const MAX_OFFERED: usize = 1024 * 1024;
+/// The greatest total size of what all nodes offer since cluster version [`Version::V8`], in bytes. The list of all
+/// nodes must fit into one message.
+pub const MAX_OFFERED: usize = 8 * 1024 * 1024;
 /// The greatest number of outside workers.
 pub const MAX_OUTSIDE: usize = 4_096;
 /// The greatest total size of what all outside workers offer, in bytes.
@@ -134,7 +135,8 @@ pub const MAX_DEATHS: u32 = 3;
 
 /// Size of a command in the log in addition to its content, in bytes.
 pub(crate) const COMMAND_BYTES: usize = 64;
-/// The greatest encoded size of an answer without large values of the tree, in bytes. It leaves room for the other fields of a message or of a snapshot.
+/// The greatest encoded size of an answer without large values of the tree or the list of nodes, in bytes.
+/// It leaves room for the other fields of a message or of a snapshot.
 pub(crate) const MAX_ANSWER: usize = MAX_MESSAGE - 256;
 /// The greatest number of sessions, and of records of each kind, that one `Expire` ends. The next one ends the rest. A
 /// longer step would delay heartbeats (F28).

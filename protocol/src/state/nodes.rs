@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 
-use super::bounds::{MAX_NODES, MAX_OFFERED, MAX_OFFERED_OUTSIDE, MAX_OUTSIDE, check_offer, check_ttl};
+use super::bounds::{MAX_NODES, MAX_OFFERED_OUTSIDE, MAX_OUTSIDE, check_offer, check_ttl};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::sessions::{Session, Sessions};
@@ -49,8 +49,9 @@ pub(super) struct Run {
 }
 
 impl Nodes {
-    /// Refuses a process or time to live that is invalid, or for which there is no room.
-    pub(super) fn check(&self, run: &Run, ttl: Duration) -> Result<(), Refused> {
+    /// Refuses a process or time to live that is invalid, or for which there is no room. The offers of all nodes may
+    /// take `most_offered` bytes.
+    pub(super) fn check(&self, run: &Run, ttl: Duration, most_offered: usize) -> Result<(), Refused> {
         check_offer(&run.offer)?;
         check_ttl(ttl)?;
         let known = self.by_node.get(&run.node).and_then(|id| self.sessions.get(*id)).map(|known| &known.holder);
@@ -58,7 +59,7 @@ impl Nodes {
             return Err(Refused::Invalid(format!("the id {} is in use", run.node)));
         }
         let (totals, most, most_offered, what) = match &run.outside {
-            None => (self.of_nodes, MAX_NODES, MAX_OFFERED, "nodes"),
+            None => (self.of_nodes, MAX_NODES, most_offered, "nodes"),
             Some(outside) => {
                 outside.program.check()?;
                 (self.of_outside, MAX_OUTSIDE, MAX_OFFERED_OUTSIDE, "outside workers")
@@ -75,10 +76,10 @@ impl Nodes {
     }
 
     /// Returns the bounds of [`Self::check`].
-    pub(super) fn capacities(&self) -> [Capacity; 4] {
+    pub(super) fn capacities(&self, most_offered: usize) -> [Capacity; 4] {
         [
             (Resource::Nodes, self.of_nodes.count, MAX_NODES),
-            (Resource::NodeOffers, self.of_nodes.offered, MAX_OFFERED),
+            (Resource::NodeOffers, self.of_nodes.offered, most_offered),
             (Resource::Workers, self.of_outside.count, MAX_OUTSIDE),
             (Resource::WorkerOffers, self.of_outside.offered, MAX_OFFERED_OUTSIDE),
         ]

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::bounds::{MAX_KIND, MAX_OFFERED, check_size, page_len};
+use super::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, page_len};
 use super::nodes::Run;
 use super::sessions::Session;
 use super::{Answer, ClusterChange, Refused, State, WorkerOffer, WorkerView};
@@ -94,7 +94,7 @@ impl State {
         ttl: Duration,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
-        self.nodes.check(&run, ttl)?;
+        self.nodes.check(&run, ttl, self.most_offered())?;
         let worker = run.node;
         let session = match self.nodes.of_node(worker) {
             Some((session, moves)) if moves <= run.incarnation && moves != LAST_MOVE => {
@@ -128,7 +128,7 @@ impl State {
     pub(super) fn node_views(&self) -> Vec<WorkerView> {
         let mut nodes = self.bare_node_views();
         // The answer must fit into a message, so the kinds of very many different workers are left out.
-        let mut room = MAX_OFFERED.saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
+        let mut room = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
         for (id, Session { holder: run, .. }) in
             self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
         {
@@ -160,7 +160,7 @@ impl State {
         let (mut page, mut bytes) = (OutsidePage::default(), 0);
         for (id, session) in self.nodes.after(after) {
             let Some(outside) = session.holder.outside.clone() else { continue };
-            if bytes > MAX_OFFERED || page.workers.len() >= page_len(limit).max(1) {
+            if bytes > MAX_PAGE_BYTES || page.workers.len() >= page_len(limit).max(1) {
                 page.next = page.workers.last().map(|view| view.worker.node);
                 break;
             }

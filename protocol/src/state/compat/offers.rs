@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::bounds::{MAX_KIND, cut};
+use crate::state::bounds::{MAX_KIND, MAX_OFFERED, cut};
 use crate::state::digest::{Tag, fingerprint};
-use crate::state::{Answer, Failing, UnexpectedAnswer, WorkerOffer, WorkerView};
+use crate::state::{Answer, Failing, State, UnexpectedAnswer, WorkerOffer, WorkerView};
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 use crate::version::{Build, Version};
 use crate::worker::Share;
@@ -183,6 +183,13 @@ impl From<Offer> for Box<WorkerOffer> {
     }
 }
 
+impl State {
+    /// Returns the greatest total size of the offers of all nodes, in bytes.
+    pub(in crate::state) fn most_offered(&self) -> usize {
+        if self.version >= Version::V8 { MAX_OFFERED } else { MAX_OFFERED_BEFORE_V8 }
+    }
+}
+
 impl Build {
     /// The name of the label.
     pub const LABEL: &str = "tenure.build";
@@ -240,6 +247,9 @@ pub(in crate::state) fn label_group<'a>((name, value): (&'a String, &'a String))
 
 /// The least of Tenure's own labels. It stands for all of them in a search, because an offer does not hold their texts.
 pub(in crate::state) const OWN_LABELS: (&str, &str) = ("tenure.", "");
+
+/// The value of [`MAX_OFFERED`] in earlier cluster versions.
+const MAX_OFFERED_BEFORE_V8: usize = 1024 * 1024;
 
 /// The release that announces no build.
 const FIRST_RELEASE: &str = "0.1.0";
