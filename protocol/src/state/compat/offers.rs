@@ -69,7 +69,12 @@ impl WorkerView {
     /// Returns [`NodeView::sum`], which clients of all releases compute.
     #[must_use]
     pub fn sum(nodes: &[Self]) -> u64 {
-        NodeView::sum(&nodes.iter().cloned().map(NodeView::from).collect::<Vec<_>>())
+        let digests = nodes.iter().map(|Self { session, node, incarnation, offer, .. }| {
+            // These are the fields of an `Offer`, without a copy of the kinds.
+            let offer = (&offer.label, offer.slots, &offer.kinds, offer.old_labels());
+            fingerprint(Tag::Run, &(session, node, incarnation, offer))
+        });
+        digests.fold(0, u64::wrapping_add)
     }
 }
 

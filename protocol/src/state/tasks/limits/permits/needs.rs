@@ -61,7 +61,7 @@ impl Needs {
         } else {
             self.paused_kinds.remove(kind);
         }
-        self.review()
+        self.review(|need, _| need.kind == kind)
     }
 
     /// Records the offer of a worker, or that it gets no tasks. Returns the needs for which that makes a difference.
@@ -69,21 +69,25 @@ impl Needs {
         if self.offers.get(&node).map(|known| &**known) == offer {
             return Vec::new();
         }
-        match offer {
+        let old = match offer {
             Some(offer) => self.offers.insert(node, Arc::new(offer.clone())),
             None => self.offers.remove(&node),
         };
-        self.review()
+        let meets = |offer: Option<&WorkerOffer>, need: &Need| offer.is_some_and(|offer| need.is_met_by(offer));
+        // Only a blocked need can gain its first worker, and only another one can lose its last.
+        self.review(|need, is_blocked| meets(offer, need) == is_blocked && meets(old.as_deref(), need) != is_blocked)
     }
 
     /// Lets the offers count from here on. Returns the needs for which that makes a difference.
     pub(super) fn follow_offers(&mut self) -> Vec<Arc<Need>> {
         self.follows_offers = true;
-        self.review()
+        self.review(|_, _| true)
     }
 
-    fn review(&mut self) -> Vec<Arc<Need>> {
-        let changed = self.counts.keys().filter(|need| self.cannot_start(need) != self.is_blocked(need));
+    /// Checks the needs that may have changed. `may_change` gets each need, and true if it is blocked.
+    fn review(&mut self, may_change: impl Fn(&Need, bool) -> bool) -> Vec<Arc<Need>> {
+        let concerned = self.counts.keys().filter(|need| may_change(need, self.is_blocked(need)));
+        let changed = concerned.filter(|need| self.cannot_start(need) != self.is_blocked(need));
         let changed: Vec<_> = changed.cloned().collect();
         for need in &changed {
             if self.blocked.remove(need).is_none() {
