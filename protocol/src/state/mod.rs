@@ -208,6 +208,7 @@ impl State {
             Query::Freeze { .. } | Query::FrozenChunk { .. } => {
                 Answer::Refused(Refused::Invalid("only a replica freezes its state".into()))
             }
+            Query::AwaitNodes { .. } if *query == Query::OLDEST_NODE => Answer::Nodes(self.oldest_node()),
             Query::Nodes | Query::AwaitNodes { .. } => Answer::Nodes(self.node_views()),
             Query::OutsideWorkers { after, limit } => Answer::OutsideWorkers(self.outside_page(*after, *limit)),
             Query::OutsideAttempts(worker) => Answer::OutsideAttempts(self.outside_attempts(*worker)),

@@ -266,7 +266,8 @@ impl Query {
     #[must_use]
     pub fn waits(&self) -> bool {
         use Query::{Await, AwaitClaim, AwaitEnd, AwaitNodes, AwaitRight};
-        matches!(self, Await(_) | AwaitNodes { .. } | AwaitRight { .. } | AwaitClaim { .. } | AwaitEnd { .. })
+        matches!(self, Await(_) | AwaitRight { .. } | AwaitClaim { .. } | AwaitEnd { .. })
+            || (matches!(self, AwaitNodes { .. }) && *self != Self::OLDEST_NODE)
             || matches!(self, Self::Shards(ShardQuery::Set { known: Some(_), .. } | ShardQuery::Holding { .. }))
             || matches!(self, Self::Actors(ActorQuery::Reply(..) | ActorQuery::Mail(_)))
     }

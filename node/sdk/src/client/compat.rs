@@ -123,7 +123,7 @@ fn ask(client: &Client, consistency: Consistency) -> BoxFuture<'_, Result<Versio
     async move {
         let began = Instant::now();
         let read = |query| client.send(Work::Read(query, consistency), client.timeout.saturating_sub(began.elapsed()));
-        let nodes: Vec<WorkerView> = read(Query::Nodes).await?.try_into()?;
+        let nodes: Vec<WorkerView> = read(Query::OLDEST_NODE).await?.try_into()?;
         let oldest = nodes.iter().map(|node| node.offer.speaks()).min().unwrap_or(Version::NEWEST);
         if oldest >= Query::Version.since() {
             client.memo.version.note(read(Query::Version).await?.try_into()?);
@@ -213,7 +213,7 @@ mod tests {
         remote.run(Version::V7);
         assert_eq!(client.read(Query::Capacities).await, Err(too_early(Version::V8)));
         client.quota().await.unwrap();
-        assert_eq!(remote.take_asked(), [Query::Nodes, Query::Version, Query::Room]);
+        assert_eq!(remote.take_asked(), [Query::OLDEST_NODE, Query::Version, Query::Room]);
 
         remote.run(Version::V8);
         client.read(Query::Capacities).await.unwrap();
@@ -229,7 +229,7 @@ mod tests {
         remote.run(Version::V3);
         assert_eq!(client.read_if_known::<Vec<Capacity>>(Query::Capacities).await, Ok(None));
         client.quota().await.unwrap();
-        assert_eq!(remote.take_asked(), [Query::Nodes, Query::Nodes, Query::Nodes, Query::Room]);
+        assert_eq!(remote.take_asked(), [Query::OLDEST_NODE, Query::OLDEST_NODE, Query::OLDEST_NODE, Query::Room]);
     }
 
     #[tokio::test]

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::bounds::{MAX_KIND, MAX_OFFERED, cut};
 use crate::state::digest::{Tag, fingerprint};
-use crate::state::{Answer, Failing, State, UnexpectedAnswer, WorkerOffer, WorkerView};
+use crate::state::{Answer, Failing, Query, State, UnexpectedAnswer, WorkerOffer, WorkerView};
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 use crate::version::{Build, Version};
 use crate::worker::Share;
@@ -188,7 +188,24 @@ impl From<Offer> for Box<WorkerOffer> {
     }
 }
 
+impl Query {
+    /// Asks for a list of nodes that tells which version all nodes speak. It is answered at once, with one node.
+    ///
+    /// A client asks this before it knows the cluster version, and a node drops a query that it does not know. So this
+    /// is a query of the first version. An earlier release finds that the sum differs, and answers with all nodes.
+    pub const OLDEST_NODE: Self = Self::AwaitNodes { known: u64::MAX };
+}
+
 impl State {
+    /// Answers [`Query::OLDEST_NODE`].
+    pub(in crate::state) fn oldest_node(&self) -> Vec<WorkerView> {
+        let nodes = || self.nodes.sessions().iter().filter(|(_, it)| it.holder.outside.is_none());
+        // No node speaks less than the cluster, so the search usually ends with the first one.
+        let oldest = nodes().find(|(_, it)| it.holder.offer.speaks() <= self.version);
+        let oldest = oldest.or_else(|| nodes().min_by_key(|(_, it)| it.holder.offer.speaks()));
+        oldest.map(|(id, session)| session.view(id, self.tasks.held_by(id))).into_iter().collect()
+    }
+
     /// Returns the greatest total size of the offers of all nodes, in bytes.
     pub(in crate::state) fn most_offered(&self) -> usize {
         if self.version >= Version::V8 { MAX_OFFERED } else { MAX_OFFERED_BEFORE_V8 }
