@@ -27,7 +27,8 @@ pub struct Profile {
     /// E: the time without a message of the leader after which an election may begin. The actual timeout is drawn at
     /// random from `E..2E`.
     pub election_timeout: Duration,
-    /// The lifetime of a node's session without a renewal.
+    /// The lifetime of a node's session without a renewal. A cluster of more than 64 nodes multiplies this and
+    /// `renewal` by up to eight.
     pub session: Duration,
     /// The interval between two renewals of a session.
     pub renewal: Duration,
@@ -56,6 +57,11 @@ impl Profile {
     #[must_use]
     pub fn application_session(&self) -> Duration {
         (self.session * 2).max(Duration::from_secs(6))
+    }
+
+    /// Returns the [`stretch`] of a node's session with this time to live.
+    pub(crate) fn stretch_of(&self, ttl: Duration) -> u32 {
+        (2..=STRETCH_MAX).rfind(|&factor| self.session.saturating_mul(factor) <= ttl).unwrap_or(1)
     }
 
     /// Checks the invariants of this module.
@@ -101,6 +107,22 @@ impl Default for Profile {
 pub fn shortened(span: Duration) -> Duration {
     span.saturating_mul(100) / (100 + u32::try_from(CLOCK_BOUND_PERCENT).expect("a percentage"))
 }
+
+/// Returns the factor for the sessions of nodes and for their renewals, in a cluster of this many nodes.
+///
+/// It grows with the square root, so the master's load and the wait for a silent node share the growth. There are few
+/// steps, because each one records all sessions again.
+pub(crate) fn stretch(nodes: usize) -> u32 {
+    match nodes {
+        0..=64 => 1,
+        65..=256 => 2,
+        257..=1_024 => 4,
+        _ => STRETCH_MAX,
+    }
+}
+
+/// The greatest [`stretch`].
+const STRETCH_MAX: u32 = 8;
 
 #[cfg(test)]
 mod tests {

@@ -24,7 +24,7 @@ use super::turns::Turns;
 use super::worker_state::{Opening, Report};
 use super::worker_table::WorkerTable;
 use crate::effects::{Effects, Local};
-use crate::profile::Profile;
+use crate::profile::{Profile, stretch};
 use crate::replica;
 use crate::state::bounds::COMMAND_BYTES;
 use crate::state::{
@@ -115,7 +115,7 @@ impl Master {
             next_expiry: view.next_expiry,
             expire_after: now,
             renew_at: None,
-            here_at: now + profile.renewal,
+            here_at: now + profile.renewal * stretch(view.nodes.len()),
             hold_until: now,
             turns: Turns::default(),
             has_news: true,
@@ -404,11 +404,12 @@ impl Master {
         );
         commands
             .extend(self.releasing.take_fresh().map(|(host, ())| Command::Master(MasterCommand::EndReleased(host))));
+        let ttl = self.profile.session * stretch(self.workers.nodes());
         commands.extend(self.openings.take_fresh().map(|(node, opening)| {
             let Opening { incarnation, offer, outside, .. } = opening.clone();
             let offer = Box::new(offer);
             Command::Master(match outside.map(Box::new) {
-                None => MasterCommand::OpenNode { node, incarnation, offer, ttl: self.profile.session },
+                None => MasterCommand::OpenNode { node, incarnation, offer, ttl },
                 Some(outside) => {
                     let ttl = outside.program.session_ttl(&self.profile);
                     MasterCommand::OpenOutside { worker: node, moves: incarnation, offer, ttl, outside }
@@ -494,7 +495,7 @@ impl Master {
         if now < self.here_at {
             return;
         }
-        self.here_at = now + self.profile.renewal;
+        self.here_at = now + self.profile.renewal * stretch(self.workers.nodes());
         self.forget_outside();
         for (&node, worker) in self.workers.iter() {
             if worker.is_linked && worker.greeted.is_none() {

@@ -6,11 +6,14 @@
 //! # Invariants
 //!
 //! * While a worker reports, the log comes to hold the offer of its latest `Hello` (D21).
+//! * While a node reports, its time to live follows the size of the cluster. A shorter one is safe, because the deadline
+//!   of a session never falls, and the worker counts with the time to live of each single `Welcome`.
 
 use super::machine::Master;
 use super::worker_state::Opening;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
+use crate::profile::stretch;
 use crate::state::bounds::check_offer;
 use crate::state::{Failing, WorkerOffer};
 use crate::types::{Nanos, NodeId};
@@ -33,12 +36,25 @@ impl Master {
         self.decide_opening(node, Opening { incarnation, offer, outside, sent, at });
     }
 
-    /// Corrects the offer in the session of a worker. It opens no session, and revives none that is about to end.
+    /// Corrects the offer and the time to live of a session. It opens no session, and revives none that is about to end.
     pub(super) fn correct_offer(&mut self, now: Nanos, node: NodeId) {
         let session = self.workers.get(&node).and_then(|worker| worker.present(self.clock.time(now)));
         let is_staying = session.is_some_and(|session| self.endings.get(&session.session).is_none());
         if is_staying && !is_on(Bug::OverlooksPendingOffer) {
             self.record_offer(now, node, None);
+            self.correct_ttl(now, node);
+        }
+    }
+
+    /// Decides to record the session of a node again, if its time to live does not suit the size of the cluster.
+    fn correct_ttl(&mut self, now: Nanos, node: NodeId) {
+        let Some(session) = self.workers.get(&node).and_then(|worker| worker.session.as_ref()) else { return };
+        // The margin keeps the sessions as they are while the size hovers around a step.
+        let nodes = self.workers.nodes();
+        let suits = (stretch(nodes)..=stretch(nodes + nodes / 4)).contains(&self.profile.stretch_of(session.ttl));
+        if !suits && session.outside.is_none() && self.openings.get(&node).is_none() {
+            let (incarnation, offer, at) = (session.incarnation, session.offer.clone(), self.clock.time(now));
+            self.decide_opening(node, Opening { incarnation, offer, outside: None, sent: None, at });
         }
     }
 

@@ -47,6 +47,8 @@ pub struct Worker {
     seen: Fence,
     /// The time of the next `Hello` or `Renew`.
     speak_at: Nanos,
+    /// The factor by which the master has stretched the session, according to the last `Welcome`.
+    stretch: u32,
     run_state: RunState,
     /// The slots and kinds of the programs outside of this node. `None` if there never were any.
     shares: Option<Vec<Share>>,
@@ -92,6 +94,7 @@ impl Worker {
             attempts: Attempts::default(),
             seen: Fence(0),
             speak_at: now,
+            stretch: 1,
             run_state: RunState::Working,
             shares: None,
             lent: 0,
@@ -273,6 +276,8 @@ impl Worker {
                 // The answer to a request of this process, which cannot have been sent later than now.
                 let sent = sent.min(now);
                 self.announcement.on_answer(sent);
+                self.stretch = self.config.profile.stretch_of(ttl);
+                self.speak_at = self.speak_at.min(now + self.renewal());
                 let span = shortened(ttl).saturating_sub(GRACE);
                 self.on_welcome(now, Session { id: session, end: sent + span }, effects);
             }
@@ -514,7 +519,7 @@ impl Worker {
         if self.run_state == RunState::Gone || now < self.speak_at || self.listener().is_none() {
             return;
         }
-        self.speak_at = now + self.config.profile.renewal;
+        self.speak_at = now + self.renewal();
         let (epoch, held, sent) = (self.epoch, self.attempts.held(), now);
         self.announcement.on_request(now);
         match self.session.filter(|_| self.is_welcome && !self.announcement.is_pending()) {
@@ -558,6 +563,13 @@ impl Worker {
         if let Some(master) = self.listener() {
             effects.send(master, message);
         }
+    }
+
+    /// Returns the interval between two requests. The long session of an outside worker leaves no time to spare,
+    /// because it must cover the lease of the program.
+    fn renewal(&self) -> Duration {
+        let stretch = if self.session.is_some() && !self.is_outside { self.stretch } else { 1 };
+        self.config.profile.renewal * stretch
     }
 
     /// Returns the master if messages can reach it.

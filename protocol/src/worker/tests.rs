@@ -681,3 +681,17 @@ fn a_lent_slot_is_offered_until_a_request_with_it_is_answered() {
     bench.after(LAN.renewal);
     assert!(matches!(bench.said()[..], [ToMaster::Renew { .. }]));
 }
+
+#[test]
+fn renewals_follow_the_time_to_live_of_the_last_welcome() {
+    let mut bench = Bench::welcome();
+    let (epoch, session, ttl, sent) = (Epoch(1), SESSION, 8 * LAN.session, bench.now);
+    bench.hear(MASTER, ToWorker::Welcome { epoch, incarnation: RUN, session, ttl, sent });
+    for (renewals, requests) in [(1, 1), (7, 0), (1, 1)] {
+        bench.after(LAN.renewal * renewals);
+        assert_eq!(bench.said().len(), requests);
+    }
+    bench.greet(1);
+    bench.after(LAN.renewal);
+    assert!(matches!(bench.said()[..], [ToMaster::Renew { .. }]));
+}
