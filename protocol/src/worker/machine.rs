@@ -158,9 +158,10 @@ impl Worker {
 
     // ---- for outside workers ----
 
-    /// Creates the state machine of an outside worker, which knows the same master and links as this one.
+    /// Creates the state machine of an outside worker, which knows the same master as this one, and the link to it.
     pub(super) fn beside(&self, config: Config, now: Nanos) -> Self {
-        let (links, epoch, master) = (self.links.clone(), self.epoch, self.master);
+        let (epoch, master) = (self.epoch, self.master);
+        let links = master.into_iter().filter(|&master| self.has_link(master)).collect();
         Self { links, epoch, master, is_outside: true, ..Self::new(config, now) }
     }
 
@@ -184,6 +185,15 @@ impl Worker {
         if std::mem::replace(&mut self.config.offer.slots, slots) != slots {
             self.announce_offer(now);
         }
+    }
+
+    pub(super) fn has_link(&self, node: NodeId) -> bool {
+        self.links.contains(&node)
+    }
+
+    /// Records a link that came up earlier.
+    pub(super) fn note_link(&mut self, node: NodeId) {
+        self.links.insert(node);
     }
 
     pub(super) fn config(&self) -> &Config {

@@ -27,6 +27,9 @@ pub struct Workers {
     deadlines: BTreeSet<(Nanos, NodeId)>,
     /// The attempts of outside workers whose handlers have not returned, each with its time limit.
     started: BTreeMap<Fence, (Address, Duration)>,
+    /// The nodes that have spoken as master. Outside workers learn only of the links to these, because a voter has a
+    /// link to every node.
+    masters: BTreeSet<NodeId>,
     is_leaving: bool,
     /// True if the node's own worker is drained, and that is not published yet.
     owes_drained: bool,
@@ -36,14 +39,25 @@ impl Workers {
     /// Creates the worker of a node, without outside workers.
     #[must_use]
     pub fn new(config: Config, now: Nanos) -> Self {
-        let (outside, deadlines, started) = Default::default();
-        Self { own: Worker::new(config, now), outside, deadlines, started, is_leaving: false, owes_drained: false }
+        let (outside, deadlines, started, masters) = Default::default();
+        Self {
+            own: Worker::new(config, now),
+            outside,
+            deadlines,
+            started,
+            masters,
+            is_leaving: false,
+            owes_drained: false,
+        }
     }
 
     /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         let due: Vec<NodeId> = self.deadlines.range(..=(now, NodeId(u64::MAX))).map(|&(_, id)| id).collect();
         due.into_iter().for_each(|id| self.step_outside(now, id, effects, |_| Input::Tick));
+        if let Input::Message { from, .. } | Input::Outside(_, OutsideInput::Message { from, .. }) = &input {
+            self.masters.insert(*from);
+        }
         let owner = input.fence().and_then(|fence| self.started.get(&fence).copied());
         match (input, owner) {
             (Input::Outside(address, input), _) => self.on_outside(now, address, input, effects),
@@ -86,7 +100,8 @@ impl Workers {
     /// Gives an input to the node's own worker, and tells the others what concerns them, too.
     fn step_own(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         let for_all = match input {
-            Input::LinkUp { .. } | Input::LinkDown { .. } | Input::Drain | Input::Stop => Some(input.clone()),
+            Input::LinkUp { node } | Input::LinkDown { node } => self.masters.contains(&node).then(|| input.clone()),
+            Input::Drain | Input::Stop => Some(input.clone()),
             Input::Message { from, ref message } => {
                 let epoch = message.epoch();
                 let is_news = matches!(message, ToWorker::Here { .. }) || epoch > self.own.epoch();
@@ -163,6 +178,11 @@ impl Workers {
         let Some(worker) = self.outside.get_mut(&id) else { return };
         self.deadlines.remove(&(worker.next_deadline(), id));
         let (input, known) = (prepare(worker), effects.publish.len());
+        if let Input::Message { from, .. } = &input
+            && self.own.has_link(*from)
+        {
+            worker.machine.note_link(*from);
+        }
         if worker.step(now, input, effects) {
             self.deadlines.insert((worker.next_deadline(), id));
         } else {
