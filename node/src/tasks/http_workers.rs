@@ -17,6 +17,7 @@
 //! * The numbers of workers, slots and kinds are limited. The worker's session limits the number of attempts.
 //! * Nothing here waits while it holds the lock.
 
+mod attempts;
 mod overlap;
 mod polls;
 mod registration;
@@ -37,6 +38,7 @@ use sdk::handler::task_cx::TaskCx;
 use sdk::handler::task_error::TaskError;
 use tokio::sync::{Notify, oneshot};
 
+use self::attempts::Attempts;
 use self::overlap::Overlap;
 pub(crate) use self::polls::Poll;
 pub(crate) use self::registration::{Move, Registration, worker_id};
@@ -64,7 +66,7 @@ struct Table {
     workers: BTreeMap<String, Worker>,
     /// The secret ids of those with a session.
     secrets: BTreeMap<NodeId, String>,
-    attempts: BTreeMap<Fence, Relayed>,
+    attempts: Attempts,
 }
 
 /// A program that has registered.
@@ -151,22 +153,24 @@ impl HttpWorkers {
     /// Notes which attempts a worker knows to be stopped: those that it has named before, and no longer names.
     fn note_heartbeat(&self, id: &str, held: &[Fence]) {
         let mut table = self.lock();
-        table.workers.get_mut(id).into_iter().for_each(|worker| worker.has_heartbeats = true);
-        let stopping = table.attempts.iter().filter(|(_, one)| one.has_begun && one.attempt.cx.is_cancelled());
+        let Some(worker) = table.workers.get_mut(id) else { return };
+        worker.has_heartbeats = true;
+        let owner = worker.address();
+        let stopping = table.attempts.of(owner).filter(|one| one.has_begun && one.attempt.cx.is_cancelled());
         stopping
-            .filter(|(fence, one)| one.runs_at(id) && !held.contains(fence))
-            .for_each(|(_, one)| one.pace.is_told.cancel());
+            .filter(|one| one.runs_at(id) && !held.contains(&one.fence()))
+            .for_each(|one| one.pace.is_told.cancel());
     }
 
     /// Returns true if an attempt waits for a worker or for its result.
     pub(crate) fn runs(&self, fence: Fence) -> bool {
-        self.lock().attempts.get(&fence).is_some_and(|relayed| relayed.reply.is_some())
+        self.lock().attempts.get(fence).is_some_and(|relayed| relayed.reply.is_some())
     }
 
     /// Returns an attempt that a worker has named, if the worker has it.
     pub(crate) fn held(&self, id: &str, fence: Fence) -> Option<Outside> {
         let mut table = self.lock();
-        let relayed = table.attempts.get_mut(&fence).filter(|relayed| relayed.runs_at(id))?;
+        let relayed = table.attempts.get_mut(fence).filter(|relayed| relayed.runs_at(id))?;
         relayed.has_begun = true;
         Some(relayed.attempt.clone())
     }
@@ -176,9 +180,10 @@ impl HttpWorkers {
     /// A report without a readable fence is that of the worker's only attempt.
     pub(crate) fn refuse(&self, id: &str, fence: Option<Fence>, why: &str) {
         let mut table = self.lock();
-        let own = table.attempts.iter_mut().filter(|(_, relayed)| relayed.runs_at(id));
-        let mut meant = own.filter(|(own, _)| fence.is_none_or(|fence| fence == **own));
-        if let (Some((_, relayed)), None) = (meant.next(), meant.next()) {
+        let owner = table.workers.get(id).and_then(Worker::address);
+        let own = table.attempts.of_mut(owner).filter(|relayed| relayed.runs_at(id));
+        let mut meant = own.filter(|own| fence.is_none_or(|fence| fence == own.fence()));
+        if let (Some(relayed), None) = (meant.next(), meant.next()) {
             (relayed.has_begun, relayed.refusal) = (true, Some(why.chars().take(REFUSAL_MAX).collect()));
         }
     }
@@ -186,7 +191,7 @@ impl HttpWorkers {
     /// Takes the result of an attempt. Returns false if the worker does not have the attempt any more.
     pub(crate) fn finish(&self, id: &str, fence: Fence, result: Result<Bytes, TaskError>) -> bool {
         let mut table = self.lock();
-        let own = table.attempts.get_mut(&fence).filter(|relayed| relayed.runs_at(id));
+        let own = table.attempts.get_mut(fence).filter(|relayed| relayed.runs_at(id));
         let Some(reply) = own.and_then(|relayed| relayed.reply.take()) else { return false };
         if let Some(worker) = table.workers.get_mut(id) {
             worker.overlap.note_report(Instant::now(), fence);
@@ -248,27 +253,28 @@ impl HttpWorkers {
 
     /// Hands back the attempts that no worker runs, after a change of this worker or of a share.
     fn update(&self, table: &mut Table, changed: Option<Address>) {
-        self.call_off(table);
+        self.call_off(table, changed);
         if changed.is_none() {
             self.tell(Input::Shares(shares(table.workers.values())));
             self.news.notify_waiters();
         }
     }
 
-    fn call_off(&self, table: &mut Table) {
-        let mut attempts = std::mem::take(&mut table.attempts);
-        attempts.retain(|&fence, relayed| {
-            let is_served = table.serves(relayed);
+    /// Hands back those attempts of an owner that no worker has or may fetch.
+    fn call_off(&self, table: &mut Table, owner: Option<Address>) {
+        let mut unserved = Vec::new();
+        for relayed in table.attempts.of(owner).filter(|one| one.reply.is_some() && !table.serves(one)) {
+            let fence = relayed.fence();
             let may_be_cause = relayed.holder.is_some() && !is_loss_free(&relayed.attempt.cx);
             // An attempt that has exceeded its time limit has failed, whatever becomes of its worker.
             let is_stopped = relayed.attempt.cx.is_cancelled();
-            if !is_served && relayed.reply.is_some() && !may_be_cause && !is_stopped {
+            if !may_be_cause && !is_stopped {
                 // This comes before the end of the handler, which would otherwise count as a failure.
                 self.tell(Input::Lost { fence, may_have_started: relayed.holder.is_some() });
             }
-            is_served || relayed.reply.is_none()
-        });
-        table.attempts = attempts;
+            unserved.push(fence);
+        }
+        unserved.into_iter().for_each(|fence| table.attempts.remove(fence));
     }
 
     fn tell(&self, input: Input) {
@@ -308,6 +314,10 @@ impl Worker {
 }
 
 impl Relayed {
+    fn fence(&self) -> Fence {
+        self.attempt.cx.fence()
+    }
+
     fn is_free_for(&self, worker: &Worker) -> bool {
         self.holder.is_none() && self.owner == worker.address() && worker.kinds.contains(&self.attempt.kind)
     }

@@ -111,7 +111,8 @@ impl HttpWorkers {
         worker.polls += u64::from(poll.held.is_some());
         let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
         let waiting: BTreeSet<_> = poll.waiting.iter().collect();
-        for (&fence, relayed) in attempts.iter_mut().filter(|(_, one)| one.runs_at(id)) {
+        for relayed in attempts.of_mut(worker.address()).filter(|one| one.runs_at(id)) {
+            let fence = relayed.fence();
             let is_waiting = relayed.owner.is_some() && waiting.contains(&fence);
             if std::mem::replace(&mut relayed.is_waiting, is_waiting) != is_waiting {
                 self.tell(Input::Lend { fence, is_waiting });
@@ -150,7 +151,7 @@ impl HttpWorkers {
     fn has_offer(&self, id: &str, poll: Poll<'_>) -> Result<bool, Diagnostic> {
         let table = self.lock();
         let worker = table.workers.get(id).ok_or_else(|| unknown(id))?;
-        Ok(table.attempts.values().any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
+        Ok(table.attempts.of(worker.address()).any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
     }
 
     /// Returns the answer to the poll with the number `turn`, or `None` if the poll should wait. An outdated poll
@@ -164,9 +165,11 @@ impl HttpWorkers {
             return Ok(Some(Vec::new()));
         }
         let runs = |relayed: &&Relayed| relayed.runs_at(id) && !relayed.is_waiting && !relayed.is_unanswered(id, poll);
-        let room = poll.max.min((worker.slots as usize).saturating_sub(attempts.values().filter(runs).count()));
+        let room =
+            poll.max.min((worker.slots as usize).saturating_sub(attempts.of(worker.address()).filter(runs).count()));
         // Repeated attempts come first. One that found no room would count as dropped at the next poll.
-        let (repeated, others): (Vec<_>, Vec<_>) = attempts.values_mut().partition(|one| one.is_unanswered(id, poll));
+        let (repeated, others): (Vec<_>, Vec<_>) =
+            attempts.of_mut(worker.address()).partition(|one| one.is_unanswered(id, poll));
         let free = others.into_iter().filter(|one| one.is_free_for(worker));
         let (mut taken, mut bytes) = (Vec::new(), 0);
         for relayed in repeated.into_iter().chain(free).filter(|one| !one.attempt.cx.is_cancelled()) {

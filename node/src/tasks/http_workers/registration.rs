@@ -111,7 +111,7 @@ impl HttpWorkers {
             stay,
         };
         let changed = worker.address();
-        table.workers.insert(id.clone(), worker);
+        let earlier = table.workers.insert(id.clone(), worker);
         if gets_session {
             table.secrets.insert(address.worker, id.clone());
             if offer.label.is_empty() {
@@ -120,6 +120,9 @@ impl HttpWorkers {
             // This comes before the end of the handlers of an earlier stay, which would otherwise count as failures.
             let registration = Box::new(worker::Registration { program, offer, moved });
             self.tell(Input::Outside(address, OutsideInput::Register(registration)));
+        }
+        if let Some(earlier) = earlier {
+            self.call_off(&mut table, earlier.address());
         }
         self.update(&mut table, changed);
         let sign = self.note_life(&mut table, &id, token)?;
@@ -149,7 +152,7 @@ impl HttpWorkers {
                 let Table { workers, attempts, .. } = &*self.lock();
                 let mut brought =
                     workers.get(id).and_then(|it| it.stay.as_ref()).into_iter().flat_map(|it| &it.brought);
-                brought.any(|(fence, _)| !attempts.contains_key(fence))
+                brought.any(|(fence, _)| attempts.get(*fence).is_none())
             };
             if !is_missing {
                 return;

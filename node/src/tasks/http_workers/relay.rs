@@ -99,11 +99,11 @@ impl HttpWorkers {
             self.begin(&relayed, ran);
         }
         let news = Arc::clone(owner.map_or(&self.news, |(_, worker)| &worker.news));
-        let is_served = table.serves(&relayed);
+        let (is_served, owner) = (table.serves(&relayed), relayed.owner);
         table.attempts.insert(fence, relayed);
         if !is_served {
             // Its worker has left since the attempt was granted.
-            self.call_off(&mut table);
+            self.call_off(&mut table, owner);
         }
         drop(table);
         news.notify_waiters();
@@ -114,7 +114,7 @@ impl HttpWorkers {
     /// gets no more attempts until it polls again.
     fn pass_on(&self, owner: Address, fence: Fence) {
         let mut table = self.lock();
-        let Some(relayed) = table.attempts.get(&fence).filter(|relayed| relayed.holder.is_none()) else { return };
+        let Some(relayed) = table.attempts.get(fence).filter(|relayed| relayed.holder.is_none()) else { return };
         let Some((id, worker)) = table.at(owner).filter(|(_, worker)| worker.open_polls == 0) else { return };
         let is_ready = |other: &Worker| other.open_polls > 0 && other.kinds.contains(&relayed.attempt.kind);
         if !worker.has_hung_up && !table.workers.values().any(is_ready) {
@@ -125,7 +125,7 @@ impl HttpWorkers {
         worker.stay.iter_mut().for_each(|stay| stay.is_away = true);
         self.offer(worker);
         self.tell(Input::Lost { fence, may_have_started: false });
-        table.attempts.remove(&fence);
+        table.attempts.remove(fence);
     }
 }
 
@@ -196,7 +196,7 @@ impl Relay {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        self.workers.lock().attempts.remove(&self.fence);
+        self.workers.lock().attempts.remove(self.fence);
     }
 }
 

@@ -1,0 +1,52 @@
+//! The attempts of all HTTP workers of a node, by worker, so that a request visits only those of its own worker.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use protocol::Fence;
+use protocol::worker::Address;
+
+use super::Relayed;
+
+/// The attempts. The shares of the node count as one owner, `None`.
+#[derive(Default)]
+pub(super) struct Attempts {
+    owners: BTreeMap<Fence, Option<Address>>,
+    by_owner: BTreeMap<(Option<Address>, Fence), Relayed>,
+}
+
+impl Attempts {
+    pub(super) fn insert(&mut self, fence: Fence, relayed: Relayed) {
+        self.remove(fence);
+        self.owners.insert(fence, relayed.owner);
+        self.by_owner.insert((relayed.owner, fence), relayed);
+    }
+
+    pub(super) fn remove(&mut self, fence: Fence) {
+        if let Some(owner) = self.owners.remove(&fence) {
+            self.by_owner.remove(&(owner, fence));
+        }
+    }
+
+    pub(super) fn get(&self, fence: Fence) -> Option<&Relayed> {
+        self.by_owner.get(&(*self.owners.get(&fence)?, fence))
+    }
+
+    pub(super) fn get_mut(&mut self, fence: Fence) -> Option<&mut Relayed> {
+        self.by_owner.get_mut(&(*self.owners.get(&fence)?, fence))
+    }
+
+    /// Returns the attempts of one owner, in the order of their fences.
+    pub(super) fn of(&self, owner: Option<Address>) -> impl Iterator<Item = &Relayed> {
+        self.by_owner.range(keys_of(owner)).map(|(_, relayed)| relayed)
+    }
+
+    /// Does the same for a change.
+    pub(super) fn of_mut(&mut self, owner: Option<Address>) -> impl Iterator<Item = &mut Relayed> {
+        self.by_owner.range_mut(keys_of(owner)).map(|(_, relayed)| relayed)
+    }
+}
+
+fn keys_of(owner: Option<Address>) -> RangeInclusive<(Option<Address>, Fence)> {
+    (owner, Fence(0))..=(owner, Fence(u64::MAX))
+}
