@@ -73,6 +73,8 @@ pub(super) struct Master {
     pub(super) renew_at: Option<Nanos>,
     /// The time at which the master announces itself again to nodes that have not answered.
     pub(super) here_at: Nanos,
+    /// The time of the next step at the latest. There is one in each renewal period, at any size of the cluster.
+    upkeep_at: Nanos,
     /// Nothing is proposed before this time.
     pub(super) hold_until: Nanos,
     /// The turns of tenants and of old tasks.
@@ -116,6 +118,7 @@ impl Master {
             expire_after: now,
             renew_at: None,
             here_at: now + profile.renewal * stretch(view.nodes.len()),
+            upkeep_at: now + profile.renewal,
             hold_until: now,
             turns: Turns::default(),
             has_news: true,
@@ -251,7 +254,7 @@ impl Master {
     /// Turns the recorded facts into one proposal, and sends the messages that are due.
     pub(super) fn decide(&mut self, now: Nanos, effects: &mut Effects) {
         self.workers.refresh(self.clock.time(now));
-        self.say_here(now, effects);
+        self.keep_up(now, effects);
         self.has_news |= self.live_tasks.read(self.clock.time(now));
         if now < self.hold_until {
             return;
@@ -278,7 +281,7 @@ impl Master {
         let next = next.min(self.renew_at.unwrap_or(Nanos::NEVER)).min(self.review_at);
         let next = if self.has_fresh() { Nanos(0) } else { next };
         let next = if self.has_faults_to_note { next.min(self.note_faults_at) } else { next };
-        next.max(self.hold_until).min(self.here_at)
+        next.max(self.hold_until).min(self.upkeep_at)
     }
 
     /// Returns the epoch of this leadership.
@@ -491,12 +494,19 @@ impl Master {
         }
     }
 
+    fn keep_up(&mut self, now: Nanos, effects: &mut Effects) {
+        if now >= self.upkeep_at {
+            self.upkeep_at = now + self.profile.renewal;
+            self.forget_outside();
+            self.say_here(now, effects);
+        }
+    }
+
     fn say_here(&mut self, now: Nanos, effects: &mut Effects) {
         if now < self.here_at {
             return;
         }
         self.here_at = now + self.profile.renewal * stretch(self.workers.nodes());
-        self.forget_outside();
         for (&node, worker) in self.workers.iter() {
             if worker.is_linked && worker.greeted.is_none() {
                 self.send(node, ToWorker::Here { epoch: self.epoch }, effects);
