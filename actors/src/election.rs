@@ -5,10 +5,11 @@
 //! The actor answers requests for the [`Status`] and publishes the [`KnownMaster`].
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::thread;
 
-use protocol::effects::{Authority, Event, Part, Role};
-use protocol::replica::{Input, Replica, Stats, Status};
+use protocol::effects::{Authority, Event, Local, Part, Role};
+use protocol::replica::{HEAVY_COST, Input, Job, Replica, Stats, Status};
 use protocol::state::WorkerList;
 use protocol::{ClusterId, Epoch, NodeId};
 use security::audit;
@@ -107,7 +108,8 @@ impl Recipient for Election {
 }
 
 impl Election {
-    pub(crate) fn new(driver: MachineDriver<Replica>, views: Views) -> Self {
+    pub(crate) fn new(mut driver: MachineDriver<Replica>, views: Views) -> Self {
+        driver.machine.use_jobs_above(HEAVY_COST);
         // With the value zero, the first election shows as an increase.
         metrics::counter!("tenure_elections_won_total").increment(0);
         Self { driver, views, voters: BTreeSet::new(), tree_feed: None }
@@ -123,7 +125,31 @@ impl Election {
         for line in self.driver.machine.take_warnings() {
             tracing::warn!(target: "actors::election", "{line}");
         }
+        while let Some(job) = self.driver.machine.take_job() {
+            self.start_job(job);
+        }
         self.note_voters();
+    }
+
+    /// Runs a job on a new thread. Jobs are rare and long, so no thread waits for them.
+    fn start_job(&self, job: Job) {
+        let (outbound, fatal) = (self.driver.outbound.clone(), self.views.fatal.clone());
+        let run = move |job: Job| {
+            if let Some(applied) = fatal.catch("the thread for a heavy entry", || job.run()).flatten() {
+                outbound.deliver(Local::Replica(Input::Applied(applied)));
+            }
+        };
+        // A thread that cannot start drops its closure, so the job follows through a channel.
+        let (sender, receiver) = mpsc::channel::<Job>();
+        let run_there = run.clone();
+        let builder = thread::Builder::new().name("tenure-apply".into());
+        match builder.spawn(move || receiver.into_iter().for_each(run_there)) {
+            Ok(_) => assert!(sender.send(job).is_ok(), "the thread waits for its job"),
+            Err(error) => {
+                tracing::warn!(target: "actors::election", %error, "no thread for a heavy entry: heartbeats wait for it");
+                run(job);
+            }
+        }
     }
 
     /// Records a change of the voters, on the master.

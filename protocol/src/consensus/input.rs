@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! * The caller carries out effects in their order. A message waits for the batch that its `after` names.
-//! * The caller applies entries in the step that says so. The core counts them as applied from then on.
+//! * The caller applies entries in the step that says so. The core counts them as applied from then on, unless the
+//!   caller pauses at one of them before the next step.
 
 use std::time::Duration;
 

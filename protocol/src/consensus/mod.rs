@@ -110,6 +110,8 @@ pub struct Consensus {
 
     commit: LogId,
     applied: Index,
+    /// True while the caller needs more time for the entry after `applied` (R9b).
+    is_applying_paused: bool,
     /// The durable snapshot of this node.
     snapshot: Option<SnapMeta>,
     /// A snapshot that is being installed, until that is durable.
@@ -208,6 +210,7 @@ impl Consensus {
             open: None,
             hinted: commit,
             applied: covered.index,
+            is_applying_paused: false,
             snapshot,
             installing: None,
             fetching: None,
@@ -313,6 +316,25 @@ impl Consensus {
     /// with the next append (R9). The leader learns this from the node's next reply.
     pub fn want_commits(&mut self, is_eager: bool) {
         self.is_eager = is_eager;
+    }
+
+    /// Takes back the last [`Effect::Apply`] from this entry on, and applies nothing until
+    /// [`Consensus::resume_applying`]. The caller must not answer reads of the same step that need these entries, and
+    /// must not install a snapshot during the pause.
+    pub(crate) fn pause_applying(&mut self, from: Index) {
+        assert!(self.log.base().index < from && from <= self.applied, "a pause at an entry that was not handed out");
+        self.applied = Index(from.0 - 1);
+        self.is_applying_paused = true;
+    }
+
+    /// Lets the next step apply all committed entries.
+    pub(crate) fn resume_applying(&mut self) {
+        self.is_applying_paused = false;
+    }
+
+    /// Returns true if committed entries wait for the caller.
+    pub(crate) fn is_applying_paused(&self) -> bool {
+        self.is_applying_paused
     }
 
     /// Notes that this node is about to stop. It then refuses to be a transfer target, and it starts an election only
@@ -503,12 +525,12 @@ impl Consensus {
     }
 
     /// Returns the index up to which entries may be applied: all that are committed. A quorum of disks has them, so this
-    /// node's own disk may be slower (R9a). While a snapshot is being installed, nothing is applied.
+    /// node's own disk may be slower (R9a). Nothing is applied during a pause or the installation of a snapshot.
     fn applicable(&self) -> Index {
         if crate::mutants::is_on(crate::mutants::Bug::AwaitsOwnDisk) && self.commit.index > self.log.durable() {
             return self.applied;
         }
-        if self.installing.is_some() { self.applied } else { self.commit.index }
+        if self.installing.is_some() || self.is_applying_paused { self.applied } else { self.commit.index }
     }
 
     /// Returns a pseudo-random number below `bound` (splitmix64).

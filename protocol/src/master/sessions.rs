@@ -139,7 +139,8 @@ impl Master {
         let Some(own) = worker.session.as_mut() else { return };
         // Placements have left the worker out if the log was so slow that its session seemed to have ended.
         self.has_news |= own.deadline <= self.clock.time(now);
-        own.deadline = deadline;
+        // A renewal behind a heavy entry is reported twice, the second time after later ones (R9b).
+        own.deadline = own.deadline.max(deadline);
         let (ttl, incarnation) = (own.ttl, own.incarnation);
         if let Some(asked) = worker.proposed.take_if(|asked| deadline >= asked.at + ttl) {
             let sent = asked.sent;

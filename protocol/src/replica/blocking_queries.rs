@@ -9,6 +9,7 @@
 //! * A request has one query here. The number of queries is bounded, and each one expires.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::batch::Waiter;
 use crate::client::Origin;
@@ -121,6 +122,16 @@ impl BlockingQueries {
         watched
     }
 
+    /// Returns the subjects with waiting queries that a change of these sorted keys concerns. Each watched prefix needs
+    /// one search, however many keys there are.
+    pub(super) fn watching_any(&self, keys: &[Arc<str>]) -> Vec<Subject> {
+        let has_key = |prefix: &str| {
+            keys.get(keys.partition_point(|key| **key < *prefix)).is_some_and(|key| key.starts_with(prefix))
+        };
+        let subjects = self.queries.keys();
+        subjects.filter(|subject| matches!(subject, Subject::Keys(prefix) if has_key(prefix))).cloned().collect()
+    }
+
     /// Returns true if a query waits for the end of a task, or for a change of a key, claim, right, shard or actor.
     /// Such a query should learn of commits at once.
     pub(super) fn wants_commits(&self) -> bool {
@@ -193,6 +204,7 @@ mod tests {
             let expected = prefixes.iter().rev().filter(|prefix| key.starts_with(**prefix));
             let expected: Vec<Subject> = expected.map(|prefix| Subject::Keys((*prefix).into())).collect();
             assert_eq!(queries.watching(key), expected, "{key}");
+            assert!(queries.watching_any(&[key.into(), "z".into()]).iter().rev().eq(&expected), "{key}");
         }
         assert!(BlockingQueries::default().watching("a").is_empty());
     }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::AppliedEntry;
 use crate::client::{Request, Response};
 use crate::state::Command;
 use crate::types::{Epoch, Incarnation, NodeId};
@@ -39,6 +40,8 @@ pub enum Input {
     },
     /// The store has finished work on an image.
     ImageDone(image::Done),
+    /// A [`Job`](super::Job) has applied a heavy entry.
+    Applied(Box<AppliedEntry>),
     /// The node at an address of the join list is known. It may be this node.
     Resolved {
         /// The place of the address in the join list, counted from zero.

@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use super::Replica;
 use super::batch::{self, Placed, Taken};
 use super::blocking_queries::Subject;
+use super::history::events::derive_events;
 use super::requests::Question;
 use super::upgrade;
 use crate::client::Denied;
@@ -18,20 +19,20 @@ use crate::consensus;
 use crate::durable::{Entry, Payload};
 use crate::effects::{Effects, Event, Local};
 use crate::master;
-use crate::state::{ClusterChange, Command, Operation};
+use crate::state::{Answer, ClusterChange, Command, Operation};
 use crate::types::{Epoch, Index, Nanos};
 
 impl Replica {
     /// Hands the gathered commands to consensus. It waits in four cases: the last entry is still being stored and there is
-    /// room to gather more, too much waits for its commit or for this node's disk, the master is being asked about
-    /// submitted tasks, or this new leader does not know yet if entries have dates.
+    /// room to gather more, too much waits for its commit, for this node's disk or for a heavy entry, the master is being
+    /// asked about submitted tasks, or this new leader does not know yet if entries have dates.
     pub(super) fn propose_batch(&mut self, now: Nanos, effects: &mut Effects) {
         self.gathering.expire(now, self.consensus.commit());
         if self.may_need_dates() {
             return;
         }
         loop {
-            let has_room = self.consensus.has_room();
+            let has_room = self.consensus.has_room() && !self.consensus.is_applying_paused();
             let is_on_no_disk = self.consensus.last().index > self.consensus.durable_anywhere();
             if !self.batch.is_ready(is_on_no_disk || self.gathering.is_waiting(), has_room) {
                 return;
@@ -90,15 +91,20 @@ impl Replica {
         }
     }
 
-    /// Applies committed entries, answers the requests that waited for them, and tells the master.
+    /// Applies committed entries, answers the requests that waited for them, and tells the master. It ends early at a
+    /// heavy entry.
     pub(super) fn apply(&mut self, range: RangeInclusive<Index>, effects: &mut Effects) {
         let mut changes = Vec::new();
         let (first, last) = (range.start().0, range.end().0);
+        let mut cost = 0;
         for index in first..=last {
             // Cloning an entry copies no payload: it is a counted reference.
             let entry = self.consensus.entries(Index(index)..=Index(index))[0].clone();
-            self.local_snapshots.note_applied(entry.payload.command_bytes());
             self.event_history.reach(Index(index));
+            if let Some(applied) = self.heavy.take_applied() {
+                self.adopt_applied(&entry, applied, effects);
+                continue;
+            }
             match &entry.payload {
                 Payload::Noop => {
                     self.state.begin_epoch(entry.time, &mut changes);
@@ -112,29 +118,40 @@ impl Replica {
                 }
                 Payload::Commands(bytes) => match batch::decode(bytes.as_ref()) {
                     Ok(commands) => {
-                        match commands.iter().map(Command::since).max().filter(|since| *since > self.speaks) {
-                            None => self.apply_commands(&entry, &commands, &mut changes, effects),
-                            Some(version) => return self.stop(upgrade::too_old(version, self.speaks), effects),
+                        if let Some(version) =
+                            commands.iter().map(Command::since).max().filter(|since| *since > self.speaks)
+                        {
+                            return self.stop(upgrade::too_old(version, self.speaks), effects);
                         }
+                        cost += self.cost_of(&entry, &commands);
+                        if self.heavy.is_exceeded_by(cost) {
+                            return self.apply_aside(&entry, commands);
+                        }
+                        self.apply_commands(&entry, &commands, &mut changes, effects);
                     }
                     Err(error) => return self.stop(format!("entry {} cannot be read: {error}", entry.id), effects),
                 },
             }
             self.monitor.follow(&entry, &changes, effects);
-            if self.mastering.is_some() {
-                self.task_times.follow(entry.time, &changes, &self.state);
-            }
-            if entry.payload == Payload::Noop && entry.id.epoch == self.consensus.epoch() && self.consensus.is_at_work()
-            {
-                changes.clear();
-                self.begin_mastering(effects);
-            }
-            self.note_tree_changes(&mut changes);
-            self.answer_watching(&mut changes, effects);
-            self.answer_changed(&changes, effects);
-            self.tell_master(&mut changes, &entry, effects);
-            self.event_history.reach(Index(index).next());
+            self.conclude(&entry, &mut changes, effects);
         }
+    }
+
+    /// Passes the changes of an applied entry on to the tree, the waiting queries and the master.
+    pub(super) fn conclude(&mut self, entry: &Entry, changes: &mut Vec<ClusterChange>, effects: &mut Effects) {
+        self.local_snapshots.note_applied(entry.payload.command_bytes());
+        if self.mastering.is_some() {
+            self.task_times.follow(entry.time, changes, &self.state);
+        }
+        if entry.payload == Payload::Noop && entry.id.epoch == self.consensus.epoch() && self.consensus.is_at_work() {
+            changes.clear();
+            self.begin_mastering(effects);
+        }
+        self.note_tree_changes(changes);
+        self.answer_watching(changes, effects);
+        self.answer_changed(changes, effects);
+        self.tell_master(changes, entry, effects);
+        self.event_history.reach(entry.id.index.next());
     }
 
     /// Ends this replica. Later entries would be applied to an incomplete state, and no answer may come from that.
@@ -150,13 +167,29 @@ impl Replica {
         changes: &mut Vec<ClusterChange>,
         effects: &mut Effects,
     ) {
+        self.answer_commands(entry, commands, effects, |replica, command| {
+            let Self { state, event_history, now, .. } = replica;
+            let (known, before) = (changes.len(), (state.revision(), state.version()));
+            let answer = state.apply(entry.time, command, changes);
+            let record = |fact| event_history.record(*now, entry.time, fact);
+            derive_events(state, command, &answer, &changes[known..], before, record);
+            answer
+        });
+    }
+
+    /// Answers the requests that wait for an entry. `answer_to` is called once for each command, in order.
+    pub(super) fn answer_commands(
+        &mut self,
+        entry: &Entry,
+        commands: &[Command],
+        effects: &mut Effects,
+        mut answer_to: impl FnMut(&mut Self, &Command) -> Answer,
+    ) {
         let waiters = self.placed.remove(&entry.id.index);
         let is_ours = waiters.as_ref().is_some_and(|(epoch, _)| *epoch == entry.id.epoch);
         let mut waiters = waiters.map(|(_, waiters)| waiters).unwrap_or_default().into_iter().peekable();
         for (place, command) in commands.iter().enumerate() {
-            let (known, before) = (changes.len(), (self.state.revision(), self.state.version()));
-            let answer = self.state.apply(entry.time, command, changes);
-            self.note_command(entry, command, &answer, &changes[known..], before);
+            let answer = answer_to(self, command);
             self.note_dates(entry.id.epoch, command, &answer);
             if matches!(command, Command::Client { operation: Operation::Roster(_), .. }) {
                 self.known_nodes.stir();

@@ -3,7 +3,8 @@
 //! 1. Requests of clients and decisions of the master become commands.
 //! 2. Commands are gathered into one entry until a disk has the previous one. So slow disks lead to larger entries, not
 //!    to a longer queue. Under load, they are gathered until the previous entry is committed (`gathering`).
-//! 3. A committed entry changes the state. Then the clients that wait for it are answered.
+//! 3. A committed entry changes the state. Then the clients that wait for it are answered. Another thread applies an
+//!    entry that would take long (`heavy`).
 //!
 //! # Invariants
 //!
@@ -17,6 +18,7 @@ mod batch;
 mod blocking_queries;
 mod early_grants;
 mod gathering;
+mod heavy;
 mod history;
 mod input;
 mod log;
@@ -35,6 +37,7 @@ mod wall_clock;
 mod warnings;
 
 pub use self::batch::WAITING_MAX;
+pub use heavy::{AppliedEntry, HEAVY_COST, Job};
 pub use history::tree_news::TreeNews;
 pub use input::{Fetching, Input, Status};
 pub use monitor::{HISTORIES_MAX, Rule, Violation};
@@ -65,6 +68,7 @@ use batch::{Batch, Placed, Proposed};
 use blocking_queries::BlockingQueries;
 use early_grants::EarlyGrants;
 use gathering::Gathering;
+use heavy::Heavy;
 use history::change_history::ChangeHistory;
 use history::event_history::EventHistory;
 use history::tree_news::Untold;
@@ -169,7 +173,8 @@ pub struct Replica {
     /// Commands that wait for their entry.
     batch: Batch,
     gathering: Gathering,
-    /// Submitted tasks among them that the master may grant in the same entry.
+    heavy: Heavy,
+    /// Submitted tasks in the batch that the master may grant in the same entry.
     early_grants: EarlyGrants,
     /// The warnings that the caller has not taken yet.
     warnings: Vec<String>,
@@ -284,6 +289,7 @@ impl Replica {
             state,
             batch: Batch::default(),
             gathering: Gathering::default(),
+            heavy: Heavy::default(),
             early_grants: EarlyGrants::default(),
             warnings: Vec::new(),
             proposed: BTreeMap::new(),
@@ -339,6 +345,7 @@ impl Replica {
         self.early_grants.expire(now);
         match input {
             Input::Tick => self.tick(now, effects),
+            Input::Consensus { message, .. } if self.is_too_far_behind(&message) => {}
             Input::Consensus { from, message } => {
                 // Before that, a message may come from another cluster with the same name.
                 if self.founding.genesis().is_some() {
@@ -367,6 +374,7 @@ impl Replica {
             }
             Input::Image { from, message } => self.on_image(now, from, message, effects),
             Input::ImageDone(done) => self.on_image_done(now, done, effects),
+            Input::Applied(applied) => self.on_applied(now, applied, effects),
             Input::ClusterExists => self.founding.cluster_exists(),
             Input::FoundWithout { places } => {
                 let leads = self.consensus.role() == Role::Leader;
@@ -417,6 +425,7 @@ impl Replica {
         self.install(now, effects);
         self.propose_ticks(now);
         self.propose_batch(now, effects);
+        self.confirm_renewals(effects);
         let is_followed = self.untold.as_ref().is_some_and(|untold| untold.is_eager);
         self.consensus.want_commits(self.blocking_queries.wants_commits() || is_followed || now < self.hosting_until);
         self.tell_part(effects);
@@ -514,8 +523,11 @@ impl Replica {
         self.snapshot_sender.tick(now, effects);
         self.frozen_states.tick(now);
         self.core(now, consensus::Input::Tick, effects);
-        self.reconcile_voters(now, effects);
-        self.raise_version(now, effects);
+        // These decisions need the roster and the sessions of all committed entries.
+        if !self.consensus.is_applying_paused() {
+            self.reconcile_voters(now, effects);
+            self.raise_version(now, effects);
+        }
         self.say_leads_again(now, effects);
         let leads = self.consensus.role() == Role::Leader;
         self.found(now, effects, |founding, out| founding.tick(now, leads, out));
@@ -591,6 +603,9 @@ impl Replica {
                 consensus::Effect::Apply { from, to } => self.apply(from..=to, effects),
                 consensus::Effect::Fetch { from, meta } => self.local_snapshots.named(self.now, from, meta, effects),
                 consensus::Effect::Installed { meta } => self.installed(&meta, effects),
+                consensus::Effect::ReadReady { context, index } if index > self.consensus.applied() => {
+                    self.heavy.hold_read(context);
+                }
                 consensus::Effect::ReadReady { context, .. } => {
                     if let Some(Question { waiter, query }) = self.reads.remove(&context) {
                         self.answer(waiter, &query, effects);

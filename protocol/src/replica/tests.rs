@@ -1,5 +1,7 @@
 //! Tests of the requests that a replica keeps for clients and other nodes, and for how long.
 
+mod heavy_entries;
+
 use super::*;
 use crate::client::timeouts::{HOLD, WATCH_TIMEOUT};
 use crate::client::{Consistency, Denied, Request, RequestBody, Response};

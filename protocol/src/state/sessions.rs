@@ -124,6 +124,11 @@ impl<T: Clone> Sessions<T> {
         self.deadlines.get_min().filter(|(deadline, _)| *deadline <= time).map(|&(_, id)| id)
     }
 
+    /// Returns the sessions whose deadline is not after `time`, earliest first.
+    pub(super) fn all_due(&self, time: ClusterTime) -> impl Iterator<Item = SessionId> {
+        self.deadlines.iter().take_while(move |(deadline, _)| *deadline <= time).map(|&(_, id)| id)
+    }
+
     /// Returns the earliest deadline of a session.
     pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
         self.deadlines.get_min().map(|&(deadline, _)| deadline)

@@ -31,7 +31,7 @@ pub(in crate::replica) struct EventHistory {
 }
 
 /// An event before it has a place.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct Fact {
     class: Class,
     name: &'static str,
@@ -41,7 +41,7 @@ pub(in crate::replica) struct Fact {
     predicate: String,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Class {
     Rare,
     Frequent,

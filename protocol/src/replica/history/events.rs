@@ -17,7 +17,7 @@ use crate::replica::batch::Waiter;
 use crate::replica::blocking_queries::{BlockingQuery, Subject};
 use crate::state::{
     Answer, ClientEnd, ClusterChange, Command, HistoryEvent, MasterCommand, Operation, PauseOperation, Query,
-    ReleaseCause, RosterChange, ScheduleOperation, TaskStage, TaskState, TaskView,
+    ReleaseCause, RosterChange, ScheduleOperation, State, TaskStage, TaskState, TaskView,
 };
 use crate::types::{Attempt, Fence, NodeId, Revision, TaskId};
 use crate::version::Version;
@@ -81,51 +81,6 @@ impl Replica {
         }
     }
 
-    /// Records the events of a command that was just applied. `changes` are its changes, and the last argument has the
-    /// revision and the cluster version before it.
-    pub(in crate::replica) fn note_command(
-        &mut self,
-        entry: &Entry,
-        command: &Command,
-        answer: &Answer,
-        changes: &[ClusterChange],
-        (revision, version): (Revision, Version),
-    ) {
-        for change in changes {
-            let fact = match change {
-                // The id of a session is the revision at which it was opened. An older one was only updated.
-                ClusterChange::NodeOpened(opened) if opened.session.0 > revision.0 => Some(match &opened.outside {
-                    None => Fact::rare("node.joined", "joined the cluster").node(opened.node),
-                    Some(outside) => of_worker(opened.node, outside.via, "worker.joined", "has registered"),
-                }),
-                ClusterChange::NodeEnded { node, via: None, .. } => Some(node_end(command).node(*node)),
-                &ClusterChange::NodeEnded { node, via: Some(via), .. } => Some(match command {
-                    Command::Expire { .. } => of_worker(node, via, "worker.lost", "was lost: its session has expired"),
-                    _ => of_worker(node, via, "worker.left", "has left, or has stopped answering"),
-                }),
-                ClusterChange::ClientEnded { session, cause } => {
-                    session_end(*cause).map(|why| Fact::frequent("session.ended", why).subject(session))
-                }
-                ClusterChange::Ended { task, fence, .. } => self.task_end(*task, fence.map(|(node, ..)| node)),
-                ClusterChange::Pending { attempt, .. } => {
-                    self.task(attempt.task).and_then(|task| retry(*attempt, &task))
-                }
-                _ => None,
-            };
-            if let Some(fact) = fact {
-                self.record(entry, fact);
-            }
-        }
-        if let Some(fact) = order(command, answer) {
-            self.record(entry, fact);
-        }
-        let risen = self.state.version();
-        if risen > version {
-            let fact = Fact::rare("cluster.upgraded", format!("has version {risen} from now on"));
-            self.record(entry, fact.subject("the cluster"));
-        }
-    }
-
     pub(in crate::replica) fn observe_suspicion(&mut self, node: NodeId) {
         self.observe(Fact::observed("node.suspected", "does not answer, so it is suspected to have failed").node(node));
     }
@@ -151,32 +106,77 @@ impl Replica {
     fn record(&mut self, entry: &Entry, fact: Fact) {
         self.event_history.record(self.now, entry.time, fact);
     }
+}
 
-    fn task(&self, task: TaskId) -> Option<Box<TaskView>> {
-        match self.state.query(&Query::Task(task)) {
-            Answer::Task(view) => Some(view),
+/// Gives `record` the events of a command that was just applied to `state`. `changes` are its changes, and the pair
+/// has the revision and the cluster version before it.
+pub(in crate::replica) fn derive_events(
+    state: &State,
+    command: &Command,
+    answer: &Answer,
+    changes: &[ClusterChange],
+    (revision, version): (Revision, Version),
+    mut record: impl FnMut(Fact),
+) {
+    for change in changes {
+        let fact = match change {
+            // The id of a session is the revision at which it was opened. An older one was only updated.
+            ClusterChange::NodeOpened(opened) if opened.session.0 > revision.0 => Some(match &opened.outside {
+                None => Fact::rare("node.joined", "joined the cluster").node(opened.node),
+                Some(outside) => of_worker(opened.node, outside.via, "worker.joined", "has registered"),
+            }),
+            ClusterChange::NodeEnded { node, via: None, .. } => Some(node_end(command).node(*node)),
+            &ClusterChange::NodeEnded { node, via: Some(via), .. } => Some(match command {
+                Command::Expire { .. } => of_worker(node, via, "worker.lost", "was lost: its session has expired"),
+                _ => of_worker(node, via, "worker.left", "has left, or has stopped answering"),
+            }),
+            ClusterChange::ClientEnded { session, cause } => {
+                session_end(*cause).map(|why| Fact::frequent("session.ended", why).subject(session))
+            }
+            ClusterChange::Ended { task, fence, .. } => task_end(state, *task, fence.map(|(node, ..)| node)),
+            ClusterChange::Pending { attempt, .. } => {
+                task_view(state, attempt.task).and_then(|task| retry(*attempt, &task))
+            }
             _ => None,
-        }
-    }
-
-    /// Returns the event for the end of a task that has no result.
-    fn task_end(&self, id: TaskId, node: Option<NodeId>) -> Option<Fact> {
-        // This look is cheap, because most tasks succeed.
-        if !matches!(self.state.task_stage(id)?, TaskStage::Failed | TaskStage::Lost) {
-            return None;
-        }
-        let task = self.task(id)?;
-        let fact = match &task.state {
-            TaskState::Failed { message, .. } => {
-                Fact::frequent("task.failed", format!("({}) failed: {}", task.kind, line(message)))
-            }
-            _ if node.is_none() => {
-                Fact::frequent("task.lost", format!("({}) may have run before a restore or a recovery", task.kind))
-            }
-            _ => Fact::frequent("task.lost", format!("({}) may have run, and its worker is gone", task.kind)),
         };
-        Some(fact.subject(id).scope(&task.kind).node(node))
+        if let Some(fact) = fact {
+            record(fact);
+        }
     }
+    if let Some(fact) = order(command, answer) {
+        record(fact);
+    }
+    let risen = state.version();
+    if risen > version {
+        let fact = Fact::rare("cluster.upgraded", format!("has version {risen} from now on"));
+        record(fact.subject("the cluster"));
+    }
+}
+
+fn task_view(state: &State, task: TaskId) -> Option<Box<TaskView>> {
+    match state.query(&Query::Task(task)) {
+        Answer::Task(view) => Some(view),
+        _ => None,
+    }
+}
+
+/// Returns the event for the end of a task that has no result.
+fn task_end(state: &State, id: TaskId, node: Option<NodeId>) -> Option<Fact> {
+    // This look is cheap, because most tasks succeed.
+    if !matches!(state.task_stage(id)?, TaskStage::Failed | TaskStage::Lost) {
+        return None;
+    }
+    let task = task_view(state, id)?;
+    let fact = match &task.state {
+        TaskState::Failed { message, .. } => {
+            Fact::frequent("task.failed", format!("({}) failed: {}", task.kind, line(message)))
+        }
+        _ if node.is_none() => {
+            Fact::frequent("task.lost", format!("({}) may have run before a restore or a recovery", task.kind))
+        }
+        _ => Fact::frequent("task.lost", format!("({}) may have run, and its worker is gone", task.kind)),
+    };
+    Some(fact.subject(id).scope(&task.kind).node(node))
 }
 
 /// Returns the event for the end of a node's session.

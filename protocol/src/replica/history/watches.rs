@@ -73,7 +73,7 @@ impl Replica {
 
     /// Repeats the watches that wait for this subject. They continue after `before`, the newest change of the earlier
     /// entries, unless they began to wait later or wait for a later revision.
-    fn repeat_watches(&mut self, subject: &Subject, before: Revision, effects: &mut Effects) {
+    pub(in crate::replica) fn repeat_watches(&mut self, subject: &Subject, before: Revision, effects: &mut Effects) {
         for BlockingQuery { waiter, query, .. } in self.blocking_queries.take(subject) {
             if let Query::Watch(Watch { prefix, after }) = query {
                 self.answer_watch(waiter, &Watch { prefix, after: after.max(before) }, effects);

@@ -75,9 +75,10 @@ impl Replica {
         self.consensus.entries(first..=last).iter().rev().take_while(fits).count() as u64
     }
 
-    /// Installs a received image as soon as no snapshot of this node is being written.
+    /// Installs a received image as soon as no snapshot of this node is being written, and no heavy entry applied.
     pub(in crate::replica) fn install(&mut self, now: Nanos, effects: &mut Effects) {
-        let Some(meta) = self.local_snapshots.ready().filter(|_| !self.consensus.is_installing()).cloned() else {
+        let is_busy = self.consensus.is_installing() || self.consensus.is_applying_paused();
+        let Some(meta) = self.local_snapshots.ready().filter(|_| !is_busy).cloned() else {
             return;
         };
         self.core(now, consensus::Input::Staged { meta }, effects);
@@ -113,7 +114,7 @@ impl Replica {
         if state.version() > self.speaks {
             return self.stop(upgrade::too_old(state.version(), self.speaks), effects);
         }
-        self.state = state;
+        self.heavy.discard(std::mem::replace(&mut self.state, state));
         self.snapshot_sender.installed();
         self.change_history = ChangeHistory::from(self.state.revision());
         self.note_tree_gap();

@@ -1,0 +1,98 @@
+//! Jobs: the long computations of a replica. Each one owns its data, so any thread can run it.
+
+use std::sync::Arc;
+
+use crate::durable::Entry;
+use crate::replica::history::change_history::ChangeHistory;
+use crate::replica::history::event_history::Fact;
+use crate::replica::history::events::derive_events;
+use crate::state::{Answer, ClusterChange, Command, State};
+use crate::types::{ClusterTime, LogId};
+
+/// A computation that would delay the heartbeats of a replica.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Job(pub(super) Work);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Work {
+    /// Applies the commands, which were written at this time, and fills in the results.
+    Apply(ClusterTime, Box<AppliedEntry>),
+    /// Frees the changes of an entry, and the records that only the state before it had.
+    FreeEntry(Box<AppliedEntry>),
+    /// Frees a whole state.
+    FreeState(Box<State>),
+}
+
+/// A heavy entry with all that follows from it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct AppliedEntry {
+    pub(super) id: LogId,
+    pub(super) commands: Vec<Command>,
+    pub(super) state: State,
+    pub(super) history: ChangeHistory,
+    /// One answer for each command.
+    pub(super) answers: Vec<Answer>,
+    pub(super) events: Vec<Fact>,
+    /// All changes in their order, for the monitor.
+    pub(super) changes: Vec<ClusterChange>,
+    /// The changes that `history` does not take.
+    pub(super) changes_beside_keys: Vec<ClusterChange>,
+    /// The changed keys, sorted.
+    pub(super) keys: Vec<Arc<str>>,
+}
+
+impl Job {
+    /// Creates the job that applies an entry to copies of the state and of the history before it.
+    pub(super) fn apply(entry: &Entry, commands: Vec<Command>, state: State, history: ChangeHistory) -> Self {
+        let begun = AppliedEntry {
+            id: entry.id,
+            commands,
+            state,
+            history,
+            answers: Vec::new(),
+            events: Vec::new(),
+            changes: Vec::new(),
+            changes_beside_keys: Vec::new(),
+            keys: Vec::new(),
+        };
+        Self(Work::Apply(entry.time, Box::new(begun)))
+    }
+
+    /// Does the work. The replica waits for a result as [`Input::Applied`](crate::replica::Input::Applied).
+    #[must_use]
+    pub fn run(self) -> Option<Box<AppliedEntry>> {
+        match self.0 {
+            Work::Apply(time, mut entry) => {
+                entry.apply_commands(time);
+                entry.sort_changes();
+                return Some(entry);
+            }
+            Work::FreeEntry(entry) => drop(entry),
+            Work::FreeState(state) => drop(state),
+        }
+        None
+    }
+}
+
+impl AppliedEntry {
+    fn apply_commands(&mut self, time: ClusterTime) {
+        for command in &self.commands {
+            let (known, before) = (self.changes.len(), (self.state.revision(), self.state.version()));
+            let answer = self.state.apply(time, command, &mut self.changes);
+            derive_events(&self.state, command, &answer, &self.changes[known..], before, |fact| self.events.push(fact));
+            self.answers.push(answer);
+        }
+    }
+
+    fn sort_changes(&mut self) {
+        for change in &self.changes {
+            if let ClusterChange::Key(change) = change {
+                self.keys.push(change.key.clone());
+                self.history.note(change.clone());
+            } else {
+                self.changes_beside_keys.push(change.clone());
+            }
+        }
+        self.keys.sort_unstable();
+    }
+}

@@ -1,0 +1,182 @@
+//! Heavy entries: another thread applies them, so that consensus goes on (R9b in `docs/internals/rules.md`).
+//!
+//! 1. The replica adds up the costs of the entries that it applies in one step. The entry with which the sum exceeds
+//!    the limit is heavy. So a long row of ordinary entries is interrupted, too.
+//! 2. Consensus counts that entry and all later ones as not applied. It still replicates, commits and votes.
+//! 3. A [`Job`] applies the entry to a copy of the state. Meanwhile the leader proposes only urgent commands, and
+//!    confirms the renewals of workers as soon as they are committed.
+//! 4. The replica adopts the copy in one step, and continues with the next entry. Another job frees the old state.
+//!
+//! # Invariants
+//!
+//! * One entry is in flight at a time. Until it returns, the state and the history of changes stay as they are.
+//! * State, answers, events and changes are the same on either thread. So nodes need not agree on what is heavy.
+//! * A heavy entry is committed, so no change of the leader makes its result void.
+
+mod job;
+
+pub use job::{AppliedEntry, Job};
+
+use std::mem;
+
+use super::{Replica, batch};
+use crate::consensus::{self, Message, ReadMode};
+use crate::durable::{Entry, Payload};
+use crate::effects::{Effects, Local};
+use crate::master;
+use crate::state::{ClusterChange, Command, Renewals, State};
+use crate::types::{Index, Nanos};
+
+use job::Work;
+
+/// The progress of a replica with heavy entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Heavy {
+    /// The greatest cost that the replica applies itself in one step. `None` if the caller runs no jobs.
+    limit: Option<usize>,
+    /// The commit index at the start of the process.
+    replayed: Index,
+    /// The jobs that the caller has not taken yet.
+    jobs: Vec<Job>,
+    /// The result for the next entry, during the step in which it arrives.
+    applied: Option<Box<AppliedEntry>>,
+    /// The contexts of reads that consensus has confirmed in the step that met the heavy entry.
+    reads: Vec<u64>,
+    /// On the master: the last entry whose renewals are confirmed, and the sessions after it.
+    confirmed: Option<(Index, Renewals)>,
+}
+
+impl Heavy {
+    /// Returns true if this cost is too much for one step.
+    pub(super) fn is_exceeded_by(&self, cost: usize) -> bool {
+        self.limit.is_some_and(|limit| cost > limit)
+    }
+
+    /// Returns the result for the next entry, if a job has applied it.
+    pub(super) fn take_applied(&mut self) -> Option<Box<AppliedEntry>> {
+        self.applied.take()
+    }
+
+    /// Keeps a read until the heavy entry is applied.
+    pub(super) fn hold_read(&mut self, context: u64) {
+        self.reads.push(context);
+    }
+
+    /// Frees a state that a snapshot has replaced.
+    pub(super) fn discard(&mut self, state: State) {
+        if self.limit.is_some() {
+            self.jobs.push(Job(Work::FreeState(Box::new(state))));
+        }
+    }
+}
+
+impl Replica {
+    /// Leaves work above this cost to jobs. Call it before the first step, and [`Replica::take_job`] after each one.
+    pub fn use_jobs_above(&mut self, cost: usize) {
+        (self.heavy.limit, self.heavy.replayed) = (Some(cost), self.consensus.commit());
+    }
+
+    /// Returns a job that the caller must run on another thread. Jobs may run in any order.
+    pub fn take_job(&mut self) -> Option<Job> {
+        self.heavy.jobs.pop()
+    }
+
+    /// Returns the cost of an entry. The replay after a restart counts for nothing: the node must not serve an older
+    /// state than its disk proves, for example one with a revoked token.
+    pub(super) fn cost_of(&self, entry: &Entry, commands: &[Command]) -> usize {
+        if entry.id.index <= self.heavy.replayed {
+            return 0;
+        }
+        let records: usize = commands.iter().map(|command| self.state.cost(command)).sum();
+        records + entry.payload.command_bytes() / BYTES_PER_RECORD
+    }
+
+    /// Gives an entry to a job, and applies nothing until it returns.
+    pub(super) fn apply_aside(&mut self, entry: &Entry, commands: Vec<Command>) {
+        self.consensus.pause_applying(entry.id.index);
+        self.heavy.jobs.push(Job::apply(entry, commands, self.state.clone(), self.change_history.clone()));
+    }
+
+    /// Continues with the result of a job.
+    pub(super) fn on_applied(&mut self, now: Nanos, applied: Box<AppliedEntry>, effects: &mut Effects) {
+        let reads = mem::take(&mut self.heavy.reads);
+        self.heavy.applied = Some(applied);
+        self.consensus.resume_applying();
+        self.core(now, consensus::Input::Tick, effects);
+        for context in reads {
+            if self.reads.contains_key(&context) {
+                self.core(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
+            }
+        }
+    }
+
+    /// Replaces the state with the one after this entry, and tells all that wait for it.
+    pub(super) fn adopt_applied(&mut self, entry: &Entry, mut applied: Box<AppliedEntry>, effects: &mut Effects) {
+        assert_eq!(applied.id, entry.id, "the state has moved on during a job");
+        let before = self.change_history.newest();
+        mem::swap(&mut self.state, &mut applied.state);
+        mem::swap(&mut self.change_history, &mut applied.history);
+        for fact in applied.events.drain(..) {
+            self.event_history.record(self.now, entry.time, fact);
+        }
+        let mut answers = mem::take(&mut applied.answers).into_iter();
+        self.answer_commands(entry, &applied.commands, effects, |_, _| answers.next().expect("one for each command"));
+        self.monitor.follow(entry, &applied.changes, effects);
+        for subject in self.blocking_queries.watching_any(&applied.keys) {
+            self.repeat_watches(&subject, before, effects);
+        }
+        self.conclude(entry, &mut applied.changes_beside_keys, effects);
+        self.heavy.jobs.push(Job(Work::FreeEntry(applied)));
+    }
+
+    /// Tells the master of the committed renewals that wait behind a heavy entry. Otherwise its workers would get no
+    /// answer, and would stop their attempts by their own clocks.
+    pub(super) fn confirm_renewals(&mut self, effects: &mut Effects) {
+        let Some(epoch) = self.mastering.filter(|_| self.consensus.is_applying_paused()) else {
+            self.heavy.confirmed = None;
+            return;
+        };
+        let (applied, commit) = (self.consensus.applied(), self.consensus.commit());
+        self.heavy.confirmed.take_if(|(last, _)| *last <= applied);
+        let (last, renewals) = self.heavy.confirmed.get_or_insert_with(|| (applied, Renewals::after(&self.state)));
+        while *last < commit {
+            let entry = &self.consensus.entries(last.next()..=commit)[0];
+            if let Payload::Commands(bytes) = &entry.payload {
+                // The replica stops when it reaches an entry that it cannot read.
+                let Ok(commands) = batch::decode(bytes.as_ref()) else { return };
+                let time = entry.time;
+                let renewed: Vec<_> = commands.iter().flat_map(|command| renewals.follow(time, command)).collect();
+                if !renewed.is_empty() {
+                    let (waiting, changes) = (self.state.waiting_tasks(), vec![ClusterChange::Renewed(renewed)]);
+                    effects.local.push(Local::Master(master::Input::Applied { epoch, time, waiting, changes }));
+                }
+            }
+            *last = entry.id.index;
+        }
+    }
+
+    /// Returns true if the message brings entries while too many wait behind a heavy one. It then counts as lost, so the
+    /// log of a follower that applies more slowly than its leader stays bounded. Heartbeats always pass.
+    pub(super) fn is_too_far_behind(&self, message: &Message) -> bool {
+        let has_entries = matches!(message, Message::Append(append) if !append.entries.is_empty());
+        if !has_entries || !self.consensus.is_applying_paused() {
+            return false;
+        }
+        let waiting = self.consensus.entries(self.consensus.applied().next()..=self.consensus.commit());
+        waiting.len() > UNAPPLIED_MAX
+            || waiting.iter().map(|entry| entry.payload.command_bytes()).sum::<usize>() > UNAPPLIED_BYTES_MAX
+    }
+}
+
+/// The greatest cost that a node applies on the thread of its actors in one step, in changed records. That takes a small
+/// part of an election timeout, and far longer than the start of a thread.
+pub const HEAVY_COST: usize = 8_192;
+
+/// The number of bytes that count as one changed record, because they are copied and hashed.
+const BYTES_PER_RECORD: usize = 1_024;
+
+/// The number of committed entries that may wait behind a heavy one on a follower.
+const UNAPPLIED_MAX: usize = 16_384;
+
+/// The size of these entries, in bytes.
+const UNAPPLIED_BYTES_MAX: usize = 64 * 1024 * 1024;

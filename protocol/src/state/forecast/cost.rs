@@ -1,0 +1,83 @@
+//! The cost of a command: an estimate of the number of records that it changes.
+//!
+//! The cost decides only which thread applies an entry. So it may be wrong, and may differ between releases.
+
+use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
+use crate::state::{ActorAction, Command, MasterCommand, Operation, Outcome, RosterChange, State, TreeOperation};
+use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
+
+impl State {
+    /// Returns the cost of a command in this state, at least one.
+    pub(crate) fn cost(&self, command: &Command) -> usize {
+        1 + match command {
+            Command::Client { session, operation, .. } => self.cost_of_operation(*session, operation),
+            Command::Master(decision) => self.cost_of_decision(decision),
+            Command::Expire { before } => self.cost_of_expiry(*before),
+            Command::Renew { sessions } => sessions.len(),
+            Command::Ticks(due) => due.iter().map(|due| due.dates.len()).sum::<usize>(),
+            _ => 0,
+        }
+    }
+
+    fn cost_of_operation(&self, caller: SessionId, operation: &Operation) -> usize {
+        match operation {
+            Operation::Close => self.cost_of_end(caller),
+            Operation::EndSession { session, .. } => self.cost_of_end(*session),
+            Operation::Roster(RosterChange::Remove(node)) => self.cost_of_processes(*node, |_| true),
+            Operation::Tree(TreeOperation::Close(connection)) => self.cost_of_end(connection.session),
+            Operation::Tree(TreeOperation::Change(batch)) => batch.transactions.iter().map(Vec::len).sum(),
+            // An import also visits the parents of its keys.
+            Operation::Tree(TreeOperation::Import(import)) => {
+                import.keys.iter().map(|imported| imported.key.split('/').count()).sum()
+            }
+            Operation::Transact(transaction) => transaction.then.len().max(transaction.or_else.len()),
+            Operation::ForgetTasks(tasks) | Operation::Acknowledge(tasks) => tasks.len(),
+            Operation::Purge(_) | Operation::RemoveEnded(_) | Operation::DecideHeld(..) => PAGE,
+            Operation::Shards(_) => SEVERAL,
+            Operation::Actors(operation) => match &operation.action {
+                ActorAction::Send { messages, .. } => messages.len(),
+                ActorAction::Report { reports, .. } => reports.len(),
+                ActorAction::Remove(_) => PAGE,
+                ActorAction::RetryDead(letters) | ActorAction::RemoveDead(letters) => letters.len(),
+            },
+            _ => operation.submission().map_or(0, |submission| {
+                submission.tasks.len() + submission.plans.values().map(|plan| plan.after.len()).sum::<usize>()
+            }),
+        }
+    }
+
+    fn cost_of_decision(&self, decision: &MasterCommand) -> usize {
+        match decision {
+            MasterCommand::OpenNode { node, incarnation, .. } => {
+                self.cost_of_processes(*node, |run| run < *incarnation)
+            }
+            MasterCommand::EndReleased(host) => self.cost_of_processes(host.node, |run| run <= host.incarnation),
+            MasterCommand::EndNode { session, .. } => self.cost_of_end(*session),
+            MasterCommand::Finish { outcome: Outcome::Done { effects, .. }, .. } => effects.len(),
+            _ => 0,
+        }
+    }
+
+    fn cost_of_expiry(&self, before: ClusterTime) -> usize {
+        let due = self.nodes.sessions().all_due(before).chain(self.clients.sessions().all_due(before));
+        SEVERAL + due.take(MAX_EXPIRED_AT_ONCE).map(|session| self.cost_of_end(session)).sum::<usize>()
+    }
+
+    /// Returns the cost of the end of all sessions in some processes of a node.
+    fn cost_of_processes(&self, node: NodeId, ends: impl Fn(Incarnation) -> bool) -> usize {
+        let own = self.nodes.of_node(node).map(|(session, run)| (run, session));
+        let sessions = self.clients.hosted(node).into_iter().chain(own);
+        sessions.filter(|(run, _)| ends(*run)).map(|(_, session)| self.cost_of_end(session)).sum()
+    }
+
+    /// Returns the cost of the end of a session, with its keys, claims and attempts.
+    fn cost_of_end(&self, session: SessionId) -> usize {
+        1 + (self.keys.owned_by(session) + self.rights.owned_by(session) + self.tasks.held_by(session)) as usize
+    }
+}
+
+/// The cost of a command that works through one page of records, such as a purge.
+const PAGE: usize = 1_024;
+
+/// The cost of a command that changes a limited number of records, and usually a few.
+const SEVERAL: usize = 64;

@@ -1,0 +1,6 @@
+//! Forecasts about commands that are not applied yet: their cost, and the sessions that they renew.
+
+mod cost;
+mod renewals;
+
+pub(crate) use renewals::Renewals;

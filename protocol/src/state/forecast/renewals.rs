@@ -1,0 +1,66 @@
+//! The renewals of workers' sessions in entries that are committed and not applied yet.
+//!
+//! # Invariants
+//!
+//! * A reported renewal succeeds when its entry is applied, with at least the reported deadline. If an earlier command
+//!   may end a session or shorten its time to live, nothing more is reported about that session.
+
+use std::hash::{Hash, Hasher};
+use std::time::Duration;
+
+use crate::state::nodes::Nodes;
+use crate::state::{Command, MasterCommand, Operation, RosterChange, State};
+use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
+
+/// A copy of the workers' sessions that runs ahead of the state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Renewals {
+    nodes: Nodes,
+}
+
+impl Renewals {
+    /// Begins with the sessions of this state.
+    pub(crate) fn after(state: &State) -> Self {
+        Self { nodes: state.nodes.clone() }
+    }
+
+    /// Follows the next command, of an entry written at `time`. Returns the renewed sessions with their deadlines.
+    pub(crate) fn follow(&mut self, time: ClusterTime, command: &Command) -> Vec<(SessionId, ClusterTime)> {
+        let doubtful = match command {
+            Command::Renew { sessions } => {
+                return sessions.iter().filter_map(|&session| Some((session, self.renew(session, time)?))).collect();
+            }
+            Command::Master(
+                MasterCommand::OpenNode { node, incarnation, ttl, .. }
+                | MasterCommand::OpenOutside { worker: node, moves: incarnation, ttl, .. },
+            ) => self.replaced_by(*node, *incarnation, *ttl),
+            Command::Master(MasterCommand::EndNode { session, .. }) => Some(*session),
+            Command::Client { operation: Operation::Roster(RosterChange::Remove(node)), .. } => {
+                self.nodes.of_node(*node).map(|(session, _)| session)
+            }
+            _ => None,
+        };
+        if let Some(session) = doubtful {
+            self.nodes.close(session);
+        }
+        Vec::new()
+    }
+
+    /// Renews a session whose deadline lies ahead. No earlier `Expire` can have ended such a session.
+    fn renew(&mut self, session: SessionId, time: ClusterTime) -> Option<ClusterTime> {
+        let is_live = self.nodes.sessions().get(session)?.deadline > time;
+        if is_live { self.nodes.renew(session, time) } else { None }
+    }
+
+    /// Returns the session of a worker, if an opening with these values changes more than its offer.
+    fn replaced_by(&self, node: NodeId, incarnation: Incarnation, ttl: Duration) -> Option<SessionId> {
+        let (session, known) = self.nodes.of_node(node)?;
+        (known != incarnation || self.nodes.sessions().get(session)?.ttl != ttl).then_some(session)
+    }
+}
+
+impl Hash for Renewals {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.nodes.digest().hash(state);
+    }
+}
