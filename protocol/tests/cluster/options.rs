@@ -150,6 +150,10 @@ pub struct Options {
     pub zookeeper: Option<usize>,
     /// The load on shards, a singleton and durable actors. Without it, the run has none of them.
     pub actors: Option<ActorLoad>,
+    /// The cost above which a job applies an entry. Without it, the replicas apply all entries themselves.
+    pub heavy: Option<usize>,
+    /// Maximum duration of the few jobs that take long.
+    pub slow_job: u64,
     /// The end of the faults.
     pub faults: u64,
     /// The end of the run.
@@ -216,6 +220,8 @@ impl Options {
             offers: 0,
             zookeeper: None,
             actors: None,
+            heavy: None,
+            slow_job: MS,
             faults: 10 * SECOND,
             end: 40 * SECOND,
         }

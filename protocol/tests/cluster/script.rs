@@ -123,6 +123,7 @@ impl Stage {
             speaks: Version(words.number("speaks", Version::FIRST.0.into()) as u16),
             zookeeper: words.plain.contains(&"zookeeper").then_some(0),
             actors: words.plain.contains(&"actors").then_some(ActorLoad::Scripted),
+            heavy: words.named.get("heavy").map(|text| text.parse().expect("a number")),
             ..Options::calm(nodes)
         };
         let mut world = World::new(words.number("seed", 27), options, Profile::LAN);
@@ -193,6 +194,12 @@ impl Stage {
                 let (at, task) = (self.host(words.plain[0]), self.named(words.plain[1]));
                 let fence = self.world.check.oracle.task(task).and_then(|task| task.live).expect("a running task");
                 self.world.toggle_lending(at, fence);
+            }
+            "slow-job" => {
+                for name in all() {
+                    let at = self.host(name);
+                    self.world.next_jobs.insert(at, span(words.named["for"]));
+                }
             }
             "heal" => self.world.heal(),
             "hold-up" => {

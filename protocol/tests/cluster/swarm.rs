@@ -28,6 +28,7 @@ pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
                         Ok(report) => all.0.add(&report),
                         Err(why) => {
                             let more = match draw(seed) {
+                                Options { heavy: Some(_), .. } => "TENURE_HEAVY=1 ",
                                 Options { zookeeper: Some(_), .. } => "TENURE_ZOOKEEPER=1 ",
                                 Options { actors: Some(_), .. } => "TENURE_ACTORS=1 ",
                                 Options { offers: 1.., .. } => "TENURE_OFFERS=1 ",

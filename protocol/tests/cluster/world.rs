@@ -11,6 +11,7 @@
 
 mod application;
 mod inside;
+mod jobs;
 mod offers;
 pub mod programs;
 
@@ -83,6 +84,8 @@ pub struct World {
     pub seen: Option<Vec<Seen>>,
     /// Returns true for a message that is lost on purpose. Its arguments are the sender, the receiver and the message.
     pub lose: fn(usize, usize, &Body) -> bool,
+    /// The duration of the next heavy entry on some hosts, as a script has set it.
+    pub next_jobs: BTreeMap<usize, u64>,
     pub(crate) setup: Setup,
     pub(crate) queue: Queue<Happening>,
     /// For each host, the events that wait for the end of its pause, oldest first.
@@ -216,6 +219,7 @@ impl World {
             is_idle: false,
             seen: None,
             lose: |_, _, _| false,
+            next_jobs: BTreeMap::new(),
             setup: Setup {
                 join,
                 profile,
@@ -421,6 +425,7 @@ impl World {
         }
         self.hosts[at].start(&self.setup, self.time, seed);
         self.tell(at, || "starts".into());
+        self.use_jobs(at);
         self.start_gateway(at);
         self.plan_hosting(at);
         let run = self.hosts[at].run;
@@ -477,6 +482,7 @@ impl World {
             self.trace = mix(mix(self.trace, self.time), (counts | effects.publish.len() | at << 40) as u64);
             if part == Part::Replica {
                 self.feed_gateway(at, now);
+                self.run_jobs(at);
             }
             self.carry_out(at, part, &mut effects);
             if part == Part::Replica {
@@ -599,6 +605,7 @@ impl World {
         !matches!(
             local,
             Local::Replica(replica::Input::Tick | replica::Input::Persisted { .. } | replica::Input::Consensus { .. })
+                | Local::Replica(replica::Input::Applied(_))
                 | Local::Master(master::Input::Tick)
                 | Local::Worker(worker::Input::Tick)
                 | Local::Client(client::Input::Tick)
