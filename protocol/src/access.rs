@@ -405,6 +405,7 @@ impl Judge<'_> {
             | Query::Room
             | Query::Capacities
             | Query::BareNodes
+            | Query::VoterNodes
             | Query::Calendar
             | Query::Version
             | Query::OutsideWorkers { .. }

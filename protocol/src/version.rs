@@ -158,6 +158,7 @@ impl Query {
             Self::Held(_)
             | Self::Capacities
             | Self::BareNodes
+            | Self::VoterNodes
             | Self::Stalls { .. }
             | Self::Details(..)
             | Self::ScheduleDetails(_) => Version::V8,

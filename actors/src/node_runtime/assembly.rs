@@ -141,6 +141,9 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         now,
     )
     .with_cron(cron);
+    if offer.never_votes {
+        replica.never_vote();
+    }
     if is_left_behind {
         tracing::warn!(
             target: "actors::host",

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 108] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 109] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -122,6 +122,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 108] = [
     ("RequestBody::Read::Room", Observer, Allowed),
     ("RequestBody::Read::Capacities", Observer, Allowed),
     ("RequestBody::Read::BareNodes", Observer, Allowed),
+    ("RequestBody::Read::VoterNodes", Observer, Allowed),
     ("RequestBody::Read::Roster", Observer, Allowed),
     ("RequestBody::Read::Right", Observer, Refused),
     ("RequestBody::Read::Waiters", Observer, Refused),

@@ -28,6 +28,7 @@
 
 mod guests;
 mod message;
+mod never_vote;
 mod wait;
 
 pub use message::{FoundAnswer, Message};
@@ -103,6 +104,8 @@ pub struct Founding {
     compares_at: Nanos,
     /// The operator was told that a cluster exists of which this node is no initial voter.
     told: bool,
+    /// This node must not be an initial voter.
+    never_votes: bool,
 }
 
 /// One attempt of a founder, with the nodes that have given their promise.
@@ -133,6 +136,7 @@ impl Founding {
             deadline: now,
             compares_at,
             told: false,
+            never_votes: false,
         }
     }
 
@@ -261,6 +265,8 @@ impl Founding {
                 list: self.config.list.clone(),
                 voters: self.config.voters,
             }
+        } else if ballot != Ballot::default() && self.declines(effects) {
+            return;
         } else if ballot < self.promised {
             FoundAnswer::Promised(self.promised)
         } else {
@@ -403,6 +409,10 @@ impl Founding {
     }
 
     fn found_alone(&mut self, effects: &mut Vec<Effect>) {
+        if self.declines(effects) {
+            self.deadline = Nanos::NEVER;
+            return;
+        }
         let ballot = Ballot { round: self.promised.round.saturating_add(1), node: self.config.node };
         self.promise(ballot, effects);
         self.accept(self.new_genesis(ballot, vec![self.config.node]), effects);
@@ -464,7 +474,7 @@ impl Founding {
         }
         let genesis = match &self.genesis {
             Some(own) => own.clone(),
-            None if self.exists => return,
+            None if self.exists || self.declines(effects) => return,
             None => {
                 let mut voters: Vec<NodeId> = self.listed().take(usize::from(self.config.voters)).collect();
                 voters.sort_unstable();

@@ -24,6 +24,7 @@ impl State {
     pub fn configure(&mut self, time: ClusterTime, conf: &ConfState, changes: &mut Vec<ClusterChange>) {
         self.time = self.time.max(time);
         let before = self.roster.digest();
+        self.pass_seats(conf);
         self.roster.configure(conf);
         if self.roster.digest() != before {
             self.revision = self.revision.next();
@@ -273,7 +274,11 @@ impl State {
                 }
                 Ok(())
             }
-            change => self.roster.change(change),
+            change => {
+                self.roster.change(change)?;
+                self.former_voters.follow(change);
+                Ok(())
+            }
         }
     }
 

@@ -570,6 +570,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::Room
         | Query::Capacities
         | Query::BareNodes
+        | Query::VoterNodes
         | Query::Freeze { .. }
         | Query::FrozenChunk { .. }
         | Query::Workers

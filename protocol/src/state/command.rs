@@ -365,6 +365,10 @@ pub struct WorkerOffer {
     pub failing: Option<Box<Failing>>,
     /// The kinds that belong to a [share](crate::worker::Share), each with the number and the slots of that share.
     pub shares: BTreeMap<String, (u32, u32)>,
+    /// True if the node must get no vote.
+    pub never_votes: bool,
+    /// The name of the label that holds the node's zone, unless it is [`WorkerOffer::ZONE`].
+    pub zone_label: Option<Box<str>>,
 }
 
 /// A task kind that fails on one node and succeeds on others.

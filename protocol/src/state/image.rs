@@ -16,7 +16,8 @@
 //! 9. schedules, each with its tally;
 //! 10. paused kinds of task, and drained workers;
 //! 11. passwords of sessions;
-//! 12. the records of actors.
+//! 12. the records of actors;
+//! 13. former voters.
 //!
 //! Records of one kind are ordered by id. Chunks are split between records. Indexes, counts and hashes are not stored,
 //! because they are computed from the records. The digest in the head shows whether the restored state is correct.
@@ -77,6 +78,7 @@ impl State {
             rights,
             counters,
             roster,
+            former_voters,
             version,
             quota,
             joins,
@@ -104,7 +106,8 @@ impl State {
             .chain(schedules.into_items())
             .chain(pauses.into_items())
             .chain(passwords.into_items())
-            .chain(actors.into_items());
+            .chain(actors.into_items())
+            .chain(former_voters.into_items());
         before_tasks.map(Entry::Item).chain(tasks.into_entries()).chain(after_tasks.map(Entry::Item))
     }
 }
@@ -273,6 +276,8 @@ pub(super) enum Item {
     Revocations(SetId, Revocations),
     /// An undo record of a task, with its number. The tasks, and the undo tasks of this one, come before.
     UndoRecord(TaskId, u32, Arc<TaskDefinition>),
+    /// A stand-in, and the former voters of its seat. The roster comes before.
+    FormerVoters(NodeId, Vec<NodeId>),
 }
 
 /// A record on its way into an image.
@@ -460,6 +465,7 @@ impl Restore {
                     && state.rights.shards.restore(&id, set)
             }
             Item::Revocations(id, times) => state.rights.shards.restore_revocations(&id, times),
+            Item::FormerVoters(stand_in, line) => state.former_voters.restore(&state.roster, stand_in, line),
             Item::Actor(item) => state.actors.restore(item, state.revision),
         };
         if !is_placed || state.bytes() > CONTENT_MAX {

@@ -79,6 +79,7 @@ pub use rights::{
     Claim, ClaimState, Claimed, Grant, Holder, Item, Mode, RightChange, RightId, RightKind, RightLine, RightOperation,
     RightView,
 };
+pub use roster::zones::majority_zone;
 pub use roster::{MAX_EXCLUDED, MAX_VOTERS, Roster};
 pub use stats::StateStats;
 pub use stats::capacity::{Capacity, Resource};
@@ -113,6 +114,7 @@ pub use self::keys::{
 };
 use self::nodes::Nodes;
 use self::rights::Rights;
+use self::roster::former_voters::FormerVoters;
 pub(crate) use self::tasks::Submission;
 use self::tasks::Tasks;
 pub use self::tasks::definition::once_keys::replay_key;
@@ -142,6 +144,7 @@ pub struct State {
     rights: Rights,
     counters: Counters,
     roster: Roster,
+    former_voters: FormerVoters,
     version: Version,
     quota: Quota,
     joins: Joins,
@@ -227,6 +230,7 @@ impl State {
             Query::Describe { tasks, with_input } => Answer::Descriptions(self.describe(tasks, *with_input)),
             Query::Capacities => Answer::Capacities(self.capacities()),
             Query::BareNodes => Answer::Nodes(self.bare_node_views()),
+            Query::VoterNodes => Answer::Nodes(self.voter_views()),
             Query::Room => Answer::Room(self.room()),
             Query::Right { right, after } => Answer::Right(Box::new(self.rights.view(right, *after))),
             Query::Waiters(right) => Answer::Waiters(self.rights.waiters(right)),
@@ -473,6 +477,7 @@ impl State {
             self.passwords.digest(),
             self.calendar.digest(),
             self.actors.digest(),
+            self.former_voters.digest(),
         ]
         .into_iter()
         .fold(0, u64::wrapping_add)

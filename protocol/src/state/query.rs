@@ -258,6 +258,8 @@ pub enum Query {
     Details(Vec<TaskId>, TaskPart),
     /// All facts about schedules. Answered with [`Answer::ScheduleDetails`]. Since [`Version::V8`].
     ScheduleDetails(ScheduleRange),
+    /// The voters that have a session, without their attempts. Answered with [`Answer::Nodes`]. Since [`Version::V8`].
+    VoterNodes,
 }
 
 impl Query {

@@ -14,6 +14,9 @@
 //! * The target is at least the number of wished voters. So every promoted node has a seat of its own, and a lost voter
 //!   can be replaced while promotions are pending.
 
+pub(super) mod former_voters;
+pub(super) mod zones;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};

@@ -71,6 +71,7 @@ impl State {
         self.abandon_outside();
         self.record_doubts();
         self.roster = Roster { target: self.roster.target.max(1), ..Roster::default() };
+        self.former_voters = super::FormerVoters::default();
         self.roster.found(&[voter], self.roster.target);
         // Nodes of the lost cluster cannot be in the new one with their old data.
         self.joins = Joins::default();

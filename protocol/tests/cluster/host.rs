@@ -67,6 +67,8 @@ pub struct Host {
     pub run: u64,
     /// The newest cluster version that its build speaks.
     pub speaks: Version,
+    /// The settings that decide whether it gets a vote.
+    pub voting: crate::checks::voters::Voting,
     /// The state machines, unless the process is down.
     pub machines: Option<Machines>,
     /// The disk.
@@ -258,6 +260,7 @@ impl Host {
             exchanges_list: false,
             run: 0,
             speaks: Version::NEWEST,
+            voting: Default::default(),
             machines: None,
             disk: Disk::empty(id),
             lost: Vec::new(),
@@ -325,7 +328,8 @@ impl Host {
             }
             let offer = Offer { label: format!("n{node}"), slots: setup.slots, kinds, labels };
             let incarnation = Incarnation(self.run);
-            let config = worker::Config { node, incarnation, offer: offer.into(), profile: setup.profile };
+            let offer = self.voting.start(machines.replica.as_mut().expect("made above"), offer.into());
+            let config = worker::Config { node, incarnation, offer, profile: setup.profile };
             machines.worker = Some(Workers::new(config, now));
         }
         self.machines = Some(machines);

@@ -86,6 +86,8 @@ pub struct Options {
     pub disk_loss: u64,
     /// Time after which a silent voter is replaced.
     pub replace_after: u64,
+    /// True if a spare node never votes, and the nodes have zones.
+    pub has_spot_node: bool,
     /// Calls that change the roster.
     pub roster: u64,
     /// Calls that open and end sessions.
@@ -189,6 +191,7 @@ impl Options {
             slow_disk: 0,
             disk_loss: 0,
             replace_after: 300 * SECOND,
+            has_spot_node: false,
             roster: 0,
             sessions: 0,
             rights: 250,
@@ -269,6 +272,7 @@ impl Options {
             slow_disk: dice.pick(&[0, 0, 2, 10]),
             disk_loss: dice.pick(&[0, 0, 1, 4]),
             replace_after: dice.pick(&[4, 15, 300, 300]) * SECOND,
+            has_spot_node: seed % 3 == 2,
             roster: dice.pick(&[0, 0, 5, 30]),
             rights: dice.pick(&[0, 200, 600]),
             lost_at_founding: dice

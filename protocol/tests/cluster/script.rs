@@ -128,6 +128,8 @@ impl Stage {
         };
         let mut world = World::new(words.number("seed", 27), options, Profile::LAN);
         world.is_idle = true;
+        let zones = words.named.get("zones").copied().unwrap_or_default().chars();
+        world.hosts.iter_mut().zip(zones).for_each(|(host, zone)| host.voting.zone = Some(zone));
         let mut stage =
             Self { world, hosts: BTreeMap::new(), tasks: BTreeMap::new(), calls: BTreeMap::new(), tells_grants: false };
         if words.plain.contains(&"cold") {
@@ -156,6 +158,12 @@ impl Stage {
             "advance" => self.advance(span(words.plain[0])),
             "start" => all().iter().for_each(|name| self.world.restart_in(self.host(name), 0)),
             "kill" => all().iter().for_each(|name| self.world.crash(self.host(name))),
+            "never-vote" => {
+                let at = self.host(words.plain[0]);
+                self.world.hosts[at].voting.never = true;
+                self.world.crash(at);
+                self.world.restart_in(at, 100 * MS);
+            }
             "build" => {
                 let at = self.host(words.plain[0]);
                 self.world.hosts[at].speaks = Version(words.plain[1].parse().expect("a version"));

@@ -195,6 +195,7 @@ impl World {
             })
             .collect();
         beginning::prepare(&mut hosts, &options);
+        crate::checks::voters::prepare(&mut hosts, &options);
         let join = (1..=options.nodes).map(|at| format!("n{at}:7400")).collect();
         let mut check = Checker::new(count, options.is_clock_bound_kept, profile);
         check.oracle.tree = options.zookeeper.map(|_| TreeRecord::new());
@@ -530,6 +531,7 @@ impl World {
         let core = replica.consensus();
         let before = check.committed.len();
         check.one_cluster(replica)?;
+        crate::checks::voters::barred_nodes_have_no_vote(hosts, core.conf())?;
         check.commits_are_durable_and_agree(at, core, |node, id| hosts.iter().any(|host| host.held(node, id)))?;
         check.one_complete_leader_per_epoch(at, host.id, now, core)?;
         if is_for_core {

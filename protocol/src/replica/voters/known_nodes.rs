@@ -12,13 +12,19 @@
 //!   since.
 //! * Gossip and links only find candidates and their addresses. Acknowledgements decide whether a voter is alive. Only
 //!   those of entries show that its disk works, because heartbeats are answered without the disk.
+//! * A node gets a vote only if the process at its link has a session. The session says whether the node may vote, and
+//!   names its zone, so late gossip changes neither (F35).
+//! * No check and no input walks over all members.
 //! * Nothing here is replicated or durable. Losing it costs only time.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::policy::{self, Next};
+use super::probation::Probation;
+use super::shortlist::Shortlist;
 use crate::consensus::{Consensus, Follower};
 use crate::mutants::{Bug, is_on};
 use crate::profile::Profile;
@@ -40,6 +46,16 @@ pub(in crate::replica) struct KnownNodes {
     members: BTreeMap<NodeId, GossipMember>,
     /// The time at which this node first heard of each member.
     met: BTreeMap<NodeId, Nanos>,
+    /// The living members by address.
+    by_address: BTreeSet<(SocketAddr, NodeId)>,
+    /// The living members by name, in the order in which they were met.
+    by_name: BTreeSet<(u64, Nanos, NodeId)>,
+    /// The living members that are observers.
+    observing: BTreeSet<NodeId>,
+    /// The members that are not alive.
+    dead: BTreeSet<NodeId>,
+    shortlist: Shortlist,
+    probation: Probation,
     /// The incarnation of each node to which a link is up.
     links: BTreeMap<NodeId, Incarnation>,
     /// The time at which the link to a member broke, while there is no new one.
@@ -69,9 +85,9 @@ pub(in crate::replica) struct GossipMember {
     pub(in crate::replica) is_observer: bool,
 }
 
-/// All voters, learners and candidates, as the leader sees them.
+/// The voters, the learners and the candidates of one check, as the leader sees them.
 #[derive(Default)]
-struct Picture {
+struct Picture<'a> {
     voters: BTreeSet<NodeId>,
     learners: BTreeSet<NodeId>,
     /// Nodes that answer.
@@ -84,6 +100,10 @@ struct Picture {
     candidates: BTreeSet<NodeId>,
     /// Ephemeral nodes that become voters only if an operator promotes them.
     unfit: BTreeSet<NodeId>,
+    /// Nodes that must not vote.
+    barred: BTreeSet<NodeId>,
+    /// The zone, if any, of each node whose present process has a session.
+    zones: BTreeMap<NodeId, Option<&'a str>>,
 }
 
 impl KnownNodes {
@@ -95,6 +115,12 @@ impl KnownNodes {
             is_ephemeral: config.is_ephemeral,
             members: BTreeMap::new(),
             met: BTreeMap::new(),
+            by_address: BTreeSet::new(),
+            by_name: BTreeSet::new(),
+            observing: BTreeSet::new(),
+            dead: BTreeSet::new(),
+            shortlist: Shortlist::default(),
+            probation: Probation::default(),
             links: BTreeMap::new(),
             parted: BTreeMap::new(),
             silent: BTreeMap::new(),
@@ -109,22 +135,40 @@ impl KnownNodes {
     /// there.
     pub(in crate::replica) fn note_member(&mut self, now: Nanos, node: NodeId, member: GossipMember) {
         if !self.members.contains_key(&node) && self.members.len() >= MEMBERS_MAX {
-            let dead = self.members.iter().find(|(_, known)| !known.is_alive).map(|(&node, _)| node);
-            let Some(dead) = dead else { return };
-            self.members.remove(&dead);
-            self.met.remove(&dead);
-            self.parted.remove(&dead);
+            let Some(&dead) = self.dead.first() else { return };
+            self.remove_member(dead);
         }
+        self.unindex(node);
         self.members.insert(node, member);
-        self.met.entry(node).or_insert(now);
+        let met = *self.met.entry(node).or_insert(now);
+        if member.is_alive {
+            self.by_address.insert((member.address, node));
+            self.by_name.insert((member.name, met, node));
+            self.observing.extend(member.is_observer.then_some(node));
+        } else {
+            self.dead.insert(node);
+        }
+    }
+
+    fn remove_member(&mut self, node: NodeId) {
+        self.unindex(node);
+        self.members.remove(&node);
+        self.met.remove(&node);
+        self.parted.remove(&node);
+    }
+
+    fn unindex(&mut self, node: NodeId) {
+        let (Some(known), Some(&met)) = (self.members.get(&node), self.met.get(&node)) else { return };
+        self.by_address.remove(&(known.address, node));
+        self.by_name.remove(&(known.name, met, node));
+        self.observing.remove(&node);
+        self.dead.remove(&node);
     }
 
     /// Forgets a member, unless it has a seat or the promise of one. Its successor may still appear at its address.
     pub(in crate::replica) fn forget(&mut self, node: NodeId, roster: &Roster) {
         if !roster.voters.contains(&node) && !roster.preferred.contains(&node) {
-            self.members.remove(&node);
-            self.met.remove(&node);
-            self.parted.remove(&node);
+            self.remove_member(node);
         }
     }
 
@@ -144,6 +188,7 @@ impl KnownNodes {
     }
 
     pub(in crate::replica) fn link_down(&mut self, now: Nanos, node: NodeId) {
+        self.probation.reset(node);
         if self.links.remove(&node).is_some() && self.members.contains_key(&node) {
             self.parted.insert(node, now);
         }
@@ -157,6 +202,7 @@ impl KnownNodes {
     /// Starts a leadership. The silences that an earlier one measured are too old.
     pub(in crate::replica) fn begin(&mut self) {
         self.silent.clear();
+        self.probation = Probation::default();
         self.decided = None;
         self.has_offered = false;
         self.stir();
@@ -177,6 +223,13 @@ impl KnownNodes {
         let picture = self.picture(now, consensus, snapshot_sender, (state, version));
         let lost = self.lost(now, &picture, state.roster());
         let roster = &self.inherited(state.roster());
+        let stable = self.probation.stable(now, self.profile, &picture.learners & &picture.heard);
+        // A voter that is silent may only be frozen, with a link that has not broken yet.
+        let has_failed = |node: &NodeId| {
+            self.links.contains_key(node) && (picture.answering.contains(node) || picture.learners.contains(node))
+        };
+        let unreliable = self.probation.unreliable(now, lost.iter().copied().filter(has_failed));
+        self.keep_best(&picture, roster, &unreliable);
         let next = policy::next(&policy::View {
             leader: self.node,
             roster,
@@ -188,6 +241,11 @@ impl KnownNodes {
             candidates: &picture.candidates,
             unfit: &picture.unfit,
             observers: &self.observers(&picture),
+            barred: &picture.barred,
+            zones: &picture.zones,
+            former: state.former_voters(),
+            stable: &stable,
+            unreliable: &unreliable,
         });
         self.waits_for = match &next {
             Next::Wait(what) => Some(what.clone()),
@@ -204,9 +262,18 @@ impl KnownNodes {
         }
     }
 
+    /// Keeps the best candidates for the next check. The newest come first, because [`Self::has_newcomer`] needs them.
+    fn keep_best(&mut self, picture: &Picture<'_>, roster: &Roster, unreliable: &BTreeSet<NodeId>) {
+        let mut spare: Vec<NodeId> =
+            picture.candidates.iter().copied().filter(|node| picture.may_come(*node, roster)).collect();
+        spare.sort_by_cached_key(|node| (unreliable.contains(node), Reverse(self.met.get(node).copied())));
+        let zoned = spare.into_iter().map(|node| (node, picture.zones.get(&node).copied().flatten()));
+        self.shortlist.advance(&self.links, zoned);
+    }
+
     /// Returns true if a majority of the old and of the new voters has answered a message that was sent after this
     /// change was decided.
-    fn is_confirmed(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, picture: &Picture) -> bool {
+    fn is_confirmed(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, picture: &Picture<'_>) -> bool {
         let is_recent =
             |(since, decided): &(Nanos, _)| decided == voters && now < *since + self.profile.election_timeout;
         let Some((since, _)) = self.decided.as_ref().filter(|decided| is_recent(decided)) else {
@@ -231,7 +298,10 @@ impl KnownNodes {
         if std::mem::replace(&mut self.has_offered, true) {
             return None;
         }
-        let is_transfer_target = |follower: &Follower| follower.keeps_up && voters.contains(&follower.node);
+        let present = &consensus.conf()?.voters;
+        let is_transfer_target = |follower: &Follower| {
+            follower.keeps_up && voters.contains(&follower.node) && present.contains(&follower.node)
+        };
         consensus.followers(now).find(is_transfer_target).map(|follower| follower.node)
     }
 
@@ -247,7 +317,7 @@ impl KnownNodes {
     ) -> (Vec<PeerView>, Option<String>) {
         let picture = self.picture(now, consensus, snapshot_sender, (state, version));
         let heard = picture.heard_since(since);
-        let all = picture.voters.union(&picture.learners).chain(&picture.candidates);
+        let all = picture.voters.union(&picture.learners).chain(picture.candidates.difference(&picture.barred));
         let seat = |&node: &NodeId| PeerView {
             node,
             is_here: heard.contains(&node) || picture.candidates.contains(&node),
@@ -256,13 +326,13 @@ impl KnownNodes {
         (all.map(seat).collect(), self.waits_for.clone())
     }
 
-    fn picture(
+    fn picture<'a>(
         &self,
         now: Nanos,
         consensus: &Consensus,
         snapshot_sender: &SnapshotSender,
-        (state, version): (&State, Version),
-    ) -> Picture {
+        (state, version): (&'a State, Version),
+    ) -> Picture<'a> {
         let Some(conf) = consensus.conf() else { return Picture::default() };
         let mut picture = Picture {
             voters: conf.voters.iter().copied().collect(),
@@ -288,33 +358,52 @@ impl KnownNodes {
         let is_alive = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_alive);
         // The session of an earlier process does not tell which build runs there now.
         let is_same = |node: &NodeId| state.session_run(*node) == self.linked_run(*node);
-        let may_read = |node: &NodeId| {
-            let speaks = state.does_speak(*node, version) && is_same(node);
-            version == Version::FIRST || speaks || is_on(Bug::AdmitsOldBuilds)
-        };
+        let may_read =
+            |node: &NodeId| (state.does_speak(*node, version) && is_same(node)) || is_on(Bug::AdmitsOldBuilds);
         let may_hold = |node: &NodeId| is_new(node) && may_read(node) && !state.is_worker(*node);
-        picture.candidates = self.links().filter(|node| is_alive(node) && may_hold(node)).copied().collect();
-        picture.unfit = self.unfit(&picture.voters);
+        let preferred = self.inherited(state.roster()).preferred;
+        let named = preferred.iter().chain(&self.observing).chain(state.former_voters().values().flatten());
+        let nodes = self.shortlist.nodes(&self.links).chain(named.copied());
+        picture.candidates =
+            nodes.filter(|node| self.links.contains_key(node) && is_alive(node) && may_hold(node)).collect();
+        picture.unfit = self.unfit(&picture);
+        self.read_offers(state, &mut picture);
         picture
+    }
+
+    /// Adds the zones and the barred nodes.
+    fn read_offers<'a>(&self, state: &'a State, picture: &mut Picture<'a>) {
+        for &node in picture.voters.iter().chain(&picture.learners).chain(&picture.candidates) {
+            let is_current = self.linked_run(node).is_none_or(|run| state.session_run(node) == Some(run));
+            let offer = state.announced_by(node).filter(|_| is_current);
+            picture.zones.extend(offer.map(|offer| (node, offer.zone())));
+            // A learner without a session may have restarted with other settings.
+            let is_due = picture.learners.contains(&node) && picture.caught_up.contains(&node);
+            if offer.map_or(is_due && picture.heard.contains(&node), |offer| offer.never_votes) {
+                picture.barred.insert(node);
+            }
+        }
     }
 
     /// Returns the ephemeral nodes, or none if one of them is a voter already. If all voters keep their data, a cluster
     /// that is restarted must not depend on ephemeral nodes.
-    fn unfit(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        let ephemeral = self.members.iter().filter(|(_, known)| known.is_ephemeral).map(|(&node, _)| node);
-        let ephemeral: BTreeSet<NodeId> = ephemeral.collect();
-        if self.is_ephemeral || !ephemeral.is_disjoint(voters) { BTreeSet::new() } else { ephemeral }
+    fn unfit(&self, picture: &Picture<'_>) -> BTreeSet<NodeId> {
+        let is_ephemeral = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_ephemeral);
+        if self.is_ephemeral || picture.voters.iter().any(is_ephemeral) {
+            return BTreeSet::new();
+        }
+        picture.learners.iter().chain(&picture.candidates).copied().filter(is_ephemeral).collect()
     }
 
     /// Returns the observers. A leader gets no gossip about itself, so it counts as none; the next leader knows better.
-    fn observers(&self, picture: &Picture) -> BTreeSet<NodeId> {
+    fn observers(&self, picture: &Picture<'_>) -> BTreeSet<NodeId> {
         let all = picture.voters.iter().chain(&picture.learners).chain(&picture.candidates);
         all.filter(|node| self.members.get(node).is_some_and(|known| known.is_observer)).copied().collect()
     }
 
     /// Returns the nodes that are given up. They did not answer or keep up for too long, or another node has taken
     /// their place (F27).
-    fn lost(&mut self, now: Nanos, picture: &Picture, roster: &Roster) -> BTreeSet<NodeId> {
+    fn lost(&mut self, now: Nanos, picture: &Picture<'_>, roster: &Roster) -> BTreeSet<NodeId> {
         let members: BTreeSet<NodeId> = picture.voters.union(&picture.learners).copied().collect();
         self.silent.retain(|node, _| members.contains(node) && !picture.heard.contains(node));
         let mut lost = BTreeSet::new();
@@ -335,10 +424,10 @@ impl KnownNodes {
 
     /// Returns true if there is a node that may vote and was unknown when this voter fell silent. An operator who
     /// replaces one machine after another has started it for this seat, and waits until it has the seat before the next
-    /// voter is removed. A node that restarts with its data is not new, so a voter that only reboots keeps its seat.
-    fn has_newcomer(&self, node: NodeId, silent_since: Nanos, picture: &Picture, roster: &Roster) -> bool {
+    /// voter is removed. A node that restarts with its data is not new, and a voter that only reboots gets its seat back.
+    fn has_newcomer(&self, node: NodeId, silent_since: Nanos, picture: &Picture<'_>, roster: &Roster) -> bool {
         let parted = self.parted.get(&node).copied().unwrap_or(silent_since).min(silent_since);
-        let may_come = |other: &&NodeId| !picture.unfit.contains(other) && !roster.excluded.contains(other);
+        let may_come = |other: &&NodeId| picture.may_come(**other, roster);
         picture.candidates.iter().chain(&picture.learners).filter(may_come).any(|other| self.is_newer(*other, parted))
     }
 
@@ -360,15 +449,17 @@ impl KnownNodes {
     /// address while the node that was there is moving to another one.
     fn successor(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
         let known = self.members.get(&node).filter(|_| !self.links.contains_key(&node))?;
-        let parted = self.parted.get(&node);
-        let follows = |(other, at): &(&NodeId, &GossipMember)| {
-            let has_name = at.name == known.name && parted.is_some_and(|parted| self.is_newer(**other, *parted));
-            let is_there = at.is_alive && self.links.contains_key(other);
-            let is_new =
-                || !voters.contains(other) || self.met.get(&node).is_some_and(|met| self.is_newer(**other, *met));
-            **other != node && is_there && (has_name || at.address == known.address && is_new())
+        let (least, most) = (NodeId(0), NodeId(u64::MAX));
+        let is_new = |other: &NodeId| {
+            !voters.contains(other) || self.met.get(&node).is_some_and(|met| self.is_newer(*other, *met))
         };
-        self.members.iter().find(follows).map(|(&other, _)| other)
+        let at_address = self.by_address.range((known.address, least)..=(known.address, most)).map(|(_, other)| *other);
+        let parted = self.parted.get(&node).copied().unwrap_or(Nanos::NEVER);
+        let namesakes = self.by_name.range((known.name, parted, most)..=(known.name, Nanos::NEVER, most));
+        at_address
+            .filter(is_new)
+            .chain(namesakes.map(|(.., other)| *other))
+            .find(|other| self.links.contains_key(other))
     }
 
     /// Returns the roster with promised seats passed on: the seat of a node that is gone belongs to its successor.
@@ -388,7 +479,12 @@ impl KnownNodes {
     }
 }
 
-impl Picture {
+impl Picture<'_> {
+    /// Returns true if this node may get a vote without an operator's order.
+    fn may_come(&self, node: NodeId, roster: &Roster) -> bool {
+        !self.unfit.contains(&node) && !self.barred.contains(&node) && !roster.excluded.contains(&node)
+    }
+
     /// Returns the voters and learners that keep up and have answered a message that was sent after this time. The
     /// leader is one of them.
     fn heard_since(&self, since: Nanos) -> BTreeSet<NodeId> {

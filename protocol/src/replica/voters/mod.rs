@@ -3,5 +3,7 @@
 pub(super) mod catch_up;
 pub(super) mod known_nodes;
 pub(super) mod policy;
+mod probation;
 pub(super) mod reconcile;
 pub(super) mod roll_call;
+mod shortlist;

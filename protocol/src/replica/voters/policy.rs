@@ -12,9 +12,12 @@
 //! * If a cluster wants three voters or more, the second voter is not added alone, unless an operator named it (D4).
 //! * A voter that was silent for a while, or is only suspected, keeps its seat. The caller decides which nodes are
 //!   `lost`.
-//! * If no voter is missing and none has to leave, the only learners are observers. Other members hold no log.
+//! * A barred node gets no vote, even if an operator names it. A barred voter leaves when a learner is ready (F35).
+//! * If no seat is to be filled or moved, the only learners are observers. Other members hold no log.
 
-use std::collections::BTreeSet;
+mod choice;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::Roster;
 use crate::types::NodeId;
@@ -36,13 +39,45 @@ pub(in crate::replica) struct View<'a> {
     pub(in crate::replica) caught_up: &'a BTreeSet<NodeId>,
     /// Voters and learners that are given up. They were silent for too long, or another node has their address.
     pub(in crate::replica) lost: &'a BTreeSet<NodeId>,
-    /// Members that are present and are neither voters nor learners.
+    /// Members that are present and are neither voters nor learners. In a large cluster, a selection of them.
     pub(in crate::replica) candidates: &'a BTreeSet<NodeId>,
     /// Ephemeral nodes that become voters only if an operator promotes them. Empty if an ephemeral node is a voter
     /// already.
     pub(in crate::replica) unfit: &'a BTreeSet<NodeId>,
     /// Voters, learners and candidates that need the log also without a vote, because they serve clients from it.
     pub(in crate::replica) observers: &'a BTreeSet<NodeId>,
+    /// Nodes that must not vote.
+    pub(in crate::replica) barred: &'a BTreeSet<NodeId>,
+    /// The zone, if any, of each node whose present process has a session.
+    pub(in crate::replica) zones: &'a BTreeMap<NodeId, Option<&'a str>>,
+    /// Each stand-in with the former voters of its seat, the earliest first.
+    pub(in crate::replica) former: &'a BTreeMap<NodeId, Vec<NodeId>>,
+    /// Learners that have kept up for long enough to take the seat of a healthy voter.
+    pub(in crate::replica) stable: &'a BTreeSet<NodeId>,
+    /// Nodes that were given up lately although they had a link, for example because of their disk.
+    pub(in crate::replica) unreliable: &'a BTreeSet<NodeId>,
+}
+
+impl View<'_> {
+    /// Returns true if this node should lose a seat that it has.
+    fn is_out(&self, node: NodeId) -> bool {
+        self.lost.contains(&node) || self.roster.excluded.contains(&node) || self.barred.contains(&node)
+    }
+
+    /// Returns the learners and candidates that may get a vote.
+    fn eligible(&self) -> Vec<NodeId> {
+        let is_fit = |node: &NodeId| !self.unfit.contains(node) || self.roster.preferred.contains(node);
+        self.learners
+            .iter()
+            .chain(self.candidates)
+            .copied()
+            .filter(|node| !self.is_out(*node) && is_fit(node))
+            .collect()
+    }
+
+    fn zone(&self, node: NodeId) -> Option<&str> {
+        self.zones.get(&node).copied().flatten()
+    }
 }
 
 /// The next step towards the roster.
@@ -113,32 +148,32 @@ struct Seats {
 impl Seats {
     fn of(view: &View<'_>) -> Self {
         let roster = view.roster;
-        let is_out = |node: &NodeId| view.lost.contains(node) || roster.excluded.contains(node);
-        let may_come = |node: &NodeId| !is_out(node) && (!view.unfit.contains(node) || roster.preferred.contains(node));
-        let staying: BTreeSet<NodeId> = view.voters.iter().filter(|node| !is_out(node)).copied().collect();
+        let staying: BTreeSet<NodeId> = view.voters.iter().copied().filter(|node| !view.is_out(*node)).collect();
         let missing = usize::from(roster.target).saturating_sub(staying.len());
-
-        // Seats that operators promised to certain nodes are not free for others.
-        let free = missing.saturating_sub(roster.preferred.len());
-        let (wanted, others): (Vec<NodeId>, Vec<NodeId>) =
-            view.learners.iter().filter(|node| may_come(node)).partition(|node| roster.preferred.contains(node));
-        // Learners that have caught up take the free seats first.
-        let (fast, slow): (Vec<NodeId>, Vec<NodeId>) = others.into_iter().partition(|node| is_ready(view, *node));
-        let takers = wanted.iter().chain(fast.iter().chain(&slow).take(free)).take(missing);
-        let (ready, coming): (BTreeSet<NodeId>, BTreeSet<NodeId>) = takers.partition(|node| is_ready(view, **node));
-
-        let filled = ready.union(&coming).filter(|node| !roster.preferred.contains(node)).count();
-        let (wanted, others): (Vec<NodeId>, Vec<NodeId>) =
-            view.candidates.iter().filter(|node| may_come(node)).partition(|node| roster.preferred.contains(node));
-        let room = missing - ready.len() - coming.len();
-        let called =
-            wanted.into_iter().chain(others.into_iter().take(free.saturating_sub(filled))).take(room).collect();
-
+        if missing == 0
+            && staying == *view.voters
+            && let Some(better) = choice::better_voters(view)
+        {
+            return Self::moving_to(view, &better);
+        }
+        let (learners, called): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            choice::takers(view, &staying, missing).into_iter().partition(|node| view.learners.contains(node));
+        let (ready, coming) = learners.into_iter().partition(|node| is_ready(view, *node));
         let mut seats = Self { staying, missing, ready, coming, called };
         if seats.waits_for_company(view) {
             seats.coming.append(&mut seats.ready);
         }
         seats
+    }
+
+    /// Returns the seats on the way from healthy voters to better ones. No voter leaves before all new ones are stable.
+    fn moving_to(view: &View<'_>, better: &BTreeSet<NodeId>) -> Self {
+        let (new, none) = (better - view.voters, BTreeSet::new);
+        if new.iter().all(|node| is_ready(view, *node) && view.stable.contains(node)) {
+            return Self { staying: better & view.voters, missing: 0, ready: new, coming: none(), called: none() };
+        }
+        let (coming, called) = new.into_iter().partition(|node| view.learners.contains(node));
+        Self { staying: view.voters.clone(), missing: 0, ready: none(), coming, called }
     }
 
     /// Returns true if the ready learners should wait for another one. Two voters need both for a majority, and four
@@ -164,7 +199,8 @@ impl Seats {
         // Voters that can still answer keep their seats first.
         leaving.sort_by_key(|node| (view.lost.contains(node), excluded(node)));
         for node in leaving {
-            // Without a successor, a lost voter keeps its seat, because it may return. An excluded one leaves.
+            // Without a successor, a lost voter keeps its seat, because it may return. So does a barred one, because
+            // the quorum may need it. An excluded one leaves.
             if unfilled > 0 && (comes || !excluded(&node)) {
                 voters.insert(node);
                 unfilled -= 1;
@@ -190,7 +226,10 @@ impl Seats {
             return Some(format!("{node} to catch up"));
         }
         if self.missing == 0 {
-            return None;
+            return self.coming.first().map(|node| format!("{node} to keep up for a while"));
+        }
+        if let Some(node) = view.roster.preferred.intersection(view.barred).next() {
+            return Some(format!("{node} to run without --never-vote, or to be demoted"));
         }
         let absent = view.roster.preferred.iter().find(|node| !view.candidates.contains(node));
         Some(match absent {

@@ -28,6 +28,11 @@ pub(in crate::replica) struct KnownMaster {
 }
 
 impl Replica {
+    /// Keeps this node out of the voters of a new cluster. The leader of an existing one reads the node's offer instead.
+    pub fn never_vote(&mut self) {
+        self.founding.never_vote();
+    }
+
     /// Starts the next step towards the roster, if this node leads and there is one.
     pub(in crate::replica) fn reconcile_voters(&mut self, now: Nanos, effects: &mut Effects) {
         let (voters, learners) = match self.known_nodes.look(

@@ -1,10 +1,12 @@
-//! The encoding of offers, and the public [`Offer`] and [`NodeView`], which show three facts as labels.
+//! The encoding of offers, and the public [`Offer`] and [`NodeView`], which show these facts as labels.
 //!
 //! | fact | label | value |
 //! |---|---|---|
 //! | build | `tenure.build` | `VERSION RELEASE` |
 //! | failing kind | `tenure.failing` | the time, the kind and the message, in three lines |
 //! | share | `tenure.slots KIND` | `NUMBER SLOTS` |
+//! | no vote | `tenure.votes` | `never` |
+//! | label of the zone | `tenure.zone-label` | its name |
 //!
 //! A [`WorkerOffer`] is encoded as an [`Offer`]. A node announces its build before it knows the version of the cluster.
 //!
@@ -149,6 +151,8 @@ impl WorkerOffer {
         if self.build != Build::from_labels(&labels) {
             labels.extend(self.build.iter().map(|build| (Build::LABEL.to_owned(), build.to_label())));
         }
+        labels.extend(self.never_votes.then(|| (VOTES.to_owned(), NEVER.to_owned())));
+        labels.extend(self.zone_label.as_deref().map(|name| (ZONE_LABEL.to_owned(), name.to_owned())));
         labels.extend(self.failing.iter().map(|failing| (Failing::LABEL.to_owned(), failing.to_label())));
         labels.extend(self.shares.iter().map(|(kind, share)| (format!("{}{kind}", Share::LABEL), share_label(*share))));
         labels
@@ -174,6 +178,10 @@ impl From<Offer> for WorkerOffer {
                 && let Some(share) = parse_share(&value)
             {
                 offer.shares.insert(kind.to_owned(), share);
+            } else if name == VOTES && value == NEVER {
+                offer.never_votes = true;
+            } else if name == ZONE_LABEL {
+                offer.zone_label = Some(value.into());
             } else if name != Build::LABEL || offer.build.as_ref().is_none_or(|build| build.to_label() != value) {
                 offer.labels.insert(name, value);
             }
@@ -272,6 +280,10 @@ pub(in crate::state) const OWN_LABELS: (&str, &str) = ("tenure.", "");
 
 /// The value of [`MAX_OFFERED`] in earlier cluster versions.
 const MAX_OFFERED_BEFORE_V8: usize = 1024 * 1024;
+
+const VOTES: &str = "tenure.votes";
+const NEVER: &str = "never";
+const ZONE_LABEL: &str = "tenure.zone-label";
 
 /// The release that announces no build.
 const FIRST_RELEASE: &str = "0.1.0";

@@ -8,4 +8,5 @@ pub(crate) mod oracle;
 pub(crate) mod progress;
 pub(crate) mod rights;
 pub(crate) mod sessions;
+pub(crate) mod voters;
 pub(crate) mod witness;

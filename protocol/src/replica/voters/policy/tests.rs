@@ -5,6 +5,7 @@ use crate::dice::Dice;
 use crate::durable::ConfState;
 use crate::state::{Command, MAX_VOTERS, Operation, RosterChange, State};
 use crate::types::{ClusterTime, Seq};
+use crate::version::Version;
 
 /// A cluster as its leader sees it. It carries out the steps that the policy returns.
 struct Bench {
@@ -20,6 +21,11 @@ struct Bench {
     lost: BTreeSet<NodeId>,
     unfit: BTreeSet<NodeId>,
     observers: BTreeSet<NodeId>,
+    barred: BTreeSet<NodeId>,
+    unstable: BTreeSet<NodeId>,
+    unreliable: BTreeSet<NodeId>,
+    /// One letter for the zone of each node, from node 1 on.
+    zones: String,
     /// Changes that an operator requests while the next step is in progress.
     meanwhile: Vec<RosterChange>,
     /// The voters and learners after each step.
@@ -52,9 +58,29 @@ impl Bench {
             lost,
             unfit,
             observers,
+            barred: BTreeSet::new(),
+            unstable: BTreeSet::new(),
+            unreliable: BTreeSet::new(),
+            zones: String::new(),
             meanwhile,
             steps,
         }
+    }
+
+    /// Creates a cluster of the newest version with one node for each letter, which is its zone. The first nodes vote.
+    fn zoned(voters: u64, zones: &str) -> Self {
+        let mut bench = Self::new(&Vec::from_iter(1..=voters), &Vec::from_iter(1..=zones.len() as u64));
+        bench.zones = zones.into();
+        for version in (2..=Version::NEWEST.0).map(Version) {
+            bench.state.apply(ClusterTime(1), &Command::Raise { version }, &mut Vec::new());
+        }
+        bench
+    }
+
+    fn back(&mut self, node: u64) -> &mut Self {
+        self.lost.remove(&NodeId(node));
+        self.here.insert(NodeId(node));
+        self
     }
 
     fn ask(&mut self, change: RosterChange) -> &mut Self {
@@ -108,6 +134,15 @@ impl Bench {
             lost: &self.lost,
             candidates: &self.here.difference(&members).copied().collect(),
             unfit: &self.unfit,
+            barred: &self.barred,
+            zones: &self
+                .here
+                .iter()
+                .map(|node| (*node, self.zones.get(node.0 as usize - 1..node.0 as usize)))
+                .collect(),
+            former: self.state.former_voters(),
+            stable: &(&self.learners - &self.unstable),
+            unreliable: &self.unreliable,
             observers: &self.observers.intersection(&self.here.union(&members).copied().collect()).copied().collect(),
         })
     }
@@ -130,12 +165,9 @@ impl Bench {
                     (self.voters, self.learners) = (voters, learners);
                     self.lost.retain(|node| conf.voters.contains(node) || conf.learners.contains(node));
                 }
-                Next::HandOver { .. } => {
+                Next::HandOver { voters, .. } => {
                     self.steps.push("hand over".into());
-                    let is_transfer_target =
-                        |node: &&NodeId| self.here.contains(node) && !self.state.roster().excluded.contains(node);
-                    let transfer_target =
-                        self.voters.iter().find(|node| is_transfer_target(node) && !self.lost.contains(node));
+                    let transfer_target = self.voters.intersection(&voters).find(|node| self.here.contains(node));
                     self.leader = *transfer_target.expect("somebody stays");
                 }
                 _ if !self.meanwhile.is_empty() => self.ask_what_waits(),
@@ -406,5 +438,87 @@ fn whatever_happens_the_policy_comes_to_an_end_at_which_those_vote_who_shall() {
                 assert!(bench.voters.is_disjoint(&roster.excluded) && bench.learners.is_empty(), "{roster:?}");
             }
         }
+    }
+}
+
+#[test]
+fn f35_a_barred_node_gets_no_vote_even_by_name() {
+    let mut bench = Bench::new(&[1, 2, 3], &[4]);
+    (bench.barred, bench.observers) = (nodes(&[4]), nodes(&[4]));
+    assert_eq!(bench.lose(3).obstacle(), "1 more members that may vote");
+    assert!(bench.promote(4).obstacle().contains("--never-vote"));
+    assert_eq!((bench.voters, bench.learners), (nodes(&[1, 2, 3]), nodes(&[4])));
+}
+
+#[test]
+fn f35_a_barred_voter_stays_until_another_node_is_ready() {
+    let mut bench = Bench::new(&[1, 2, 3], &[]);
+    bench.barred = nodes(&[1]);
+    assert_eq!(bench.obstacle(), "1 more members that may vote");
+    assert_eq!(bench.back(4).steps(), ["123|4", "hand over", "234|"]);
+}
+
+#[test]
+fn f36_a_replacement_keeps_the_spread_if_it_can() {
+    let mut bench = Bench::zoned(3, "abcabc");
+    assert_eq!(bench.lose(3).steps(), ["123|6", "126|"]);
+    assert_eq!(bench.lose(6).steps(), ["126|4", "124|"], "the whole zone is down");
+    assert_eq!(bench.back(6).steps(), ["124|6", "126|"]);
+}
+
+#[test]
+fn f36_a_majority_leaves_its_zone_only_among_three_zones_and_while_all_voters_answer() {
+    assert_eq!(Bench::zoned(3, "aaabc").steps(), ["123|4", "124|", "124|5", "145|"]);
+    assert_eq!(Bench::zoned(3, "aaabb").steps(), [""; 0]);
+    assert_eq!(Bench::zoned(3, "aaabc").gone(2).steps(), [""; 0]);
+}
+
+#[test]
+fn f37_a_former_voter_returns_when_it_is_stable() {
+    let mut bench = Bench::zoned(3, "aaaaa");
+    bench.lose(3).steps();
+    bench.lose(4).steps();
+    (bench.unreliable, bench.unstable) = (nodes(&[3]), nodes(&[3]));
+    assert_eq!(bench.back(3).steps(), [""; 0]);
+    bench.unreliable.clear();
+    assert_eq!(bench.obstacle(), format!("{} to keep up for a while", NodeId(3)));
+    bench.unstable.clear();
+    assert_eq!(bench.back(4).steps(), ["123|"]);
+    assert!(bench.state.former_voters().is_empty());
+}
+
+#[test]
+fn f37_a_promoted_stand_in_keeps_the_seat() {
+    let mut bench = Bench::zoned(3, "aaaa");
+    bench.lose(3).steps();
+    assert_eq!(bench.promote(4).back(3).steps(), [""; 0]);
+}
+
+#[test]
+fn f37_voters_with_stand_ins_from_each_others_zones_return_together() {
+    let mut bench = Bench::zoned(5, "cababba");
+    bench.lose(4).lose(5).steps();
+    assert_eq!(bench.back(4).back(5).steps(), ["12367|45", "12345|"]);
+}
+
+#[test]
+fn f36_after_any_reboots_the_seats_come_to_rest_without_a_majority_in_one_zone() {
+    let mut dice = Dice(11);
+    for _ in 0..500 {
+        let voters = 3 + 2 * dice.below(2);
+        let drawn: String = (0..voters).map(|_| ['a', 'b', 'c'][dice.below(3) as usize]).collect();
+        let mut bench = Bench::zoned(voters, &format!("{drawn}aabbcc"));
+        for _ in 0..12 {
+            let node = 1 + dice.below(voters + 6);
+            let is_back = NodeId(node) == bench.leader || dice.below(3) == 0;
+            let changed = if is_back { bench.back(node) } else { bench.lose(node) };
+            changed.run();
+        }
+        for node in 1..=voters + 6 {
+            bench.back(node);
+        }
+        bench.steps();
+        let zones: Vec<&str> = bench.voters.iter().map(|node| &bench.zones[node.0 as usize - 1..][..1]).collect();
+        assert_eq!((zones.len() as u64, crate::state::majority_zone(&zones, zones.len())), (voters, None), "{drawn}");
     }
 }

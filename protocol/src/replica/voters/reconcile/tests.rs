@@ -11,7 +11,7 @@ use crate::master;
 use crate::message::Body;
 use crate::profile::Profile;
 use crate::replica::{Compaction, Config, Input};
-use crate::state::{Answer, Command, Operation, Query, Roster, RosterChange};
+use crate::state::{Answer, Command, MasterCommand, Offer, Operation, Query, Roster, RosterChange};
 use crate::types::{ClusterId, Incarnation, Seq, SessionId};
 use crate::version::Version;
 
@@ -23,6 +23,8 @@ struct Town {
     stuck: BTreeSet<u64>,
     /// Ephemeral nodes, which lose their data when they restart.
     ephemeral: BTreeSet<u64>,
+    /// Nodes that open no session.
+    unannounced: BTreeSet<u64>,
     /// Names of nodes that differ from their numbers.
     names: BTreeMap<u64, u64>,
     wires: VecDeque<(u64, u64, Body)>,
@@ -47,6 +49,7 @@ impl Town {
             dead: BTreeSet::new(),
             stuck: BTreeSet::new(),
             ephemeral: ephemeral.iter().copied().collect(),
+            unannounced: BTreeSet::new(),
             names: BTreeMap::new(),
             wires: VecDeque::new(),
             responses: Vec::new(),
@@ -132,7 +135,24 @@ impl Town {
             self.now = self.now + Duration::from_millis(10);
             for node in self.living() {
                 self.step(node, Input::Tick);
+                self.open_sessions(node);
             }
+        }
+    }
+
+    /// Opens the missing sessions of the living nodes, if this node leads.
+    fn open_sessions(&mut self, at: u64) {
+        let replica = &self.nodes[&at];
+        if !replica.consensus().is_at_work() {
+            return;
+        }
+        let (epoch, incarnation, ttl) = (replica.consensus().epoch(), Incarnation(1), Duration::from_secs(3600));
+        let lacks = |node: &NodeId| !self.unannounced.contains(&node.0) && replica.state().session_run(*node).is_none();
+        let open = |node| MasterCommand::OpenNode { node, incarnation, offer: Offer::default().into(), ttl };
+        let commands: Vec<_> =
+            self.living().into_iter().map(NodeId).filter(lacks).map(open).map(Command::Master).collect();
+        if !commands.is_empty() {
+            self.step(at, Input::Propose { epoch, commands });
         }
     }
 
@@ -304,6 +324,18 @@ fn f27_a_voter_that_stays_silent_is_replaced_and_not_before() {
     assert_eq!(town.voters(), [1, 2, 3]);
     town.run(Duration::from_secs(15));
     assert!(town.voters().contains(&4) && !town.voters().contains(&victim), "{:?}", town.voters());
+}
+
+#[test]
+fn f35_a_node_gets_no_vote_before_its_session_says_that_it_may() {
+    let mut town = Town::founded(3);
+    town.unannounced.insert(4);
+    town.start(4, 7404, vec!["host1:7400".into()]);
+    town.change(RosterChange::Promote(NodeId(4)));
+    assert_eq!(town.voters(), [1, 2, 3]);
+    town.unannounced.clear();
+    town.run(Duration::from_secs(5));
+    assert_eq!(town.voters(), [1, 2, 3, 4]);
 }
 
 #[test]
@@ -623,4 +655,33 @@ fn r22_a_log_without_room_refuses_clients_and_still_carries_what_keeps_nodes_ali
             replica.step(town.now, Input::Persisted { seq: batch.seq }, &mut Effects::new());
         }
     }
+}
+
+#[test]
+fn a_forgotten_member_leaves_nothing_behind_unless_it_has_a_seat() {
+    use crate::replica::voters::known_nodes::{GossipMember, KnownNodes};
+
+    let empty = KnownNodes::new(&Config {
+        node: NodeId(1),
+        profile: Profile::LAN,
+        name: "town".into(),
+        join: Vec::new(),
+        voters: None,
+        seed: 1,
+        cluster: ClusterId(1),
+        replace_after: Duration::from_secs(20),
+        is_ephemeral: false,
+        compaction: Compaction::default(),
+        speaks: Version::NEWEST,
+    });
+    let (mut known, mut roster) = (empty.clone(), crate::state::Roster::default());
+    let address = ([127, 0, 0, 1], 2).into();
+    let member = GossipMember { address, name: 2, is_alive: false, is_ephemeral: false, is_observer: false };
+    known.note_member(Nanos(0), NodeId(2), member);
+    roster.voters.insert(NodeId(2));
+    known.forget(NodeId(2), &roster);
+    assert_ne!(known, empty);
+    roster.voters.clear();
+    known.forget(NodeId(2), &roster);
+    assert_eq!(known, empty);
 }

@@ -1,0 +1,78 @@
+//! Founding on a node that never votes. The initial voters are the first nodes of the join list, and a founder needs
+//! the promise of each. So such a node withholds its promise until it knows that it is not among them (F35).
+
+use super::{Effect, Founding};
+
+impl Founding {
+    /// Keeps this node out of the voters of a new cluster.
+    pub(crate) fn never_vote(&mut self) {
+        self.never_votes = true;
+    }
+
+    /// Returns true if a new cluster might give this node a vote that it must not have. Stops the node if that is
+    /// certain, because only the operator can change the join list.
+    pub(super) fn declines(&self, effects: &mut Vec<Effect>) -> bool {
+        if !self.never_votes {
+            return false;
+        }
+        let own = &self.config.node;
+        let first = || self.remaining().take(usize::from(self.config.voters)).map(|place| self.resolved.get(&place));
+        if !self.config.list.is_empty() && first().all(|node| node != Some(own)) {
+            return first().any(|node| node.is_none()) && self.listed().all(|node| node != *own);
+        }
+        if !self.exists {
+            effects.push(Effect::Fatal(
+                "this node has --never-vote, but would be a voter of a new cluster: give all nodes a --join list of \
+                 nodes that may vote"
+                    .into(),
+            ));
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::durable::{Ballot, Durable};
+    use crate::founding::Config;
+    use crate::types::{ClusterId, Incarnation, Nanos, NodeId};
+
+    const OWN: NodeId = NodeId(9);
+
+    fn node(listed: usize, voters: u8, place: Option<usize>) -> Founding {
+        let list = (0..listed).map(|at| format!("host{at}:7400")).collect();
+        let retry = Duration::from_secs(1);
+        let config = Config { node: OWN, name: "spot".into(), list, voters, cluster: ClusterId(1), retry };
+        let mut founding = Founding::new(config, &Durable::fresh(OWN, Incarnation(1)), Nanos(0));
+        founding.never_vote();
+        if let Some(place) = place {
+            founding.resolved(Nanos(0), place, OWN);
+        }
+        founding
+    }
+
+    #[test]
+    fn f35_a_node_that_never_votes_creates_no_cluster() {
+        for mut founding in [node(0, 1, None), node(1, 1, Some(0))] {
+            let mut effects = Vec::new();
+            founding.tick(Nanos(1), false, &mut effects);
+            assert!(matches!(effects.last(), Some(Effect::Fatal(_))) && founding.genesis().is_none(), "{effects:?}");
+        }
+    }
+
+    #[test]
+    fn f35_a_node_that_never_votes_promises_only_behind_the_voters() {
+        let answer = |place| {
+            let (mut founding, mut effects) = (node(4, 3, place), Vec::new());
+            let question = founding.question(Ballot { round: 1, node: NodeId(1) });
+            founding.message(Nanos(1), NodeId(1), question, &mut effects);
+            effects
+        };
+        assert!(answer(None).is_empty());
+        assert!(matches!(answer(Some(2))[..], [Effect::Fatal(_)]));
+        assert!(matches!(answer(Some(3))[..], [Effect::Promise(_), Effect::Send(..)]));
+    }
+}

@@ -1,0 +1,95 @@
+//! The choice among the nodes that may vote: for an open seat, and for the seat of a healthy voter.
+//!
+//! As with the redundancy zones of Consul's autopilot, a spare node in the zone of a lost voter comes first, and one in
+//! another zone is better than an open seat. Unlike there, the number of voters does not follow from the zones.
+//!
+//! # Invariants
+//!
+//! * A healthy voter loses its seat only while there are three voters or more, and all of them answer.
+//! * Such moves end. A move to another zone shrinks the majority of a zone (F36). A return never enlarges it, and
+//!   shortens a line of former voters (F37).
+
+use std::collections::BTreeSet;
+
+use super::{View, is_ready};
+use crate::state::majority_zone;
+use crate::types::NodeId;
+
+/// Returns the nodes that should take the `missing` seats beside the `staying` voters.
+pub(super) fn takers(view: &View<'_>, staying: &BTreeSet<NodeId>, missing: usize) -> BTreeSet<NodeId> {
+    let preferred = &view.roster.preferred;
+    let (named, others): (Vec<NodeId>, Vec<NodeId>) =
+        view.eligible().into_iter().partition(|node| preferred.contains(node));
+    let mut voters = staying.clone();
+    voters.extend(named.into_iter().take(missing));
+    // Seats that operators promised to certain nodes are not free for others.
+    for _ in preferred.len()..missing {
+        let Some(node) = best(view, &voters, &others) else { break };
+        voters.insert(node);
+    }
+    &voters - staying
+}
+
+/// Returns the voters that should follow the present ones although no seat is open.
+pub(super) fn better_voters(view: &View<'_>) -> Option<BTreeSet<NodeId>> {
+    let is_known = |node: &NodeId| view.zones.contains_key(node);
+    if view.voters.len() < 3 || !view.voters.is_subset(view.heard) || !view.voters.iter().all(is_known) {
+        return None;
+    }
+    let mut spare = view.eligible();
+    spare.retain(|node| is_known(node) && !view.unreliable.contains(node));
+    returned(view, &spare).or_else(|| spread(view, &spare))
+}
+
+/// Returns the voters after former ones have taken their seats back.
+fn returned(view: &View<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
+    let lines = view.former.iter().filter(|(stand_in, _)| view.voters.contains(stand_in));
+    let pairs = lines.flat_map(|(&stand_in, line)| line.iter().map(move |&former| (stand_in, former)));
+    let moves: Vec<(NodeId, NodeId)> = pairs.filter(|(_, former)| spare.contains(former)).collect();
+    let excess = |voters: &BTreeSet<NodeId>| majority(view, voters).map_or(0, |(_, count)| count);
+    // Voters that were replaced together may each have a stand-in from the zone of the other, and return only together.
+    let mut options = std::iter::once(moves.as_slice()).chain(moves.chunks(1)).map(|moves| moved(view, moves));
+    options.find(|voters| voters != view.voters && excess(voters) <= excess(view.voters))
+}
+
+/// Returns the voters after one seat has left a zone with a majority. With two zones, one always has it.
+fn spread(view: &View<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
+    let (zone, _) = majority(view, view.voters)?;
+    let zones: BTreeSet<&str> = view.voters.iter().chain(spare).filter_map(|node| view.zone(*node)).collect();
+    let new = best(view, view.voters, spare)?;
+    if zones.len() < 3 || voters_beside(view, view.voters, new)? >= view.voters.len() / 2 {
+        return None;
+    }
+    let crowd = view.voters.iter().copied().filter(|node| view.zone(*node) == Some(zone));
+    let old = crowd.max_by_key(|node| (view.former.contains_key(node), *node != view.leader))?;
+    Some(moved(view, &[(old, new)]))
+}
+
+/// Returns the best of `nodes` for a seat beside these voters.
+fn best(view: &View<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<NodeId> {
+    nodes.iter().copied().filter(|node| !voters.contains(node)).min_by_key(|node| {
+        let beside = voters_beside(view, voters, *node);
+        let makes_majority = beside.is_some_and(|count| count >= usize::from(view.roster.target / 2));
+        let crowding = (makes_majority, beside.unwrap_or(usize::MAX));
+        let delay = (!is_ready(view, *node), !view.learners.contains(node));
+        let is_stranger = !view.former.values().any(|line| line.contains(node));
+        (view.unreliable.contains(node), crowding, delay, is_stranger)
+    })
+}
+
+/// Returns the number of these voters in the zone of a node, if it has one.
+fn voters_beside(view: &View<'_>, voters: &BTreeSet<NodeId>, node: NodeId) -> Option<usize> {
+    let zone = view.zone(node)?;
+    Some(voters.iter().filter(|voter| view.zone(**voter) == Some(zone)).count())
+}
+
+fn majority<'a>(view: &'a View<'_>, voters: &BTreeSet<NodeId>) -> Option<(&'a str, usize)> {
+    let zones: Vec<&str> = voters.iter().filter_map(|node| view.zone(*node)).collect();
+    majority_zone(&zones, voters.len())
+}
+
+/// Returns the voters after these moves, each from a voter to another node. The first move of a seat counts.
+fn moved(view: &View<'_>, moves: &[(NodeId, NodeId)]) -> BTreeSet<NodeId> {
+    let next = |voter: &NodeId| moves.iter().find(|(old, _)| old == voter).map_or(*voter, |(_, new)| *new);
+    view.voters.iter().map(next).collect()
+}

@@ -1,0 +1,47 @@
+//! Probation: the leader's record of how well nodes keep up. It keeps seats from moving back and forth.
+//!
+//! A learner takes the seat of a healthy voter only after it has kept up for a time without a break, like the server
+//! stabilization time of Consul. A new leader measures that time anew.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::profile::Profile;
+use crate::types::{Nanos, NodeId};
+
+/// The recent conduct of learners and of nodes that were given up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Probation {
+    /// The time since which each learner keeps up.
+    since: BTreeMap<NodeId, Nanos>,
+    /// The time at which a node was given up although it had a link.
+    failed: BTreeMap<NodeId, Nanos>,
+}
+
+impl Probation {
+    /// Records the learners that keep up, and returns those that have done so for long enough.
+    pub(super) fn stable(&mut self, now: Nanos, profile: Profile, mut heard: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        self.since.retain(|node, _| heard.contains(node));
+        heard.retain(|node| now >= *self.since.entry(*node).or_insert(now) + profile.session * STABLE_SESSIONS);
+        heard
+    }
+
+    /// Records nodes that are given up although they have a link, and returns all to which that has happened lately.
+    pub(super) fn unreliable(&mut self, now: Nanos, failing: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
+        self.failed.retain(|_, at| now < *at + UNRELIABLE_FOR);
+        self.failed.extend(failing.map(|node| (node, now)));
+        self.failed.keys().copied().collect()
+    }
+
+    /// Forgets a node whose link broke. A restart may have repaired it.
+    pub(super) fn reset(&mut self, node: NodeId) {
+        self.since.remove(&node);
+        self.failed.remove(&node);
+    }
+}
+
+/// The time for which a learner must keep up, in sessions: 12 s with the profile `lan`.
+const STABLE_SESSIONS: u32 = 4;
+
+/// The time for which a failure counts. Each new attempt may cost a snapshot.
+const UNRELIABLE_FOR: Duration = Duration::from_mins(30);

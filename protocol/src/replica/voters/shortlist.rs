@@ -1,0 +1,71 @@
+//! The shortlist: the members among which the leader chooses voters, at a cost that does not grow with the cluster.
+//!
+//! Each check looks at the next [`WINDOW`] linked nodes, in a circle, and at the best ones of earlier checks. So the
+//! leader of a small cluster sees every node in every check, and that of 4,096 nodes within 32 checks.
+
+use std::collections::BTreeMap;
+
+use crate::types::NodeId;
+
+/// The best spare nodes so far, and the position of the search.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Shortlist {
+    kept: Vec<NodeId>,
+    /// The id at which the window begins.
+    from: u64,
+}
+
+impl Shortlist {
+    /// Returns the nodes for this check. A node may occur twice.
+    pub(super) fn nodes<T>(&self, links: &BTreeMap<NodeId, T>) -> impl Iterator<Item = NodeId> {
+        self.circle(links).take(WINDOW).chain(self.kept.iter().copied())
+    }
+
+    /// Moves the window, and keeps the first of these nodes from each zone in turn.
+    pub(super) fn advance<'a, T>(
+        &mut self,
+        links: &BTreeMap<NodeId, T>,
+        best_first: impl Iterator<Item = (NodeId, Option<&'a str>)>,
+    ) {
+        let next = self.circle(links).nth(WINDOW);
+        self.from = next.map_or(0, |node| node.0);
+        let mut counts = BTreeMap::new();
+        let mut ranked: Vec<(usize, NodeId)> = Vec::new();
+        for (node, zone) in best_first {
+            let count = counts.entry(zone).or_insert(0);
+            ranked.push((*count, node));
+            *count += 1;
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        self.kept = ranked.into_iter().take(KEPT).map(|(_, node)| node).collect();
+    }
+
+    fn circle<T>(&self, links: &BTreeMap<NodeId, T>) -> impl Iterator<Item = NodeId> {
+        let from = NodeId(self.from);
+        links.range(from..).chain(links.range(..from)).map(|(node, _)| *node)
+    }
+}
+
+/// The number of links that one check looks at.
+const WINDOW: usize = 128;
+
+/// The number of nodes that are kept between checks: enough for all seats, however they are spread.
+const KEPT: usize = 32;
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_only_node_of_a_zone_is_found_among_thousands_with_bounded_checks() {
+        let links: BTreeMap<NodeId, u8> = (0..4096).map(|node| (NodeId(node), 0)).collect();
+        let (mut shortlist, rare) = (Shortlist::default(), NodeId(4000));
+        for check in 0..100 {
+            let seen: BTreeSet<NodeId> = shortlist.nodes(&links).collect();
+            assert!(seen.len() <= WINDOW + KEPT && (check < 32 || seen.contains(&rare)), "check {check}");
+            shortlist.advance(&links, seen.into_iter().map(|node| (node, Some(if node == rare { "b" } else { "a" }))));
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Former voters: the nodes that have lost a seat without an operator's order, and may get it back.
+//!
+//! The present voter in such a seat is their stand-in. The cluster cannot tell a reboot from a permanent loss, so a seat
+//! has a line of former voters, and the earliest one that returns gets it. The lines follow from the configurations in
+//! the log, so every leader knows them.
+//!
+//! # Invariants
+//!
+//! * A former voter is in one line, has no vote, and is not excluded.
+//! * A line has at most [`LINE_MAX`] nodes. It ends before the node that has returned, so two nodes never take turns.
+//! * There are no lines before [`Version::V8`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::durable::ConfState;
+use crate::state::digest::{Tag, fingerprint};
+use crate::state::image::Item;
+use crate::state::{Roster, RosterChange, State};
+use crate::types::NodeId;
+use crate::version::Version;
+
+/// The former voters of all seats.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::state) struct FormerVoters {
+    lines: BTreeMap<NodeId, Vec<NodeId>>,
+    digest: u64,
+}
+
+impl State {
+    /// Returns each stand-in with the former voters of its seat, the earliest first.
+    pub(crate) fn former_voters(&self) -> &BTreeMap<NodeId, Vec<NodeId>> {
+        &self.former_voters.lines
+    }
+
+    /// Records the seats that change with this configuration. The roster must still have the previous one.
+    pub(in crate::state) fn pass_seats(&mut self, conf: &ConfState) {
+        if self.version >= Version::V8 && conf.outgoing.is_empty() {
+            self.former_voters.pass(&self.roster, conf.voters.iter().copied().collect());
+        }
+    }
+}
+
+impl FormerVoters {
+    fn pass(&mut self, before: &Roster, mut unseated: BTreeSet<NodeId>) {
+        let mut old = std::mem::take(&mut self.lines);
+        let mut vacant = Vec::new();
+        for voter in &before.voters {
+            let mut line = old.remove(voter).unwrap_or_default();
+            line.push(*voter);
+            match line.iter().position(|node| unseated.contains(node)) {
+                Some(place) => {
+                    unseated.remove(&line[place]);
+                    self.lines.insert(line[place], line[..place].to_vec());
+                }
+                None => vacant.push(line),
+            }
+        }
+        // A node that an operator has promoted has a seat of its own.
+        for (stand_in, mut line) in unseated.difference(&before.preferred).zip(vacant) {
+            line.retain(|node| !before.excluded.contains(node));
+            self.lines.insert(*stand_in, line.split_off(line.len().saturating_sub(LINE_MAX)));
+        }
+        self.seal();
+    }
+
+    /// Follows an operator's change. A promoted stand-in keeps its seat, and an excluded node does not return.
+    pub(in crate::state) fn follow(&mut self, change: RosterChange) {
+        match change {
+            RosterChange::Promote(node) => drop(self.lines.remove(&node)),
+            RosterChange::Demote(node) | RosterChange::Remove(node) => {
+                self.lines.values_mut().for_each(|line| line.retain(|former| *former != node));
+            }
+        }
+        self.seal();
+    }
+
+    /// Adds a line from a snapshot image. Returns false if it is invalid.
+    pub(in crate::state) fn restore(&mut self, roster: &Roster, stand_in: NodeId, line: Vec<NodeId>) -> bool {
+        let is_sound = roster.voters.contains(&stand_in) && (1..=LINE_MAX).contains(&line.len());
+        let is_first = self.lines.insert(stand_in, line).is_none();
+        self.seal();
+        is_sound && is_first
+    }
+
+    /// Returns the lines as records of a snapshot image.
+    pub(in crate::state) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.lines.into_iter().map(|(stand_in, line)| Item::FormerVoters(stand_in, line))
+    }
+
+    /// Returns the hash of the lines; zero if there are none.
+    pub(in crate::state) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    fn seal(&mut self) {
+        self.lines.retain(|_, line| !line.is_empty());
+        self.digest = if self.lines.is_empty() { 0 } else { fingerprint(Tag::Roster, &self.lines) };
+    }
+}
+
+/// The number of former voters of one seat. The earliest one is forgotten first.
+const LINE_MAX: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{Command, Restore};
+    use crate::types::ClusterTime;
+
+    /// Returns the state after the voters 1, 2 and 3 have changed to these.
+    fn after(version: Version, steps: &[[u64; 3]]) -> State {
+        let mut state = State::default();
+        state.found(&[1, 2, 3].map(NodeId), 3);
+        for version in (2..=version.0).map(Version) {
+            state.apply(ClusterTime(1), &Command::Raise { version }, &mut Vec::new());
+        }
+        for voters in steps {
+            let conf = ConfState { voters: voters.map(NodeId).to_vec(), ..ConfState::default() };
+            state.configure(ClusterTime(1), &conf, &mut Vec::new());
+        }
+        state
+    }
+
+    #[test]
+    fn a_voter_that_fills_another_gap_takes_its_own_seat_and_its_stand_in_moves_on() {
+        let state = after(Version::V8, &[[1, 2, 4], [1, 3, 4]]);
+        assert_eq!(*state.former_voters(), BTreeMap::from([(NodeId(4), vec![NodeId(2)])]));
+    }
+
+    #[test]
+    fn a_line_is_bounded_and_survives_a_snapshot() {
+        let steps: Vec<[u64; 3]> = (4..=20).map(|node| [1, 2, node]).collect();
+        let state = after(Version::V8, &steps);
+        assert_eq!(state.former_voters()[&NodeId(20)], (12..20).map(NodeId).collect::<Vec<_>>());
+        let mut restore = Restore::default();
+        state.image().for_each(|chunk| restore.take(&chunk).unwrap());
+        assert_eq!(restore.finish().unwrap().former_voters(), state.former_voters());
+        assert!(after(Version::V7, &steps).former_voters().is_empty());
+    }
+}
