@@ -63,6 +63,7 @@ fn identity() -> Identity {
         http: Some(address()),
         kinds: BTreeSet::new(),
         is_ephemeral: true,
+        never_votes: false,
         is_observer: true,
     }
 }

@@ -29,7 +29,7 @@ fn change(cluster: &TestCluster, node: &str, verb: &str) {
     post::<RosterStatus>(cluster, &format!("/v1/nodes/{node}/{verb}"), &());
 }
 
-fn roster(cluster: &TestCluster) -> RosterStatus {
+pub(super) fn roster(cluster: &TestCluster) -> RosterStatus {
     let http = cluster.http().patient();
     cluster.wait(http.get("/v1/roster")).expect("somebody answers")
 }
@@ -41,7 +41,7 @@ fn names(list: Vec<Seat>) -> Vec<String> {
     names
 }
 
-fn until_voters(cluster: &TestCluster, wanted: &[&str]) {
+pub(super) fn until_voters(cluster: &TestCluster, wanted: &[&str]) {
     cluster.until(&format!("{wanted:?} vote"), || {
         let seen = roster(cluster);
         names(seen.voters) == wanted && seen.learners.is_empty()
@@ -114,7 +114,8 @@ fn a_voter_that_is_killed_for_good_is_replaced() {
     let wanted: Vec<String> = (0..4).filter(|index| *index != victim).map(|index| format!("n{}", index + 1)).collect();
     until_voters(&cluster, &wanted.iter().map(String::as_str).collect::<Vec<_>>());
     writer.goes_on(&cluster);
-    // It comes back with its data, finds its seat taken, and becomes a normal member.
+    // A promoted stand-in keeps the seat. So the voter comes back with its data, and becomes a normal member.
+    change(&cluster, "n4", "promote");
     cluster.processes.restart(victim).expect("it starts again");
     cluster.ready();
     until_voters(&cluster, &wanted.iter().map(String::as_str).collect::<Vec<_>>());

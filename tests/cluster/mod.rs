@@ -14,4 +14,5 @@ mod same_answers;
 mod service;
 mod snapshots;
 mod upgrade;
+mod voters;
 mod year;

@@ -7,6 +7,7 @@ use api::cluster::{roster, status};
 use api::diagnostic::Diagnostic;
 use api::types::{Member, Part, Presence, Quota, RosterStatus, Seat};
 use protocol::profile::Profile;
+use protocol::state::majority_zone;
 use protocol::version::Version;
 
 use super::clock::{self, Ahead};
@@ -117,7 +118,23 @@ fn judge_voters(roster: &RosterStatus) -> Vec<Finding> {
             "start it again, or check the network; if it is lost for good: `tenure node remove {label}`"
         ))
     });
-    std::iter::once(count).chain(silent).collect()
+    std::iter::once(count).chain(silent).chain(judge_seats(&roster.voters)).collect()
+}
+
+/// Judges the zones of the voters, and each voter that should have no vote.
+fn judge_seats(voters: &[Seat]) -> Vec<Finding> {
+    let zones: Vec<&str> = voters.iter().filter_map(|seat| seat.zone.as_deref()).collect();
+    let crowded = majority_zone(&zones, voters.len()).map(|(zone, count)| {
+        Finding::new(Level::Warning, "voters", format!("voters in zone {zone}"), format!("{count} of {}", voters.len()))
+            .should_be("a minority")
+            .remedy("run nodes that may vote in three zones: the votes then move by themselves")
+    });
+    let unwanted = voters.iter().filter(|seat| seat.never_votes).map(|Seat { label, .. }| {
+        Finding::new(Level::Warning, "voters", format!("voter {label}"), "runs with --never-vote")
+            .should_be("replaced")
+            .remedy(format!("start a node that may vote, or `tenure node demote {label}`"))
+    });
+    crowded.into_iter().chain(unwanted).collect()
 }
 
 /// Judges the nodes without a vote. The roster shows the voters.
@@ -247,6 +264,14 @@ mod tests {
         three.voters[1].is_here = Some(false);
         assert_eq!(levels(&judge_voters(&three)), [Level::Ok, Level::Fault]);
         assert!(judge_voters(&roster(0)).is_empty(), "there is no cluster yet");
+    }
+
+    #[test]
+    fn a_majority_in_one_zone_and_an_unwanted_vote_are_warnings() {
+        let seat = |zone: &str| Seat { zone: Some(zone.into()), ..Seat::default() };
+        assert!(judge_seats(&["a", "b", "c"].map(seat)).is_empty());
+        let voters = [seat("a"), seat("a"), Seat { never_votes: true, ..Seat::default() }];
+        assert_eq!(levels(&judge_seats(&voters)), [Level::Warning, Level::Warning]);
     }
 
     #[test]

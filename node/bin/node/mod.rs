@@ -86,6 +86,12 @@ pub(crate) struct StartArgs {
     /// Number of nodes in --join that vote; used only when the cluster is created [default: all, up to 7]
     #[arg(long, env = "TENURE_VOTERS", value_parser = clap::value_parser!(u8).range(1..=7))]
     voters: Option<u8>,
+    /// Never make this node a voter, for spot machines; a voter gives its seat away as soon as another node can take it
+    #[arg(long, env = "TENURE_NEVER_VOTE")]
+    never_vote: bool,
+    /// Key of the label that holds the zone of this node; the voters are spread over the zones
+    #[arg(long, env = "TENURE_ZONE_LABEL", default_value = "zone", value_name = "KEY")]
+    zone_label: String,
     /// Label of this node, which tasks can require; `name=NAME` sets the node's display name
     #[arg(long, env = "TENURE_LABEL", value_delimiter = ',', value_parser = parse::label, value_name = "KEY=VALUE")]
     label: Vec<(String, String)>,
@@ -358,6 +364,7 @@ fn builder(args: StartArgs) -> tenure::Builder {
         .http(args.http)
         .join(args.join)
         .replace_after(args.replace_after)
+        .zone_label(args.zone_label)
         .snapshot_every(args.snapshot_every)
         .task_logs(args.task_log, args.all_task_logs)
         .profile(args.profile.timers());
@@ -373,6 +380,9 @@ fn builder(args: StartArgs) -> tenure::Builder {
     }
     if let Some(voters) = args.voters {
         builder = builder.voters(voters);
+    }
+    if args.never_vote {
+        builder = builder.never_vote();
     }
     if let Some(slots) = args.slots {
         builder = builder.slots(slots);

@@ -35,6 +35,8 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/bin", &["node"]),
     ("node/src/http/access/protection.rs", &["node"]),
     ("node/src/http/server/socket.rs", &["node"]),
+    ("node/src/http/cluster/roster.rs", &["node"]),
+    ("node/src/http/monitoring/problems/seats.rs", &["node"]),
     ("node/src/http", &[""]),
     ("node/src", &["node"]),
     ("node/sdk/src/start.rs", &["node"]),

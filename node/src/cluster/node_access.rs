@@ -98,6 +98,8 @@ pub(crate) struct Identity {
     pub(crate) is_ephemeral: bool,
     /// True if the node needs the log also while it has no vote, because it serves the clients of ZooKeeper.
     pub(crate) is_observer: bool,
+    /// True if the node must get no vote.
+    pub(crate) never_votes: bool,
 }
 
 /// A node as another node sees it by gossip. This is a hint and may be out of date. No lock or other right depends on

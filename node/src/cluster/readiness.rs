@@ -167,7 +167,7 @@ fn vacancy(view: &RosterView, own: &Identity, ephemeral: &BTreeSet<NodeId>, memb
     // If all voters store data on disk, a node that does not can take a seat only if an operator promotes it.
     let is_fit = !own.is_ephemeral || !roster.voters.is_disjoint(ephemeral);
     let may_come = is_fit && !roster.excluded.contains(&own.node) && missing > roster.preferred.len();
-    if !is_promised && !may_come {
+    if own.never_votes || (!is_promised && !may_come) {
         return None;
     }
     let unready = Diagnostic::new(Code::NoQuorum, "this node may have to become a voter: not all voters are available");

@@ -173,6 +173,7 @@ impl Node {
             kinds,
             is_ephemeral: member_file.is_none(),
             is_observer: plan.zookeeper.is_some(),
+            never_votes: plan.offer.never_votes,
         };
         let mut keys = plan.keyring.as_ref().map(|keyring| keyring.subscribe());
         let tags = gossip::tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));

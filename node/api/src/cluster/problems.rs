@@ -66,6 +66,10 @@ words! {
         MasterChanges = "master-changes",
         /// A voter does not answer. The subject is the node.
         VoterDown = "voter-down",
+        /// One zone has a majority of three or more voters. The subject is the zone.
+        ZoneMajority = "zone-majority",
+        /// A node with `--never-vote` still has its earlier vote. The subject is the node.
+        UnwantedVote = "unwanted-vote",
         /// The disk of a node is nearly full. The subject is the node.
         Disk = "disk",
         /// The certificate of a node expires within 14 days, or is not valid. The subject is the node.

@@ -72,6 +72,12 @@ pub struct Seat {
     /// True if the node is a learner that holds the whole log except the newest entries, so that it can become a voter.
     /// False for a voter. Null if the master has not checked it.
     pub is_caught_up: Option<bool>,
+    /// The zone of a voter. Absent if it has none, or has no session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// True for a voter that runs with `--never-vote`, and waits for another node to take its seat. Otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub never_votes: bool,
 }
 
 /// The body of `POST /v1/master/transfer`. It may be empty.

@@ -334,6 +334,9 @@ pub struct Member {
     /// The labels of the node, which tasks can require. Missing without a session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
+    /// True if the node has a session, and runs with `--never-vote`. Otherwise missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_votes: bool,
     /// The release that the node runs. Missing without a session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build: Option<String>,
@@ -458,6 +461,7 @@ impl From<&WorkerView> for Member {
             assigned: Some(view.assigned),
             kinds: view.offer.kinds.clone(),
             labels: Some(view.offer.labels.clone()),
+            never_votes: view.offer.never_votes,
             build: Some(view.offer.release().to_owned()),
             failing: Some(view.offer.failing.as_deref().cloned().map(Failing::from)),
             ..Self::default()

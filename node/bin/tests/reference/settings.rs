@@ -84,7 +84,7 @@ const PAGE: &str = "settings.md";
 const SUBJECTS: [(&str, &str); 7] = [
     ("Node and data", "config data ephemeral label snapshot-"),
     ("Security", "secret tls- join-token insecure require-token https"),
-    ("Cluster", "cluster join voters profile replace-after"),
+    ("Cluster", "cluster join voters never-vote zone-label profile replace-after"),
     ("Addresses", "listen advertise http"),
     ("Tasks and actors", "slots allow-exec drain task-log all-task-logs demo-actors"),
     ("Logs", "log- audit-log"),

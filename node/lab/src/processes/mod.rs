@@ -328,6 +328,15 @@ impl Processes {
         self.start_with(index, None, |arguments| arguments.retain(|argument| !argument.starts_with("--join=")))
     }
 
+    /// Restarts a node with additional flags, which hold for this start only.
+    ///
+    /// # Errors
+    ///
+    /// If the process cannot be started.
+    pub fn restart_with_flags(&mut self, index: usize, flags: &[&str]) -> Result<(), StartError> {
+        self.start_with(index, None, |arguments| arguments.extend(flags.iter().map(|flag| (*flag).to_owned())))
+    }
+
     fn start_with(
         &mut self,
         index: usize,

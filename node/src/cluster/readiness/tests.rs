@@ -15,6 +15,7 @@ fn own(is_ephemeral: bool) -> Identity {
         http: None,
         kinds: BTreeSet::new(),
         is_ephemeral,
+        never_votes: false,
         is_observer: false,
     }
 }

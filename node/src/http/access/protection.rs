@@ -235,6 +235,7 @@ mod tests {
             http: Some("192.0.2.1:7480".parse().unwrap()),
             kinds: BTreeSet::new(),
             is_ephemeral: true,
+            never_votes: false,
             is_observer: false,
         };
         let addresses = ["n1.example:7400", "[2001:db8::7]:7400", "0.0.0.0:7480"].map(str::to_owned);

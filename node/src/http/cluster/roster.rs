@@ -53,7 +53,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<RosterStatus> {
     let view = state.roster(&headers).await?;
-    Ok(roster_status(&view, &state.node.members()))
+    Ok(roster_status(&view, &state.voters(&headers).await?, &state.node.members()))
 }
 
 /// Records the change that `verb` asks for.
@@ -67,6 +67,9 @@ async fn change(
 ) -> Answer<RosterStatus> {
     let Found { node, note } = state.find(&node, aim, &headers).await?;
     let change = change(node);
+    if matches!(change, RosterChange::Promote(_)) {
+        state.check_may_vote(node, &headers).await?;
+    }
     if check(&state.roster(&headers).await?, change, &state.node.members()).is_err() {
         // A voter may have been busy for a moment. The second query asks all voters once more.
         check(&state.roster(&headers).await?, change, &state.node.members())?;
@@ -76,7 +79,7 @@ async fn change(
     let by = admission::client_name();
     audit::record(&audit::Event::RoleRequested { node: node.to_string(), change: verb.to_owned(), by });
     let view = state.roster(&headers).await?;
-    let roster = roster_status(&view, &state.node.members());
+    let roster = roster_status(&view, &state.voters(&headers).await?, &state.node.members());
     Ok(RosterStatus { node: Some(node.to_string()), note: Some(note), ..roster })
 }
 
@@ -127,6 +130,25 @@ async fn found(state: HttpState, _: HeaderMap, (): (), body: Body<Without>) -> A
 impl HttpState {
     async fn roster(&self, headers: &HeaderMap) -> Result<RosterView, Diagnostic> {
         Ok(self.answer(self.client(headers).read(Query::Roster)).await?.try_into().map_err(Error::from)?)
+    }
+
+    /// Returns the sessions of the voters, or none if the cluster is too old for that query.
+    async fn voters(&self, headers: &HeaderMap) -> Result<Vec<WorkerView>, Diagnostic> {
+        let client = self.client(headers);
+        Ok(self.answer(client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes)).await?.unwrap_or_default())
+    }
+
+    /// Refuses a node that never votes. The leader would not carry out its promotion.
+    async fn check_may_vote(&self, node: NodeId, headers: &HeaderMap) -> Result<(), Diagnostic> {
+        let answer = self.answer(self.client(headers).read(Query::Nodes)).await?;
+        let sessions = Vec::<WorkerView>::try_from(answer).map_err(Error::from)?;
+        if sessions.iter().any(|session| session.node == node && session.offer.never_votes) {
+            let message = format!("{} runs with --never-vote", name_of(&self.node.members(), node));
+            return Err(
+                Diagnostic::new(Code::Conflict, message).hint("restart it without that, or promote another node")
+            );
+        }
+        Ok(())
     }
 
     /// Returns the workers that have joined with a token, with their names. They may be away.
@@ -329,16 +351,19 @@ fn check(view: &RosterView, change: RosterChange, members: &[Member]) -> Result<
     }
 }
 
-fn roster_status(view: &RosterView, members: &[Member]) -> RosterStatus {
+fn roster_status(view: &RosterView, voters: &[WorkerView], members: &[Member]) -> RosterStatus {
     let roster = &view.roster;
     let seats = |nodes: &BTreeSet<NodeId>| -> Vec<Seat> {
         let seat = |&node: &NodeId| {
             let seat = view.seats.iter().find(|seat| seat.node == node);
+            let offer = voters.iter().find(|voter| voter.node == node).map(|voter| &voter.offer);
             Seat {
                 node: node.to_string(),
                 label: name_of(members, node),
                 is_here: seat.map(|seat| seat.is_here),
                 is_caught_up: seat.map(|seat| seat.is_caught_up),
+                zone: offer.and_then(|offer| offer.zone().map(str::to_owned)),
+                never_votes: offer.is_some_and(|offer| offer.never_votes),
             }
         };
         nodes.iter().map(seat).collect()

@@ -430,6 +430,7 @@ fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
         http: None,
         kinds: BTreeSet::from(["tenure.echo".to_owned()]),
         is_ephemeral: false,
+        never_votes: false,
         is_observer: false,
     };
     let (toy, http_workers, readiness) = (toy.clone(), http_workers.clone(), Readiness::new(None));

@@ -96,6 +96,11 @@ impl Builder {
             return Err(start_errors::not_reachable(reached));
         }
         self.check_join_list(reached)?;
+        // A data folder may hold a cluster or an earlier join list.
+        if self.never_votes && self.join.is_empty() && !is_worker && !self.folder().is_some_and(Path::exists) {
+            return Err(wrong("a node with --never-vote cannot create a cluster".to_owned())
+                .hint("name the voters of its cluster with --join"));
+        }
         let advertise_http =
             self.advertise_http.as_deref().map(|address| resolve("advertise-http", address)).transpose()?;
         let http = self.http_address()?;
@@ -182,7 +187,16 @@ impl Builder {
             return Err(wrong(format!("the name `{label}` is longer than {NAME_MAX} bytes")));
         }
         let kinds = self.handlers.keys().cloned().chain(self.exec.is_some().then(|| exec::KIND.to_owned())).collect();
-        let offer = WorkerOffer { label, slots: self.slots, kinds, labels, ..WorkerOffer::default() };
+        let zone_label = self.zone_label.as_deref().filter(|key| *key != WorkerOffer::ZONE).map(Box::from);
+        let offer = WorkerOffer {
+            label,
+            slots: self.slots,
+            kinds,
+            labels,
+            never_votes: self.never_votes,
+            zone_label,
+            ..WorkerOffer::default()
+        };
         check_words(&offer).map_err(wrong)?;
         Ok(offer)
     }
@@ -301,8 +315,11 @@ fn check_distinct(settings: &[(&str, Option<SocketAddr>)]) -> Result<(), Diagnos
 /// Returns an error message if the cluster would refuse this offer.
 fn check_words(offer: &WorkerOffer) -> Result<(), String> {
     let (labels, kinds) = (offer.labels.len(), offer.kinds.len());
-    // The node adds a label that announces its build.
-    let most = MAX_LABELS - 1;
+    // The node adds labels that announce its build and these settings.
+    let most = MAX_LABELS - 1 - usize::from(offer.never_votes) - usize::from(offer.zone_label.is_some());
+    if let Some(key) = offer.zone_label.as_deref().filter(|key| key.len() > MAX_KIND) {
+        return Err(format!("the zone label `{}` is longer than {MAX_KIND} bytes", excerpt(key)));
+    }
     if labels > most {
         return Err(format!("{labels} labels are more than the {most} allowed"));
     }

@@ -71,6 +71,8 @@ pub struct Builder {
     join_token: Option<PathBuf>,
     is_insecure: bool,
     replace_after: Duration,
+    never_votes: bool,
+    zone_label: Option<String>,
     compaction: Compaction,
     build: Build,
     is_https: bool,
@@ -122,6 +124,8 @@ impl Builder {
             join_token: None,
             is_insecure: false,
             replace_after: REPLACE_AFTER,
+            never_votes: false,
+            zone_label: None,
             compaction: Compaction::default(),
             build: build(),
             is_https: false,
@@ -377,6 +381,20 @@ impl Builder {
     /// name. With a secret, this concerns only HTTP.
     pub fn insecure(mut self) -> Self {
         self.is_insecure = true;
+        self
+    }
+
+    /// Keeps this node from becoming a voter, for a machine that may disappear at any time. If it is a voter already, it
+    /// gives its seat away as soon as another member can take it. A node that would be a voter of a new cluster stops.
+    pub fn never_vote(mut self) -> Self {
+        self.never_votes = true;
+        self
+    }
+
+    /// Names the [label](Builder::label) that holds the zone of this node. The default is `zone`. The cluster spreads
+    /// its voters over the zones. A node without that label has no zone.
+    pub fn zone_label(mut self, key: impl Into<String>) -> Self {
+        self.zone_label = Some(key.into());
         self
     }
 

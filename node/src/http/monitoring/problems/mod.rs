@@ -12,6 +12,7 @@ mod data;
 mod held;
 mod nodes;
 mod report;
+mod seats;
 mod stalls;
 mod tasks;
 

@@ -55,7 +55,7 @@ pub(super) async fn voters(
             "start it again with its data folder; if that is lost, replace the node: see `tenure help node remove`";
         report.add(critical_if(alive <= quorum, warning(ProblemCode::VoterDown, &name, message, hint)));
     }
-    Ok(())
+    super::seats::check(voters.len(), &members, client, report).await
 }
 
 pub(super) fn alarms(node: &dyn NodeAccess, report: &Report) {
