@@ -9,6 +9,14 @@ pub(crate) fn in_words(Refusal { code, field, .. }: &Refusal) -> String {
         }
         RefusalCode::PLANNED_SCHEDULE => "the task of a schedule cannot have a start, a deadline or `after`".into(),
         RefusalCode::PLANNED_UNDO => "an undo task cannot have a start, a deadline, `after` or limits".into(),
+        RefusalCode::EXCLUSIVE_SURVIVOR => {
+            "a task with `survive_outage` may run twice at a time, so it cannot have limits, `one_per` or at-most-once"
+                .into()
+        }
+        RefusalCode::UNDONE_SURVIVOR => {
+            "a task with `survive_outage` may outlast its attempt, so it can neither have nor be an undo task".into()
+        }
+        RefusalCode::LONG_OUTAGE => "`survive_outage` must be at most 24h".into(),
         code => format!("the cluster has refused with the code {code}, which needs a later release of this client"),
     }
 }

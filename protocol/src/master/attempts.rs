@@ -55,6 +55,11 @@ impl Master {
         // First take back the attempts that are granted again. This counts the death, which the end of the session
         // below does not.
         self.on_evidence(now, node, run, effects);
+        for (fence, task) in self.grants_of(node) {
+            if self.awaits_return(now, task) && self.endings.get(&session).is_none() {
+                self.take_back_for_death(now, task, fence);
+            }
+        }
         self.endings.insert(session, Begun { through: Fence(u64::MAX), fences: Vec::new() });
     }
 
@@ -250,7 +255,16 @@ impl Master {
         }
     }
 
+    /// Takes back an attempt on evidence of its worker's death, unless the worker may still return with it (D26).
     pub(super) fn take_back_from_the_dead(&mut self, now: Nanos, task: TaskId, fence: Fence) {
+        if self.awaits_return(now, task) {
+            self.take_back_unheard(task, fence);
+        } else {
+            self.take_back_for_death(now, task, fence);
+        }
+    }
+
+    fn take_back_for_death(&mut self, now: Nanos, task: TaskId, fence: Fence) {
         let Some((record, _, dispatch)) = self.live_tasks.granted(task) else { return };
         if dispatch == DispatchState::Never {
             // The worker had not heard of the task, so the task did not cause its death.
@@ -264,6 +278,9 @@ impl Master {
     /// Takes back the spared attempts of a worker that has died. This happens before its session ends in the same
     /// entry, which counts against all other tasks that ran there.
     pub(super) fn spare(&mut self, now: Nanos, node: NodeId) {
+        if self.workers.get(&node).is_some_and(|worker| self.is_prolonged(now, worker)) {
+            return;
+        }
         for (fence, task) in self.grants_of(node) {
             if self.is_spared(now, task) {
                 self.releases.insert((task, fence), ReleaseCause::NotHeld);

@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::adoption::Adoption;
 use super::candidates::Ground;
 use super::clock::Clock;
 use super::decisions::{Decisions, UNDER_WAY_MAX};
@@ -42,6 +43,7 @@ pub(super) struct Master {
     pub(super) profile: Profile,
     pub(super) epoch: Epoch,
     pub(super) clock: Clock,
+    pub(super) adoption: Adoption,
     pub(super) live_tasks: LiveTasks,
     pub(super) workers: WorkerTable,
     pub(super) faults: Faults,
@@ -100,6 +102,7 @@ impl Master {
             profile,
             epoch: view.epoch,
             clock: Clock::new(now, view.time),
+            adoption: Adoption::new(now),
             live_tasks: LiveTasks::default(),
             workers: WorkerTable::new(node),
             faults: Faults::default(),
@@ -443,6 +446,7 @@ impl Master {
     fn propose_expiry(&mut self, now: Nanos, commands: &mut Vec<Command>) {
         if self.is_expiry_due(now) {
             self.expire_after = now + self.profile.election_timeout;
+            self.prolong_sessions(now, commands);
             commands.push(Command::Expire { before: self.clock.time(now) });
         }
     }

@@ -16,6 +16,7 @@
 //!   attempts at once. At-most-once attempts end only with the session, or if they certainly never started (D5, F8).
 //! * The number of pending decisions is bounded. Further ones are made again later.
 
+mod adoption;
 mod attempts;
 mod candidates;
 mod clock;
@@ -72,6 +73,9 @@ impl Mastership {
 
     /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
+        if let Some(master) = &mut self.master {
+            master.note_step(now);
+        }
         match input {
             Input::Begin(view) => self.on_begin(now, *view, effects),
             Input::End { epoch } => self.on_end(epoch, effects),

@@ -7,6 +7,7 @@
 //!   may have started here; nothing else is known of it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::message::Held;
 use crate::state::{Begun, Outcome};
@@ -34,6 +35,8 @@ pub(super) struct Running {
     pub(super) deadline: Nanos,
     /// True if its handler was told to stop because of that time.
     pub(super) is_late: bool,
+    /// The time for which it goes on after its session has lapsed.
+    pub(super) survive_outage: Duration,
 }
 
 /// An attempt whose handler was told to stop and has not returned.

@@ -38,6 +38,8 @@ pub struct Worker {
     /// The master of this epoch.
     master: Option<NodeId>,
     session: Option<Session>,
+    /// The session that has ended by this worker's clock, until a master says whether it has ended in the log, too.
+    lapsed: Option<Session>,
     /// True if this master has welcomed the worker on the current link.
     is_welcome: bool,
     announcement: Announcement,
@@ -88,6 +90,7 @@ impl Worker {
             epoch: Epoch(0),
             master: None,
             session: None,
+            lapsed: None,
             is_welcome: false,
             announcement: Announcement::default(),
             refused: None,
@@ -134,7 +137,8 @@ impl Worker {
         let end = self.session.map_or(Nanos::NEVER, |session| session.end);
         let stop = self.attempts.running().values().map(|running| running.deadline).min().unwrap_or(Nanos::NEVER);
         let goodbye = if let RunState::Draining(until) = self.run_state { until } else { Nanos::NEVER };
-        speak.min(end).min(stop).min(goodbye)
+        let outage = self.survivors().map(|(_, until)| until).min().unwrap_or(Nanos::NEVER);
+        speak.min(end).min(stop).min(goodbye).min(outage)
     }
 
     /// Returns true if the worker has left the cluster. Before that, its attempts have ended and their results were
@@ -209,6 +213,11 @@ impl Worker {
         self.session.map(|session| session.end)
     }
 
+    /// Returns true if an attempt runs that survives outages.
+    pub(super) fn has_survivors(&self) -> bool {
+        self.attempts.running().values().any(|running| !running.survive_outage.is_zero())
+    }
+
     /// Returns the reason why the cluster refuses this worker, if it does.
     pub(super) fn refusal(&self) -> Option<&Refused> {
         self.refused.as_ref()
@@ -219,8 +228,11 @@ impl Worker {
     fn on_time(&mut self, now: Nanos, effects: &mut Effects) {
         if self.session.is_some_and(|session| session.end <= now) {
             effects.note("the session of this worker has expired, by the clock of this node");
-            self.lose_session(now, effects);
+            self.lapse(now, effects);
         }
+        let given_up: Vec<Fence> =
+            self.survivors().filter(|&(_, until)| until <= now).map(|(fence, _)| fence).collect();
+        self.abort(&given_up, AbortCause::SessionLost, effects);
         let late: Vec<Fence> = self
             .attempts
             .running()
@@ -239,8 +251,27 @@ impl Worker {
         }
     }
 
+    /// Ends the session by this worker's clock. From then on, each running attempt has only its own time to survive.
+    fn lapse(&mut self, now: Nanos, effects: &mut Effects) {
+        if !self.has_survivors() {
+            return self.lose_session(now, effects);
+        }
+        effects.note("attempts that survive outages go on without a master");
+        self.lapsed = self.session.take();
+        self.meet_again(now);
+        self.hurry_stopping(effects);
+    }
+
+    /// Returns the attempts that run under a lapsed session, each with the time at which it must stop.
+    fn survivors(&self) -> impl Iterator<Item = (Fence, Nanos)> {
+        let running = self.attempts.running();
+        self.lapsed.into_iter().flat_map(move |Session { end, .. }| {
+            running.iter().map(move |(&fence, running)| (fence, end + running.survive_outage))
+        })
+    }
+
     fn lose_session(&mut self, now: Nanos, effects: &mut Effects) {
-        self.session = None;
+        (self.session, self.lapsed) = (None, None);
         self.is_welcome = false;
         self.speak_at = now;
         if !is_on(Bug::OutlivesItsSession) {
@@ -250,11 +281,15 @@ impl Worker {
 
     /// Ends all handlers at once, because their session has ended. Those that are stopping lose the rest of their time.
     pub(super) fn abort_all(&mut self, effects: &mut Effects) {
+        self.hurry_stopping(effects);
+        let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
+        self.abort(&running, AbortCause::SessionLost, effects);
+    }
+
+    fn hurry_stopping(&self, effects: &mut Effects) {
         for (&fence, &Stopping { attempt, .. }) in self.attempts.stopping() {
             effects.publish.push(Event::Abort { attempt, fence, why: AbortCause::SessionLost });
         }
-        let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
-        self.abort(&running, AbortCause::SessionLost, effects);
     }
 
     fn abort(&mut self, fences: &[Fence], why: AbortCause, effects: &mut Effects) {
@@ -328,7 +363,9 @@ impl Worker {
         }
         let is_same = self.session.is_some_and(|own| own.id == offered.id);
         let end = self.session.filter(|_| is_same).map_or(offered.end, |own| own.end.max(offered.end));
-        if !is_same {
+        if self.lapsed.take().is_some_and(|lapsed| lapsed.id == offered.id) {
+            effects.note(format!("the session of this worker goes on, with {} attempts", self.running()));
+        } else if !is_same {
             // Attempts of an older session have lost their right to run with that session.
             self.abort_all(effects);
         }
@@ -398,7 +435,8 @@ impl Worker {
     }
 
     fn start(&mut self, grant: Grant, options: PackedOptions, deadline: Nanos, effects: &mut Effects) {
-        self.attempts.start(grant.fence, Running { attempt: grant.attempt, deadline, is_late: false });
+        let survive_outage = options.survive_outage();
+        self.attempts.start(grant.fence, Running { attempt: grant.attempt, deadline, is_late: false, survive_outage });
         let options = options.unpack_for(&grant.kind, grant.once_key.as_deref());
         effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options: Box::new(options) }));
     }

@@ -14,6 +14,8 @@
 //! * An attempt starts at most once per fence. An attempt that was handed back, stopped or judged does not start again.
 //! * When the session ends by the worker's clock, its attempts are told to stop. The session ends later in the
 //!   replicated state, if clock rates differ by at most 10 % (F26).
+//! * An attempt that survives outages goes on for its time beyond that, unless a master says that the session has ended.
+//!   A welcome to the same session adopts it (D26).
 //! * Neither a failure nor a stop is reported before the handler has returned (D14).
 //! * A result is reported until it is judged, or until the worker leaves.
 

@@ -12,6 +12,7 @@
 //! * The lease of the program ends before its session, and before the node hands an attempt back for its silence (D19).
 //! * After a move, no attempt starts that the program may have had before (D18).
 //! * A worker that has lost its session ends. It never gets another one.
+//! * In an outage, the node hands back no attempt that survives it. The program brings it along with a move (D26).
 
 use std::time::Duration;
 
@@ -151,6 +152,11 @@ impl OutsideWorker {
     pub(super) fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) -> bool {
         let mut inner = Effects::new();
         if self.silent_at.take_if(|silent_at| *silent_at <= now).is_some() {
+            // Without a master, the node answers no sign of life, so the silence says nothing about the program.
+            let could_answer = self.machine.session_end().is_some_and(|end| now + shortened(self.program.ttl) <= end);
+            if !could_answer && self.program.can_move && self.machine.has_survivors() {
+                return false;
+            }
             self.unanswered = None;
             self.tell(News::Silent, effects);
             self.machine.step(now, Input::Drain, &mut inner);

@@ -682,6 +682,49 @@ fn a_lent_slot_is_offered_until_a_request_with_it_is_answered() {
     assert!(matches!(bench.said()[..], [ToMaster::Renew { .. }]));
 }
 
+/// Returns a worker whose session has just lapsed. Attempt 1 was stopped, and attempt 2 survives for [`OUTAGE`].
+fn in_outage() -> Bench {
+    let mut bench = Bench::welcome();
+    bench.dispatch(1);
+    let options = crate::state::Options { survive_outage: OUTAGE, ..Default::default() }.into();
+    bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(2), options });
+    bench.after(own_end());
+    assert_eq!(bench.aborted(), [(Fence(1), AbortCause::SessionLost)]);
+    bench.finish(1, done());
+    bench
+}
+
+const OUTAGE: Duration = Duration::from_secs(60);
+
+#[test]
+fn a_survivor_stops_when_its_time_has_passed() {
+    let mut bench = in_outage();
+    bench.step(Input::LinkDown { node: MASTER });
+    assert_eq!(bench.worker.next_deadline(), bench.now + OUTAGE);
+    bench.after(OUTAGE);
+    assert_eq!(bench.aborted(), [(Fence(2), AbortCause::SessionLost)]);
+}
+
+#[test]
+fn an_adopted_survivor_has_its_whole_time_in_the_next_outage() {
+    let mut bench = in_outage();
+    bench.after(OUTAGE / 2);
+    bench.greet(2);
+    bench.after(OUTAGE);
+    assert!(bench.aborted().is_empty());
+}
+
+#[test]
+fn a_survivor_stops_when_a_master_says_that_its_session_has_ended() {
+    let (epoch, sent) = (Epoch(1), in_outage().now);
+    let other = ToWorker::Welcome { epoch, incarnation: RUN, session: SessionId(8), ttl: LAN.session, sent };
+    for message in [other, ToWorker::Unknown { epoch }] {
+        let mut bench = in_outage();
+        bench.hear(MASTER, message);
+        assert_eq!(bench.aborted(), [(Fence(2), AbortCause::SessionLost)]);
+    }
+}
+
 #[test]
 fn renewals_follow_the_time_to_live_of_the_last_welcome() {
     let mut bench = Bench::welcome();

@@ -420,6 +420,7 @@ impl Stage {
         let is_once = words.named.get("run") == Some(&"once");
         let key = words.named.get("key").map(|key| (*key).to_owned());
         let timeout = Duration::from_millis(words.number("timeout", 0));
+        let outage = Duration::from_nanos(words.named.get("survive").copied().map_or(0, span));
         let count = names.len() as u64;
         let now = self.world.hosts[0].usual_date(self.world.time);
         let date = |word| words.named.get(word).map(|text| When::At(UnixTime(now.0 + span(text) / MS)));
@@ -436,11 +437,12 @@ impl Stage {
                 }
                 spec
             });
-            if plan == TaskPlan::default() {
-                return Work::Write(Operation::Submit(specs.collect()));
-            }
-            let plans = (0..count as u32).map(|place| (place, plan.clone())).collect();
-            Work::Write(Operation::SubmitPlanned { tasks: specs.collect(), plans })
+            let tasks = specs.map(|spec| {
+                let mut task = state::TaskDefinition::new(spec, plan.clone());
+                task.options.survive_outage = outage;
+                task
+            });
+            Work::Write(Operation::submit(tasks.collect()))
         };
         let call = self.call(words, tasks);
         self.calls.get_mut(&call).expect("made just now").1 = names;
@@ -450,7 +452,9 @@ impl Stage {
         let at = self.host(words.plain[0]);
         let (call, work) = self.world.history.scripted(at, self.world.time, work);
         let name = match &work {
-            Work::Write(Operation::Submit(_) | Operation::SubmitPlanned { .. }) => "submit".to_owned(),
+            Work::Write(Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. }) => {
+                "submit".to_owned()
+            }
             Work::Write(Operation::Report { report: AttemptReport::Awaits(_), .. }) => {
                 format!("wait of {}", words.plain[1])
             }

@@ -549,6 +549,7 @@ impl World {
         if check.committed.len() > before {
             self.trace = mix(self.trace, self.check.oracle.state.digest());
             self.sessions_end_with_a_reason()?;
+            self.survivors_stop_in_time()?;
             return self.no_attempt_outlives_its_session();
         }
         Ok(())
@@ -564,7 +565,10 @@ impl World {
         for &session in &self.check.oracle.expired {
             for host in &self.hosts {
                 if let Some(worker) = host.worker()
-                    && host.running.values().any(|under| *under == session)
+                    && host
+                        .running
+                        .iter()
+                        .any(|(&fence, &under)| under == session && self.survival_of(host, fence).is_zero())
                     && host.paused_until <= self.time
                     && worker.next_deadline() > host.local(self.time)
                 {

@@ -28,6 +28,12 @@ impl RefusalCode {
     pub const PLANNED_SCHEDULE: Self = Self(2);
     /// An undo task has a start, a deadline, dependencies or limits.
     pub const PLANNED_UNDO: Self = Self(3);
+    /// A task that survives outages has limits or `one_per`, or runs at most once.
+    pub const EXCLUSIVE_SURVIVOR: Self = Self(4);
+    /// A task that survives outages adds an undo record, or is an undo task.
+    pub const UNDONE_SURVIVOR: Self = Self(5);
+    /// A task asks to survive an outage of more than a day.
+    pub const LONG_OUTAGE: Self = Self(6);
 }
 
 impl std::fmt::Display for RefusalCode {

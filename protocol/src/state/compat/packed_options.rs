@@ -4,6 +4,7 @@
 //! The order of the list is a part of a record's hash, so a record keeps the list that it was given.
 
 use std::mem::discriminant;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -80,6 +81,11 @@ impl PackedOptions {
     /// Returns the tenant without unpacking the list.
     pub(crate) fn tenant(&self) -> Option<&str> {
         self.0.iter().find_map(|entry| if let Entry::Tenant(tenant) = entry { Some(&**tenant) } else { None })
+    }
+
+    /// Returns [`Options::survive_outage`] without unpacking the list.
+    pub(crate) fn survive_outage(&self) -> Duration {
+        self.numbered().map_or(Duration::ZERO, |options| options.survive_outage)
     }
 
     /// Returns an upper bound of the encoded size, in bytes.

@@ -5,12 +5,14 @@
 
 pub(in crate::state) mod once_keys;
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::bounds::{MAX_KIND, check_size, check_spec};
 use crate::state::compat::PackedOptions;
-use crate::state::{Refused, TaskPlan, TaskSpec, replay_key};
+use crate::state::{Delivery, Refusal, RefusalCode, Refused, TaskLimits, TaskPlan, TaskSpec, replay_key};
 use crate::types::{SessionId, TaskId};
 
 /// A task as its submitter defines it.
@@ -43,6 +45,8 @@ numbered! {
         6, V8 => pub is_detached: bool,
         /// The schedule that has submitted it.
         7, V8 => pub schedule: Option<String>,
+        /// The time for which an attempt goes on after its worker could not renew its session. At most a day.
+        8, V8 => pub survive_outage: Duration,
     }
 }
 
@@ -82,6 +86,7 @@ impl TaskDefinition {
     pub fn check(&self) -> Result<(), Refused> {
         check_spec(&self.spec)?;
         self.plan.limits.check()?;
+        check_survival(self.options.survive_outage, &self.spec, Some(&self.plan))?;
         PackedOptions::from(self.options.clone()).check()
     }
 }
@@ -101,6 +106,21 @@ impl Options {
     /// Refuses invalid values. [`PackedOptions::check`] has the rules for the first five fields, and calls this.
     pub(in crate::state) fn check(&self) -> Result<(), Refused> {
         self.check_known()?;
+        if self.survive_outage > MAX_OUTAGE {
+            return Err(Refusal::new(RefusalCode::LONG_OUTAGE).into());
+        }
         check_size(self.schedule.as_ref().map_or(0, String::len), MAX_KIND)
     }
 }
+
+/// Refuses a task that survives outages, if its attempts must stop before their session ends (D26).
+pub(super) fn check_survival(outage: Duration, spec: &TaskSpec, plan: Option<&TaskPlan>) -> Result<(), Refused> {
+    let has_limits = || plan.is_some_and(|plan| plan.limits != TaskLimits::default());
+    if !outage.is_zero() && (spec.delivery == Delivery::AtMostOnce || has_limits()) {
+        return Err(Refusal::new(RefusalCode::EXCLUSIVE_SURVIVOR).into());
+    }
+    Ok(())
+}
+
+/// The longest outage that a task may ask to survive.
+const MAX_OUTAGE: Duration = Duration::from_secs(24 * 3600);

@@ -196,6 +196,9 @@ impl Tasks {
         if let Some((place, _)) = options.last_key_value().filter(|(place, _)| **place as usize >= specs.len()) {
             return Err(Refused::Invalid(format!("the submission has options for task {place}, and no such task")));
         }
+        for (place, options) in options {
+            definition::check_survival(options.survive_outage(), &specs[*place as usize], plans.get(place))?;
+        }
         let fresh = self.weight_of(submission);
         if !share.has_room(fresh) {
             let (taken, ended) = (share.in_words(), self.ended.len());

@@ -2,7 +2,7 @@
 //!
 //! A cancellation, a deadline or a time limit ends an attempt in the log at once, but its handler needs time to return.
 //! The attempt is **stopping** until its worker confirms the end, or until the worker's session has ended. By then the
-//! worker has stopped the attempt by its own clock (F26).
+//! worker has stopped the attempt by its own clock (F26), unless the task survives outages (D26).
 //!
 //! Evidence of a worker's death is no proof. So an attempt that evidence takes back is stopping, too, if it has permits
 //! or undo records. Other tasks run again at once (D5).

@@ -156,6 +156,11 @@ impl Tasks {
         if self.undo.tasks.contains_key(&id) {
             return Err(Refused::Invalid(format!("{id} is an undo task, and cannot be undone itself")));
         }
+        // Undo tasks wait for the stop of the attempt before them, and the end of a session proves none of a survivor.
+        let survives = self.records.get(&id).is_some_and(|stored| !stored.record().options.survive_outage().is_zero());
+        if survives || !undo.options.survive_outage.is_zero() {
+            return Err(Refusal::new(RefusalCode::UNDONE_SURVIVOR).into());
+        }
         if self.undo.of(id).any(|(_, known)| is_same_undo(known, undo)) {
             return Ok(Answer::Ok);
         }

@@ -5,6 +5,7 @@ pub(crate) mod claims;
 pub(crate) mod guards;
 pub(crate) mod keys;
 pub(crate) mod orders;
+pub(crate) mod outages;
 pub(crate) mod plans;
 pub(crate) mod stops;
 pub(crate) mod undo;

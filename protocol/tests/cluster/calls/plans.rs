@@ -93,6 +93,7 @@ impl World {
         let who = (at, *time);
         match drawn {
             _ if is_full => None,
+            15..60 if drawn < 20 && check.oracle.version() >= Version::V8 => Some(history.survivor(who, dice)),
             15..60 => Some(history.planned(who, date, has_dates, dice)),
             60..70 if has_dates => Some(history.cut_off(who, dice)),
             60..70 => Some(history.order(who, Operation::SetDate(date))),

@@ -79,7 +79,8 @@ impl Oracle {
     fn must_wait(&self, id: TaskId, other: TaskId, fence: Fence) -> bool {
         let task = |id: TaskId| &self.tasks[id.0 as usize - 1];
         let key = |id: TaskId| task(id).plan.as_ref()?.limits.one_per.as_ref();
-        let follows = task(id).plan.as_ref().is_some_and(|plan| plan.after.contains(&other));
+        let follows =
+            task(id).plan.as_ref().is_some_and(|plan| plan.after.contains(&other)) && self.survival(other).is_zero();
         (key(id).is_some() && key(id) == key(other)) || (follows && task(other).cancelled_under == Some(fence))
     }
 

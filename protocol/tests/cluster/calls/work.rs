@@ -265,7 +265,11 @@ impl History {
         let call = self.number();
         let work = work(call);
         let kind = match &work {
-            Work::Write(Operation::Submit(specs) | Operation::SubmitPlanned { tasks: specs, .. }) => {
+            Work::Write(
+                Operation::Submit(specs)
+                | Operation::SubmitPlanned { tasks: specs, .. }
+                | Operation::SubmitWith { tasks: specs, .. },
+            ) => {
                 let is_once = specs.iter().any(|spec| spec.once_key.is_some());
                 let tokens = specs.iter().map(|spec| token(&spec.payload)).collect();
                 Kind::Submit { tokens, deliveries: specs.iter().map(|spec| spec.delivery).collect(), is_once }

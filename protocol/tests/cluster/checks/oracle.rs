@@ -10,6 +10,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use protocol::durable::{ConfState, Entry, Genesis, Payload, Snapshot};
 use protocol::state::bounds::Quota;
@@ -22,6 +23,7 @@ use protocol::{Attempt, ClusterTime, Fence, Revision, SessionId, TaskId, wire};
 
 use crate::calls::backlog::PARKED;
 use crate::calls::orders::Orders;
+use crate::calls::outages::submitted_survival;
 use crate::calls::plans::{Planned, Ticks};
 use crate::calls::undo::UndoRecords;
 use crate::checks::book::{Book, Moment, Version};
@@ -62,6 +64,8 @@ pub struct Oracle {
     pub ledger: Option<Ledger>,
     /// Node sessions that expired in the last entry.
     pub expired: Vec<SessionId>,
+    /// The simulated time at which each node session has expired.
+    pub expired_at: BTreeMap<SessionId, u64>,
     /// The client sessions.
     pub owners: Owners,
     /// Number of attempts that the master has taken back or that ended with their session.
@@ -123,6 +127,8 @@ pub struct Task {
     pub is_purged: bool,
     /// Its plan, if it has one.
     pub plan: Option<Planned>,
+    /// The length of the outages that it survives.
+    pub survive_outage: Duration,
     /// The kind of task.
     pub kind: String,
     submitted: ClusterTime,
@@ -352,6 +358,7 @@ impl Oracle {
                         starts: 0,
                         is_purged: false,
                         plan: Planned::of(command, (id, place), &self.state),
+                        survive_outage: submitted_survival(command, place),
                         kind: spec.kind.clone(),
                         submitted: self.state.time(),
                         size: spec.payload.len() as u64,

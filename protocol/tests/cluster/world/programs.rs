@@ -27,6 +27,8 @@ pub struct Program {
     at: usize,
     /// The end of its lease. `None` until its first registration is answered.
     lease: Option<u64>,
+    /// True if its lease has ended, and it keeps attempts that survive outages.
+    has_lapsed: bool,
     /// The time at which it gives up its node, unless that answers. Zero if the node has ended the stay.
     patience: u64,
     /// True if its present node has answered.
@@ -44,6 +46,7 @@ pub struct Program {
 /// An attempt that a program has.
 struct Held {
     grant: Grant,
+    options: state::Options,
     since: u64,
     /// `None` while it runs.
     outcome: Option<Outcome>,
@@ -73,11 +76,24 @@ impl Relayed {
 }
 
 impl Program {
-    /// Returns the attempts that run at this time.
+    /// Returns the attempts that run at this time, except those that may overlap with others (D26).
     pub fn running(&self, time: u64) -> impl Iterator<Item = (Fence, TaskId)> {
         let has_lease = self.lease.is_some_and(|until| time < until);
         let running = self.held.values().filter(move |held| has_lease && held.outcome.is_none());
-        running.map(|held| (held.grant.fence, held.grant.attempt.task))
+        running
+            .filter(|held| held.options.survive_outage.is_zero())
+            .map(|held| (held.grant.fence, held.grant.attempt.task))
+    }
+
+    /// Keeps only the attempts that survive for so long without a lease. Returns false if there are none.
+    fn outlast(&mut self, outage: Duration) -> bool {
+        let survives = |held: &Held| outage < held.options.survive_outage;
+        if !self.can_move || !self.held.values().any(survives) {
+            return false;
+        }
+        self.held.retain(|_, held| survives(held));
+        self.has_lapsed = true;
+        true
     }
 
     fn new(worker: NodeId, at: usize, cut_until: u64) -> Self {
@@ -89,6 +105,7 @@ impl Program {
             can_move,
             at,
             lease: None,
+            has_lapsed: false,
             patience: 0,
             has_arrived: false,
             cut_until,
@@ -153,7 +170,7 @@ impl World {
             }
             News::Renewed(sent) => {
                 if let Some(program) = reached.map(|program| &mut self.programs[program])
-                    && program.lease.is_none_or(|until| self.time < until)
+                    && (std::mem::take(&mut program.has_lapsed) || program.lease.is_none_or(|until| self.time < until))
                 {
                     program.lease = program.lease.max(Some(sent + shortened(TTL).as_nanos() as u64));
                     (program.patience, program.has_arrived) = (self.time + PATIENCE, true);
@@ -186,7 +203,8 @@ impl World {
         if is_stormy && self.dice.happens(10) {
             self.programs[index].cut_until = time + self.dice.between(0, 2 * TTL.as_nanos() as u64);
         }
-        if self.programs[index].lease.is_some_and(|until| until <= time) {
+        let outage = self.programs[index].lease.and_then(|until| time.checked_sub(until));
+        if outage.is_some_and(|outage| !self.programs[index].outlast(Duration::from_nanos(outage))) {
             self.replace_program(index);
         }
         let program = &mut self.programs[index];
@@ -226,7 +244,7 @@ impl World {
         let moved = found.filter(|_| lease.is_some()).map(|found| {
             let held = found.attempts.iter().filter_map(|(_, fence)| self.programs[index].held.get(fence));
             let held = held
-                .map(|held| (Grant { payload: BROUGHT.into(), ..held.grant.clone() }, Default::default()))
+                .map(|held| (Grant { payload: BROUGHT.into(), ..held.grant.clone() }, held.options.clone()))
                 .collect();
             Moved { session: found.session, held, last_fence }
         });
@@ -299,7 +317,7 @@ impl World {
         relayed.is_fetched = true;
         let run = relayed.run.clone();
         self.check_start(address.worker, &run);
-        let Run { grant, .. } = run;
+        let Run { grant, options, .. } = run;
         if let Some(seen) = &mut self.seen {
             seen.push(Seen::Fetched(grant.attempt, at));
         }
@@ -310,7 +328,9 @@ impl World {
         self.write_checkpoints(at, grant.attempt.task, fence);
         let program = &mut self.programs[index];
         program.last_fence = program.last_fence.max(fence);
-        program.held.insert(fence, Held { grant, since: self.time, outcome: None, is_stopping: false });
+        program
+            .held
+            .insert(fence, Held { grant, options: *options, since: self.time, outcome: None, is_stopping: false });
         self.tell_worker(at, Input::Began { fence, ran: Duration::ZERO });
     }
 

@@ -132,3 +132,24 @@ fn options_of_a_later_release_and_misplaced_plans_are_refused_with_codes() {
     let codes = carriers(Options::new(), plan, Fence(1)).map(code);
     assert_eq!(codes, [None, Some(RefusalCode::PLANNED_SCHEDULE), Some(RefusalCode::PLANNED_UNDO)]);
 }
+
+#[test]
+fn a_task_that_survives_outages_has_nothing_that_relies_on_its_stop() {
+    let surviving = |hours: u64| Options { survive_outage: Duration::from_secs(hours * 3600), ..Options::new() };
+    let refused = |code| Answer::Refused(crate::state::Refusal::new(code).into());
+    let mut world = World::with_version(Version::V8);
+    assert!(matches!(submit(&mut world, task(), 0, surviving(24)), Answer::Submitted(_)));
+    assert_eq!(submit(&mut world, task(), 0, surviving(25)), refused(RefusalCode::LONG_OUTAGE));
+    let once = TaskSpec { delivery: crate::state::Delivery::AtMostOnce, retries: 0, ..task() };
+    assert_eq!(submit(&mut world, once, 0, surviving(1)), refused(RefusalCode::EXCLUSIVE_SURVIVOR));
+
+    let fence = world.assign(TaskId(1), 1);
+    let (mut keyed, mut limited) = (TaskPlan::default(), TaskPlan::default());
+    keyed.limits.one_per = Some("key".into());
+    limited.limits.names.insert("not set yet".into());
+    for operation in [keyed, limited].into_iter().flat_map(|plan| carriers(surviving(1), plan, fence)) {
+        assert_eq!(world.client(operation), refused(RefusalCode::EXCLUSIVE_SURVIVOR));
+    }
+    let [.., undo] = carriers(Options::new(), TaskPlan::default(), fence);
+    assert_eq!(world.client(undo), refused(RefusalCode::UNDONE_SURVIVOR));
+}

@@ -1,0 +1,84 @@
+//! Adoption: a master keeps the grants of attempts that survive outages, until their workers have had time to return.
+//!
+//! Such an attempt keeps its session and its fence. So the master adopts it by welcoming its worker to the same session,
+//! and only has to keep that session alive until then (D26).
+//!
+//! An outage ends with a new epoch, or when a sole voter wakes up. That voter keeps its epoch, and cluster time has gone
+//! on, so all sessions are due at once.
+//!
+//! # Invariants
+//!
+//! * Sessions only end later for this, which is safe for every right.
+//! * Workers without such attempts are not affected.
+
+use std::time::Duration;
+
+use super::machine::Master;
+use super::worker_state::WorkerState;
+use crate::state::Command;
+use crate::types::{ClusterTime, Nanos, TaskId};
+
+/// The time after an outage in which workers may return.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Adoption {
+    until: Nanos,
+    last_step: Nanos,
+    /// No worker's session is due before this time. Records expire far more often, and need no walk over all workers.
+    first_due: ClusterTime,
+}
+
+impl Adoption {
+    /// Begins the time, because an outage may have just ended.
+    pub(super) fn new(now: Nanos) -> Self {
+        Self { until: now + RETURN_TIME, last_step: now, first_due: ClusterTime(0) }
+    }
+}
+
+impl Master {
+    /// Notices that this process was frozen. Otherwise, it takes a step in each renewal period.
+    pub(super) fn note_step(&mut self, now: Nanos) {
+        if now.since(self.adoption.last_step) > self.profile.renewal + self.profile.session / 3 {
+            self.adoption = Adoption::new(now);
+        }
+        self.adoption.last_step = now;
+    }
+
+    /// Renews the sessions that the following `Expire` must not end.
+    pub(super) fn prolong_sessions(&mut self, now: Nanos, commands: &mut Vec<Command>) {
+        let time = self.clock.time(now);
+        if time < self.adoption.first_due {
+            return;
+        }
+        let (mut sessions, mut first_due) = (Vec::new(), time + self.profile.renewal);
+        for worker in self.workers.values() {
+            let Some(session) = &worker.session else { continue };
+            first_due = first_due.min(session.deadline);
+            sessions.extend(self.is_prolonged(now, worker).then_some(session.session));
+        }
+        self.adoption.first_due = first_due;
+        if !sessions.is_empty() {
+            commands.push(Command::Renew { sessions });
+        }
+    }
+
+    /// Returns true if the session of a worker is due, and stays for the sake of an attempt.
+    pub(super) fn is_prolonged(&self, now: Nanos, worker: &WorkerState) -> bool {
+        // A renewal that waits for a stalled disk is an outage, too.
+        let is_excused = now < self.adoption.until || worker.asked.is_some() || worker.proposed.is_some();
+        is_excused
+            && worker.session.as_ref().is_some_and(|session| session.deadline <= self.clock.time(now))
+            && worker.grants.values().any(|&task| self.survives(task))
+    }
+
+    /// Returns true if evidence of death must not take this task back, because the outage may have caused the evidence.
+    pub(super) fn awaits_return(&self, now: Nanos, task: TaskId) -> bool {
+        now < self.adoption.until && self.survives(task)
+    }
+
+    fn survives(&self, task: TaskId) -> bool {
+        self.live_tasks.granted(task).is_some_and(|(record, ..)| !record.options.survive_outage().is_zero())
+    }
+}
+
+/// The time that a worker has to find the master again, and to be admitted among many others.
+const RETURN_TIME: Duration = Duration::from_secs(10);
