@@ -10,6 +10,7 @@ mod deadlocks;
 mod life;
 mod limits;
 mod map;
+mod outages;
 mod outside_workers;
 mod pauses;
 mod schedules;

@@ -18,6 +18,7 @@ impl NewTask {
         task.options.tenant = self.tenant.clone().or(task.options.tenant).filter(|tenant| !tenant.is_empty());
         let session = self.attached_to.as_deref().map(parse::session).transpose();
         task.options.attached_to = session.map_err(|why| Diagnostic::new(Code::Usage, why))?;
+        task.options.survive_outage = Duration::from_millis(self.survive_outage_ms.unwrap_or_default());
         Ok(task)
     }
 

@@ -62,6 +62,9 @@ pub struct TaskOptions {
     pub limits: Vec<String>,
     /// Of all tasks with the same value, one runs at a time. Null if the task is done or cancelled.
     pub one_per: Option<String>,
+    /// The time for which an attempt goes on without a master, if it does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub survive_outage_ms: Option<u64>,
 }
 
 impl From<&TaskDefinition> for TaskOptions {
@@ -80,6 +83,7 @@ impl From<&TaskDefinition> for TaskOptions {
             needs: spec.needs.clone(),
             limits: limits.names.iter().cloned().collect(),
             one_per: limits.one_per.clone(),
+            survive_outage_ms: Some(millis(task.options.survive_outage)).filter(|&outage_ms| outage_ms > 0),
         }
     }
 }

@@ -210,6 +210,10 @@ pub struct NewTask {
     /// Of all tasks with the same value, one runs at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub one_per: Option<String>,
+    /// The time for which an attempt goes on without a master, at most a day. Not with `limits`, `one_per` or
+    /// `at-most-once`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub survive_outage_ms: Option<u64>,
     /// The task is cancelled if this session, such as `s42`, has ended before or during an attempt. Not for schedules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attached_to: Option<String>,

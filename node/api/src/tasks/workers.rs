@@ -246,6 +246,9 @@ pub struct PolledTask {
     pub once_key: String,
     /// The time limit for the attempt. 0 means no limit.
     pub timeout_ms: u64,
+    /// The time for which the attempt may go on after the end of the lease, while the worker tries to resume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub survive_outage_ms: Option<u64>,
     /// The last checkpoint of an earlier attempt, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<String>,

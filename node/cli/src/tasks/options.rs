@@ -29,6 +29,9 @@ pub(crate) struct TaskOptions {
     /// Run only one task at a time for this key, such as `customer-17`, also if other programs name it
     #[arg(long, value_name = "KEY")]
     one_per: Option<String>,
+    /// Let an attempt go on for this long without a master, at most 24h; two attempts may then overlap
+    #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with_all = ["limits", "one_per"])]
+    survive_outage: Option<Duration>,
     /// Tenant of the task; tasks of equal priority are taken in turns between tenants
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
@@ -48,6 +51,7 @@ impl TaskOptions {
             needs: self.needs.iter().cloned().collect(),
             limits: self.limits.clone(),
             one_per: self.one_per.clone(),
+            survive_outage_ms: self.survive_outage.map(millis),
             tenant: self.tenant.clone(),
             keep_ms: self.keep.map(millis),
             ..NewTask::default()

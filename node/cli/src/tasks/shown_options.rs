@@ -18,6 +18,7 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     words.extend(needs.iter().map(|(label, value)| format!("needs {label}={value}")));
     words.extend(limits.iter().map(|name| format!("limit {name}")));
     words.extend(one_per.iter().map(|key| format!("one per {key}")));
+    words.extend(options.survive_outage_ms.map(|outage_ms| format!("survives outage {}", times::exact(outage_ms))));
     words.extend(task.tenant.iter().map(|tenant| format!("tenant {tenant}")));
     let (session, key) = compat::session_and_key(task);
     words.extend(session.map(|session| format!("ends with session {session}")));
@@ -37,5 +38,6 @@ pub(super) fn as_flags(options: &TaskOptions) -> Vec<(&'static str, Option<Strin
         ("--priority", Some(options.priority.to_string())),
         ("--limit", listed(options.limits.clone())),
         ("--one-per", options.one_per.clone()),
+        ("--survive-outage", options.survive_outage_ms.map(times::exact)),
     ]
 }

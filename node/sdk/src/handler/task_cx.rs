@@ -38,6 +38,7 @@ pub struct TaskCx {
     attempt: Attempt,
     fence: Fence,
     once_key: String,
+    survive_outage: Duration,
     ending: Ending,
     effects: Arc<Effects>,
     client: Client,
@@ -83,6 +84,7 @@ impl TaskCx {
             attempt: grant.attempt,
             fence: grant.fence,
             once_key,
+            survive_outage: run.options.survive_outage,
             ending,
             effects,
             client,
@@ -204,6 +206,7 @@ impl TaskCx {
     ///
     /// If the state is too large, if the attempt must stop, or if the cluster does not answer. The state of an attempt
     /// that must stop is still stored, unless another attempt may have begun.
+    /// If the task survives outages, the call waits for the cluster for as long as the attempt may go on.
     pub async fn checkpoint(&self, state: &(impl Serialize + Sync + ?Sized)) -> Result<(), TaskError> {
         let state = serde_json::to_vec(state)
             .map_err(|error| TaskError::fatal(format!("cannot convert the checkpoint to JSON: {error}")))?;
@@ -211,7 +214,16 @@ impl TaskCx {
             let why = format!("the checkpoint has {} bytes, more than the {CHECKPOINT_MAX} allowed", state.len());
             return Err(TaskError::fatal(why));
         }
-        let stored = self.store_checkpoint(state.into()).await;
+        let state = Bytes::from(state);
+        let mut stored = self.store_checkpoint(state.clone()).await;
+        let begin = tokio::time::Instant::now();
+        while stored.as_ref().is_err_and(Error::is_retryable)
+            && begin.elapsed() < self.survive_outage
+            && !self.is_cancelled()
+        {
+            tokio::time::sleep(CHECKPOINT_PAUSE).await;
+            stored = self.store_checkpoint(state.clone()).await;
+        }
         if self.is_cancelled() || matches!(stored, Err(Error::NotHeld { .. })) {
             return Err(TaskError::retry("the attempt has lost its right to run"));
         }
@@ -249,6 +261,9 @@ pub trait TaskCxInternals {
     /// Returns the span of the attempt, if its task has a trace.
     fn span(&self) -> Option<&Span>;
 
+    /// Returns the time for which the attempt goes on without a master.
+    fn survive_outage(&self) -> Duration;
+
     /// Returns the log, progress and checkpoint of the attempt.
     fn reports(&self) -> &Reports;
 
@@ -285,6 +300,10 @@ impl TaskCxInternals for TaskCx {
         self.span.as_ref()
     }
 
+    fn survive_outage(&self) -> Duration {
+        self.survive_outage
+    }
+
     fn reports(&self) -> &Reports {
         &self.reports
     }
@@ -317,3 +336,6 @@ impl TaskCxInternals for TaskCx {
         self.effects.take()
     }
 }
+
+/// Pause before a checkpoint is sent again in an outage.
+const CHECKPOINT_PAUSE: Duration = Duration::from_millis(200);

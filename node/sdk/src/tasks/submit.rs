@@ -303,6 +303,15 @@ impl<T> Submit<T> {
         self.with(|task| task.plan.limits.one_per = Some(key.into()))
     }
 
+    /// Lets an attempt go on for this long, at most a day, after its worker has lost the master. The next master adopts
+    /// it, unless the task was given to another worker or has ended.
+    ///
+    /// Two attempts may then run at the same time. So the task cannot have limits, [`Self::one_per`] or undo tasks,
+    /// and cannot run at most once.
+    pub fn survive_outage(self, outage: Duration) -> Self {
+        self.with(|task| task.options.survive_outage = outage)
+    }
+
     fn with(mut self, change: impl FnOnce(&mut TaskDefinition)) -> Self {
         if let Ok(task) = &mut self.task {
             change(task);

@@ -308,14 +308,17 @@ impl HttpState {
             // An attempt that this node has, and that no worker runs, waits for the judgement of its result or of its
             // loss.
             let TaskState::Assigned { fence: present, node, .. } = view.state else { return Ok(view) };
-            if present != fence || self.node.http_workers().runs(fence) {
+            let runs = self.node.http_workers().runs(fence);
+            // The worker has resumed here after it sent the result, so the result has reached no handler.
+            let has_resumed = runs && self.held(id, attempt, fence).is_some();
+            if present != fence || (runs && !has_resumed) {
                 return Ok(view);
             }
             if node != own {
                 // The worker may have moved here. If it has not, it can still do so and send the result again.
                 self.node.http_workers().touch(id, admission::token())?;
             }
-            if begin.elapsed() >= client.call_timeout() {
+            if has_resumed || begin.elapsed() >= client.call_timeout() {
                 let why = format!("the result of {attempt} was not recorded in time");
                 return Err(Diagnostic::new(Code::Deadline, why).hint("send it again").maybe_applied(true));
             }
@@ -359,6 +362,7 @@ fn polled(attempt: Outside) -> PolledTask {
         payload_encoding,
         once_key: cx.once_key().to_owned(),
         timeout_ms: millis(timeout),
+        survive_outage_ms: Some(millis(cx.survive_outage())).filter(|&outage_ms| outage_ms > 0),
         traceparent: cx.span().map(|span| span.parent.clone()),
         tracestate: cx.span().and_then(|span| span.state.clone()),
         ..PolledTask::default()

@@ -40,7 +40,7 @@ pub(super) async fn run(
                 message: format!("the worker cannot create files in its temporary folder: {error}"),
                 ..FailAttempt::default()
             };
-            return link.report(Err(failure)).await;
+            return link.report(Err(failure), Duration::ZERO).await;
         }
     };
     let stopped = async {
@@ -85,7 +85,20 @@ pub(super) async fn run(
         // The node knows that this attempt was stopped, or that this process is leaving.
         return Ok(());
     }
-    link.report(ended).await
+    let outage = survival(task);
+    let given_up = async {
+        stop.cancelled().await;
+        tokio::time::sleep(link.ttl).await;
+    };
+    tokio::select! {
+        reported = link.report(ended, outage) => reported,
+        () = given_up, if !outage.is_zero() => Ok(()),
+    }
+}
+
+/// Returns the time for which an attempt goes on without a lease.
+pub(super) fn survival(task: &PolledTask) -> Duration {
+    Duration::from_millis(task.survive_outage_ms.unwrap_or_default())
 }
 
 /// Tells the node for which task a program waits.

@@ -2,6 +2,7 @@
 //!
 //! The process registers as an HTTP worker, and starts the program once per attempt. If its node is lost, it goes on at
 //! another one. If it loses its lease, it stops its attempts, which run again elsewhere, and registers anew.
+//! Attempts that survive outages go on for their time, in which the process tries to resume its registration.
 //!
 //! # Invariants
 //!
@@ -173,7 +174,7 @@ impl Worker {
 
     /// Starts an attempt, unless it runs already. Returns false if it has ended already.
     fn start(&mut self, task: PolledTask) -> bool {
-        let stop = match self.running.add(task.fence) {
+        let stop = match self.running.add(task.fence, attempt::survival(&task)) {
             Added::New(stop) => stop,
             Added::Runs => return true,
             Added::HasEnded => {

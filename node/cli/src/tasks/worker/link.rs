@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * [`Link::keep`] returns early enough for all programs to have ended when the lease does.
+//! * [`Link::keep`] lets no program run beyond the lease, except those of tasks that survive outages.
 //! * The answer to a poll counts only if no move has begun since it was sent.
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -35,9 +35,11 @@ pub(super) struct Link {
     worker: String,
     pub(super) ttl: Duration,
     registered: Instant,
-    /// False in cluster version 3, and after the end of the lease.
+    /// False in cluster version 3, and after the end of the registration.
     can_move: AtomicBool,
     is_draining: AtomicBool,
+    /// True from the end of the lease until the registration is resumed.
+    has_lapsed: AtomicBool,
     place: watch::Sender<Place>,
     pub(super) output: Output,
 }
@@ -74,6 +76,7 @@ impl Link {
             registered: Instant::now(),
             can_move: AtomicBool::new(id.is_some()),
             is_draining: AtomicBool::new(false),
+            has_lapsed: AtomicBool::new(false),
             place: watch::Sender::new(Place { node: reply.node, moves: 0, is_settled: true }),
             output: output.clone(),
         })
@@ -90,7 +93,8 @@ impl Link {
 
     /// Returns the time that a program has to end after it was told to.
     pub(super) fn last_words(&self) -> Duration {
-        if self.can_move() { LAST_WORDS } else { self.last_words_without_lease() }
+        let has_time = self.can_move() && !self.has_lapsed.load(Ordering::Relaxed);
+        if has_time { LAST_WORDS } else { self.last_words_without_lease() }
     }
 
     /// Calls an endpoint for this worker.
@@ -117,14 +121,41 @@ impl Link {
         let _ = timeout(self.ttl / 4, self.ask(workers::DRAIN, &())).await;
     }
 
-    /// Renews the lease, stops the attempts that must stop, and moves if the node fails. Returns when the lease ends.
+    /// Renews the lease, stops the attempts that must stop, and moves if the node fails. Returns when all must stop.
     pub(super) async fn keep(&self, running: &Running) {
-        let mut renewed = self.registered;
+        let mut renewed = Some(self.registered);
         let lease = shortened(self.ttl) - self.last_words_without_lease();
-        while let Ok(Some(at)) = timeout_at(renewed + lease, self.renew(running)).await {
-            renewed = at;
+        while let Some(at) = renewed {
+            renewed = match timeout_at(at + lease, self.renew(running)).await {
+                Ok(renewed) => renewed,
+                Err(_) if self.can_move() => self.outlast(running, at + lease).await,
+                Err(_) => None,
+            };
         }
         self.can_move.store(false, Ordering::Relaxed);
+    }
+
+    /// Tries to resume after the end of the lease, while an attempt survives. Returns the time at which a new lease began.
+    async fn outlast(&self, running: &Running, since: Instant) -> Option<Instant> {
+        self.has_lapsed.store(true, Ordering::Relaxed);
+        loop {
+            let has_stopped = running.give_up(since.elapsed());
+            let until = since + running.shortest_survival()?;
+            self.place.send_modify(|place| place.is_settled = false);
+            if has_stopped {
+                // A move hands these attempts back, so their programs must have ended.
+                sleep(self.last_words_without_lease() + PAUSE).await;
+            }
+            match timeout_at(until, self.move_on(running)).await {
+                Ok(Ok(asked)) => {
+                    self.has_lapsed.store(false, Ordering::Relaxed);
+                    return Some(asked);
+                }
+                Ok(Err(Code::NotFound | Code::Unauthorized)) => return None,
+                Ok(Err(_)) => sleep(PAUSE).await,
+                Err(_) => {}
+            }
+        }
     }
 
     /// Returns the time of the next request that renews the lease, or `None` if the registration has ended.
@@ -208,9 +239,9 @@ impl Link {
         }
     }
 
-    /// Sends a report again until it has an answer, at most for as long as this process may be silent.
-    async fn deliver(&self, report: Request<RecordedAttempt>) -> Result<(), Diagnostic> {
-        let send = || retrying(self.ttl, || self.send(report.clone(), Duration::ZERO));
+    /// Sends a report again until it has an answer, at most for a lease and the `outage` that its attempt survives.
+    async fn deliver(&self, report: Request<RecordedAttempt>, outage: Duration) -> Result<(), Diagnostic> {
+        let send = || retrying(self.ttl + outage, || self.send(report.clone(), Duration::ZERO));
         // An answer of a proxy has this code. It may pass, as 502 does.
         for doubled in 0..PROXY_RETRIES {
             match send().await {
@@ -222,10 +253,14 @@ impl Link {
     }
 
     /// Reports the end of an attempt. If the report does not get through, the attempt fails with the reason.
-    pub(super) async fn report(&self, ended: Result<CompleteAttempt, FailAttempt>) -> Result<(), Diagnostic> {
+    pub(super) async fn report(
+        &self,
+        ended: Result<CompleteAttempt, FailAttempt>,
+        outage: Duration,
+    ) -> Result<(), Diagnostic> {
         let sent = match &ended {
-            Ok(result) => crate::compat::complete(&self.worker, result, |request| self.deliver(request)).await,
-            Err(failure) => self.deliver(workers::FAIL.request(&self.worker, failure)).await,
+            Ok(result) => crate::compat::complete(&self.worker, result, |request| self.deliver(request, outage)).await,
+            Err(failure) => self.deliver(workers::FAIL.request(&self.worker, failure), outage).await,
         };
         let error = match sent {
             Err(error) if error.code != Code::Fenced => error,
@@ -245,7 +280,9 @@ impl Link {
             Err(failure) => FailAttempt { output: String::new(), output_encoding: None, ..failure },
         };
         let message = failure.message.chars().take(MESSAGE_MAX).collect();
-        self.deliver(workers::FAIL.request(&self.worker, &FailAttempt { message, ..failure })).await.and(Err(error))
+        self.deliver(workers::FAIL.request(&self.worker, &FailAttempt { message, ..failure }), Duration::ZERO)
+            .await
+            .and(Err(error))
     }
 }
 

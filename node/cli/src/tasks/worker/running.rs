@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::types::{AttemptProgress, HeldAttempt, TaskProgress, millis};
 use tokio::sync::Notify;
@@ -30,6 +30,8 @@ struct Attempt {
     progress: Option<TaskProgress>,
     /// True while it waits for other tasks. It takes no slot meanwhile.
     is_waiting: bool,
+    /// The time for which it goes on without a lease. `None` after it was stopped for the lack of one.
+    survives: Option<Duration>,
 }
 
 /// The result of adding an attempt.
@@ -41,7 +43,7 @@ pub(super) enum Added {
 }
 
 impl Running {
-    pub(super) fn add(&self, fence: u64) -> Added {
+    pub(super) fn add(&self, fence: u64, survives: Duration) -> Added {
         let mut attempts = self.lock();
         if attempts.running.contains_key(&fence) {
             return Added::Runs;
@@ -51,9 +53,10 @@ impl Running {
         }
         let stop = CancellationToken::new();
         attempts.last_fence = attempts.last_fence.max(fence);
+        let (since, survives) = (Instant::now(), Some(survives));
         attempts
             .running
-            .insert(fence, Attempt { stop: stop.clone(), since: Instant::now(), progress: None, is_waiting: false });
+            .insert(fence, Attempt { stop: stop.clone(), since, progress: None, is_waiting: false, survives });
         Added::New(stop)
     }
 
@@ -99,11 +102,11 @@ impl Running {
         self.lock().running.keys().copied().collect()
     }
 
-    /// Returns all attempts, and the highest fence that there ever was.
+    /// Returns the attempts that were not given up, and the highest fence that there ever was.
     pub(super) fn held(&self) -> (Vec<HeldAttempt>, u64) {
         let attempts = self.lock();
         let held = |(&fence, attempt): (&u64, &Attempt)| HeldAttempt { fence, ran_ms: millis(attempt.since.elapsed()) };
-        (attempts.running.iter().map(held).collect(), attempts.last_fence)
+        (attempts.running.iter().filter(|(_, one)| one.survives.is_some()).map(held).collect(), attempts.last_fence)
     }
 
     /// Returns the attempts that were not told to stop.
@@ -114,6 +117,23 @@ impl Running {
     pub(super) fn stop(&self, fences: &[u64]) {
         let attempts = self.lock();
         fences.iter().filter_map(|fence| attempts.running.get(fence)).for_each(|attempt| attempt.stop.cancel());
+    }
+
+    /// Stops the attempts that do not survive an outage of this length. Returns true if there were any.
+    pub(super) fn give_up(&self, outage: Duration) -> bool {
+        let mut has_stopped = false;
+        for attempt in self.lock().running.values_mut() {
+            if attempt.survives.take_if(|survives| *survives <= outage).is_some() {
+                attempt.stop.cancel();
+                has_stopped = true;
+            }
+        }
+        has_stopped
+    }
+
+    /// Returns the length of an outage at which the next attempt is given up, if one is left.
+    pub(super) fn shortest_survival(&self) -> Option<Duration> {
+        self.lock().running.values().filter_map(|attempt| attempt.survives).min()
     }
 
     pub(super) fn stop_all(&self) {

@@ -22,7 +22,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  * }} TaskEvent
  * @typedef {{
  *   delivery: string, retries: number, backoff_ms: number, timeout_ms: number, priority: number, keep_ms: number,
- *   needs: Record<string, string>, limits: string[], one_per: string | null,
+ *   needs: Record<string, string>, limits: string[], one_per: string | null, survive_outage_ms?: number,
  * }} TaskOptions
  */
 /** @typedef {import("./app.js").Context} Context */
@@ -173,6 +173,7 @@ const details = ({ options, ...task }) => section("Details", facts([
   ["Needs", Object.entries(options?.needs ?? {}).map((label) => label.join("=")).join(", ")],
   ["Limits", options?.limits.join(", ")],
   ["One per", options?.one_per],
+  ["Survives outage", options?.survive_outage_ms && span(options.survive_outage_ms)],
   ["Tenant", task.tenant],
   ["Keep", options && span(options.keep_ms)],
   ["Once key", task.once_key],

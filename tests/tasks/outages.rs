@@ -1,0 +1,67 @@
+//! Tests of tasks that survive outages: commands on a node, and programs of an outside worker.
+
+use std::process::Stdio;
+
+use api::types::{NewTask, TaskState};
+
+use crate::support::{Running, TestCluster, command, lan, shell};
+
+#[test]
+fn attempts_survive_a_frozen_sole_voter() {
+    let (cluster, voter) = start(2, 1);
+    survive(cluster, 1 - voter, |cluster| cluster.processes.pause(voter), |cluster| cluster.processes.resume(voter));
+}
+
+#[test]
+fn attempts_survive_the_restart_of_a_sole_voter() {
+    let (cluster, voter) = start(2, 1);
+    let restart = |cluster: &mut TestCluster| cluster.processes.restart(voter).expect("it has started before");
+    survive(cluster, 1 - voter, |cluster| cluster.processes.kill(voter), restart);
+}
+
+#[test]
+fn attempts_survive_a_lost_quorum() {
+    let kill = |cluster: &mut TestCluster| (0..2).for_each(|index| cluster.processes.kill(index));
+    survive(start(3, 3).0, 2, kill, |cluster| cluster.processes.restart(0).expect("it has started before"));
+}
+
+/// Starts a cluster, and returns it with the place of its master.
+fn start(nodes: usize, voters: u8) -> (TestCluster, usize) {
+    let cluster = TestCluster::with(|settings| {
+        lan(settings);
+        (settings.nodes, settings.slots, settings.flags) = (nodes, 3, vec![format!("--voters={voters}")]);
+    });
+    let (master, _) = cluster.master_after(0);
+    (cluster, master)
+}
+
+/// Runs three tasks on a node, and three in an outside worker. One of each is given up, one ends during the outage, and
+/// one after it.
+fn survive(mut cluster: TestCluster, node: usize, begin: impl Fn(&mut TestCluster), end: impl Fn(&mut TestCluster)) {
+    let flags = ["worker", "exec", "script", "--slots", "3", "--ttl", "4s", "--", "sh"];
+    let mut worker = command(&flags, cluster.processes.folder());
+    worker.env("TENURE_NODES", cluster.processes.https().join(",")).stdin(Stdio::null());
+    let _worker = Running(worker.spawn().expect("the binary is there"));
+    let [brief, early, late] = ["brief", "early", "late"].map(|name| cluster.ledger(name));
+    let tasks = [(&brief, 4_000), (&early, 600_000), (&late, 600_000)].map(|(ledger, outage_ms)| {
+        let script = format!("{}; {}", ledger.append("$$"), ledger.until_open());
+        let needs = [("name".to_owned(), cluster.processes.label(node).to_owned())].into();
+        let inside = NewTask { needs, ..shell(&script) };
+        let outside = NewTask { kind: "script".into(), payload_text: Some(script), queue: true, ..NewTask::default() };
+        [inside, outside]
+            .map(|task| cluster.submit(NewTask { survive_outage_ms: Some(outage_ms), retries: Some(0), ..task }))
+    });
+    cluster.until("all tasks run", || [&brief, &early, &late].iter().all(|ledger| ledger.lines().len() == 2));
+
+    begin(&mut cluster);
+    brief.lines().iter().for_each(|pid| cluster.until_gone("an attempt is given up", pid));
+    early.open();
+    early.lines().iter().for_each(|pid| cluster.until_gone("an attempt ends in the outage", pid));
+    end(&mut cluster);
+
+    for ((ledger, runs), ids) in [(&brief, 4), (&early, 2), (&late, 2)].into_iter().zip(tasks) {
+        ledger.open();
+        assert_eq!(ids.map(|id| cluster.ended(&id).state), [TaskState::Done, TaskState::Done]);
+        assert_eq!(ledger.lines().len(), runs, "{}", ledger.path().display());
+    }
+}
