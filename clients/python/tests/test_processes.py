@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import signal
 import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import date
 
 from real_cluster import TESTS, RealCluster, is_alive
@@ -220,3 +222,34 @@ class Stops(RealCluster):
             client.submit("keep_the_lock", "a", 600)
             pid = self.begun("a")
         self.until(lambda: not is_alive(pid))
+
+
+class Outages(RealCluster):
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        file = self.folder / "node"
+        self.client.submit("exec", {"command": ["sh", "-c", f"echo $PPID > '{file}'"]}).result(60)
+        node = int(file.read_text())
+        os.kill(node, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(node, signal.SIGCONT)
+
+    def test_a_survivor_is_adopted_with_its_result_and_the_others_run_again(self) -> None:
+        self.worker("--processes", "3")
+        survivor = self.client.submit("gate", "a", retries=0, survive_outage=600)
+        self.client.submit("stubborn", "b", retries=0, survive_outage=4)
+        plain = self.client.submit("gate", "c", retries=0)
+        first, second, _ = map(self.begun, "abc")
+        (self.folder / "a").unlink()
+        with self.frozen():
+            self.until(lambda: not is_alive(second))
+            self.open_gate()
+            self.until(lambda: f"{survivor.id}#1 gate: done" in self.said())
+        assert survivor.result(60) == first and not (self.folder / "a").exists()
+        plain.result(60)
+
+    def test_a_survivor_cannot_have_a_key(self) -> None:
+        with self.assertRaisesRegex(tenure.TenureError, "survive_outage"):
+            self.client.submit("gate", "a", one_per="key", survive_outage=600)

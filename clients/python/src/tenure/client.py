@@ -131,6 +131,7 @@ class Client:
         limits: str | Iterable[str] = (),
         one_per: str | None = None,
         at_most_once: bool = False,
+        survive_outage: float | timedelta | None = None,
         start: When | None = None,
         deadline: When | None = None,
         after: Task | str | Iterable[Task | str] = (),
@@ -149,6 +150,9 @@ class Client:
         It starts at ``start`` at the earliest, and fails if it has not ended by the ``deadline``. Both are a date or a
         time from now. It starts when the tasks in ``after`` are done, and fails if one of them ends without a result.
         Those in ``after_any`` may end in any way.
+
+        An attempt goes on for the time ``survive_outage`` while its worker has no master. Two attempts may then
+        overlap, so this excludes ``limits``, ``one_per``, ``at_most_once`` and undo tasks.
         """
         options: RunOptions = {
             "retries": retries,
@@ -159,6 +163,7 @@ class Client:
             "tenant": tenant,
             "limits": limits,
             "one_per": one_per,
+            "survive_outage": survive_outage,
         }
         new = describe(call_of(kind, args, kwargs), self.nodes, key=key)
         new.update(running({**options, "at_most_once": at_most_once}))

@@ -145,6 +145,7 @@ class RunOptions(TypedDict, total=False):
     limits: str | Iterable[str]
     one_per: str | None
     at_most_once: bool
+    survive_outage: float | timedelta | None
 
 
 class SubmitOptions(RunOptions, total=False):
@@ -160,7 +161,7 @@ class SubmitOptions(RunOptions, total=False):
 def running(options: RunOptions) -> dict[str, Any]:
     """Return the fields that say how a task runs."""
     timeout, needs, at_most_once = options.get("timeout"), options.get("needs"), options.get("at_most_once")
-    limits, keep = options.get("limits", ()), options.get("keep")
+    limits, keep, outage = options.get("limits", ()), options.get("keep"), options.get("survive_outage")
     fields: dict[str, Any] = {
         "retries": 0 if at_most_once and options.get("retries") is None else options.get("retries"),
         "timeout_ms": None if timeout is None else millis(timeout),
@@ -170,6 +171,7 @@ def running(options: RunOptions) -> dict[str, Any]:
         "tenant": options.get("tenant"),
         "limits": ([limits] if isinstance(limits, str) else list(limits)) or None,
         "one_per": options.get("one_per"),
+        "survive_outage_ms": None if outage is None else millis(outage),
         "delivery": "at-most-once" if at_most_once else None,
     }
     return {name: value for name, value in fields.items() if value is not None}

@@ -76,14 +76,20 @@ class _ProcessRunner(Runner):
             orders, self._orders = self._orders, []
             return orders
         # A supervisor that is frozen ends no function, and other workers begin when the lease has ended.
-        while self.jobs and not self._selector.select(min(LOOK, self._lease - now())):
+        while self.jobs and not self._selector.select(min(LOOK, self._limit() - now())):
             # A function may have kept the interpreter lock since that wait, and the lease may have been renewed.
-            if now() >= self._lease and not self._selector.select(0):
+            if now() >= self._limit() and not self._selector.select(0):
                 _end_group()
         messages = super().receive()
         if messages is None:
             _end_group()
         return messages
+
+    def _limit(self) -> float:
+        """Return the end of the lease, and after it the time by which the next function must have ended."""
+        if now() < self._lease:
+            return self._lease
+        return self._lease + min((job.start.survives for job in self.jobs.copy().values()), default=float("inf"))
 
     def handle(self, message: Message) -> None:
         if isinstance(message, Lease):

@@ -37,7 +37,7 @@ class Link:
         self.ttl: float = registered["ttl_ms"] / 1000
         #: The address of the present node.
         self.node = reply.node
-        #: False in cluster version 3, and after the end of the lease.
+        #: False in cluster version 3, and after the end of the registration.
         self.can_move = registered.get("id") is not None
         #: The number of tries to move. The answer to a poll counts only if this has not changed since it was sent.
         self.moves = 0
@@ -50,17 +50,20 @@ class Link:
         path = f"/v1/workers/{self._worker}/{verb}"
         return self._http.send("POST", path, body, repeatable=True, node=self.node, **options).json()
 
-    def insist(self, verb: str, body: dict[str, Any], timeout: float | None = None) -> Any:
-        """Send a request that must arrive. It follows a move, and is repeated a few times if a proxy refuses it."""
+    def insist(self, verb: str, body: dict[str, Any], timeout: float | None = None, outage: float = 0.0) -> Any:
+        """Send a request that must arrive. It follows a move, and is repeated a few times if a proxy refuses it.
+
+        While the registration lasts, it waits for the time ``outage`` beyond its timeout.
+        """
         end = now() + (self._http.timeout if timeout is None else timeout)
         pauses = list(PROXY_PAUSES)
         while True:
-            left = max(0.1, end - now())
+            left = max(0.1, end + (outage if self.can_move else 0.0) - now())
             try:
                 return self.ask(verb, body, timeout=min(left, max(1.0, self.ttl / 2)) if self.can_move else left)
             except TenureError as error:
                 is_moving = self.can_move and isinstance(error, (NotFound, Unavailable))
-                if is_moving and now() < end:
+                if is_moving and now() < end + outage:
                     time.sleep(0.1)
                 elif error.code == "internal" and pauses:
                     time.sleep(pauses.pop(0))

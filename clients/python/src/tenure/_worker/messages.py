@@ -39,10 +39,12 @@ class Start(NamedTuple):
     payload: bytes
     checkpoint: bytes | None
     previous: dict[str, Any] | None
+    #: Time in seconds for which it may go on after the end of the lease.
+    survives: float = 0.0
 
 
 class Lease(NamedTuple):
-    """No function may run after this time. Asks for the progress and the awaited tasks, too."""
+    """Only survivors of outages may run after this time. Asks for the progress and the awaited tasks, too."""
 
     until: float
 

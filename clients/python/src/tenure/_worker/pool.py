@@ -60,7 +60,7 @@ class Owner(Protocol):
     def write(self, run: Run, data: bytes) -> None:
         """Take output."""
 
-    def request(self, request: Request, answer: Callable[[Answer], None]) -> None:
+    def request(self, run: Run, request: Request, answer: Callable[[Answer], None]) -> None:
         """Send a request to the node."""
 
     def end(self, run: Run, outcome: Done | Failed) -> None:
@@ -79,6 +79,8 @@ class Run:
     since: float = field(default_factory=now)
     progress: Progress | None = None
     is_waiting: bool = False
+    #: True if it was stopped for the lack of a lease. Nothing more is said about it.
+    is_given_up: bool = False
     #: The oldest task that it waited for at the last heartbeat.
     awaited: str | None = None
     #: The times of the next steps against a function that must stop.
@@ -220,7 +222,7 @@ class Pool:
                 with self.changed:
                     run = state.runs.get(message.fence)
                 if run is not None:
-                    run.owner.request(message, child.send)
+                    run.owner.request(run, message, child.send)
                 else:
                     child.send(Answer(message.number, {"code": "lost", "detail": "the attempt has ended"}))
             else:

@@ -1,7 +1,7 @@
 """The work of a supervisor under one registration: its polls, its lease and its moves.
 
 If its node dies, the worker goes on at another one with its attempts. If it reaches none before its lease ends, it ends
-its attempts, because they run again elsewhere.
+its attempts, because they run again elsewhere. Those that survive outages go on for their time, while it keeps trying.
 
 A function runs once for a fence, even if a node of an older release sends the attempt again.
 """
@@ -137,6 +137,7 @@ class Registration:
             payload=decoded(given, "payload"),
             checkpoint=decoded(given, "checkpoint") if given.get("checkpoint") is not None else None,
             previous=given.get("previous"),
+            survives=given.get("survive_outage_ms", 0) / 1000 if self.link.can_move else 0.0,
         )
         run = self._held[start.fence] = Run(start, self._reports)
         self._last_fence = max(self._last_fence, start.fence)
@@ -189,6 +190,8 @@ class Registration:
         why = "is lost"
         try:
             self._beat()
+            while self._has_no_lease() and self._outlast():
+                self._beat()
         except Exception as error:
             why = f"gets no more heartbeats because of {error!r}"
         finally:
@@ -225,14 +228,42 @@ class Registration:
             if must_move and not self._move(min(self._stop_at, now() + self._ttl / 4)):
                 return
 
+    def _outlast(self) -> bool:
+        """Try to resume after the end of the lease, while an attempt survives. Returns true if there is a new lease."""
+        while self.link.can_move:
+            with self._changed:
+                for run in self._held.values():
+                    if not run.is_given_up and now() >= self._stop_at + run.start.survives:
+                        run.is_given_up = True
+                        self._stop_in_time(run)
+                left = [run.start.survives for run in self._held.values() if not run.is_given_up]
+                if not left:
+                    break
+                self.link.is_settled.clear()
+            # A move hands the other attempts back, so their functions must have ended.
+            if any(run.is_given_up and now() < (run.kill_at or 0.0) + KILL_TIME for run in self._running()):
+                self._is_lost.wait(0.05)
+            elif not self._move(self._stop_at + min(left), is_late=True):
+                break
+            elif not self._has_no_lease():
+                return True
+        return False
+
+    def _stop_in_time(self, run: Run) -> None:
+        """Stop a function, and end it before its right to run does."""
+        self._pool.stop([run], self._margin + min(0.0, self._stop_at + run.start.survives - now()))
+
     def _stop(self, runs: list[Run]) -> None:
         with self._changed:
             self._pool.stop(runs, min(GRACE, self._ttl / 2))
         # The node answers at once as long as a heartbeat names such an attempt.
         self._is_lost.wait(min(0.1, self._ttl / 20))
 
-    def _move(self, until: float) -> bool:
-        """Try until this time to go on at any node. Returns false if the registration has ended."""
+    def _move(self, until: float, is_late: bool = False) -> bool:
+        """Try until this time to go on at any node. Returns false if the registration has ended.
+
+        ``is_late`` says that the lease has ended, and that only survivors are left.
+        """
         try:
             asked = self.link.move(self._begin_move, until) if self.link.can_move else None
         except TenureError:
@@ -240,7 +271,7 @@ class Registration:
         if asked is None:
             self._is_lost.wait(max(0.0, min(0.2, self._ttl / 10, until - now())))
             return True
-        if self._has_no_lease():
+        if self._has_no_lease() and not is_late:
             return False
         self._renew(asked)
         self._notes.event(f"goes on at the node at {self.link.node}")
@@ -254,7 +285,8 @@ class Registration:
         with self._changed:
             self.link.moves += 1
             self.link.is_settled.clear()
-            held = [{"fence": fence, "ran_ms": int((now() - run.since) * 1000)} for fence, run in self._held.items()]
+            runs = [run for run in self._held.values() if not run.is_given_up]
+            held = [{"fence": run.start.fence, "ran_ms": int((now() - run.since) * 1000)} for run in runs]
             return {"moves": self.link.moves, "held": held, "last_fence": self._last_fence}
 
     def _lose(self) -> bool:
@@ -263,13 +295,17 @@ class Registration:
             had_lease = not self._is_lost.is_set()
             self._is_lost.set()
             self.link.can_move = False
-            self._pool.stop(list(self._held.values()), min(self._margin, self._stop_at + self._margin - now()))
+            for run in self._held.values():
+                self._stop_in_time(run)
             self._changed.notify_all()
         return had_lease
 
 
 #: Time in seconds from the order to stop a function to the end of its process.
 GRACE = 3.0
+
+#: Time in seconds that a killed process may take to end. A function in a thread may never end.
+KILL_TIME = 1.0
 
 #: Number of attempts that may wait for other tasks without a slot. Each has a thread.
 LENT_MAX = 4096

@@ -80,11 +80,11 @@ class Reports:
         if not was_due:
             self._later(self._flush, run, log, LOG_PAUSE)
 
-    def request(self, request: Request, answer: Callable[[Answer], None]) -> None:
+    def request(self, run: Run, request: Request, answer: Callable[[Answer], None]) -> None:
         def send() -> None:
             problem = None
             try:
-                self._link.insist(request.verb, {"fence": request.fence, **request.body})
+                self._link.insist(request.verb, {"fence": request.fence, **request.body}, outage=run.start.survives)
             except TenureError as error:
                 problem = {**vars(error), "detail": error.message}
             finally:
@@ -160,7 +160,8 @@ class Reports:
             with self._lock:
                 log = self._logs.pop(run, None)
             # The node knows of a stop that it has ordered. After any other stop, it would accept a partial result.
-            if not self._is_lost():
+            survives = run.start.survives > 0 and self._link.can_move
+            if not run.is_given_up and (survives or not self._is_lost()):
                 if log is not None:
                     self._flush(run, log, 0.0)
                 self._deliver(run, verb, report)
@@ -175,7 +176,7 @@ class Reports:
     def _deliver(self, run: Run, verb: str, report: dict[str, Any]) -> None:
         """Send a report. If it does not get through, the attempt fails with the reason."""
         try:
-            self._link.insist(verb, report, timeout=2 * self._link.ttl)
+            self._link.insist(verb, report, timeout=2 * self._link.ttl, outage=run.start.survives)
         except Lost:
             raise
         except TenureError as error:
