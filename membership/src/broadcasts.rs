@@ -9,6 +9,7 @@
 //! * No received item causes an error in foca, which would drop the rest of the packet. Invalid items are counted and
 //!   ignored.
 //! * The tags of at most [`MAX_OWNERS`] nodes are stored, and as many leave messages.
+//! * An item about a process with a tombstone is not passed on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -20,7 +21,9 @@ use protocol::{Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Identity;
-use crate::member::{MAX_TAGS, Tags};
+use crate::interner::{Interner, intern};
+use crate::member::{LOG_TAG, MAX_TAGS, Tags};
+use crate::tombstones::{Tombstone, Tombstones};
 
 /// A fact that gossip carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +53,12 @@ pub(crate) enum Item {
         /// The process that ends.
         incarnation: Incarnation,
     },
+    /// An operator has removed a node, so it is forgotten as soon as it is absent. If lost, or ignored by a release
+    /// before 0.8, the node is forgotten after the usual time. A repetition changes nothing.
+    Removed {
+        /// The identity of the node at its removal.
+        name: Identity,
+    },
 }
 
 /// The facts that are still relevant.
@@ -65,12 +74,24 @@ pub(crate) struct Broadcasts {
     pub(crate) is_master_news: bool,
     /// Number of items that could not be decoded.
     pub(crate) malformed: u64,
-    tags: BTreeMap<NodeId, Tagged>,
+    /// Identities whose removal has arrived since the engine last read this list.
+    pub(crate) removals: Vec<Identity>,
+    /// Number of items in foca's queue. The engine sets it before it passes items to foca.
+    pub(crate) backlog: usize,
+    /// True if a new item was not passed on since the engine last read this flag.
+    pub(crate) has_withheld: bool,
+    /// The absent nodes that are not listed.
+    pub(crate) tombstones: Tombstones,
+    /// The tags that the engines of a simulation share.
+    pub(crate) interner: Option<Arc<Interner<Bytes, Tagged>>>,
+    removed: BTreeMap<NodeId, Incarnation>,
+    tags: BTreeMap<NodeId, Arc<Tagged>>,
     leaving: BTreeMap<NodeId, Incarnation>,
 }
 
+/// The tags of one process, decoded and as an item.
 #[derive(Debug)]
-struct Tagged {
+pub(crate) struct Tagged {
     incarnation: Incarnation,
     version: u64,
     tags: Arc<Tags>,
@@ -87,6 +108,7 @@ pub(crate) enum Key {
     Master,
     Tags(NodeId),
     Leave(NodeId),
+    Removed(NodeId),
 }
 
 impl SharedBroadcasts {
@@ -101,7 +123,9 @@ impl foca::BroadcastHandler<Identity> for SharedBroadcasts {
     type Error = Infallible;
 
     fn receive_item(&mut self, data: &[u8], _: Option<&Identity>) -> Result<Option<Key>, Infallible> {
-        Ok(self.lock().post(data))
+        let mut broadcasts = self.lock();
+        let key = broadcasts.post(data);
+        Ok(key.filter(|key| broadcasts.reserve(*key)))
     }
 }
 
@@ -112,9 +136,11 @@ impl foca::Invalidates for Key {
 }
 
 impl Broadcasts {
-    /// Adds an item. Returns `Some` if it is new, so that foca passes it on.
+    /// Adds an item. Returns `Some` if it is new.
     pub(crate) fn post(&mut self, data: &[u8]) -> Option<Key> {
         match wire::decode(data, MAX_ITEM) {
+            Ok(Item::Tags { node, incarnation, .. }) if self.is_buried(node, incarnation) => None,
+            Ok(Item::Removed { name }) => self.post_removed(name),
             Ok(Item::Master { epoch, node }) => self.post_master(epoch, node),
             Ok(Item::Tags { node, incarnation, version, tags }) => {
                 self.post_tags(node, incarnation, version, &tags, data)
@@ -131,12 +157,33 @@ impl Broadcasts {
     pub(crate) fn remove(&mut self, node: NodeId) {
         self.tags.remove(&node);
         self.leaving.remove(&node);
+        self.removed.remove(&node);
     }
 
-    /// Forgets every node for which `is_known` is false.
-    pub(crate) fn retain(&mut self, is_known: impl Fn(NodeId) -> bool) {
-        self.tags.retain(|node, _| is_known(*node));
-        self.leaving.retain(|node, _| is_known(*node));
+    /// Forgets a node, and keeps a tombstone for this identity.
+    pub(crate) fn bury(&mut self, name: &Identity) {
+        let has_left = self.has_left(name.node, name.incarnation);
+        let tombstone = if has_left { Tombstone::left(name.incarnation) } else { Tombstone::down(name) };
+        self.tombstones.insert(name.node, tombstone);
+        self.remove(name.node);
+    }
+
+    /// Forgets a node of which only the leave message is known, and keeps a tombstone.
+    pub(crate) fn bury_left(&mut self, node: NodeId) {
+        if let Some(incarnation) = self.leaving.get(&node) {
+            self.tombstones.insert(node, Tombstone::left(*incarnation));
+        }
+        self.remove(node);
+    }
+
+    /// Returns true if an operator has removed this process of the node, or a later one.
+    pub(crate) fn is_removed(&self, name: &Identity) -> bool {
+        self.removed.get(&name.node).is_some_and(|last| *last >= name.incarnation)
+    }
+
+    /// Returns true if the latest tags of the node say that it holds the log.
+    pub(crate) fn holds_log(&self, node: NodeId) -> bool {
+        self.tags.get(&node).is_some_and(|tagged| tagged.tags.contains_key(LOG_TAG))
     }
 
     /// Returns the tags of this process of the node, if they have arrived.
@@ -169,6 +216,32 @@ impl Broadcasts {
         self.leaving.get(&node) == Some(&incarnation)
     }
 
+    fn is_buried(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.tombstones.get(node).is_some_and(|tombstone| tombstone.incarnation >= incarnation)
+    }
+
+    /// Returns true if foca's queue has capacity for a new item. foca walks its queue for every packet, and sends each
+    /// item many times. Push-pull spreads a large number of items at a lower cost.
+    fn reserve(&mut self, key: Key) -> bool {
+        let fits = match key {
+            Key::Master => true,
+            Key::Tags(node) if !self.holds_log(node) => self.backlog < TAGS_BACKLOG,
+            Key::Tags(_) | Key::Leave(_) | Key::Removed(_) => self.backlog < MAX_BACKLOG,
+        };
+        self.backlog += usize::from(fits);
+        self.has_withheld |= !fits;
+        fits
+    }
+
+    fn post_removed(&mut self, name: Identity) -> Option<Key> {
+        if self.is_removed(&name) || self.is_buried(name.node, name.incarnation) || self.removed.len() >= MAX_OWNERS {
+            return None;
+        }
+        self.removed.insert(name.node, name.incarnation);
+        self.removals.push(name);
+        Some(Key::Removed(name.node))
+    }
+
     fn post_master(&mut self, epoch: Epoch, node: NodeId) -> Option<Key> {
         if self.master.is_some_and(|(known, _)| known >= epoch) {
             return None;
@@ -196,12 +269,17 @@ impl Broadcasts {
             return None;
         };
         let item = Bytes::copy_from_slice(item);
-        self.tags.insert(node, Tagged { incarnation, version, tags: Arc::new(tags), item });
+        let tagged = Tagged { incarnation, version, tags: Arc::new(tags), item: item.clone() };
+        self.tags.insert(node, intern(self.interner.as_deref(), item, tagged));
         self.changed.insert(node);
         Some(Key::Tags(node))
     }
 
     fn post_leave(&mut self, node: NodeId, incarnation: Incarnation) -> Option<Key> {
+        if self.is_buried(node, incarnation) {
+            self.tombstones.insert(node, Tombstone::left(incarnation));
+            return None;
+        }
         let is_full = !self.leaving.contains_key(&node) && self.leaving.len() >= MAX_OWNERS;
         if is_full || self.is_leaving(node, incarnation) {
             return None;
@@ -235,7 +313,13 @@ pub(crate) fn encode_tags(tags: &Tags) -> Result<Bytes, WireError> {
 const MAX_ITEM: usize = MAX_TAGS + 64;
 
 /// Maximum number of nodes whose tags are stored, and of nodes with a leave message.
-const MAX_OWNERS: usize = 8192;
+const MAX_OWNERS: usize = 16_384;
+
+/// Length of foca's queue from which the tags of members without the log are not passed on.
+pub(crate) const TAGS_BACKLOG: usize = 24;
+
+/// Length of foca's queue from which only the master is passed on.
+const MAX_BACKLOG: usize = 256;
 
 #[cfg(test)]
 mod tests {

@@ -100,30 +100,40 @@ pub(crate) fn scan(mut packet: &[u8]) -> Result<(Header<Identity>, Vec<Member<Id
     Ok((header, members))
 }
 
-/// Returns the packet without the members for which `is_kept` is false.
+/// Returns the packet with `members` in place of its own.
 ///
 /// # Errors
 ///
 /// [`CodecError`] if the packet cannot be read.
-pub(crate) fn retain(mut packet: &[u8], is_kept: impl Fn(&Identity) -> bool) -> Result<Vec<u8>, CodecError> {
+pub(crate) fn with_members(mut packet: &[u8], members: &[Member<Identity>]) -> Result<Vec<u8>, CodecError> {
     use foca::Codec as _;
     let whole = packet;
     let header = Codec.decode_header(&mut packet)?;
     if packet.is_empty() || header.message == Message::Broadcast {
         return Ok(whole.to_vec());
     }
-    let mut kept = whole[..whole.len() - packet.len()].to_vec();
-    let mut members = Vec::new();
     for _ in 0..packet.try_get_u16()? {
-        members.push(Codec.decode_member(&mut packet)?);
+        Codec.decode_member(&mut packet)?;
     }
-    members.retain(|member: &Member<Identity>| is_kept(member.id()));
-    kept.put_u16(u16::try_from(members.len()).expect("no more than there were"));
-    for member in &members {
-        Codec.encode_member(member, &mut kept)?;
+    let mut changed = compose(&header, members)?;
+    changed.extend_from_slice(packet);
+    Ok(changed)
+}
+
+/// Returns a packet of foca without items.
+///
+/// # Errors
+///
+/// [`CodecError::Full`] if there are too many members.
+pub(crate) fn compose(header: &Header<Identity>, members: &[Member<Identity>]) -> Result<Vec<u8>, CodecError> {
+    use foca::Codec as _;
+    let mut packet: Vec<u8> = Vec::new();
+    Codec.encode_header(header, &mut packet)?;
+    packet.put_u16(u16::try_from(members.len()).map_err(|_| CodecError::Full)?);
+    for member in members {
+        Codec.encode_member(member, &mut packet)?;
     }
-    kept.extend_from_slice(packet);
-    Ok(kept)
+    Ok(packet)
 }
 
 fn put_message(message: &Message<Identity>, buf: &mut impl BufMut) {

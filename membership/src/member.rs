@@ -21,6 +21,12 @@ pub type Tags = BTreeMap<String, String>;
 /// The longest encoding of a node's tags, in bytes.
 pub const MAX_TAGS: usize = 512;
 
+/// The tag of a member that holds the log. Newcomers learn these members first, and they stay listed longest.
+pub const LOG_TAG: &str = "part";
+
+/// The value of [`LOG_TAG`] for a voter. Every node reaches the voters, so they relay probes.
+pub const VOTER: &str = "voter";
+
 /// One member as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
@@ -114,7 +120,7 @@ pub enum Event {
     Rejoined(Member),
     /// The tags of an active member arrived or changed. The member may be this node itself.
     TagsChanged(Member),
-    /// The member was down or had left for so long that it is no longer listed.
+    /// The member is not listed any more: it was absent for long, or it is absent and an operator has removed it.
     Forgotten(NodeId),
     /// A master was announced whose epoch is higher than that of the known master.
     Master {

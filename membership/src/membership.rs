@@ -104,7 +104,7 @@ impl Membership {
         self.inner.addr
     }
 
-    /// Returns the present view.
+    /// Returns the present view. A change copies the view if a caller still holds it, so drop it soon.
     #[must_use]
     pub fn members(&self) -> Arc<View> {
         self.inner.shown.view()
@@ -135,6 +135,11 @@ impl Membership {
     /// Tells the other nodes who is master. This is a hint, and the master with the highest epoch wins.
     pub fn announce_master(&self, epoch: Epoch, node: NodeId) {
         self.inner.order(Command::Master { epoch, node });
+    }
+
+    /// Tells all nodes that an operator has removed this member. They forget it as soon as it is absent.
+    pub fn remove(&self, node: NodeId) {
+        self.inner.order(Command::Remove(node));
     }
 
     /// Sends leave messages to the other nodes and stops the membership. The others then need no failed probe to

@@ -21,7 +21,7 @@ use crate::identity::Identity;
 /// A message between nodes, in addition to foca's own packets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// Push-pull: the whole member table of the sender, in one or more datagrams. A node also sends it to a seed as its
+    /// Push-pull: entries of the sender's member table, in one or more datagrams. A node also sends it to a seed as its
     /// first message, because foca can only contact members that it knows. If lost, the next round repeats it. A
     /// repetition changes nothing.
     Sync(Sync),
@@ -41,6 +41,20 @@ pub(crate) enum Message {
     Items {
         /// The items, each encoded on its own.
         items: Vec<Bytes>,
+    },
+    /// Begins a comparison of large tables. A receiver with another checksum answers with [`Message::Parts`]. If lost,
+    /// the next round repeats it. Releases before 0.8 drop it, and compare whole tables in their own rounds.
+    Digest {
+        /// The checksum of all active members and of the master's epoch.
+        sum: u32,
+    },
+    /// Asks for the entries of the parts that differ. If lost, the next round repeats it. A repetition costs a second
+    /// answer.
+    Parts {
+        /// The checksums of equal parts of the table. Their number is a power of two, at most 256.
+        sums: Vec<u32>,
+        /// True if the receiver should also send its own checksums.
+        wants_reply: bool,
     },
 }
 

@@ -13,6 +13,9 @@
 use std::time::Duration;
 
 /// The timers of the failure detector. Every node of a cluster should use the same.
+///
+/// The values hold for up to 16 nodes. Beyond that, `suspicion`, `gossip` and `sync` grow with the logarithm of the
+/// size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Time between two probes. Each one goes to a random member.
@@ -31,8 +34,12 @@ pub struct Timing {
     pub sync: Duration,
     /// Time between two attempts to reach a member that is down or a seed without an active member.
     pub sync_down: Duration,
-    /// Time until a member that is down or has left is forgotten.
+    /// Time until an absent member with the log is forgotten.
     pub forget: Duration,
+    /// Time until another member that is down is forgotten.
+    pub forget_down: Duration,
+    /// Time until another member that has left is forgotten.
+    pub forget_left: Duration,
 }
 
 impl Timing {
@@ -58,6 +65,8 @@ impl Timing {
         sync: Duration::from_secs(10),
         sync_down: Duration::from_secs(5),
         forget: Duration::from_secs(24 * 3600),
+        forget_down: Duration::from_secs(3600),
+        forget_left: Duration::from_secs(300),
     };
     /// For several data centres.
     pub const WAN: Self = Self {
@@ -79,7 +88,7 @@ impl Timing {
     /// A message that describes the problem.
     pub fn validate(&self) -> Result<(), String> {
         let all = [self.probe_rtt, self.suspicion, self.gossip, self.rejoin, self.sync, self.sync_down, self.forget];
-        if all.iter().any(Duration::is_zero) || self.fanout == 0 {
+        if all.iter().chain(&[self.forget_down, self.forget_left]).any(Duration::is_zero) || self.fanout == 0 {
             return Err("every timer and the fanout must be greater than zero".into());
         }
         if self.probe_rtt >= self.probe_period {

@@ -34,6 +34,8 @@ pub(crate) enum Command {
     Seeds(Vec<SocketAddr>),
     /// Tell the other nodes who is master.
     Master { epoch: Epoch, node: NodeId },
+    /// Tell all nodes that an operator has removed this member.
+    Remove(NodeId),
     /// Send leave messages, end the thread, and then notify the sender of the command.
     Leave(oneshot::Sender<()>),
     /// End without a leave message, as after a crash.
@@ -156,6 +158,7 @@ impl Driver {
                 Ok(Command::Tags(tags)) => Input::Tags(tags),
                 Ok(Command::Seeds(seeds)) => Input::Seeds(seeds),
                 Ok(Command::Master { epoch, node }) => Input::Master { epoch, node },
+                Ok(Command::Remove(node)) => Input::Remove(node),
                 Ok(Command::Leave(done)) => {
                     waiting.push(done);
                     Input::Leave
@@ -176,9 +179,9 @@ impl Driver {
     }
 
     fn publish(&mut self, effects: &mut Effects, queue: &mut Queue) {
-        if let Some(view) = self.engine.take_view() {
-            *self.shown.view.write().unwrap_or_else(PoisonError::into_inner) = view;
-        }
+        let mut view = self.shown.view.write().unwrap_or_else(PoisonError::into_inner);
+        self.engine.update_view(&mut view, &effects.events);
+        drop(view);
         for event in effects.events.drain(..) {
             // The reader of the events logs what they mean. This line is for debugging the membership itself.
             debug!(?event, "membership");
@@ -217,9 +220,11 @@ impl Queue {
         }
     }
 
-    /// Sends a snapshot to a reader that has missed events, as soon as the queue has room.
+    /// Sends a snapshot to a reader that has missed events, as soon as half of the queue is free. With less, the
+    /// queue would overflow again at once, and fill with snapshots.
     fn catch_up(&mut self, shown: &Shown) {
-        if self.is_behind && self.events.try_send(Event::Snapshot(shown.view())).is_ok() {
+        let is_free = self.events.capacity() * 2 >= self.events.max_capacity();
+        if self.is_behind && is_free && self.events.try_send(Event::Snapshot(shown.view())).is_ok() {
             self.is_behind = false;
         }
     }

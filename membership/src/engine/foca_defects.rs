@@ -77,7 +77,7 @@ fn foca_keeps_an_item_for_ever_that_fits_no_packet() {
     assert!(longest < 200, "it was sent after all");
 }
 
-/// foca panics in debug builds if its settings allow longer packets than before. So the engine never changes them.
+/// foca panics in debug builds if its settings allow longer packets than before. So the engine never changes that size.
 #[test]
 #[cfg(debug_assertions)]
 fn foca_panics_when_packets_may_become_longer() {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::{Epoch, Incarnation, NodeId};
 
-use crate::broadcasts;
+use crate::broadcasts::{self, Tagged};
+use crate::identity::Identity;
+use crate::interner::Interner;
 use crate::member::{Event, MAX_TAGS, Tags};
 use crate::timing::Timing;
 
@@ -33,6 +35,13 @@ pub struct Setup {
     pub insecure: bool,
     /// The seed of the engine's random choices.
     pub seed: u64,
+}
+
+/// Identities and tags that the engines of a simulation store only once. A pool never shrinks.
+#[derive(Clone, Debug, Default)]
+pub struct Pool {
+    pub(super) identities: Arc<Interner<Identity, Identity>>,
+    pub(super) tags: Arc<Interner<Bytes, Tagged>>,
 }
 
 /// Tags of at most [`MAX_TAGS`] bytes when encoded.
@@ -80,6 +89,8 @@ pub enum Input<'a> {
         /// The master.
         node: NodeId,
     },
+    /// An operator has removed this member. All nodes forget it as soon as it is absent.
+    Remove(NodeId),
     /// Send leave messages and stop.
     Leave,
 }

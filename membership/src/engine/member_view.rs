@@ -1,8 +1,8 @@
 //! The view of the members that the application sees. The engine updates it by comparing it with foca's table.
 //!
 //! foca reports members that come and go. It does not report suspicions and refutations, nor whether a member crashed
-//! or left. A comparison after every call finds all changes in one place and cannot miss one. It walks over all members
-//! for each packet, a few dozen times per second.
+//! or left. A comparison after every call finds all changes in one place and cannot miss one. foca's table is short in
+//! a cluster of any size (see `neighbours`).
 //!
 //! # Invariants
 //!
@@ -12,71 +12,53 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use foca::{Header, Message as FocaMessage, State};
 use protocol::{Nanos, NodeId};
 
+use super::neighbours::Row;
+use super::settings::sized_config;
+use super::table::Peer;
 use super::{Effects, Engine, Identity, MAINTAIN_EVERY};
-use crate::member::{Event, Member, MemberState, Tags, View};
+use crate::interner::intern;
+use crate::member::{Event, Member, MemberState, View};
 use crate::packet::Message;
 
-/// A member, with the data that the engine keeps about it.
-#[derive(Clone, Debug)]
-pub(super) struct Peer {
-    /// Its present identity.
-    pub(super) id: Identity,
-    /// Its state.
-    pub(super) state: MemberState,
-    /// The time of the last change of `state`.
-    pub(super) since: Nanos,
-    /// The time of the last message that came from the member itself.
-    pub(super) heard: Option<Nanos>,
-    /// Round-trip time of the last direct probe that it answered.
-    pub(super) rtt: Option<Duration>,
-    /// Its tags, as the application was told them.
-    tags: Arc<Tags>,
-    /// The time of the last attempt to contact it while it was down.
-    pub(super) tried: Option<Nanos>,
-    /// True if another node reported its present identity as down, and the member was told.
-    pub(super) is_doubted: bool,
-    /// The time of the last request to it for its tags.
-    asked: Option<Nanos>,
-}
-
-impl Peer {
-    fn new(id: Identity, state: MemberState, tags: Arc<Tags>, now: Nanos) -> Self {
-        Self { id, state, since: now, heard: None, rtt: None, tags, tried: None, is_doubted: false, asked: None }
-    }
-
-    fn member(&self) -> Member {
-        let Identity { node, incarnation, addr, link, .. } = self.id;
-        let (state, since, tags, rtt) = (self.state, self.since, self.tags.clone(), self.rtt);
-        Member { node, incarnation, addr, link, state, since, tags, rtt }
-    }
-
-    pub(super) fn is_active(&self) -> bool {
-        self.state.is_active()
-    }
-
-    /// Returns true if the member was heard within the last `span`.
-    pub(super) fn is_heard(&self, now: Nanos, span: Duration) -> bool {
-        self.heard.is_some_and(|at| now.since(at) <= span)
-    }
-}
-
 impl Engine {
-    /// Returns the present view.
+    /// Returns the present view, which is a copy of all members.
     #[must_use]
     pub fn view(&self) -> View {
         View {
             version: self.version,
             me: self.myself(),
-            members: self.peers.iter().map(|(node, peer)| (*node, peer.member())).collect(),
+            members: self.peers.all().map(|peer| (peer.id.node, peer.member())).collect(),
             master: self.broadcasts.lock().master,
             is_connected: self.is_connected,
             is_duplicate: self.is_doubled,
         }
+    }
+
+    /// Returns another member if it is listed.
+    #[must_use]
+    pub fn member(&self, node: NodeId) -> Option<Member> {
+        self.peers.get(node).map(Peer::member)
+    }
+
+    /// Updates a view in place. `events` are all events since the view was last up to date.
+    pub(crate) fn update_view(&mut self, view: &mut Arc<View>, events: &[Event]) {
+        if !std::mem::take(&mut self.is_view_stale) {
+            return;
+        }
+        let view = Arc::make_mut(view);
+        for event in events {
+            event.apply(view);
+            // These events lack the time of the change.
+            if let Event::Suspected(node) | Event::Refuted(node) = event {
+                view.members.extend(self.member(*node).map(|member| (*node, member)));
+            }
+        }
+        // Round-trip times have no event.
+        view.members.extend(self.neighbour_peers().map(|peer| (peer.id.node, peer.member())));
     }
 
     /// Returns this node as a member.
@@ -97,59 +79,60 @@ impl Engine {
     /// Updates the view from foca's table and reports the changes. Returns true if a change should be spread at once.
     pub(super) fn refresh(&mut self, now: Nanos, effects: &mut Effects) -> bool {
         let me = self.me().node;
-        let table: Vec<(Identity, State)> =
-            self.foca.iter_membership_state().map(|member| (*member.id(), member.state())).collect();
+        let rows: Vec<Row> = self.foca.iter_membership_state().filter(|row| row.id().node != me).cloned().collect();
         let mut is_urgent = false;
-        for (id, state) in table.into_iter().filter(|(id, _)| id.node != me) {
-            let state = self.seen_as(&id, state);
-            if let Some(event) = self.update(id, state, now) {
+        for row in rows {
+            if let Some(event) = self.update(&row, now) {
                 is_urgent |= matches!(event, Event::Failed(_) | Event::Left(_));
                 self.tell(event, effects);
             }
         }
-        self.tell_news(effects);
+        self.tell_news(now, effects);
         is_urgent
     }
 
     /// Records that a member was heard, and the round-trip time if it answered the latest probe.
     pub(super) fn on_heard(&mut self, now: Nanos, header: &Header<Identity>) {
         self.mark_heard(now, &header.src);
+        if matches!(header.message, FocaMessage::Ack(_)) && self.is_present(&header.src) {
+            self.accused.remove(&header.src.node);
+        }
         let Some((pinged, number, at)) = self.ping else { return };
         if header.message == FocaMessage::Ack(number) && header.src == pinged {
             self.ping = None;
-            if let Some(peer) = self.peers.get_mut(&pinged.node) {
-                peer.rtt = Some(now.since(at));
+            self.peers.set_rtt(pinged.node, now.since(at));
+            if self.relayed_probes > 0 && !self.relays().contains(&pinged) {
+                self.relayed_probes = 0;
             }
         }
     }
 
     /// Records the latest probe, and the refutation counter, which foca shows only in the packets that it sends.
     pub(super) fn on_sent(&mut self, now: Nanos, header: &Header<Identity>) {
+        if header.src_incarnation > self.generation {
+            self.note_slowness(now);
+        }
         self.generation = header.src_incarnation;
         if let FocaMessage::Ping(number) = header.message {
             self.ping = Some((header.dst, number, now));
         }
     }
 
-    /// Records that the member with this identity was heard.
-    pub(super) fn mark_heard(&mut self, now: Nanos, name: &Identity) {
-        if let Some(peer) = self.peers.get_mut(&name.node).filter(|peer| peer.id == *name) {
-            peer.heard = Some(now);
-        }
-    }
-
     /// Declares members down in foca's table as soon as their leave message has arrived.
     pub(super) fn heed_farewells(&mut self) {
         let farewells = std::mem::take(&mut self.broadcasts.lock().farewells);
-        for node in farewells {
-            let Some(peer) = self.peers.get(&node).filter(|peer| peer.is_active()) else { continue };
-            let name = peer.id;
+        let me = self.me().node;
+        for node in farewells.into_iter().filter(|node| *node != me) {
+            self.load(node);
+            let name = self.foca.iter_membership_state().map(|row| *row.id()).find(|name| name.node == node);
+            let Some(name) = name else {
+                self.broadcasts.lock().bury_left(node);
+                continue;
+            };
             // The leave message of another process does not count for this one. It may come from a copy of the data
             // folder.
             if self.broadcasts.lock().has_left(node, name.incarnation) {
-                let down = std::iter::once(foca::Member::down(name));
-                let outcome = self.foca.apply_many(down, true, &mut self.outbox);
-                self.count(outcome);
+                self.declare_down(name);
             }
         }
     }
@@ -158,10 +141,15 @@ impl Engine {
     /// publishes the round-trip times.
     pub(super) fn maintain(&mut self, now: Nanos, effects: &mut Effects) {
         self.maintain_at = now + self.timing.gossip * MAINTAIN_EVERY;
-        self.full_answers = 0;
+        self.sent_entries = 0;
         self.is_view_stale = true;
-        self.forget(now, effects);
-        self.ask_for_tags(now, effects);
+        self.forget_expired(now, effects);
+        // In a large cluster, push-pull fetches many tags with one request.
+        if !self.is_large() {
+            self.ask_for_tags(now, effects);
+        }
+        let outcome = self.foca.set_config(sized_config(&self.timing, self.peers.active().len()));
+        self.count(outcome);
     }
 
     fn seen_as(&self, id: &Identity, state: State) -> MemberState {
@@ -174,43 +162,75 @@ impl Engine {
     }
 
     /// Updates the view from one row of foca's table. Returns the event if there is one.
-    fn update(&mut self, id: Identity, state: MemberState, now: Nanos) -> Option<Event> {
-        let old = self.peers.get(&id.node).cloned();
-        if old.as_ref().is_some_and(|peer| peer.id == id && peer.state == state) {
+    fn update(&mut self, row: &Row, now: Nanos) -> Option<Event> {
+        let (id, generation) = (*row.id(), row.incarnation());
+        let state = self.seen_as(&id, row.state());
+        let old = self.peers.get(id.node);
+        if old.is_some_and(|peer| *peer.id == id && peer.generation == generation && peer.state == state) {
             return None;
         }
-        let tags = self.broadcasts.lock().tags(id.node, id.incarnation).unwrap_or_default();
-        let mut peer = Peer::new(id, state, tags, now);
+        let old = old.cloned();
+        let tags = self.broadcasts.lock().tags(id.node, id.incarnation).unwrap_or_else(|| self.no_tags.clone());
+        let mut peer = Peer::new(intern(self.interner.as_deref(), id, id), generation, state, tags, now);
         if let Some(old) = old.as_ref().filter(|old| old.id.incarnation == id.incarnation) {
             // The process is the same, so the data about it is still valid.
-            peer.heard = old.heard;
-            peer.rtt = old.rtt;
+            peer.rtt_us = old.rtt_us;
+            peer.was_active |= old.was_active;
             if old.is_active() || !state.is_active() {
                 // Changed tags of an active member have their own event. Those of an absent member are reported when it
                 // returns.
                 peer.tags = old.tags.clone();
             }
-            peer.asked = old.asked;
-            peer.is_doubted = old.is_doubted && old.id == id;
             peer.since = if old.state == state { old.since } else { now };
         }
         let member = peer.member();
-        self.peers.insert(id.node, peer);
+        self.store(peer);
+        self.track(id, state.is_active(), old.as_ref());
         match old {
             None => Some(first_event(member)),
             Some(old) => next_event(&old, member),
         }
     }
 
+    fn store(&mut self, peer: Peer) {
+        let version = self.broadcasts.lock().tags_version(peer.id.node, peer.id.incarnation);
+        self.peers.insert(peer, version);
+    }
+
+    /// Updates the data beside the table after a member has changed.
+    fn track(&mut self, id: Identity, is_active: bool, old: Option<&Peer>) {
+        self.accused.remove(&id.node);
+        self.unlisted.remove(&id.node);
+        if !is_active || old.is_some_and(|old| *old.id != id) {
+            self.doubted.remove(&id.node);
+        }
+        if is_active && self.seeds.contains(&id.addr) {
+            self.seed_members.insert(id.addr, id.node);
+        }
+        if !is_active {
+            self.neighbours.retain(|node| *node != id.node);
+        } else if !old.is_some_and(Peer::is_active) {
+            self.draw_neighbour(id.node);
+        }
+        let mut broadcasts = self.broadcasts.lock();
+        broadcasts.tombstones.remove(id.node);
+        if !is_active && broadcasts.is_removed(&id) {
+            broadcasts.removals.push(id);
+        }
+    }
+
     /// Reports new tags and a new master from the broadcasts.
-    fn tell_news(&mut self, effects: &mut Effects) {
+    fn tell_news(&mut self, now: Nanos, effects: &mut Effects) {
         let (changed, master) = {
             let mut broadcasts = self.broadcasts.lock();
             let is_news = std::mem::take(&mut broadcasts.is_master_news);
             (std::mem::take(&mut broadcasts.changed), broadcasts.master.filter(|_| is_news))
         };
         for node in changed {
-            let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.is_active()) else { continue };
+            if self.peers.get(node).is_none() && node != self.me().node {
+                self.unlisted.insert(node, now);
+            }
+            let Some(mut peer) = self.peers.get(node).filter(|peer| peer.is_active()).cloned() else { continue };
             // Tags of a process that is not in the table yet stay in the broadcasts until it is.
             let tags = self.broadcasts.lock().tags(node, peer.id.incarnation);
             if let Some(tags) = tags.filter(|tags| *tags != peer.tags) {
@@ -218,54 +238,24 @@ impl Engine {
                 let member = peer.member();
                 self.tell(Event::TagsChanged(member), effects);
             }
+            self.store(peer);
         }
         if let Some((epoch, node)) = master {
             self.tell(Event::Master { epoch, node }, effects);
         }
     }
 
-    /// Forgets members that were absent for long, and the longest absent ones if there are too many.
-    fn forget(&mut self, now: Nanos, effects: &mut Effects) {
-        let mut absent: Vec<(Nanos, NodeId)> =
-            self.peers.iter().filter(|(_, peer)| !peer.is_active()).map(|(node, peer)| (peer.since, *node)).collect();
-        absent.sort_unstable();
-        let surplus = absent.len().saturating_sub(MAX_ABSENT);
-        for (at, (since, node)) in absent.into_iter().enumerate() {
-            if at >= surplus && now.since(since) < self.timing.forget {
-                break;
-            }
-            self.remove(node, effects);
-        }
-        let known: std::collections::BTreeSet<NodeId> = self.peers.keys().copied().collect();
-        let me = self.me().node;
-        self.broadcasts.lock().retain(|node| node == me || known.contains(&node));
-    }
-
-    fn remove(&mut self, node: NodeId, effects: &mut Effects) {
-        let Some(peer) = self.peers.remove(&node) else { return };
-        let outcome = self.foca.handle_timer(foca::Timer::RemoveDown(peer.id), &mut self.outbox);
-        self.count(outcome);
-        self.broadcasts.lock().remove(node);
-        self.tell(Event::Forgotten(node), effects);
-    }
-
     /// Asks a few members for tags that gossip should have brought by now.
     fn ask_for_tags(&mut self, now: Nanos, effects: &mut Effects) {
-        let pause = self.timing.gossip * MAINTAIN_EVERY;
         let missing: Vec<(NodeId, SocketAddr)> = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.is_active() && now.since(peer.since) >= self.timing.gossip * 2)
-            .filter(|(_, peer)| peer.asked.is_none_or(|at| now.since(at) >= pause))
-            .filter(|(node, peer)| self.broadcasts.lock().tags_version(**node, peer.id.incarnation) == 0)
-            .map(|(node, peer)| (*node, peer.id.addr))
+            .neighbour_peers()
+            .filter(|peer| now.since(peer.since) >= self.timing.gossip * 2)
+            .filter(|peer| self.broadcasts.lock().tags_version(peer.id.node, peer.id.incarnation) == 0)
+            .map(|peer| (peer.id.node, peer.id.addr))
             .take(ASK_AT_ONCE)
             .collect();
         for (node, addr) in missing {
             self.send_message(addr, &Message::WantTags { nodes: vec![node] }, effects);
-            if let Some(peer) = self.peers.get_mut(&node) {
-                peer.asked = Some(now);
-            }
         }
     }
 }
@@ -295,9 +285,6 @@ fn next_event(old: &Peer, member: Member) -> Option<Event> {
         (Alive, Alive) | (Suspect, Suspect) | (Unreachable, Unreachable) | (Left, Left) => return None,
     })
 }
-
-/// Maximum number of absent members that are kept.
-const MAX_ABSENT: usize = 1024;
 
 /// Maximum number of members that are asked for their tags in one round.
 const ASK_AT_ONCE: usize = 8;

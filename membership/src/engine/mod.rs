@@ -4,10 +4,13 @@
 //! foca implements the core of the protocol. The engine adds rules for problems that tests of foca have shown:
 //!
 //! * A refuted suspicion is not passed on (`suspicion`).
-//! * A node without an answer continues to contact others, and whole member tables are compared from time to time
-//!   (`sync`).
+//! * A node without an answer continues to contact others, and member tables are compared from time to time
+//!   (`sync`, `digest`).
 //! * Changes that foca does not report are found by comparing its table with the view (`member_view`).
 //! * A stall of this process does not make it suspect the other members.
+//! * foca keeps only a sample of the members (`neighbours`), and the timers follow the size of the cluster (`pace`).
+//! * Voters relay probes (`relay`).
+//! * Absent members are forgotten and not learned again (`forgetting`).
 //!
 //! # Invariants
 //!
@@ -16,13 +19,19 @@
 //! * After its leave message, the engine ignores everything that arrives. Otherwise foca would join the cluster again.
 //! * The node renews its identity only if another node holds the old one to be down.
 
+mod digest;
+mod forgetting;
 mod input;
 mod member_view;
+mod neighbours;
 mod outbox;
+mod pace;
+mod relay;
 mod self_status;
 mod settings;
 mod suspicion;
 mod sync;
+mod table;
 mod timers;
 
 #[cfg(test)]
@@ -30,7 +39,7 @@ mod foca_defects;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,14 +52,15 @@ use rand::{RngExt, SeedableRng};
 use crate::broadcasts::{self, Item, SharedBroadcasts};
 use crate::codec::{self, Codec};
 use crate::identity::Identity;
-use crate::member::{Event, View};
+use crate::interner::Interner;
+use crate::member::{Event, Tags, View};
 use crate::packet::{self, Message, Opened, Refused};
 use crate::stats::Stats;
 use crate::timing::Timing;
-pub use input::{CheckedTags, Effects, Input, Setup, TagsTooLong};
-use member_view::Peer;
+pub use input::{CheckedTags, Effects, Input, Pool, Setup, TagsTooLong};
 use outbox::Outbox;
 use settings::foca_config;
+use table::{Peer, Table};
 use timers::{Due, Timers};
 
 /// The state machine of the membership.
@@ -59,7 +69,22 @@ pub struct Engine {
     outbox: Outbox,
     timers: Timers,
     broadcasts: SharedBroadcasts,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: Table,
+    neighbours: Vec<NodeId>,
+    /// The member that was last active at each seed address.
+    seed_members: BTreeMap<SocketAddr, NodeId>,
+    /// Nodes whose tags have arrived although they are not listed, with the time of arrival.
+    unlisted: BTreeMap<NodeId, Nanos>,
+    /// The members that were heard last, with the time, the latest first.
+    contacts: VecDeque<(NodeId, Nanos)>,
+    /// Suspected members that have missed a probe of this node, and have answered none since.
+    accused: BTreeSet<NodeId>,
+    /// Active members that another node reported as down. The value is true if one was heard since it was told.
+    doubted: BTreeMap<NodeId, bool>,
+    /// The identities that the engines of a simulation share.
+    interner: Option<Arc<Interner<Identity, Identity>>>,
+    /// The tags of all members whose own have not arrived.
+    no_tags: Arc<Tags>,
 
     cluster: u64,
     seeds: Vec<SocketAddr>,
@@ -90,8 +115,11 @@ pub struct Engine {
     sync_down_at: Nanos,
     maintain_at: Nanos,
     urgent_at: Nanos,
-    /// Number of push-pull answers since the last maintenance. Only the first `FULL_ANSWERS` are complete.
-    full_answers: u32,
+    slow_until: Nanos,
+    /// Number of entries that were sent from a large table since the last maintenance.
+    sent_entries: usize,
+    /// Number of probes with a relayed answer since a worker last answered directly.
+    relayed_probes: u8,
 
     version: u64,
     is_view_stale: bool,
@@ -124,7 +152,15 @@ impl Engine {
             outbox: Outbox::default(),
             timers: Timers::default(),
             broadcasts,
-            peers: BTreeMap::new(),
+            peers: Table::new(),
+            neighbours: Vec::new(),
+            seed_members: BTreeMap::new(),
+            unlisted: BTreeMap::new(),
+            contacts: VecDeque::new(),
+            accused: BTreeSet::new(),
+            doubted: BTreeMap::new(),
+            interner: None,
+            no_tags: Arc::default(),
             cluster: packet::cluster_hash(&cluster),
             seeds: checked(seeds, addr),
             timing,
@@ -146,13 +182,29 @@ impl Engine {
             sync_down_at: now + timing.sync_down,
             maintain_at: now + timing.gossip * MAINTAIN_EVERY,
             urgent_at: now,
-            full_answers: 0,
+            slow_until: now,
+            sent_entries: 0,
+            relayed_probes: 0,
             version: 0,
             is_view_stale: false,
             stats: Stats::default(),
         };
-        engine.publish_tags(tags);
+        engine.publish_tags(tags, &mut Effects::default());
         engine
+    }
+
+    /// Lets the engine share identities and tags with the other engines of a simulation. Its behaviour is the same.
+    #[must_use]
+    pub fn with_pool(mut self, pool: &Pool) -> Self {
+        self.interner = Some(pool.identities.clone());
+        self.broadcasts.lock().interner = Some(pool.tags.clone());
+        self
+    }
+
+    /// Returns the number of other members that are alive or only suspected.
+    #[must_use]
+    pub fn active_count(&self) -> usize {
+        self.peers.active().len()
     }
 
     /// Handles one input and adds the results to `effects`.
@@ -166,6 +218,7 @@ impl Engine {
             (Phase::Running, Input::Tags(tags)) => self.on_tags(now, tags, effects),
             (Phase::Running, Input::Seeds(seeds)) => self.on_seeds(now, seeds, effects),
             (Phase::Running, Input::Master { epoch, node }) => self.on_master(now, epoch, node, effects),
+            (Phase::Running, Input::Remove(node)) => self.on_remove(now, node, effects),
             (Phase::Running, Input::Leave) => self.on_leave(now, effects),
         }
     }
@@ -206,41 +259,50 @@ impl Engine {
         self.stats.received += 1;
         self.stats.received_bytes += bytes.len() as u64;
         match packet::open(self.cluster, bytes) {
-            Ok(Opened::Gossip(packet)) => self.on_gossip(now, packet, effects),
+            Ok(Opened::Gossip(packet)) => self.on_gossip(now, from, packet, effects),
             Ok(Opened::Message(message)) => self.on_message(now, from, message, effects),
             Err(Refused::Foreign) => self.stats.foreign += 1,
             Err(Refused::Malformed) => self.stats.malformed += 1,
         }
     }
 
-    fn on_gossip(&mut self, now: Nanos, packet: &[u8], effects: &mut Effects) {
-        let Ok((header, members)) = codec::scan(packet) else {
+    fn on_gossip(&mut self, now: Nanos, from: SocketAddr, packet: &[u8], effects: &mut Effects) {
+        let Ok((header, mut rows)) = codec::scan(packet) else {
             self.stats.malformed += 1;
             return;
         };
-        let names = || std::iter::once(&header.src).chain(members.iter().map(foca::Member::id));
-        if names().any(|name| self.is_double(name)) {
+        if self.is_double(&header.src) || rows.iter().any(|row| self.is_double(row.id())) {
             self.on_double(now, effects);
         }
-        if self.is_unwelcome(&header.src) {
-            self.stats.refused += 1;
+        if !self.admit_sender(header.src, from, effects) {
             return;
         }
-        if members.iter().any(|member| self.is_unwelcome(member.id())) {
-            let Ok(packet) = codec::retain(packet, |name| !self.is_unwelcome(name)) else { return };
-            return self.take_gossip(now, &packet, effects);
+        // foca drops the reports in a packet for another identity, and those of a sender that is down.
+        let is_outdated = |peer: &Peer| *peer.id > header.src || (*peer.id == header.src && !peer.is_active());
+        let is_valid = header.dst == *self.me() && !self.peers.get(header.src.node).is_some_and(is_outdated);
+        self.load(header.src.node);
+        rows.retain(|row| is_valid && self.admit(row));
+        let (me, is_congested) = (self.me().node, self.is_congested());
+        let (withheld, spread): (Vec<_>, Vec<_>) =
+            rows.into_iter().partition(|row| is_congested && row.id().node != me);
+        if let Ok(packet) = codec::with_members(packet, &spread) {
+            self.broadcasts.lock().backlog = self.foca.custom_broadcast_backlog();
+            let outcome = self.foca.handle_data(&packet, &mut self.outbox);
+            self.count(outcome);
         }
-        if header.src.node == self.me().node || (self.is_full() && names().any(|name| !self.knows(name.node))) {
-            self.stats.refused += 1;
-            return;
+        if !withheld.is_empty() {
+            self.apply(withheld, false);
+            self.sync_soon(now);
         }
-        self.take_gossip(now, packet, effects);
-    }
-
-    fn take_gossip(&mut self, now: Nanos, packet: &[u8], effects: &mut Effects) {
-        let outcome = self.foca.handle_data(packet, &mut self.outbox);
-        self.count(outcome);
         self.settle(now, effects);
+        if is_valid && let foca::Message::ForwardedAck { origin, probe_number } = header.message {
+            let was_confined = self.is_confined();
+            self.on_relayed_ack(origin, probe_number);
+            self.settle(now, effects);
+            if self.is_confined() && !was_confined {
+                self.sync_soon(now);
+            }
+        }
     }
 
     fn on_message(&mut self, now: Nanos, from: SocketAddr, message: Message, effects: &mut Effects) {
@@ -249,6 +311,8 @@ impl Engine {
             Message::SeenDown { name } => self.on_seen_down(now, from, name, effects),
             Message::WantTags { nodes } => self.on_want_tags(&nodes, from, effects),
             Message::Items { items } => self.on_items(now, &items, effects),
+            Message::Digest { sum } => self.on_digest(from, sum, effects),
+            Message::Parts { sums, wants_reply } => self.on_parts(from, &sums, wants_reply, effects),
         }
     }
 
@@ -258,7 +322,8 @@ impl Engine {
             match due {
                 Due::Foca(timer) => self.pass_on(now, timer, effects),
                 Due::Suspicion { timer, held } => self.on_suspicion_over(now, timer, held, effects),
-                Due::Doubt { name, since, tries } => self.on_doubt_over(now, name, since, tries, effects),
+                Due::Recheck { name, left } => self.recheck(now, name, left, effects),
+                Due::Doubt { name, tries } => self.on_doubt_over(now, name, tries, effects),
             }
             if self.phase != Phase::Running {
                 return;
@@ -282,7 +347,7 @@ impl Engine {
         if tags == self.tags {
             return;
         }
-        self.publish_tags(tags);
+        self.publish_tags(tags, effects);
         self.settle(now, effects);
         let me = self.myself();
         self.tell(Event::TagsChanged(me), effects);
@@ -292,6 +357,8 @@ impl Engine {
     /// Replaces the seeds. A node that has not joined contacts the new ones at once.
     fn on_seeds(&mut self, now: Nanos, seeds: Vec<SocketAddr>, effects: &mut Effects) {
         self.seeds = checked(seeds, self.me().addr);
+        let at_seeds = self.peers.all().filter(|peer| peer.is_active() && self.seeds.contains(&peer.id.addr));
+        self.seed_members = at_seeds.map(|peer| (peer.id.addr, peer.id.node)).collect();
         if !self.is_joined {
             self.rejoin(now, effects);
         }
@@ -304,6 +371,9 @@ impl Engine {
     }
 
     fn pass_on(&mut self, now: Nanos, timer: Timer<Identity>, effects: &mut Effects) {
+        if let Timer::SendIndirectProbe { probed_id, .. } = &timer {
+            self.relay_probe(*probed_id, effects);
+        }
         let outcome = self.foca.handle_timer(timer, &mut self.outbox);
         self.count(outcome);
         self.settle(now, effects);
@@ -324,9 +394,15 @@ impl Engine {
         // The view is updated first. So a member is in the view before it is marked as heard, and the last member fails
         // before the application is told that none is left.
         let is_urgent = self.refresh(now, effects);
+        self.unload();
+        self.heed_removals(effects);
+        let has_withheld = std::mem::take(&mut self.broadcasts.lock().has_withheld);
+        if has_withheld {
+            self.sync_soon(now);
+        }
         self.flush(now, effects);
         if is_urgent && self.urgent_at <= now {
-            self.urgent_at = now + self.timing.gossip;
+            self.urgent_at = now + self.gossip_gap(now);
             self.gossip_now(now, effects);
         }
     }
@@ -334,11 +410,13 @@ impl Engine {
     /// Sets the timers, handles the notifications and sends the packets that foca asked for.
     fn flush(&mut self, now: Nanos, effects: &mut Effects) {
         for (timer, after) in std::mem::take(&mut self.outbox.timers) {
-            let due = match timer {
-                Timer::ChangeSuspectToDown { .. } => Due::Suspicion { timer, held: 0 },
-                timer => Due::Foca(timer),
-            };
-            self.timers.set(now + after, due);
+            if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
+                self.accuse(now, *member_id, *incarnation);
+                self.timers.set(now + self.suspicion_time(), Due::Suspicion { timer, held: 0 });
+            } else {
+                let at = now + self.stretch(now, &timer, after);
+                self.timers.set(at, Due::Foca(timer));
+            }
         }
         for note in std::mem::take(&mut self.outbox.notes) {
             self.on_note(now, note, effects);
@@ -352,7 +430,8 @@ impl Engine {
     fn on_note(&mut self, now: Nanos, note: OwnedNotification<Identity>, effects: &mut Effects) {
         match note {
             OwnedNotification::Active => self.on_joined(now, effects),
-            OwnedNotification::Idle => self.on_alone(now, effects),
+            // foca is also idle for a moment if all neighbours fail together.
+            OwnedNotification::Idle if self.peers.active().is_empty() => self.on_alone(now, effects),
             OwnedNotification::Rejoin(_) => self.on_renewed(now, effects),
             OwnedNotification::DataSent(header) => self.on_sent(now, &header),
             OwnedNotification::DataReceived(header) => self.on_heard(now, &header),
@@ -365,26 +444,45 @@ impl Engine {
     /// the other members did not have their full time to answer.
     fn forgive_stall(&mut self, now: Nanos) {
         let late = self.timers.first().map_or(Duration::ZERO, |first| now.since(first));
+        if late > self.timing.probe_rtt / 2 {
+            self.note_slowness(now);
+        }
         if late > self.timing.probe_period / 2 {
             self.timers.shift(late);
             self.stats.stalls += 1;
         }
     }
 
-    fn publish_tags(&mut self, tags: CheckedTags) {
+    fn publish_tags(&mut self, tags: CheckedTags, effects: &mut Effects) {
         let me = *self.me();
         self.tags_version += 1;
         let (version, encoded) = (self.tags_version, tags.encoded.clone());
         self.tags = tags;
-        self.add_item(&Item::Tags { node: me.node, incarnation: me.incarnation, version, tags: encoded });
+        self.announce(&Item::Tags { node: me.node, incarnation: me.incarnation, version, tags: encoded }, effects);
     }
 
+    /// Gossips an item of this node, and sends it to a relay, which the gossip of a confined node may miss.
+    fn announce(&mut self, item: &Item, effects: &mut Effects) {
+        self.add_item(item);
+        if let (Some(relay), Ok(bytes)) = (self.choose_relay(self.me().node), broadcasts::item(item)) {
+            self.send_message(relay.addr, &Message::Items { items: vec![bytes] }, effects);
+        }
+    }
+
+    /// Gossips an item of this node, however long foca's queue is.
     fn add_item(&mut self, item: &Item) {
         let bytes = broadcasts::item(item).expect("checked tags and fixed-size facts fit an item");
-        self.add_broadcast(&bytes);
+        self.queue_item(&bytes, 0);
     }
 
+    /// Stores an item of another node, and gossips it if it is new and foca's queue has capacity.
     fn add_broadcast(&mut self, item: &[u8]) {
+        self.queue_item(item, self.foca.custom_broadcast_backlog());
+    }
+
+    /// Passes an item to foca as if its queue held `backlog` items.
+    fn queue_item(&mut self, item: &[u8], backlog: usize) {
+        self.broadcasts.lock().backlog = backlog;
         let outcome = self.foca.add_broadcast(item).map(|_| ());
         self.count(outcome);
     }
@@ -429,12 +527,18 @@ impl Engine {
         self.foca.identity()
     }
 
-    fn knows(&self, node: NodeId) -> bool {
-        self.peers.contains_key(&node)
+    /// Returns true if an active member has this identity.
+    fn is_present(&self, name: &Identity) -> bool {
+        self.peers.get(name.node).is_some_and(|peer| *peer.id == *name && peer.is_active())
     }
 
-    fn is_full(&self) -> bool {
-        self.peers.len() >= MAX_MEMBERS
+    /// Returns the active member at a seed address.
+    fn member_at(&self, seed: SocketAddr) -> Option<&Peer> {
+        self.peers.get(*self.seed_members.get(&seed)?).filter(|peer| peer.is_active() && peer.id.addr == seed)
+    }
+
+    fn has_capacity_for(&self, node: NodeId) -> bool {
+        self.peers.active().len() < MAX_MEMBERS || self.peers.get(node).is_some_and(Peer::is_active)
     }
 }
 
@@ -443,8 +547,8 @@ fn checked(seeds: Vec<SocketAddr>, own: SocketAddr) -> Vec<SocketAddr> {
     seeds.into_iter().filter(|seed| *seed != own).take(MAX_SEEDS).collect()
 }
 
-/// Maximum number of known members, including those that are down or have left.
-const MAX_MEMBERS: usize = 4096;
+/// Maximum number of active members: 4,096 that have just crashed, and their replacements.
+const MAX_MEMBERS: usize = 8192;
 
 /// Maximum number of seeds. Further ones are ignored.
 const MAX_SEEDS: usize = 64;

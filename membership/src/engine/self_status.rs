@@ -7,12 +7,13 @@
 //! * A later process of a node at another address is accepted only when the earlier process no longer answers. Until
 //!   then it counts as a process on a copy of the data folder, and its messages are ignored and not passed on.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use protocol::Nanos;
 
-use super::member_view::Peer;
+use super::table::Peer;
 use super::{Effects, Engine, Phase};
 use crate::broadcasts::{self, Item};
 use crate::identity::Identity;
@@ -49,6 +50,11 @@ impl Engine {
         self.generation = 0;
         self.rejoin_at = now;
         self.tell(Event::SelfDeclaredDown, effects);
+        // This node may have missed departures. A relay corrects its table before newcomers, which have no tombstones,
+        // copy it.
+        if let Some(relay) = self.choose_relay(self.me().node) {
+            self.send_digest(relay.addr, effects);
+        }
     }
 
     pub(super) fn on_leave(&mut self, now: Nanos, effects: &mut Effects) {
@@ -61,17 +67,17 @@ impl Engine {
         self.say_farewell(now, FAREWELLS, effects);
     }
 
-    /// Sends the leave message directly to at most 64 members. Gossip carries it to the others.
+    /// Sends the leave message directly to the relays and the neighbours. Gossip carries it to the others.
     pub(super) fn say_farewell(&mut self, now: Nanos, left: u32, effects: &mut Effects) {
-        let there: Vec<SocketAddr> =
-            self.peers.values().filter(|peer| peer.is_active()).map(|peer| peer.id.addr).collect();
+        let mut there: BTreeSet<SocketAddr> = self.neighbour_peers().map(|peer| peer.id.addr).collect();
+        there.extend(self.relays().iter().map(|relay| relay.addr));
         if left == 0 || there.is_empty() {
             self.phase = Phase::Gone;
             return;
         }
         let me = *self.me();
         if let Ok(item) = broadcasts::item(&Item::Leave { node: me.node, incarnation: me.incarnation }) {
-            for addr in there.into_iter().take(64) {
+            for addr in there {
                 self.send_message(addr, &Message::Items { items: vec![item.clone()] }, effects);
             }
         }
@@ -110,7 +116,7 @@ impl Engine {
                 && name.incarnation > peer.id.incarnation
                 && (name.addr, name.link) != (peer.id.addr, peer.id.link)
         };
-        self.is_double(name) || self.peers.get(&name.node).is_some_and(is_copy)
+        self.is_double(name) || self.peers.get(name.node).is_some_and(is_copy)
     }
 }
 

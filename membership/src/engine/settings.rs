@@ -8,8 +8,7 @@ use foca::PeriodicParams;
 use crate::packet::MAX_BODY;
 use crate::timing::Timing;
 
-/// Returns foca's settings for these timers. They are never changed later, because foca cannot take a larger packet
-/// size.
+/// Returns foca's settings for these timers. The packet size never changes, because foca cannot take a larger one.
 pub(super) fn foca_config(timing: &Timing) -> foca::Config {
     let fanout = NonZeroUsize::new(timing.fanout).unwrap_or(NonZeroUsize::MIN);
     foca::Config {
@@ -27,6 +26,13 @@ pub(super) fn foca_config(timing: &Timing) -> foca::Config {
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams { frequency: timing.gossip, num_members: fanout }),
     }
+}
+
+/// Returns foca's settings for a node with `others` active members. From 256 on, each doubling adds a transmission.
+pub(super) fn sized_config(timing: &Timing, others: usize) -> foca::Config {
+    let config = foca_config(timing);
+    let more = u8::try_from((others / 128).max(1).ilog2()).unwrap_or(u8::MAX);
+    foca::Config { max_transmissions: config.max_transmissions.saturating_add(more), ..config }
 }
 
 /// Number of times that each piece of news is sent. foca's own formula gives two for three nodes, and news gets lost.

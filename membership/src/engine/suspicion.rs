@@ -6,31 +6,77 @@
 //!
 //! # Invariants
 //!
-//! * A suspicion that was refuted is dropped.
+//! * A suspicion is dropped if it was refuted, or if the member has answered a probe since. The node that suspects a
+//!   member tells it so, directly and through a relay, so that the refutation does not depend on gossip.
+//! * A node that is slow itself (see `pace`) waits as if it had no contact.
 //! * The contact rule: a node declares a member down only if it has recently heard from enough other members, that is
 //!   half of them, or three. If contact is missing for three more suspicion times, it declares the member down anyway.
 
 use std::time::Duration;
 
-use foca::{State, Timer};
+use foca::{Message as FocaMessage, Timer};
 use protocol::Nanos;
 
+use super::table::Peer;
 use super::timers::Due;
 use super::{Effects, Engine, Identity};
+use crate::member::MemberState;
 use crate::packet::Message;
 
 impl Engine {
+    /// Begins to probe a member again that has missed a probe of this node.
+    pub(super) fn accuse(&mut self, now: Nanos, name: Identity, generation: u16) {
+        if self.is_suspect(&name, generation) && self.accused.insert(name.node) {
+            self.timers.set(now + self.timing.probe_rtt, Due::Recheck { name, left: RECHECKS - 1 });
+            if self.is_confined() {
+                // The voters may know that the member has left.
+                self.sync_soon(now);
+            }
+        }
+    }
+
+    /// Probes a suspected member with packets that carry the suspicion.
+    pub(super) fn recheck(&mut self, now: Nanos, name: Identity, left: u32, effects: &mut Effects) {
+        let accused = self.peers.get(name.node).filter(|peer| *peer.id == name && self.accused.contains(&name.node));
+        let Some(row) = accused.map(Peer::row) else { return };
+        let rows = [row];
+        // Any answer ends the accusation, so the number of the probe has no meaning.
+        self.send_packet(name, FocaMessage::Ping(0), &rows, effects);
+        // The relays take turns, because one of them may be dead too.
+        let mut relays = self.relays();
+        relays.retain(|relay| relay.node != name.node);
+        let turn = (name.node.0 % 64) as usize + left as usize;
+        if let Some(&relay) = relays.iter().cycle().nth(turn) {
+            self.send_packet(relay, FocaMessage::PingReq { target: name, probe_number: 0 }, &rows, effects);
+        }
+        if left > 0 {
+            self.timers.set(now + self.suspicion_time() / RECHECKS, Due::Recheck { name, left: left - 1 });
+        }
+    }
+
+    /// Records that the member with this identity was heard.
+    pub(super) fn mark_heard(&mut self, now: Nanos, name: &Identity) {
+        if self.is_present(name) {
+            self.contacts.retain(|(node, _)| *node != name.node);
+            self.contacts.push_front((name.node, now));
+            self.contacts.truncate(2 * CONTACTS);
+            self.doubted.entry(name.node).and_modify(|was_heard| *was_heard = true);
+        }
+    }
+
     /// Handles the end of the time in which a suspected member can refute.
     pub(super) fn on_suspicion_over(&mut self, now: Nanos, timer: Timer<Identity>, held: u32, effects: &mut Effects) {
         let Timer::ChangeSuspectToDown { member_id: suspect, incarnation, .. } = &timer else {
             return self.pass_on(now, timer, effects);
         };
-        if !self.is_suspect(suspect, *incarnation) {
+        if !self.is_suspect(suspect, *incarnation) || !self.accused.contains(&suspect.node) {
             self.stats.stale_suspicions += 1;
         } else if held < HELD_MAX && !self.hears_others(now, suspect) {
             self.stats.held_suspicions += u64::from(held == 0);
-            self.timers.set(now + self.timing.suspicion / 4, Due::Suspicion { timer, held: held + 1 });
+            self.timers.set(now + self.suspicion_time() / 4, Due::Suspicion { timer, held: held + 1 });
         } else {
+            self.accused.remove(&suspect.node);
+            self.load(suspect.node);
             self.pass_on(now, timer, effects);
         }
     }
@@ -39,59 +85,56 @@ impl Engine {
     /// its identity before the news about the old one can spread. A dead member does not answer, and is then declared
     /// down here too.
     pub(super) fn doubt(&mut self, now: Nanos, name: Identity, effects: &mut Effects) {
-        let Some(peer) = self.peers.get_mut(&name.node).filter(|peer| peer.id == name && peer.is_active()) else {
-            return;
-        };
-        if std::mem::replace(&mut peer.is_doubted, true) {
+        if !self.is_present(&name) || self.doubted.contains_key(&name.node) {
             return;
         }
-        self.timers.set(now + self.timing.suspicion, Due::Doubt { name, since: now, tries: 1 });
+        self.doubted.insert(name.node, false);
+        self.timers.set(now + self.doubt_time(), Due::Doubt { name, tries: 1 });
         self.send_message(name.addr, &Message::SeenDown { name }, effects);
     }
 
     /// Checks a member that was told that its identity is down. By now it should have renewed the identity or be
     /// silent.
-    pub(super) fn on_doubt_over(
-        &mut self,
-        now: Nanos,
-        name: Identity,
-        since: Nanos,
-        tries: u32,
-        effects: &mut Effects,
-    ) {
-        let Some(peer) = self.peers.get_mut(&name.node).filter(|peer| peer.id == name && peer.is_active()) else {
-            return;
-        };
-        let was_heard = peer.heard.is_some_and(|at| at > since);
+    pub(super) fn on_doubt_over(&mut self, now: Nanos, name: Identity, tries: u32, effects: &mut Effects) {
+        let Some(&was_heard) = self.doubted.get(&name.node).filter(|_| self.is_present(&name)) else { return };
         if was_heard && tries >= DOUBT_TRIES {
             // The member is alive but did not get the message. The next push-pull repeats the report.
-            peer.is_doubted = false;
+            self.doubted.remove(&name.node);
         } else if was_heard {
-            self.timers.set(now + self.timing.suspicion / 2, Due::Doubt { name, since: now, tries: tries + 1 });
+            self.doubted.insert(name.node, false);
+            self.timers.set(now + self.doubt_time() / 2, Due::Doubt { name, tries: tries + 1 });
             self.send_message(name.addr, &Message::SeenDown { name }, effects);
         } else if tries < DOUBT_TRIES && !self.hears_others(now, &name) {
-            self.timers.set(now + self.timing.suspicion, Due::Doubt { name, since, tries: tries + 1 });
+            self.timers.set(now + self.doubt_time(), Due::Doubt { name, tries: tries + 1 });
         } else {
-            let outcome = self.foca.apply_many(std::iter::once(foca::Member::down(name)), true, &mut self.outbox);
-            self.count(outcome);
+            self.declare_down(name);
             self.settle(now, effects);
         }
     }
 
-    fn is_suspect(&self, name: &Identity, generation: u16) -> bool {
-        self.foca
-            .iter_membership_state()
-            .any(|member| member.id() == name && member.incarnation() == generation && member.state() == State::Suspect)
+    /// Returns the time for a member to renew its identity. It answers directly, so the size matters little.
+    fn doubt_time(&self) -> Duration {
+        self.timing.suspicion * self.scale().min(2)
     }
 
-    /// Returns true if enough members other than the suspected one were heard within the suspicion time.
+    fn is_suspect(&self, name: &Identity, generation: u16) -> bool {
+        self.peers.get(name.node).is_some_and(|peer| {
+            *peer.id == *name && peer.generation == generation && peer.state == MemberState::Suspect
+        })
+    }
+
+    /// Returns true if this node is not slow, and has recently heard enough members other than the suspected one.
     fn hears_others(&self, now: Nanos, suspect: &Identity) -> bool {
-        let span: Duration = self.timing.suspicion;
-        let others = || self.peers.values().filter(|peer| peer.is_active() && peer.id.node != suspect.node);
-        let heard = others().filter(|peer| peer.is_heard(now, span)).count();
-        heard >= others().count().div_ceil(2).min(CONTACTS)
+        let recent = self.contacts.iter().filter(|(_, at)| now.since(*at) <= self.doubt_time());
+        let heard =
+            recent.filter(|(node, _)| *node != suspect.node && self.peers.get(*node).is_some_and(Peer::is_active));
+        let others = self.peers.active().len().saturating_sub(1);
+        !self.is_slow(now) && heard.count() >= others.div_ceil(2).min(CONTACTS)
     }
 }
+
+/// Number of times that a suspected member is probed again.
+const RECHECKS: u32 = 4;
 
 /// Number of members that are always enough for the contact rule.
 const CONTACTS: usize = 3;

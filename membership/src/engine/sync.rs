@@ -1,9 +1,12 @@
-//! Push-pull: two nodes exchange their whole member tables.
+//! Push-pull: two nodes exchange their member tables.
 //!
 //! Gossip alone has gaps. A lost piece of news stays lost, late joiners never hear old news, and two halves of a
 //! cluster that hold each other to be down never speak again. So a node compares tables when it joins, from time to
 //! time with a random member, and with an absent node, which heals a partition in seconds. The same message is the
 //! first one to a seed, of which only the address is known.
+//!
+//! A short table is sent whole. Of a longer one, a node sends the parts that differ (see `digest`), or all parts to a
+//! node that joins. These parts lack the absent members: a node reports those when another one lists them as active.
 //!
 //! # Invariants
 //!
@@ -13,17 +16,17 @@
 //! * Each datagram is complete in itself. Any of them may be lost, repeated or late.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use bytes::Bytes;
 use foca::State;
 use protocol::wire;
 use protocol::{Nanos, NodeId};
-use rand::RngExt;
-use rand::seq::IteratorRandom;
+use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 
+use super::table::{Absence, PARTS, Peer};
 use super::{Effects, Engine, Identity};
-use crate::broadcasts::{self, Item};
+use crate::broadcasts::{self, Item, TAGS_BACKLOG};
+use crate::member::MemberState;
 use crate::packet::{Entry, EntryState, MAX_BODY, Message, Sync};
 
 impl Engine {
@@ -34,45 +37,60 @@ impl Engine {
             return;
         }
         self.rejoin_at = now + self.jitter(self.timing.rejoin);
-        let known = self.peers.values().filter(|peer| peer.state != crate::MemberState::Left).map(|peer| peer.id.addr);
-        let mut targets = known.sample(&mut self.rng, REJOIN_AT_ONCE);
+        let mut known = self.unreachable();
+        known.extend(self.neighbour_peers().map(|peer| peer.id.addr));
+        let mut targets = known.into_iter().sample(&mut self.rng, REJOIN_AT_ONCE);
         targets.extend(self.seeds.iter().copied().sample(&mut self.rng, SEEDS_AT_ONCE));
         targets.sort_unstable();
         targets.dedup();
         for target in targets {
-            self.send_sync(target, true, usize::MAX, effects);
+            self.greet(target, effects);
         }
     }
 
     /// Compares member tables with a random active member.
     pub(super) fn sync_with_active(&mut self, now: Nanos, effects: &mut Effects) {
-        self.sync_gap = (self.sync_gap * 2).min(self.timing.sync);
+        // A confined node gets most news in this way.
+        let longest = if self.is_confined() { self.timing.sync } else { self.timing.sync * self.scale() };
+        self.sync_gap = (self.sync_gap * 2).min(longest);
         self.sync_at = now + self.jitter(self.sync_gap);
-        let target = self.peers.values().filter(|peer| peer.is_active()).map(|peer| peer.id.addr).choose(&mut self.rng);
-        if let Some(target) = target {
-            self.send_sync(target, true, usize::MAX, effects);
+        let relay = if self.is_confined() { self.choose_relay(self.me().node) } else { None };
+        let random = self.peers.active().choose(&mut self.rng).copied();
+        let Some(target) = relay.or(random.and_then(|node| self.peers.get(node)).map(|peer| *peer.id)) else { return };
+        if self.is_table_short() {
+            self.greet(target.addr, effects);
+        } else {
+            self.send_digest(target.addr, effects);
         }
     }
 
     /// Contacts one absent node: a member that is down, or a seed address without an active member.
     pub(super) fn sync_with_absent(&mut self, now: Nanos, effects: &mut Effects) {
         self.sync_down_at = now + self.jitter(self.timing.sync_down);
-        let is_due = |since: Nanos, tried: Option<Nanos>| {
-            let gap = if now.since(since) < SOON { Duration::ZERO } else { SELDOM };
-            tried.is_none_or(|at| now.since(at) >= gap)
-        };
-        let down = self
-            .peers
-            .values()
-            .filter(|peer| peer.state == crate::MemberState::Unreachable && is_due(peer.since, peer.tried))
-            .map(|peer| (Some(peer.id.node), peer.id.addr));
-        let is_there = |seed: &SocketAddr| self.peers.values().any(|peer| peer.is_active() && peer.id.addr == *seed);
-        let seeds = self.seeds.iter().filter(|seed| !is_there(seed)).map(|seed| (None, *seed));
-        let Some((node, addr)) = down.chain(seeds).choose(&mut self.rng) else { return };
-        if let Some(peer) = node.and_then(|node| self.peers.get_mut(&node)) {
-            peer.tried = Some(now);
+        let mut targets = self.unreachable();
+        targets.extend(self.seeds.iter().copied().filter(|seed| self.member_at(*seed).is_none()));
+        let Some(&target) = targets.choose(&mut self.rng) else { return };
+        if self.is_large() {
+            // An active member may have taken the address. It would answer every greeting with its whole table.
+            self.send_digest(target, effects);
+            if self.seeds.contains(&target) {
+                // Releases before 0.8 drop a digest, and a seed that has restarted may know no other node.
+                self.send_entries(target, Vec::new(), false, effects);
+            }
+        } else {
+            self.greet(target, effects);
         }
-        self.send_sync(addr, true, usize::MAX, effects);
+    }
+
+    /// Returns the addresses of the members that were declared down last, with the log and without.
+    fn unreachable(&self) -> Vec<SocketAddr> {
+        [Absence::Holder, Absence::Down]
+            .into_iter()
+            .flat_map(|absence| self.peers.absent(absence).iter().rev().take(SHORT_TABLE))
+            .filter_map(|(_, node)| self.peers.get(*node))
+            .filter(|peer| peer.state == MemberState::Unreachable)
+            .map(|peer| peer.id.addr)
+            .collect()
     }
 
     /// Merges the member table of another node into this one, and answers.
@@ -84,8 +102,7 @@ impl Engine {
             }
             return;
         }
-        if self.is_unwelcome(&sender) || (self.is_full() && !self.knows(sender.node)) {
-            self.stats.refused += 1;
+        if !self.admit_sender(sender, from, effects) {
             return;
         }
         let name = *self.me();
@@ -96,12 +113,11 @@ impl Engine {
         self.merge(now, sync, effects);
         self.mark_heard(now, &sender);
         self.ask_for_newer_tags(sync, from, effects);
-        if sync.wants_reply {
-            self.answer(from, effects);
-        } else if name != *self.me() {
-            // This node has just renewed its identity. The sender must learn it, although it expects no answer.
-            self.send_sync(from, false, usize::MAX, effects);
-        } else if self.peers.get(&sender.node).is_some_and(|peer| peer.id == sender && !peer.is_active()) {
+        self.correct(&sync.entries, from, effects);
+        // If this node has just renewed its identity, the sender must learn it, even if it expects no answer.
+        if sync.wants_reply || name != *self.me() {
+            self.answer(sender.node, from, &sync.entries, effects);
+        } else if self.peers.get(sender.node).is_some_and(|peer| *peer.id == sender && !peer.is_active()) {
             self.send_message(from, &Message::SeenDown { name: sender }, effects);
         }
     }
@@ -114,7 +130,7 @@ impl Engine {
         let outcome = self.foca.apply_many(std::iter::once(foca::Member::down(name)), true, &mut self.outbox);
         self.count(outcome);
         self.settle(now, effects);
-        self.send_sync(from, true, usize::MAX, effects);
+        self.greet(from, effects);
     }
 
     /// Sends the tags that another node asked for, as far as they are known here.
@@ -137,8 +153,10 @@ impl Engine {
 
     /// Handles items that were sent directly instead of by gossip.
     pub(super) fn on_items(&mut self, now: Nanos, items: &[Bytes], effects: &mut Effects) {
+        // Several items answer a request for tags. These are old, and a large cluster has too many to gossip.
+        let least = if self.is_large() && items.len() > 1 { TAGS_BACKLOG } else { 0 };
         for item in items {
-            self.add_broadcast(item);
+            self.queue_item(item, self.foca.custom_broadcast_backlog().max(least));
         }
         self.settle(now, effects);
     }
@@ -159,30 +177,56 @@ impl Engine {
 
     fn merge(&mut self, now: Nanos, sync: &Sync, effects: &mut Effects) {
         let me = self.me().node;
-        let mut rows = vec![foca::Member::new(sync.from, sync.generation, State::Alive)];
+        self.load(sync.from.node);
+        self.apply([foca::Member::new(sync.from, sync.generation, State::Alive)], !self.is_congested());
+        let mut rows = Vec::new();
         for entry in sync.entries.iter().filter(|entry| entry.id.node != me && entry.id.node != sync.from.node) {
-            if self.is_unwelcome(&entry.id) || (self.is_full() && !self.knows(entry.id.node)) {
-                continue;
+            if entry.state == EntryState::Left && !self.is_unwelcome(&entry.id) {
+                self.note_leave(&entry.id);
             }
-            match entry.state {
-                EntryState::Left => {
-                    self.add_item(&Item::Leave { node: entry.id.node, incarnation: entry.id.incarnation })
-                }
-                EntryState::Down if self.is_present(&entry.id) => {
-                    self.doubt(now, entry.id, effects);
-                    continue;
-                }
-                _ => {}
+            if entry.state == EntryState::Down && self.is_present(&entry.id) {
+                self.doubt(now, entry.id, effects);
+            } else if self.admit(&row(entry)) {
+                rows.push(row(entry));
             }
-            rows.push(row(entry));
         }
-        let outcome = self.foca.apply_many(rows.into_iter(), true, &mut self.outbox);
-        self.count(outcome);
+        // In a large cluster, most other nodes have these entries already.
+        let is_spread = !self.is_large() && !self.is_congested();
+        if !is_spread && !rows.is_empty() {
+            self.sync_soon(now);
+        }
+        self.apply(rows, is_spread);
         self.settle(now, effects);
     }
 
-    fn is_present(&self, name: &Identity) -> bool {
-        self.peers.get(&name.node).is_some_and(|peer| peer.id == *name && peer.is_active())
+    /// Records that a process has left. This is news for gossip only if the member is listed.
+    fn note_leave(&mut self, name: &Identity) {
+        let Ok(item) = broadcasts::item(&Item::Leave { node: name.node, incarnation: name.incarnation }) else {
+            return;
+        };
+        if self.peers.get(name.node).is_some() {
+            self.add_broadcast(&item);
+        } else {
+            self.broadcasts.lock().post(&item);
+        }
+    }
+
+    /// Reports the members that another node lists as active, and that are absent or forgotten here.
+    fn correct(&mut self, entries: &[Entry], to: SocketAddr, effects: &mut Effects) {
+        let absent: Vec<Entry> =
+            entries.iter().filter(|entry| is_active(entry)).filter_map(|entry| self.correction(entry)).collect();
+        if !absent.is_empty() {
+            self.send_entries(to, absent, false, effects);
+        }
+    }
+
+    fn correction(&self, entry: &Entry) -> Option<Entry> {
+        if let Some(peer) = self.peers.get(entry.id.node) {
+            return (!peer.is_active() && *peer.id >= entry.id).then(|| self.entry(peer));
+        }
+        let tombstone = self.broadcasts.lock().tombstones.covering(&entry.id)?;
+        let has_left = tombstone.has_left && tombstone.incarnation == entry.id.incarnation;
+        Some(Entry { state: if has_left { EntryState::Left } else { EntryState::Down }, tags_version: 0, ..*entry })
     }
 
     fn ask_for_newer_tags(&mut self, sync: &Sync, from: SocketAddr, effects: &mut Effects) {
@@ -190,7 +234,7 @@ impl Engine {
             let broadcasts = self.broadcasts.lock();
             let is_newer = |entry: &&Entry| {
                 entry.tags_version > broadcasts.tags_version(entry.id.node, entry.id.incarnation)
-                    && entry.id.node != self.me().node
+                    && self.peers.get(entry.id.node).is_some_and(Peer::is_active)
             };
             sync.entries.iter().filter(is_newer).map(|entry| entry.id.node).take(WANTED_MAX).collect()
         };
@@ -199,17 +243,56 @@ impl Engine {
         }
     }
 
-    /// Answers with the whole table, or with one datagram if many nodes ask at the same time. That happens when all
-    /// nodes of a cluster start and contact one seed.
-    fn answer(&mut self, to: SocketAddr, effects: &mut Effects) {
-        let datagrams = if self.full_answers < FULL_ANSWERS { usize::MAX } else { 1 };
-        self.full_answers += 1;
-        self.send_sync(to, false, datagrams, effects);
+    /// Asks a node for its table, and sends this node's table if it is short.
+    fn greet(&mut self, to: SocketAddr, effects: &mut Effects) {
+        let entries = if self.is_table_short() { self.all_entries() } else { Vec::new() };
+        self.send_entries(to, entries, true, effects);
     }
 
-    /// Sends the member table in at most `datagrams` datagrams. Only the last one asks for an answer.
-    fn send_sync(&mut self, to: SocketAddr, wants_reply: bool, datagrams: usize, effects: &mut Effects) {
-        let mut chunks = self.chunks(datagrams);
+    /// Sends the table to `node`, which has sent `theirs`. The members with the log come first, with their tags.
+    fn answer(&mut self, node: NodeId, to: SocketAddr, theirs: &[Entry], effects: &mut Effects) {
+        // Only a node that saw a member active introduces it. Otherwise newcomers would pass a dead one on for ever.
+        let mut holders: Vec<&Peer> =
+            self.peers.holders().filter(|peer| peer.was_active && peer.id.node != node).collect();
+        holders.sort_by_key(|peer| !peer.is_active());
+        holders.truncate(WANTED_MAX);
+        let is_missing = |node: &NodeId| !theirs.iter().any(|entry| entry.id.node == *node && entry.tags_version > 0);
+        let missing: Vec<NodeId> = holders.iter().map(|peer| peer.id.node).filter(is_missing).collect();
+        let first: Vec<Entry> = self.peers.get(node).into_iter().chain(holders).map(|peer| self.entry(peer)).collect();
+        self.on_want_tags(&missing, to, effects);
+        if self.is_table_short() {
+            self.send_entries(to, self.all_entries(), false, effects);
+        } else {
+            self.send_parts(to, first, (0..PARTS).collect(), effects);
+        }
+    }
+
+    /// Sends `entries` and the active members of `parts`. If many nodes ask at the same time, each gets a few random
+    /// parts, and the rest from other members. That happens when all nodes of a cluster start and contact one seed.
+    pub(super) fn send_parts(
+        &mut self,
+        to: SocketAddr,
+        mut entries: Vec<Entry>,
+        mut parts: Vec<usize>,
+        effects: &mut Effects,
+    ) {
+        parts.shuffle(&mut self.rng);
+        let limit = ENTRIES_PER_ROUND.saturating_sub(self.sent_entries).max(SHORT_TABLE);
+        entries.extend(
+            parts
+                .into_iter()
+                .flat_map(|part| self.peers.part(part))
+                .filter(|peer| !self.is_doubted(peer))
+                .take(limit)
+                .map(|peer| self.entry(peer)),
+        );
+        self.sent_entries += entries.len();
+        self.send_entries(to, entries, false, effects);
+    }
+
+    /// Sends entries in one or more datagrams. Only the last one asks for an answer.
+    fn send_entries(&mut self, to: SocketAddr, entries: Vec<Entry>, wants_reply: bool, effects: &mut Effects) {
+        let mut chunks = self.chunks(entries);
         let last = chunks.pop().expect("there is always a first datagram");
         for chunk in chunks {
             self.send_message(to, &Message::Sync(chunk), effects);
@@ -217,7 +300,7 @@ impl Engine {
         self.send_message(to, &Message::Sync(Sync { wants_reply, ..last }), effects);
     }
 
-    fn chunks(&mut self, datagrams: usize) -> Vec<Sync> {
+    fn chunks(&self, entries: Vec<Entry>) -> Vec<Sync> {
         let empty = Sync {
             from: *self.me(),
             generation: self.generation,
@@ -228,12 +311,9 @@ impl Engine {
         let items = self.own_items();
         let mut room = MAX_BODY - HEAD - items.iter().map(|item| item.len() + 3).sum::<usize>();
         let mut chunks = vec![Sync { items, ..empty.clone() }];
-        for entry in self.entries() {
+        for entry in entries {
             let size = wire::encode(&entry, MAX_BODY).map_or(MAX_BODY, |bytes| bytes.len());
             if size > room {
-                if chunks.len() >= datagrams {
-                    break;
-                }
                 chunks.push(empty.clone());
                 room = MAX_BODY - HEAD;
             }
@@ -250,36 +330,35 @@ impl Engine {
         broadcasts.tags_item(self.me().node).into_iter().chain(master).collect()
     }
 
-    /// Returns the member table, beginning at a random place. So a shortened answer does not always have the same
-    /// members.
-    fn entries(&mut self) -> Vec<Entry> {
-        let me = self.me().node;
-        let broadcasts = self.broadcasts.lock();
-        let mut entries: Vec<Entry> = self
-            .foca
-            .iter_membership_state()
-            .filter(|member| member.id().node != me)
-            .map(|member| {
-                let id = *member.id();
-                let state = match member.state() {
-                    State::Alive => EntryState::Alive,
-                    State::Suspect => EntryState::Suspect,
-                    State::Down if broadcasts.is_leaving(id.node, id.incarnation) => EntryState::Left,
-                    State::Down => EntryState::Down,
-                };
-                // These are the tags of a later process of the node, which is not in the table yet.
-                let version = broadcasts.tags_version(id.node, id.incarnation);
-                let tags_version = if version == u64::MAX { 0 } else { version };
-                Entry { id, generation: member.incarnation(), state, tags_version }
-            })
-            .collect();
-        drop(broadcasts);
-        if !entries.is_empty() {
-            let start = self.rng.random_range(0..entries.len());
-            entries.rotate_left(start);
-        }
-        entries
+    fn is_table_short(&self) -> bool {
+        self.peers.len() <= SHORT_TABLE
     }
+
+    /// Returns true if the member is probably down. Other nodes should not learn it from this one then.
+    fn is_doubted(&self, peer: &Peer) -> bool {
+        self.doubted.contains_key(&peer.id.node)
+    }
+
+    fn all_entries(&self) -> Vec<Entry> {
+        self.peers.all().filter(|peer| !self.is_doubted(peer)).map(|peer| self.entry(peer)).collect()
+    }
+
+    fn entry(&self, peer: &Peer) -> Entry {
+        let state = match peer.state {
+            MemberState::Alive => EntryState::Alive,
+            MemberState::Suspect => EntryState::Suspect,
+            MemberState::Unreachable => EntryState::Down,
+            MemberState::Left => EntryState::Left,
+        };
+        let version = self.broadcasts.lock().tags_version(peer.id.node, peer.id.incarnation);
+        // The maximum stands for the tags of a later process of the node, which is not in the table yet.
+        let tags_version = if version == u64::MAX { 0 } else { version };
+        Entry { id: *peer.id, generation: peer.generation, state, tags_version }
+    }
+}
+
+fn is_active(entry: &Entry) -> bool {
+    matches!(entry.state, EntryState::Alive | EntryState::Suspect)
 }
 
 fn row(entry: &Entry) -> foca::Member<Identity> {
@@ -301,14 +380,11 @@ const REJOIN_AT_ONCE: usize = 3;
 /// Number of seeds that a node contacts at once.
 const SEEDS_AT_ONCE: usize = 8;
 
-/// Time after its failure in which a member may be contacted in every round.
-const SOON: Duration = Duration::from_secs(600);
-
-/// Minimum time between two contacts after that.
-const SELDOM: Duration = Duration::from_secs(60);
+/// Maximum number of members in a table that is sent whole. They fit about one datagram.
+const SHORT_TABLE: usize = 16;
 
 /// Maximum number of nodes in one request for tags.
 const WANTED_MAX: usize = 64;
 
-/// Number of complete answers between two rounds of maintenance.
-const FULL_ANSWERS: u32 = 32;
+/// Number of entries between two rounds of maintenance after which answers are shortened: one table of full size.
+const ENTRIES_PER_ROUND: usize = 4096;

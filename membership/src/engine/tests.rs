@@ -10,7 +10,6 @@ use protocol::Incarnation;
 use crate::codec::Codec;
 use crate::identity::tests::drawn;
 use crate::member::MemberState;
-use crate::member::Tags;
 use crate::packet::{Entry, EntryState, Sync, wrap_gossip, wrap_message};
 
 const CLUSTER: &str = "noise";
@@ -52,7 +51,9 @@ fn drawn_message(rng: &mut SmallRng, me: Identity) -> Message {
         state: *[EntryState::Alive, EntryState::Suspect, EntryState::Down, EntryState::Left].choose(rng).unwrap(),
         tags_version: rng.random_range(0..5),
     };
-    match rng.random_range(0..5u8) {
+    match rng.random_range(0..7u8) {
+        5 => Message::Digest { sum: rng.random() },
+        6 => Message::Parts { sums: vec![1; rng.random_range(0..9usize)], wants_reply: rng.random() },
         0 => Message::SeenDown { name: if rng.random() { me } else { drawn(rng) } },
         1 => Message::WantTags { nodes: (0..rng.random_range(0..9)).map(NodeId).collect() },
         2 => Message::Items { items: vec![drawn_item(rng)] },
@@ -122,12 +123,25 @@ fn no_sequence_of_datagrams_breaks_the_engine() {
             engine.step(now, input, &mut effects);
             effects.events.iter().for_each(|event| event.apply(&mut replayed));
             check(&before, &engine.view(), &replayed);
+            check_neighbours(&engine);
             assert!(
                 effects.sends.iter().all(|(to, bytes)| to.ip().is_loopback() && bytes.len() <= packet::MAX_DATAGRAM)
             );
             assert!(engine.next_deadline() > now || engine.phase == Phase::Running);
         }
     }
+}
+
+/// Checks that foca holds the neighbours and no other member. That bounds the work for a packet.
+fn check_neighbours(engine: &Engine) {
+    let rows: Vec<_> = engine.foca.iter_membership_state().filter(|row| row.id().node != engine.me().node).collect();
+    assert_eq!(rows.len(), engine.active_count().min(neighbours::NEIGHBOURS));
+    assert!(engine.neighbour_peers().all(|peer| rows.contains(&&peer.row())));
+}
+
+#[test]
+fn the_checksums_of_all_parts_fit_a_datagram() {
+    assert!(wrap_message(1, &Message::Parts { sums: vec![u32::MAX; table::PARTS], wants_reply: true }).is_ok());
 }
 
 fn check(before: &View, after: &View, replayed: &View) {
@@ -162,6 +176,7 @@ fn a_table_that_is_full_takes_nobody_in() {
         let bytes = wrap_message(cluster, &Message::Sync(sync)).unwrap();
         engine.step(Nanos(1), Input::Datagram { from: addr, bytes: &bytes }, &mut effects);
         effects.sends.clear();
+        check_neighbours(&engine);
     }
     let size = engine.view().members.len();
     assert!((MAX_MEMBERS..MAX_MEMBERS + 25).contains(&size), "{size}");

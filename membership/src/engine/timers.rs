@@ -27,13 +27,18 @@ pub(crate) enum Due {
         /// Number of times that the engine has delayed this timer because it heard too few other members.
         held: u32,
     },
+    /// A member that this node suspects is probed again.
+    Recheck {
+        /// Its identity.
+        name: Identity,
+        /// Number of probes that follow this one.
+        left: u32,
+    },
     /// Another node reported this identity as down, and the member was told. By now it should have renewed its
     /// identity.
     Doubt {
         /// The identity.
         name: Identity,
-        /// The time at which the member was last told.
-        since: Nanos,
         /// The number of this check, counted from one.
         tries: u32,
     },

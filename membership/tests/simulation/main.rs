@@ -11,6 +11,7 @@
 //! * (f) All nodes know of a leave message at once, and it is final.
 //! * (g) An idle cluster sends little.
 
+mod fleet;
 mod world;
 
 use std::time::Duration;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use membership::engine::{Effects, Engine, Input, Setup};
-use membership::{Event, MemberState, Tags, Timing, View};
+use membership::engine::{Effects, Engine, Input, Pool, Setup};
+use membership::{Event, LOG_TAG, MemberState, Tags, Timing, VOTER, View};
 use protocol::{Incarnation, Nanos, NodeId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -23,6 +23,13 @@ pub struct World {
     pub history: Vec<(Nanos, usize, Event)>,
     pub bytes: u64,
     pub datagrams: u64,
+    /// Number of nodes, from the first on, that start as voters.
+    pub voters: usize,
+    /// True if datagrams pass only from or to a voter.
+    pub has_firewall: bool,
+    /// The nodes that have an engine.
+    started: BTreeSet<usize>,
+    pool: Pool,
     timing: Timing,
     flights: BTreeMap<(Nanos, u64), Flight>,
     next: u64,
@@ -62,6 +69,10 @@ impl World {
             history: Vec::new(),
             bytes: 0,
             datagrams: 0,
+            voters: 0,
+            has_firewall: false,
+            started: BTreeSet::new(),
+            pool: Pool::default(),
             timing,
             flights: BTreeMap::new(),
             next: 0,
@@ -105,6 +116,11 @@ impl World {
         node.incarnation = node.incarnation.next();
         node.has_left = false;
         node.stalled = self.now;
+        self.started.insert(index);
+        let mut tags = Tags::from([("label".into(), format!("n{index}"))]);
+        if index < self.voters {
+            tags.insert(LOG_TAG.into(), VOTER.into());
+        }
         let setup = Setup {
             node: id(index),
             incarnation: node.incarnation,
@@ -113,11 +129,11 @@ impl World {
             link: SocketAddr::from(([127, 0, 0, 1], 7)),
             seeds: vec![addr(0), addr(1)],
             timing: self.timing,
-            tags: Tags::from([("label".into(), format!("n{index}"))]).try_into().expect("short"),
+            tags: tags.try_into().expect("short"),
             insecure: false,
             seed: self.rng.random(),
         };
-        let mut engine = Engine::new(setup, self.now);
+        let mut engine = Engine::new(setup, self.now).with_pool(&self.pool);
         let _ = engine.take_view();
         node.replayed = Some(engine.view());
         node.engine = Some(engine);
@@ -126,6 +142,7 @@ impl World {
     /// Kills a node. It sends no leave message.
     pub fn crash(&mut self, index: usize) {
         self.nodes[index].engine = None;
+        self.started.remove(&index);
         self.nodes[index].inbox.clear();
     }
 
@@ -140,6 +157,11 @@ impl World {
     pub fn leave(&mut self, index: usize) {
         self.nodes[index].has_left = true;
         self.step(index, &Given::Leave);
+    }
+
+    /// Tells node `at` that an operator has removed node `of`.
+    pub fn remove(&mut self, at: usize, of: usize) {
+        self.step(at, &Given::Remove(id(of)));
     }
 
     pub fn set_tags(&mut self, index: usize, label: &str) {
@@ -184,7 +206,7 @@ impl World {
     }
 
     pub fn state(&self, at: usize, of: usize) -> Option<MemberState> {
-        self.view(at).members.get(&id(of)).map(|member| member.state)
+        self.nodes[at].engine.as_ref().expect("it runs").member(id(of)).map(|member| member.state)
     }
 
     /// Returns a hash of all events, to compare two runs.
@@ -218,7 +240,7 @@ impl World {
             if self.runs(other) {
                 seen.is_some_and(|member| {
                     let is_current = member.state == MemberState::Alive && member.incarnation == node.incarnation;
-                    is_current && member.tags == self.view(other).me.tags
+                    is_current && node.replayed.as_ref().is_some_and(|own| member.tags == own.me.tags)
                 })
             } else if node.has_left {
                 seen.is_none_or(|member| member.state == MemberState::Left)
@@ -231,7 +253,7 @@ impl World {
     /// Handles the next datagram or timer. Returns false if there is none before `end`.
     fn advance(&mut self, end: Nanos) -> bool {
         let flight = self.flights.first_key_value().map(|((at, _), _)| *at);
-        let wake = (0..self.nodes.len()).filter_map(|index| Some((self.wakes(index)?, index))).min();
+        let wake = self.started.iter().filter_map(|&index| Some((self.wakes(index)?, index))).min();
         let at = flight.into_iter().chain(wake.map(|(at, _)| at)).min();
         let Some(at) = at.filter(|at| *at <= end) else { return false };
         self.now = at.max(self.now);
@@ -262,9 +284,9 @@ impl World {
     }
 
     fn arrive(&mut self, flight: Flight) {
-        let Some(to) = (0..self.nodes.len()).find(|index| addr(*index) == flight.to) else { return };
-        let node = &self.nodes[to];
-        let is_cut = self.cut.contains(&(flight.from, to));
+        let to = usize::from(flight.to.port() - addr(0).port());
+        let Some(node) = self.nodes.get(to) else { return };
+        let is_cut = self.cut.contains(&(flight.from, to)) || (self.has_firewall && flight.from.min(to) >= self.voters);
         if node.engine.is_none() || is_cut || node.side != self.nodes[flight.from].side {
             return;
         }
@@ -286,6 +308,7 @@ impl World {
             Given::Datagram { from, bytes } => Input::Datagram { from: *from, bytes },
             Given::Time => Input::Time,
             Given::Leave => Input::Leave,
+            Given::Remove(node) => Input::Remove(*node),
             Given::Tags(tags) => Input::Tags(tags.clone().try_into().expect("short")),
         };
         engine.step(now, input, &mut effects);
@@ -336,6 +359,7 @@ enum Given {
     Time,
     Leave,
     Tags(Tags),
+    Remove(NodeId),
 }
 
 pub fn id(index: usize) -> NodeId {

@@ -1,0 +1,57 @@
+//! Comparison of large tables by checksums.
+//!
+//! 1. A node sends one checksum of its table. At rest, the receiver has the same, and the comparison ends.
+//! 2. Otherwise the receiver answers with a checksum for each part.
+//! 3. The first node sends the entries of the parts that differ, and then its own checksums.
+//! 4. The receiver sends the entries of the parts that still differ.
+//!
+//! No node keeps state about a comparison, and no message is answered with one of the same or an earlier step.
+
+use std::net::SocketAddr;
+
+use super::table::{PARTS, checksum, part_of};
+use super::{Effects, Engine};
+use crate::packet::Message;
+
+impl Engine {
+    pub(super) fn send_digest(&mut self, to: SocketAddr, effects: &mut Effects) {
+        let sum = self.digest();
+        self.send_message(to, &Message::Digest { sum }, effects);
+    }
+
+    pub(super) fn on_digest(&mut self, from: SocketAddr, sum: u32, effects: &mut Effects) {
+        if sum != self.digest() {
+            self.send_sums(from, true, effects);
+        }
+    }
+
+    pub(super) fn on_parts(&mut self, from: SocketAddr, theirs: &[u32], wants_reply: bool, effects: &mut Effects) {
+        if !theirs.len().is_power_of_two() || theirs.len() > PARTS {
+            self.stats.malformed += 1;
+            return;
+        }
+        let (ours, width) = (self.sums(theirs.len()), PARTS / theirs.len());
+        let differing = (0..PARTS).filter(|part| ours[part / width] != theirs[part / width]).collect();
+        self.send_parts(from, Vec::new(), differing, effects);
+        if wants_reply {
+            self.send_sums(from, false, effects);
+        }
+    }
+
+    fn send_sums(&mut self, to: SocketAddr, wants_reply: bool, effects: &mut Effects) {
+        let sums = self.sums(self.peers.active().len().next_power_of_two().min(PARTS));
+        self.send_message(to, &Message::Parts { sums, wants_reply }, effects);
+    }
+
+    fn digest(&self) -> u32 {
+        let epoch = self.broadcasts.lock().master.map_or(0, |(epoch, _)| epoch.0);
+        self.sums(1)[0] ^ epoch as u32
+    }
+
+    /// Returns the checksums of `count` equal parts of the active members, including this node.
+    fn sums(&self, count: usize) -> Vec<u32> {
+        let mut sums = self.peers.sums();
+        sums[part_of(self.me().node)] ^= checksum(self.me(), self.generation, self.tags_version);
+        sums.chunks(PARTS / count).map(|chunk| chunk.iter().fold(0, |all: u32, sum| all ^ sum)).collect()
+    }
+}

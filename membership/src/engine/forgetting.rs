@@ -1,0 +1,110 @@
+//! Removal of absent members from the table.
+//!
+//! # Invariants
+//!
+//! * An active member is never forgotten.
+//! * An unknown member that is reported as suspected or absent is listed only if it holds the log.
+//! * A forgotten member gets a tombstone. As long as that exists, no report brings the same identity back.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use foca::State;
+use protocol::{Nanos, NodeId};
+
+use super::neighbours::Row;
+use super::table::Absence;
+use super::{Effects, Engine, Identity};
+use crate::broadcasts::Item;
+use crate::member::Event;
+use crate::packet::Message;
+
+impl Engine {
+    /// Returns true if a report about an unknown member should be listed. An absent worker gets a tombstone instead,
+    /// because an older report may still arrive.
+    pub(super) fn adopt_or_bury(&self, row: &Row) -> bool {
+        let mut broadcasts = self.broadcasts.lock();
+        if broadcasts.tombstones.covering(row.id()).is_some() {
+            return false;
+        }
+        let is_adopted = row.state() == State::Alive || broadcasts.holds_log(row.id().node);
+        if !is_adopted && row.state() == State::Down {
+            broadcasts.bury(row.id());
+        }
+        is_adopted
+    }
+
+    /// Returns true if a message of `sender` is handled. A forgotten member is told to renew its identity first, so
+    /// that it passes the tombstones of all nodes.
+    pub(super) fn admit_sender(&mut self, sender: Identity, from: SocketAddr, effects: &mut Effects) -> bool {
+        let tombstone = self.broadcasts.lock().tombstones.covering(&sender);
+        // The tombstone of a later process may stem from a copy of the data folder, and no renewal would pass it.
+        let tombstone = tombstone.filter(|tombstone| tombstone.incarnation == sender.incarnation);
+        if tombstone.is_some_and(|tombstone| !tombstone.has_left) {
+            self.send_message(from, &Message::SeenDown { name: sender }, effects);
+        }
+        let is_me = sender.node == self.me().node;
+        if is_me || tombstone.is_some() || self.is_unwelcome(&sender) || !self.has_capacity_for(sender.node) {
+            self.stats.refused += 1;
+            return false;
+        }
+        self.broadcasts.lock().tombstones.remove(sender.node);
+        true
+    }
+
+    /// Tells all nodes that an operator has removed a member.
+    pub(super) fn on_remove(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
+        let me = (node == self.me().node).then_some(*self.me());
+        let Some(name) = self.peers.get(node).map(|peer| *peer.id).or(me) else { return };
+        self.announce(&Item::Removed { name }, effects);
+        self.settle(now, effects);
+        self.gossip_now(now, effects);
+    }
+
+    /// Forgets the removed members that are absent.
+    pub(super) fn heed_removals(&mut self, effects: &mut Effects) {
+        let removals = std::mem::take(&mut self.broadcasts.lock().removals);
+        for name in removals {
+            match self.peers.get(name.node).map(|peer| !peer.is_active() && peer.id.incarnation <= name.incarnation) {
+                Some(true) => self.forget(name.node, effects),
+                None if name.node != self.me().node => self.broadcasts.lock().bury(&name),
+                _ => {}
+            }
+        }
+    }
+
+    /// Forgets members that were absent for long, and further ones if there are too many. Also drops tags whose member
+    /// has never been listed.
+    pub(super) fn forget_expired(&mut self, now: Nanos, effects: &mut Effects) {
+        let timing = self.timing;
+        for (absence, kept) in
+            [(Absence::Left, timing.forget_left), (Absence::Down, timing.forget_down), (Absence::Holder, timing.forget)]
+        {
+            while let Some(&(since, node)) = self.peers.absent(absence).first()
+                && (now.since(since) >= kept || self.peers.len() - self.peers.active().len() > MAX_ABSENT)
+            {
+                self.forget(node, effects);
+            }
+        }
+        let mut broadcasts = self.broadcasts.lock();
+        self.unlisted.retain(|node, since| {
+            let is_kept = now.since(*since) < UNLISTED_TAGS;
+            if !is_kept {
+                broadcasts.remove(*node);
+            }
+            is_kept
+        });
+    }
+
+    fn forget(&mut self, node: NodeId, effects: &mut Effects) {
+        let Some(peer) = self.peers.remove(node) else { return };
+        self.broadcasts.lock().bury(&peer.id);
+        self.tell(Event::Forgotten(node), effects);
+    }
+}
+
+/// Maximum number of absent members that are listed.
+const MAX_ABSENT: usize = 4096;
+
+/// Time for which tags wait for their member. Gossip about them ends earlier, so they do not return as news.
+const UNLISTED_TAGS: Duration = Duration::from_secs(120);

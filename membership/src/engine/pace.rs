@@ -1,0 +1,74 @@
+//! Timers that follow the size of the cluster and the health of this node.
+//!
+//! News needs a number of rounds that grows with the logarithm of the size, and so does the time to refute. A node that
+//! is slow itself probes less often and waits longer for answers, as in Lifeguard (Dadgar et al., 2018).
+//!
+//! # Invariants
+//!
+//! * A cluster of up to 16 nodes uses its `Timing` unchanged.
+//! * Both timers of a probe are stretched alike, so the indirect probe precedes the next direct one.
+
+use std::time::Duration;
+
+use foca::Timer;
+use protocol::Nanos;
+
+use super::{Engine, Identity};
+
+impl Engine {
+    /// Returns the factor of the timers: 1 for up to 16 nodes, and one more for each doubling.
+    pub(super) fn scale(&self) -> u32 {
+        self.peers.active().len().max(8).ilog2() - 2
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.scale() > 1
+    }
+
+    pub(super) fn suspicion_time(&self) -> Duration {
+        self.timing.suspicion * self.scale()
+    }
+
+    pub(super) fn gossip_gap(&self, now: Nanos) -> Duration {
+        self.timing.gossip * self.scale().div_ceil(2) * if self.is_slow(now) { SLOWDOWN } else { 1 }
+    }
+
+    /// Returns the duration of a timer for which foca has asked `after`.
+    pub(super) fn stretch(&self, now: Nanos, timer: &Timer<Identity>, after: Duration) -> Duration {
+        // The voters relay nearly every probe of a confined node.
+        let probes_less = self.is_slow(now) || (self.is_large() && self.is_confined());
+        match timer {
+            Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } if probes_less => after * SLOWDOWN,
+            Timer::PeriodicGossip(_) => self.gossip_gap(now),
+            _ => after,
+        }
+    }
+
+    /// Records a sign that this node is slow: a late timer, or a suspicion that it had to refute.
+    pub(super) fn note_slowness(&mut self, now: Nanos) {
+        self.slow_until = now + self.suspicion_time();
+    }
+
+    pub(super) fn is_slow(&self, now: Nanos) -> bool {
+        self.is_large() && now < self.slow_until
+    }
+
+    /// Returns true if foca has a full packet of reports to spread. Further ones are left to push-pull.
+    pub(super) fn is_congested(&self) -> bool {
+        self.foca.updates_backlog() >= MAX_UPDATES
+    }
+
+    /// Brings the next push-pull forward, because there is news that gossip does not carry.
+    pub(super) fn sync_soon(&mut self, now: Nanos) {
+        if self.is_joined {
+            self.sync_gap = self.timing.gossip * 2 * self.scale();
+            self.sync_at = self.sync_at.min(now + self.sync_gap * 2);
+        }
+    }
+}
+
+/// Factor by which a slow node stretches its probes and its gossip.
+const SLOWDOWN: u32 = 3;
+
+/// Number of reports that fit a packet beside a few items.
+const MAX_UPDATES: usize = 32;

@@ -1,0 +1,86 @@
+//! Probes through a voter, for workers with a firewall between them.
+//!
+//! foca asks random members for an indirect probe, and most of those are workers. So the engine also asks one voter.
+//! It uses foca's own messages, which every release relays. A node whose probes of workers succeed only indirectly is
+//! *confined*. Little gossip reaches it, so it compares its table with the voters.
+
+use foca::{Header, Message};
+use protocol::NodeId;
+use rand::seq::IndexedRandom;
+
+use super::neighbours::Row;
+use super::table::Peer;
+use super::{Effects, Engine, Identity};
+use crate::member::{LOG_TAG, VOTER};
+use crate::{codec, packet};
+
+impl Engine {
+    /// Returns the active voters. Before any is known, the members at the seed addresses take their place.
+    pub(super) fn relays(&self) -> Vec<Identity> {
+        let is_voter = |peer: &&Peer| peer.is_active() && peer.tags.get(LOG_TAG).is_some_and(|part| part == VOTER);
+        let voters: Vec<Identity> = self.peers.holders().filter(is_voter).map(|peer| *peer.id).collect();
+        if !voters.is_empty() {
+            return voters;
+        }
+        self.seeds.iter().filter_map(|seed| self.member_at(*seed)).map(|peer| *peer.id).collect()
+    }
+
+    /// Returns a random relay other than `except`.
+    pub(super) fn choose_relay(&mut self, except: NodeId) -> Option<Identity> {
+        let mut relays = self.relays();
+        relays.retain(|relay| relay.node != except);
+        relays.choose(&mut self.rng).copied()
+    }
+
+    /// Asks a relay to probe `target` if the direct probe is still without an answer.
+    pub(super) fn relay_probe(&mut self, target: Identity, effects: &mut Effects) {
+        let Some((_, probe_number, _)) = self.ping.filter(|(pinged, ..)| *pinged == target) else { return };
+        // A suspected member gets its own probes.
+        if self.is_present(&target)
+            && !self.accused.contains(&target.node)
+            && let Some(relay) = self.choose_relay(target.node)
+        {
+            self.send_packet(relay, Message::PingReq { target, probe_number }, &[], effects);
+        }
+    }
+
+    /// Handles a relayed answer. foca ignores relays that it has not chosen, so it gets the answer as a direct one.
+    pub(super) fn on_relayed_ack(&mut self, origin: Identity, number: u8) {
+        if !self.is_present(&origin) {
+            return;
+        }
+        self.accused.remove(&origin.node);
+        if self.ping.take_if(|ping| ping.0 == origin && ping.1 == number).is_none() {
+            return;
+        }
+        self.relayed_probes = self.relayed_probes.saturating_add(1);
+        self.load(origin.node);
+        let header = Header { src: origin, src_incarnation: 0, dst: *self.me(), message: Message::Ack(number) };
+        if let Ok(ack) = codec::compose(&header, &[]) {
+            let outcome = self.foca.handle_data(&ack, &mut self.outbox);
+            self.count(outcome);
+        }
+    }
+
+    pub(super) fn is_confined(&self) -> bool {
+        self.relayed_probes >= CONFINED_AFTER
+    }
+
+    /// Sends a packet in foca's format.
+    pub(super) fn send_packet(
+        &mut self,
+        dst: Identity,
+        message: Message<Identity>,
+        rows: &[Row],
+        effects: &mut Effects,
+    ) {
+        let header = Header { src: *self.me(), src_incarnation: self.generation, dst, message };
+        match codec::compose(&header, rows) {
+            Ok(bytes) => self.send(dst.addr, packet::wrap_gossip(self.cluster, &bytes), effects),
+            Err(_) => self.stats.errors += 1,
+        }
+    }
+}
+
+/// Number of relayed answers without a direct answer of a worker, after which a node is confined.
+const CONFINED_AFTER: u8 = 4;

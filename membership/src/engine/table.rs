@@ -1,0 +1,208 @@
+//! The table of all members, with the indexes that spare the engine a walk over it.
+//!
+//! # Invariants
+//!
+//! * The indexes and the checksums agree with the members, because only `insert` and `remove` change what they cover.
+//! * Checksums cover only active members, because nodes forget absent ones at different times.
+//! * All releases compute the same checksums and parts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use foca::State;
+use protocol::{Nanos, NodeId};
+
+use crate::identity::Identity;
+use crate::member::{LOG_TAG, Member, MemberState, Tags};
+
+/// The other members, active or absent.
+#[derive(Debug)]
+pub(super) struct Table {
+    /// The members by the hash of their node, so that a part is a range.
+    peers: BTreeMap<u64, Peer>,
+    active: Vec<NodeId>,
+    holders: BTreeSet<NodeId>,
+    /// The absent members of each [`Absence`], ordered by its start.
+    absent: [BTreeSet<(Nanos, NodeId)>; 3],
+    sums: [u32; PARTS],
+}
+
+/// A member, with the data that the engine keeps about it.
+#[derive(Clone, Debug)]
+pub(super) struct Peer {
+    /// Its present identity.
+    pub(super) id: Arc<Identity>,
+    /// Its refutation counter.
+    pub(super) generation: u16,
+    pub(super) state: MemberState,
+    /// The time of the last change of `state`.
+    pub(super) since: Nanos,
+    /// Round-trip time of the last direct probe that it answered.
+    pub(super) rtt_us: Option<NonZeroU32>,
+    /// Its tags, as the application was told them.
+    pub(super) tags: Arc<Tags>,
+    /// True if this node has ever listed the member as active.
+    pub(super) was_active: bool,
+    sum: u32,
+    /// Its index in `Table::active`, if it is active.
+    slot: u16,
+}
+
+/// The kind of an absent member, which decides how long it stays listed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Absence {
+    Left,
+    Down,
+    /// A member with the log that is down or has left.
+    Holder,
+}
+
+impl Table {
+    pub(super) fn new() -> Self {
+        Self {
+            peers: BTreeMap::new(),
+            active: Vec::new(),
+            holders: BTreeSet::new(),
+            absent: Default::default(),
+            sums: [0; PARTS],
+        }
+    }
+
+    /// Adds or replaces a member.
+    pub(super) fn insert(&mut self, mut peer: Peer, tags_version: u64) {
+        let node = peer.id.node;
+        self.remove(node);
+        if peer.holds_log() {
+            self.holders.insert(node);
+        }
+        if let Some(absence) = peer.absence() {
+            self.absent[absence as usize].insert((peer.since, node));
+        } else {
+            peer.sum = checksum(&peer.id, peer.generation, tags_version);
+            peer.slot = u16::try_from(self.active.len()).expect("the engine limits the active members");
+            self.sums[part_of(node)] ^= peer.sum;
+            self.active.push(node);
+        }
+        self.peers.insert(mix(node.0), peer);
+    }
+
+    pub(super) fn remove(&mut self, node: NodeId) -> Option<Peer> {
+        let peer = self.peers.remove(&mix(node.0))?;
+        self.holders.remove(&node);
+        if let Some(absence) = peer.absence() {
+            self.absent[absence as usize].remove(&(peer.since, node));
+        } else {
+            self.sums[part_of(node)] ^= peer.sum;
+            self.active.swap_remove(usize::from(peer.slot));
+            if let Some(moved) = self.active.get(usize::from(peer.slot)) {
+                self.peers.get_mut(&mix(moved.0)).expect("an active member is listed").slot = peer.slot;
+            }
+        }
+        Some(peer)
+    }
+
+    pub(super) fn set_rtt(&mut self, node: NodeId, rtt: Duration) {
+        if let Some(peer) = self.peers.get_mut(&mix(node.0)) {
+            peer.rtt_us = NonZeroU32::new(u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX).max(1));
+        }
+    }
+
+    pub(super) fn get(&self, node: NodeId) -> Option<&Peer> {
+        self.peers.get(&mix(node.0))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.peers.len()
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Peer> {
+        self.peers.values()
+    }
+
+    pub(super) fn active(&self) -> &[NodeId] {
+        &self.active
+    }
+
+    /// Returns the members with the log, active or absent.
+    pub(super) fn holders(&self) -> impl Iterator<Item = &Peer> {
+        self.holders.iter().filter_map(|node| self.get(*node))
+    }
+
+    pub(super) fn absent(&self, absence: Absence) -> &BTreeSet<(Nanos, NodeId)> {
+        &self.absent[absence as usize]
+    }
+
+    /// Returns the active members of one of the [`PARTS`].
+    pub(super) fn part(&self, part: usize) -> impl Iterator<Item = &Peer> {
+        let first = (part as u64) << PART_SHIFT;
+        let last = first | ((1 << PART_SHIFT) - 1);
+        self.peers.range(first..=last).map(|(_, peer)| peer).filter(|peer| peer.is_active())
+    }
+
+    pub(super) fn sums(&self) -> [u32; PARTS] {
+        self.sums
+    }
+}
+
+impl Peer {
+    pub(super) fn new(id: Arc<Identity>, generation: u16, state: MemberState, tags: Arc<Tags>, since: Nanos) -> Self {
+        Self { id, generation, state, since, rtt_us: None, tags, was_active: state.is_active(), sum: 0, slot: 0 }
+    }
+
+    pub(super) fn member(&self) -> Member {
+        let Identity { node, incarnation, addr, link, .. } = *self.id;
+        let rtt = self.rtt_us.map(|micros| Duration::from_micros(u64::from(micros.get())));
+        Member { node, incarnation, addr, link, state: self.state, since: self.since, tags: self.tags.clone(), rtt }
+    }
+
+    /// Returns the member as a row of foca's table.
+    pub(super) fn row(&self) -> foca::Member<Identity> {
+        let state = match self.state {
+            MemberState::Alive => State::Alive,
+            MemberState::Suspect => State::Suspect,
+            MemberState::Unreachable | MemberState::Left => State::Down,
+        };
+        foca::Member::new(*self.id, self.generation, state)
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.state.is_active()
+    }
+
+    pub(super) fn holds_log(&self) -> bool {
+        self.tags.contains_key(LOG_TAG)
+    }
+
+    fn absence(&self) -> Option<Absence> {
+        match self.state {
+            MemberState::Alive | MemberState::Suspect => None,
+            _ if self.holds_log() => Some(Absence::Holder),
+            MemberState::Unreachable => Some(Absence::Down),
+            MemberState::Left => Some(Absence::Left),
+        }
+    }
+}
+
+/// Returns the checksum of an active member. A suspicion does not change it, but a refutation does.
+pub(super) fn checksum(id: &Identity, generation: u16, tags_version: u64) -> u32 {
+    let words = [id.node.0, id.incarnation.0, u64::from(id.bump), u64::from(generation), tags_version];
+    words.into_iter().fold(0, |sum: u64, word| mix(sum ^ word)) as u32
+}
+
+pub(super) fn part_of(node: NodeId) -> usize {
+    (mix(node.0) >> PART_SHIFT) as usize
+}
+
+/// Returns a hash without collisions: the finaliser of SplitMix64.
+fn mix(word: u64) -> u64 {
+    let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    word ^ (word >> 31)
+}
+
+/// Number of parts of a table. Their checksums fit one datagram.
+pub(super) const PARTS: usize = 256;
+
+const PART_SHIFT: u32 = u64::BITS - PARTS.ilog2();
