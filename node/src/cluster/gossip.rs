@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use actors::{JoinAddresses, KnownMaster, MemberUpdate, MembershipFeed};
-use membership::{Config, Event, EventStream, Membership, Timing, View};
+use membership::{Config, Event, EventStream, MemberState, Membership, Timing, View};
 use protocol::effects::Part;
 use protocol::{ClusterId, NodeId, Profile};
 use sdk::error::StartError;
@@ -110,8 +110,12 @@ pub(crate) async fn pass_on(
     mut mastership: watch::Receiver<KnownMaster>,
     sightings: Arc<Sightings>,
 ) {
-    let mut reporter =
-        Reporter { membership_feed, cluster: mastership.borrow_and_update().cluster, foreigners: BTreeSet::new() };
+    let mut reporter = Reporter {
+        membership_feed,
+        cluster: mastership.borrow_and_update().cluster,
+        foreigners: BTreeSet::new(),
+        reported: BTreeSet::new(),
+    };
     loop {
         tokio::select! {
             event = events.next() => {
@@ -138,12 +142,14 @@ struct Reporter {
     cluster: ClusterId,
     /// Members of other clusters that were logged already.
     foreigners: BTreeSet<NodeId>,
+    /// Members that the actors were told of, and that are not forgotten.
+    reported: BTreeSet<NodeId>,
 }
 
 impl Reporter {
     fn tell(&mut self, event: Event) {
         match event {
-            Event::Snapshot(view) => view.active().for_each(|member| self.here(member)),
+            Event::Snapshot(view) => self.catch_up(&view),
             Event::Joined(member)
             | Event::Rejoined(member)
             | Event::Restarted { new: member, .. }
@@ -154,13 +160,31 @@ impl Reporter {
             }
             Event::Left(member) => self.membership_feed.tell(MemberUpdate::Left(member.node)),
             Event::DuplicateNode(_) => self.membership_feed.tell(MemberUpdate::Doubled),
-            Event::Forgotten(node) => drop(self.foreigners.remove(&node)),
+            Event::Forgotten(node) => {
+                self.foreigners.remove(&node);
+                self.reported.remove(&node);
+                self.membership_feed.tell(MemberUpdate::Forgotten(node));
+            }
             Event::Refuted(_) | Event::Master { .. } | Event::Isolated | Event::Connected | Event::SelfDeclaredDown => {
             }
         }
     }
 
+    /// Reports a whole view, including the departures whose events were dropped.
+    fn catch_up(&mut self, view: &View) {
+        for node in self.reported.clone() {
+            match view.members.get(&node) {
+                None if node != view.me.node => self.tell(Event::Forgotten(node)),
+                Some(member) if member.state == MemberState::Left => self.tell(Event::Left(member.clone())),
+                Some(member) if member.state == MemberState::Unreachable => self.tell(Event::Failed(member.clone())),
+                _ => {}
+            }
+        }
+        view.active().for_each(|member| self.here(member));
+    }
+
     fn here(&mut self, member: &membership::Member) {
+        self.reported.insert(member.node);
         if let Some(theirs) = foreign_cluster(member, self.cluster) {
             if self.foreigners.insert(member.node) {
                 let (name, ours) = (row(member).name, self.cluster);

@@ -49,14 +49,14 @@ pub(crate) fn part_word(part: Part) -> Option<&'static str> {
     match part {
         Part::Outside => None,
         Part::Learner => Some("learner"),
-        Part::Voter => Some("voter"),
+        Part::Voter => Some(membership::VOTER),
     }
 }
 
 pub(crate) const NAME: &str = "name";
 pub(crate) const HTTP: &str = "http";
 pub(crate) const CLUSTER: &str = "cluster";
-pub(crate) const PART: &str = "part";
+pub(crate) const PART: &str = membership::LOG_TAG;
 /// The value is empty. The tag alone has the meaning.
 pub(crate) const EPHEMERAL: &str = "forgetful";
 /// The tag of a node that needs the log also without a vote. The value is empty.

@@ -78,7 +78,7 @@ pub enum MemberEvent {
     Left(Member),
     /// The member changed its name, its HTTP address or its role in the log.
     Changed(Member),
-    /// The member was down or had left for so long that it is not listed any more.
+    /// The member is not listed any more: it was absent for long, or it is absent and an operator has removed it.
     Forgotten(NodeId),
 }
 
@@ -126,8 +126,10 @@ impl Sightings {
     pub(crate) fn note(&self, event: &Event) {
         let mut view = self.lock();
         event.apply(&mut view);
-        if let Some(event) = told(event, &view) {
-            // There may be no stream.
+        if self.events.receiver_count() > 0
+            && let Some(event) = told(event, &view)
+        {
+            // The last stream may just have ended.
             let _ = self.events.send(event);
         }
     }

@@ -55,6 +55,8 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn join_token(&self, _addresses: Vec<String>) -> Option<JoinToken> {
         None
     }
+    /// Lets the gossip of all nodes forget a removed member as soon as it is absent.
+    fn forget_member(&self, _node: NodeId) {}
     /// Returns the members that store nothing on disk.
     fn ephemeral(&self) -> BTreeSet<NodeId>;
     /// Returns the readiness state of this node.

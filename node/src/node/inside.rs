@@ -107,6 +107,10 @@ impl NodeAccess for Inside {
         self.keyring.as_ref()?.join_token(addresses)
     }
 
+    fn forget_member(&self, node: NodeId) {
+        self.membership.remove(node);
+    }
+
     fn ephemeral(&self) -> BTreeSet<NodeId> {
         gossip::ephemeral(&self.membership)
     }

@@ -78,8 +78,13 @@ async fn change(
         .map_err(Error::from)?;
     let by = admission::client_name();
     audit::record(&audit::Event::RoleRequested { node: node.to_string(), change: verb.to_owned(), by });
+    // The answer still names a removed node. Gossip is told before the queries, which may fail.
+    let members = state.node.members();
+    if matches!(change, RosterChange::Remove(_)) {
+        state.node.forget_member(node);
+    }
     let view = state.roster(&headers).await?;
-    let roster = roster_status(&view, &state.voters(&headers).await?, &state.node.members());
+    let roster = roster_status(&view, &state.voters(&headers).await?, &members);
     Ok(RosterStatus { node: Some(node.to_string()), note: Some(note), ..roster })
 }
 
