@@ -66,6 +66,8 @@ words! {
         MasterChanges = "master-changes",
         /// A voter does not answer. The subject is the node.
         VoterDown = "voter-down",
+        /// At least ten nodes, and a tenth of all, do not answer.
+        NodesDown = "nodes-down",
         /// One zone has a majority of three or more voters. The subject is the zone.
         ZoneMajority = "zone-majority",
         /// A node with `--never-vote` still has its earlier vote. The subject is the node.

@@ -9,6 +9,7 @@
 
 mod actors;
 mod data;
+mod fleet;
 mod held;
 mod nodes;
 mod report;
@@ -61,6 +62,7 @@ async fn check_work(state: &HttpState, status: &Status, client: &Client, report:
     nodes::master(&*state.node, status, report);
     nodes::master_changes(&state.masters, report);
     nodes::alarms(&*state.node, report);
+    fleet::losses(&*state.node, report);
     tokio::join!(
         report.check("voters", nodes::voters(&*state.node, status, client, report)),
         report.check("quota", data::room(client, report)),
