@@ -234,10 +234,10 @@ impl Seats {
         let absent = view.roster.preferred.iter().find(|node| !view.candidates.contains(node));
         Some(match absent {
             Some(node) => format!("{node} to become reachable"),
-            None => format!(
-                "{} more members that may vote",
-                self.missing.saturating_sub(self.called.len() + self.coming.len())
-            ),
+            None => match self.missing.saturating_sub(self.called.len() + self.coming.len()) {
+                1 => "1 more member that may vote".to_owned(),
+                count => format!("{count} more members that may vote"),
+            },
         })
     }
 }

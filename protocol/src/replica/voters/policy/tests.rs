@@ -246,7 +246,7 @@ fn d4_a_single_voter_of_three_waits_for_two_others_unless_one_was_named() {
     assert_eq!(bench.remove(2).remove(3).obstacle(), "2 more members that may vote");
     assert_eq!(bench.steps, ["1|"]);
     bench.here.insert(NodeId(4));
-    assert_eq!(bench.obstacle(), "1 more members that may vote");
+    assert_eq!(bench.obstacle(), "1 more member that may vote");
     assert_eq!(bench.steps, ["1|4"], "if it died with its disk, node 1 could never go on");
     bench.here.insert(NodeId(5));
     assert_eq!(bench.steps(), ["1|45", "145|"]);
@@ -254,7 +254,7 @@ fn d4_a_single_voter_of_three_waits_for_two_others_unless_one_was_named() {
     let mut bench = Bench::new(&[1, 2, 3], &[]);
     bench.remove(2).remove(3).run();
     bench.here.insert(NodeId(4));
-    assert_eq!(bench.promote(4).obstacle(), "1 more members that may vote");
+    assert_eq!(bench.promote(4).obstacle(), "1 more member that may vote");
     assert_eq!(bench.steps, ["1|4", "14|"]);
 }
 
@@ -273,7 +273,7 @@ fn d4_a_voter_that_is_to_go_leaves_when_its_successor_is_ready() {
 #[test]
 fn d4_a_voter_that_is_to_go_goes_although_nobody_can_come() {
     let mut bench = Bench::new(&[1, 2, 3], &[]);
-    assert_eq!(bench.remove(3).obstacle(), "1 more members that may vote");
+    assert_eq!(bench.remove(3).obstacle(), "1 more member that may vote");
     assert_eq!(bench.steps, ["12|"]);
     bench.here.insert(NodeId(4));
     assert_eq!(bench.steps(), ["12|4", "124|"], "whoever comes later fills the seat");
@@ -298,7 +298,7 @@ fn f27_a_voter_that_is_only_silent_keeps_its_seat() {
 #[test]
 fn f27_a_lost_voter_keeps_its_seat_while_nobody_can_take_it() {
     let mut bench = Bench::new(&[1, 2, 3], &[]);
-    assert_eq!(bench.lose(3).obstacle(), "1 more members that may vote");
+    assert_eq!(bench.lose(3).obstacle(), "1 more member that may vote");
     assert_eq!(bench.steps, [""; 0]);
 }
 
@@ -345,7 +345,7 @@ fn f27_a_voter_that_comes_back_keeps_its_seat_and_the_learner_goes() {
 fn d4_a_member_that_forgets_is_called_only_by_name() {
     let mut bench = Bench::new(&[1, 2, 3], &[4]);
     bench.unfit = nodes(&[4]);
-    assert_eq!(bench.lose(3).obstacle(), "1 more members that may vote");
+    assert_eq!(bench.lose(3).obstacle(), "1 more member that may vote");
     assert_eq!(bench.steps, [""; 0], "a voter that is away may come back with what it holds");
     bench.here.insert(NodeId(5));
     assert_eq!(bench.steps(), ["123|5", "125|"]);
@@ -445,7 +445,7 @@ fn whatever_happens_the_policy_comes_to_an_end_at_which_those_vote_who_shall() {
 fn f35_a_barred_node_gets_no_vote_even_by_name() {
     let mut bench = Bench::new(&[1, 2, 3], &[4]);
     (bench.barred, bench.observers) = (nodes(&[4]), nodes(&[4]));
-    assert_eq!(bench.lose(3).obstacle(), "1 more members that may vote");
+    assert_eq!(bench.lose(3).obstacle(), "1 more member that may vote");
     assert!(bench.promote(4).obstacle().contains("--never-vote"));
     assert_eq!((bench.voters, bench.learners), (nodes(&[1, 2, 3]), nodes(&[4])));
 }
@@ -454,7 +454,7 @@ fn f35_a_barred_node_gets_no_vote_even_by_name() {
 fn f35_a_barred_voter_stays_until_another_node_is_ready() {
     let mut bench = Bench::new(&[1, 2, 3], &[]);
     bench.barred = nodes(&[1]);
-    assert_eq!(bench.obstacle(), "1 more members that may vote");
+    assert_eq!(bench.obstacle(), "1 more member that may vote");
     assert_eq!(bench.back(4).steps(), ["123|4", "hand over", "234|"]);
 }
 
