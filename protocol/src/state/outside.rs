@@ -8,6 +8,7 @@
 //! * A move keeps the session, and so all attempts. It opens none: a worker whose session has ended needs a new id.
 //! * The number of moves never falls (D18).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -127,12 +128,14 @@ impl State {
     /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its outside workers.
     pub(super) fn node_views(&self) -> Vec<WorkerView> {
         let mut nodes = self.bare_node_views();
+        let indexes: BTreeMap<NodeId, usize> = nodes.iter().map(|node| node.node).zip(0..).collect();
         // The answer must fit into a message, so the kinds of very many different workers are left out.
         let mut room = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
         for (id, Session { holder: run, .. }) in
             self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
         {
-            let Some(node) = nodes.iter_mut().find(|node| node.node == run.location()) else { continue };
+            let Some(&index) = indexes.get(&run.location()) else { continue };
+            let node = &mut nodes[index];
             node.assigned = node.assigned.saturating_add(self.tasks.held_by(id));
             if !self.pauses.is_drained(run.node) {
                 node.offer.slots = node.offer.slots.saturating_add(run.offer.slots);
