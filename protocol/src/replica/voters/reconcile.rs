@@ -68,7 +68,8 @@ impl Replica {
         let epoch = self.consensus.epoch();
         let holds =
             |node: &NodeId| [&conf.voters, &conf.outgoing, &conf.learners].iter().any(|list| list.contains(node));
-        for &node in self.known_nodes.links().filter(|node| only.is_none_or(|only| only == **node) && !holds(node)) {
+        let all = only.is_none().then(|| self.known_nodes.links().copied());
+        for node in only.into_iter().chain(all.into_iter().flatten()).filter(|node| !holds(node)) {
             let is_removed = self.state.roster().removed.contains(&node);
             let message = if is_removed { founding::Message::Removed } else { founding::Message::Leads { epoch } };
             effects.send(node, message);
