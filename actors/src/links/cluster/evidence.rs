@@ -111,4 +111,4 @@ const PAUSES_MS: [u64; 10] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000];
 /// Limit for one connection attempt.
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
 
-const MAX_SUSPECTS: usize = 1024;
+const MAX_SUSPECTS: usize = protocol::state::bounds::MAX_NODES;
