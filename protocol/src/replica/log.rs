@@ -209,12 +209,13 @@ impl Replica {
         if self.blocking_queries.is_empty() {
             return;
         }
+        // Each repetition lists all nodes, and an entry may change a thousand of them.
+        if changes.iter().any(|it| matches!(it, ClusterChange::NodeOpened(_) | ClusterChange::NodeEnded { .. })) {
+            self.answer_waiting(&Subject::Nodes, effects);
+        }
         for change in changes {
             match change {
                 ClusterChange::Ended { task, .. } => self.answer_waiting(&Subject::Task(*task), effects),
-                ClusterChange::NodeOpened(_) | ClusterChange::NodeEnded { .. } => {
-                    self.answer_waiting(&Subject::Nodes, effects);
-                }
                 ClusterChange::Right(change) => {
                     let granted = change.granted.iter().map(|(claim, _)| claim);
                     for &claim in granted.chain(change.ended.iter().map(|(claim, _)| claim)) {
