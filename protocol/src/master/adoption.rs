@@ -15,22 +15,22 @@ use std::time::Duration;
 
 use super::machine::Master;
 use super::worker_state::WorkerState;
+use crate::profile::Profile;
 use crate::state::Command;
-use crate::types::{ClusterTime, Nanos, TaskId};
+use crate::types::{Nanos, TaskId};
 
 /// The time after an outage in which workers may return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Adoption {
     until: Nanos,
     last_step: Nanos,
-    /// No worker's session is due before this time. Records expire far more often, and need no walk over all workers.
-    first_due: ClusterTime,
 }
 
 impl Adoption {
-    /// Begins the time, because an outage may have just ended.
-    pub(super) fn new(now: Nanos) -> Self {
-        Self { until: now + RETURN_TIME, last_step: now, first_due: ClusterTime(0) }
+    /// Begins the time, because an outage may have just ended for this number of workers.
+    pub(super) fn new(now: Nanos, profile: &Profile, workers: usize) -> Self {
+        let admission = ADMISSION_TIME * u32::try_from(workers).unwrap_or(u32::MAX);
+        Self { until: now + RETURN_TIME.max(profile.session * 2) + admission, last_step: now }
     }
 }
 
@@ -38,24 +38,17 @@ impl Master {
     /// Notices that this process was frozen. Otherwise, it takes a step in each renewal period.
     pub(super) fn note_step(&mut self, now: Nanos) {
         if now.since(self.adoption.last_step) > self.profile.renewal + self.profile.session / 3 {
-            self.adoption = Adoption::new(now);
+            // The sessions of other workers may have ended in an earlier freeze, and these workers still return.
+            let again = Adoption::new(now, &self.profile, self.sessions.len());
+            self.adoption.until = self.adoption.until.max(again.until);
         }
         self.adoption.last_step = now;
     }
 
     /// Renews the sessions that the following `Expire` must not end.
-    pub(super) fn prolong_sessions(&mut self, now: Nanos, commands: &mut Vec<Command>) {
-        let time = self.clock.time(now);
-        if time < self.adoption.first_due {
-            return;
-        }
-        let (mut sessions, mut first_due) = (Vec::new(), time + self.profile.renewal);
-        for worker in self.workers.values() {
-            let Some(session) = &worker.session else { continue };
-            first_due = first_due.min(session.deadline);
-            sessions.extend(self.is_prolonged(now, worker).then_some(session.session));
-        }
-        self.adoption.first_due = first_due;
+    pub(super) fn prolong_sessions(&self, now: Nanos, commands: &mut Vec<Command>) {
+        let prolonged = self.workers.due().filter(|worker| self.is_prolonged(now, worker));
+        let sessions: Vec<_> = prolonged.filter_map(|worker| Some(worker.session.as_ref()?.session)).collect();
         if !sessions.is_empty() {
             commands.push(Command::Renew { sessions });
         }
@@ -63,7 +56,7 @@ impl Master {
 
     /// Returns true if the session of a worker is due, and stays for the sake of an attempt.
     pub(super) fn is_prolonged(&self, now: Nanos, worker: &WorkerState) -> bool {
-        // A renewal that waits for a stalled disk is an outage, too.
+        // A renewal that waits for a stalled disk or a heavy entry is an outage, too.
         let is_excused = now < self.adoption.until || worker.asked.is_some() || worker.proposed.is_some();
         is_excused
             && worker.session.as_ref().is_some_and(|session| session.deadline <= self.clock.time(now))
@@ -80,5 +73,8 @@ impl Master {
     }
 }
 
-/// The time that a worker has to find the master again, and to be admitted among many others.
+/// The least time that a worker has to find the master again.
 const RETURN_TIME: Duration = Duration::from_secs(10);
+
+/// The further time for each worker. It is twice the gap between two handshakes, because refused nodes pause.
+const ADMISSION_TIME: Duration = Duration::from_millis(4);

@@ -278,9 +278,6 @@ impl Master {
     /// Takes back the spared attempts of a worker that has died. This happens before its session ends in the same
     /// entry, which counts against all other tasks that ran there.
     pub(super) fn spare(&mut self, now: Nanos, node: NodeId) {
-        if self.workers.get(&node).is_some_and(|worker| self.is_prolonged(now, worker)) {
-            return;
-        }
         for (fence, task) in self.grants_of(node) {
             if self.is_spared(now, task) {
                 self.releases.insert((task, fence), ReleaseCause::NotHeld);

@@ -102,7 +102,7 @@ impl Master {
             profile,
             epoch: view.epoch,
             clock: Clock::new(now, view.time),
-            adoption: Adoption::new(now),
+            adoption: Adoption::new(now, &profile, view.nodes.len()),
             live_tasks: LiveTasks::default(),
             workers: WorkerTable::new(node),
             faults: Faults::default(),
@@ -440,7 +440,11 @@ impl Master {
             return;
         }
         let over: Vec<NodeId> = self.workers.expired().filter(|node| self.workers[node].proposed.is_none()).collect();
-        over.into_iter().for_each(|node| self.spare(now, node));
+        for node in over {
+            if !self.is_prolonged(now, &self.workers[&node]) {
+                self.spare(now, node);
+            }
+        }
     }
 
     fn propose_expiry(&mut self, now: Nanos, commands: &mut Vec<Command>) {

@@ -106,6 +106,11 @@ impl WorkerTable {
         self.deadlines.range(..(self.now, NodeId(0))).map(|&(_, node)| node)
     }
 
+    /// Returns the workers whose sessions an `Expire` would end at the time of the last refresh, that instant included.
+    pub(super) fn due(&self) -> impl Iterator<Item = &WorkerState> {
+        self.deadlines.range(..=(self.now, NodeId(u64::MAX))).filter_map(|(_, node)| self.workers.get(node))
+    }
+
     /// Returns the number of tasks for which a grant was in flight at the last refresh.
     pub(super) fn reserved(&self) -> usize {
         self.reserved

@@ -1,6 +1,7 @@
 //! Tests of the master. The name of each test states one rule. The log is a real [`State`] to which proposals are
 //! applied when the test says so.
 
+mod adoption;
 mod fleet;
 mod index;
 mod loss;

@@ -1,4 +1,4 @@
-//! Tasks that survive outages: their submission, and the check that their attempts stop in time (D26).
+//! Tasks that survive outages: their submission, and the checks that their attempts are adopted or stop in time (D26).
 
 use std::time::Duration;
 
@@ -70,4 +70,29 @@ pub fn submitted_survival(command: &Command, place: usize) -> Duration {
         return Duration::ZERO;
     };
     options.get(&(place as u32)).map_or(Duration::ZERO, |options| options.unpack().survive_outage)
+}
+
+/// Among arbitrary faults, a master may give any attempt away. So these runs have no fault but the outage.
+#[test]
+fn a_survivor_is_adopted_after_an_outage_of_any_kind_and_length() {
+    for seed in 0..24 {
+        // Most lengths are near the end of a session.
+        let length = 1_500 + 40 * seed * seed;
+        let (voters, outage) = match seed % 3 {
+            0 => (1, format!("pause m {length}ms\nadvance {length}ms")),
+            1 => (1, format!("kill m\nadvance {length}ms\nstart m")),
+            _ => (3, format!("isolate m x y\nadvance {length}ms\nheal")),
+        };
+        let script: [&str; 7] = [
+            &format!("cluster nodes=3 voters={voters} speaks=8 seed={seed}"),
+            "outside x\nadvance 1s",
+            "submit c a kind=hanging at=x survive=600s",
+            "submit c b kind=hanging at=outside survive=600s",
+            "advance 12s\n---\n",
+            &outage,
+            "advance 25s\ncount a b\n---",
+        ];
+        let seen = crate::script::play(&script.join("\n"));
+        assert!(seen.lines().any(|line| line == "2 grants, 2 fences"), "D26 an attempt was not adopted:\n{seen}");
+    }
 }
