@@ -62,6 +62,14 @@ def gate(name):
     return os.getpid()
 
 
+@tenure.task(retries=0)
+def loud_gate(name):
+    begin(name)
+    wait_for("open")
+    print("passed the gate")
+    return os.getpid()
+
+
 @tenure.task
 async def meet(count):
     KEPT["met"] = KEPT.get("met", 0) + 1

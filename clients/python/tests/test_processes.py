@@ -238,7 +238,7 @@ class Outages(RealCluster):
 
     def test_a_survivor_is_adopted_with_its_result_and_the_others_run_again(self) -> None:
         self.worker("--processes", "3")
-        survivor = self.client.submit("gate", "a", retries=0, survive_outage=600)
+        survivor = self.client.submit("loud_gate", "a", retries=0, survive_outage=600)
         self.client.submit("stubborn", "b", retries=0, survive_outage=4)
         plain = self.client.submit("gate", "c", retries=0)
         first, second, _ = map(self.begun, "abc")
@@ -246,8 +246,9 @@ class Outages(RealCluster):
         with self.frozen():
             self.until(lambda: not is_alive(second))
             self.open_gate()
-            self.until(lambda: f"{survivor.id}#1 gate: done" in self.said())
+            self.until(lambda: f"{survivor.id}#1 loud_gate: done" in self.said())
         assert survivor.result(60) == first and not (self.folder / "a").exists()
+        assert "passed the gate" in self.tenure("task", "logs", survivor.id)
         plain.result(60)
 
     def test_a_survivor_cannot_have_a_key(self) -> None:

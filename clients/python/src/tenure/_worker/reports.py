@@ -17,7 +17,7 @@ from typing import Any
 from .._clock import now
 from .._forms.fields import encoded
 from .._forms.text import sendable
-from ..errors import Lost, TenureError, Unavailable
+from ..errors import Lost, NotFound, TenureError, Unavailable
 from .link import Link
 from .messages import Answer, Done, Failed, Request
 from .pool import Run
@@ -133,10 +133,24 @@ class Reports:
                     "offset": offset + first,
                     **encoded(data[first : first + PART_MAX], "output"),
                 }
-                try:
-                    self._link.ask("log", body, timeout=self._link.ttl / 2)
-                except TenureError:
+                if not self._send_output(run, body):
                     return  # Lost output is no reason to fail.
+
+    def _send_output(self, run: Run, body: dict[str, Any]) -> bool:
+        """Return true if the node has taken a part of a log. That of a survivor waits for the end of an outage."""
+        # The worker notices an outage within one lease, and then tries to move.
+        end = now() + self._link.ttl
+        while True:
+            try:
+                self._link.ask("log", body, timeout=self._link.ttl / 2)
+                return True
+            except TenureError as error:
+                if not self._link.is_settled.is_set():
+                    end = now() + self._link.ttl
+                survives = run.start.survives > 0 and self._link.can_move and not run.is_stopped and not run.is_given_up
+                if not (survives and isinstance(error, (NotFound, Unavailable)) and now() < end):
+                    return False
+            time.sleep(0.2)
 
     def _send_results(self) -> None:
         while (first := self._results.get()) is not None:

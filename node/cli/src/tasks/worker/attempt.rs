@@ -77,6 +77,16 @@ pub(super) async fn run(
         let limit = if stop.is_cancelled() { LAST_CHECKPOINT } else { Duration::MAX };
         let _ = tokio::time::timeout(limit, saved).await;
     }
+    let outage = survival(task);
+    if !outage.is_zero() && !output.is_terminated() {
+        // The worker notices an outage within one lease. The result would wait for its end, too.
+        let outage_ended = tokio::time::sleep(link.ttl).then(|()| link.settled());
+        tokio::select! {
+            () = &mut output => {}
+            () = outage_ended => {}
+            () = stop.cancelled() => {}
+        }
+    }
     if !output.is_terminated() {
         // The result is more important than the rest of the log.
         let _ = tokio::time::timeout(OUTPUT_TIMEOUT, output).await;
@@ -85,7 +95,6 @@ pub(super) async fn run(
         // The node knows that this attempt was stopped, or that this process is leaving.
         return Ok(());
     }
-    let outage = survival(task);
     let given_up = async {
         stop.cancelled().await;
         tokio::time::sleep(link.ttl).await;

@@ -106,9 +106,14 @@ impl Link {
         self.send(endpoint.request(&self.worker, input), Duration::ZERO).await
     }
 
+    /// Waits until no move is in progress.
+    pub(super) async fn settled(&self) {
+        drop(self.place.subscribe().wait_for(|place| place.is_settled).await);
+    }
+
     /// Asks for attempts. `key` changes whenever an answer was read.
     pub(super) async fn poll(&self, running: &Running, slots: usize, key: u64) -> Result<PolledTasks, Diagnostic> {
-        drop(self.place.subscribe().wait_for(|place| place.is_settled).await);
+        self.settled().await;
         let (wait, held, waiting) = (self.ttl / 2, running.fences(), running.waiting());
         let max = u32::try_from((slots + waiting.len()).saturating_sub(held.len())).ok();
         let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting };
