@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use api::types::{NewTask, TaskState};
 
+use crate::command_line::{ask, out};
 use crate::support::{Running, TestCluster, command, lan, shell};
 
 #[test]
@@ -25,6 +26,17 @@ fn attempts_survive_a_lost_quorum() {
     survive(start(3, 3).0, 2, kill, |cluster| cluster.processes.restart(0).expect("it has started before"));
 }
 
+#[test]
+fn the_session_of_a_submitter_outlasts_the_outage_that_its_task_survives() {
+    let cluster = TestCluster::of_any_size();
+    let flags = ["submit", "unknown", "--queue", "--wait", "--survive-outage", "10m"];
+    let mut submitter = command(&flags, cluster.processes.folder());
+    submitter.env("TENURE_NODES", cluster.processes.https().join(",")).stdin(Stdio::null());
+    let _submitter = Running(submitter.spawn().expect("the binary is there"));
+    cluster
+        .until("its session lasts 666 s", || out(&ask(&cluster, &["session", "ls", "-o", "json"])).contains("666000"));
+}
+
 /// Starts a cluster, and returns it with the place of its master.
 fn start(nodes: usize, voters: u8) -> (TestCluster, usize) {
     let cluster = TestCluster::with(|settings| {
@@ -44,7 +56,7 @@ fn survive(mut cluster: TestCluster, node: usize, begin: impl Fn(&mut TestCluste
     let _worker = Running(worker.spawn().expect("the binary is there"));
     let [brief, early, late] = ["brief", "early", "late"].map(|name| cluster.ledger(name));
     let tasks = [(&brief, 4_000), (&early, 600_000), (&late, 600_000)].map(|(ledger, outage_ms)| {
-        let script = format!("{}; {}", ledger.append("$$"), ledger.until_open());
+        let script = format!("{}; {}; echo last words >&2", ledger.append("$$"), ledger.until_open());
         let needs = [("name".to_owned(), cluster.processes.label(node).to_owned())].into();
         let inside = NewTask { needs, ..shell(&script) };
         let outside = NewTask { kind: "script".into(), payload_text: Some(script), queue: true, ..NewTask::default() };
@@ -61,7 +73,10 @@ fn survive(mut cluster: TestCluster, node: usize, begin: impl Fn(&mut TestCluste
 
     for ((ledger, runs), ids) in [(&brief, 4), (&early, 2), (&late, 2)].into_iter().zip(tasks) {
         ledger.open();
-        assert_eq!(ids.map(|id| cluster.ended(&id).state), [TaskState::Done, TaskState::Done]);
+        for id in ids {
+            assert_eq!(cluster.ended(&id).state, TaskState::Done);
+            assert!(out(&ask(&cluster, &["task", "logs", &id])).contains("last words"), "{id}");
+        }
         assert_eq!(ledger.lines().len(), runs, "{}", ledger.path().display());
     }
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
+use api::types::NewTask;
+use protocol::state::bounds::MAX_TTL;
 use sdk::tasks::attached;
 use tokio::sync::Mutex;
 
@@ -18,6 +20,7 @@ pub(crate) struct Presence {
     label: &'static str,
     /// Time limit for opening a session while the cluster gives no usable answer.
     timeout: Duration,
+    ttl: Duration,
     session: Mutex<Option<Opened>>,
 }
 
@@ -28,7 +31,13 @@ struct Opened {
 
 impl Presence {
     pub(crate) fn new(cluster: Cluster, label: &'static str, timeout: Duration) -> Self {
-        Self { cluster, label, timeout, session: Mutex::default() }
+        Self { cluster, label, timeout, ttl: TTL, session: Mutex::default() }
+    }
+
+    /// Lets the session outlast the outages that such a task survives. Cluster time goes on while a sole voter is frozen.
+    pub(crate) fn for_task(self, task: &NewTask) -> Self {
+        let outage = Duration::from_millis(task.survive_outage_ms.unwrap_or_default());
+        Self { ttl: (TTL + outage).min(MAX_TTL), ..self }
     }
 
     /// Creates a client whose tasks do not end with it, for tests without a cluster.
@@ -47,7 +56,7 @@ impl Presence {
         {
             return Ok(opened.prefix.clone());
         }
-        let held = retrying(self.timeout, || HeldSession::without_rights(&self.cluster, TTL, self.label)).await?;
+        let held = retrying(self.timeout, || HeldSession::without_rights(&self.cluster, self.ttl, self.label)).await?;
         let prefix = attached::prefix(held.id());
         *session = Some(Opened { held: Some(held), prefix: prefix.clone() });
         Ok(prefix)

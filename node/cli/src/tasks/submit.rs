@@ -115,7 +115,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 /// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is
 /// cancelled.
 async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exit, Diagnostic> {
-    let presence = Presence::new(cluster.clone(), "submit --wait", Duration::ZERO);
+    let presence = Presence::new(cluster.clone(), "submit --wait", Duration::ZERO).for_task(task);
     let mut open = None;
     let result = tokio::select! {
         result = finish(task, (&cluster, &presence), &mut open, frame) => result,

@@ -133,13 +133,14 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return Err(error);
     }
     let output = frame.output.clone();
-    let cluster = asked.clone().timeout(TIMEOUT).patient().noting(move |note| output.note(note));
+    let timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
+    let cluster = asked.clone().timeout(timeout).patient().noting(move |note| output.note(note));
     let source = lines::open(args.input.as_deref())?;
     let folder = folder(args.folder.as_deref())?;
     let quota = asked.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
     let (watched, progress) = (asked.clone(), RefCell::new(None));
     let submitter = Submitter {
-        presence: Presence::new(asked, "map", TIMEOUT),
+        presence: Presence::new(asked, "map", timeout).for_task(&settings),
         cluster: cluster.clone(),
         template: Template::new(args.command),
         folder: Word(folder.into()),
@@ -157,7 +158,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (tasks, recorded) = mpsc::unbounded_channel();
     let ended = {
         let mut submit = pin!(submitter.submit_all(&mut read, tasks).fuse());
-        let acknowledgements = Acknowledgements::new(watched.clone().timeout(TIMEOUT).patient());
+        let acknowledgements = Acknowledgements::new(watched.clone().timeout(timeout).patient());
         let waiter = Waiter { submitter: &submitter, ends: Ends::new(cluster), acknowledgements };
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
         let mut collector = Collector { waiter: &waiter, recorded, waits, counts: &mut counts, output };
@@ -209,7 +210,7 @@ async fn expiry(timeout: Option<Duration>) {
     }
 }
 
-/// Time without a quorum after which a run gives up.
+/// Time without a quorum after which a run gives up, beyond the outage that its tasks survive.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time limit for reading the quota. Without an answer, a run assumes the standard one.
