@@ -323,3 +323,37 @@ async fn a_handler_that_waits_for_its_own_key_is_a_deadlock() {
     });
     assert_eq!(found.await, Ok(parent.id()));
 }
+
+/// Meets the test when it begins, and again before its checkpoint.
+struct Survivor(Arc<tokio::sync::Barrier>);
+
+impl TaskHandler for Survivor {
+    const NAME: &'static str = "survivor";
+    type Input = ();
+    type Output = ();
+
+    async fn run(&self, cx: &TaskCx, (): ()) -> Result<(), TaskError> {
+        self.0.wait().await;
+        self.0.wait().await;
+        cx.checkpoint(&7).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_survives_an_outage_and_its_checkpoint_waits_for_the_master() {
+    let (meeting, minute) = (Arc::new(tokio::sync::Barrier::new(2)), Duration::from_secs(60));
+    let cluster = TestCluster::builder().register(Survivor(meeting.clone())).start().await.unwrap();
+    let client = cluster.client(0);
+    while client.has_reached(protocol::version::Version::V8).await != Ok(true) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let task = client.submit::<Survivor>(()).survive_outage(minute).await.unwrap();
+    meeting.wait().await;
+    cluster.partition([&[0], &[1], &[2]]);
+    meeting.wait().await;
+    // The first try of the checkpoint has the default timeout, so it fails before this call does.
+    assert!(cluster.client(0).timeout(Duration::from_secs(11)).kv().put("k", "v").await.is_err());
+    cluster.heal();
+    // A second attempt would wait at the barrier.
+    assert!(matches!(task.wait(minute).await.unwrap().state, TaskState::Done { .. }));
+}
