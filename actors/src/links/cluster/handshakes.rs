@@ -9,8 +9,8 @@
 //!   handshakes. So voters do not wait for the workers of other machines.
 //! * In each queue, the addresses take turns, and at most one handshake begins per [`GAP`].
 //! * A turn does not wait for the end of an earlier handshake, so a slow caller delays no other one.
-//! * If there are too many connections, the address with most of them loses one, if possible one that still waits.
-//!   Otherwise a crowd would end every handshake before it is complete.
+//! * If there are too many connections, an address with more than an eighth of them loses one, or else the oldest ends.
+//!   If possible it is one that still waits. Otherwise a crowd would end every handshake before it is complete.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -91,7 +91,8 @@ impl Handshakes {
         let spares_begun = is_minority(self.pending.iter().filter(|pending| pending.has_begun()).count());
         let rank = |at: &usize| {
             let pending = &self.pending[*at];
-            let crowd = std::cmp::Reverse(Arc::strong_count(&pending.source));
+            // A few nodes behind one address must not give way to silent callers with one address each.
+            let crowd = std::cmp::Reverse(Arc::strong_count(&pending.source).max(self.capacity / 8));
             (spares_targets && pending.is_target, crowd, spares_begun && pending.has_begun())
         };
         (0..self.pending.len()).min_by_key(rank)
@@ -175,6 +176,15 @@ mod tests {
             }
             assert_eq!(sources(&handshakes), [1, 2, 2, 2].map(ip));
         }
+    }
+
+    #[tokio::test]
+    async fn silent_callers_from_many_addresses_give_way_to_nodes_that_share_one() {
+        let mut handshakes = Handshakes { capacity: CAPACITY_MIN, ..Handshakes::new() };
+        for from in (2..=200).chain([1; 8]) {
+            call(&mut handshakes, from, false);
+        }
+        assert!(sources(&handshakes).ends_with(&[ip(1); 8]));
     }
 
     #[tokio::test]
