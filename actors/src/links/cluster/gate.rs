@@ -6,6 +6,7 @@
 //! * A node that does not hold the log accepts no worker, because it cannot know the removed ones.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::NodeId;
 use protocol::state::WorkerList;
@@ -34,7 +35,12 @@ impl ClusterLinks {
         let shared = self.shared.clone();
         self.shared.spawn(async move {
             while workers.changed().await.is_ok() {
+                let checked = workers.borrow().as_ref().map(|list| list.removed.clone());
                 shared.end_removed(&shared.table.links());
+                // A second receiver waits, so that the first one still reports the changes of the pause.
+                let mut ahead = workers.clone();
+                let removal = ahead.wait_for(|list| list.as_ref().map(|list| &list.removed) != checked.as_ref());
+                let _ = tokio::time::timeout(CHECK_PAUSE, removal).await;
             }
         });
     }
@@ -78,3 +84,6 @@ impl Shared {
         }
     }
 }
+
+/// The pause between two checks of all links, unless a worker is removed. Each join and each token changes the list.
+const CHECK_PAUSE: Duration = Duration::from_secs(5);
