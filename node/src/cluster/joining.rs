@@ -102,9 +102,11 @@ pub(crate) async fn open(
             pair
         }
     };
-    let grant = match (buy(cluster, &pair, &token, &name).await, earlier) {
+    let has_fallback = earlier.as_ref().is_some_and(|earlier| earlier.grant.knows(&token));
+    let timeout = if has_fallback { SHORT_TIMEOUT } else { TIMEOUT };
+    let grant = match (buy(cluster, &pair, &token, &name, timeout).await, earlier) {
         (Ok(grant), _) => grant,
-        (Err(error), Some(earlier)) if earlier.grant.knows(&token) => {
+        (Err(error), Some(earlier)) if has_fallback => {
             tracing::warn!("the join token was not used, and the earlier certificate stays in use: {}", error.message);
             return Ok(Some(earlier));
         }
@@ -231,13 +233,27 @@ pub(crate) async fn keep(
 }
 
 /// Asks the members that the token names for credentials, until one answers.
-async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Result<Grant, Diagnostic> {
+async fn buy(
+    cluster: &str,
+    pair: &KeyPair,
+    token: &JoinToken,
+    name: &str,
+    timeout: Duration,
+) -> Result<Grant, Diagnostic> {
     let newcomer = Newcomer::with_token(cluster, pair, token)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare the request to join: {error}")))?;
     let begin = Instant::now();
     let mut last = "the join token names no member".to_owned();
     let mut pause = PAUSE;
-    while begin.elapsed() < TIMEOUT {
+    let mut warned = begin;
+    while begin.elapsed() < timeout {
+        if warned.elapsed() >= SHORT_TIMEOUT {
+            if newcomer.doubts_clocks() {
+                break;
+            }
+            tracing::warn!("no node has admitted this worker yet, and it keeps trying: {last}");
+            warned = Instant::now();
+        }
         for address in token.addresses() {
             let found = match tokio::net::lookup_host(address).await {
                 Ok(mut found) => found.next(),
@@ -259,16 +275,17 @@ async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Re
         tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
         pause = (pause * 2).min(PAUSE_MAX);
     }
-    let error = Diagnostic::new(Code::Unreachable, format!("no node has admitted this worker within {TIMEOUT:?}"));
+    let waited = begin.elapsed().as_secs();
+    let error = Diagnostic::new(Code::Unreachable, format!("no node has admitted this worker within {waited}s"));
     if newcomer.doubts_clocks() {
         let now = utc(unix_time());
         return Err(error
             .cause(format!("the certificate of a node is not valid by the clock of this machine, which shows {now}"))
             .hint("set this machine's clock to within an hour of the nodes' clocks; the token has not been used up"));
     }
-    Err(error
-        .cause(last)
-        .hint("check that this machine reaches the addresses at the end of the join token; the token is still valid"))
+    Err(error.cause(last).hint(
+        "check that this machine reaches the addresses at the end of the join token, and that the cluster has a master",
+    ))
 }
 
 /// Reads the join token in a file.
@@ -406,8 +423,11 @@ const SILENT_LOOKS: u32 = 3;
 /// Maximum number of known addresses that a worker asks if it hears no member.
 const KNOWN_MAX: usize = 16;
 
-/// Time in which a member must admit a new worker.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Time in which a member must admit a new worker. After a power cut, the voters may boot minutes later than it.
+const TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// The same time for a worker with a wrong clock or an earlier certificate. Other workers warn at this interval.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// First pause before the members are asked again. It doubles and has jitter, because many workers may start at once.
 const PAUSE: Duration = Duration::from_millis(500);
