@@ -126,8 +126,8 @@ mod tests {
 
     #[test]
     fn one_stranger_at_a_time_is_heard_and_delays_no_worker() {
-        let admitted = [NodeId(worker_id(&[1; 32]))].into();
-        let known = WorkerList { admitted, tokens: [TokenHash([2; 32])].into(), ..WorkerList::default() };
+        let admitted = vec![NodeId(worker_id(&[1; 32]))].into();
+        let known = WorkerList { admitted, tokens: vec![TokenHash([2; 32])].into(), ..WorkerList::default() };
         let strangers = Strangers::new();
         let turn = |request| strangers.turn(Some(&known), &request);
         let stranger = turn(request(9, Some(9))).unwrap();

@@ -12,8 +12,9 @@
 //! * The token itself is not stored, only its hash.
 //! * If the list is full, an absent worker gives way to a new one. A worker with a session never does. A forgotten
 //!   worker is not in the list, so it needs a new token, as a removed one does.
+//! * Short-lived workers give way before those that have served for hours. The way in which a session ended does not
+//!   count: a machine that is switched off for the night leaves gracefully, and a spot machine may not.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,11 +78,11 @@ pub struct JoinedWorker {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WorkerList {
     /// The workers whose certificates are valid.
-    pub admitted: BTreeSet<NodeId>,
+    pub admitted: OrdSet<NodeId>,
     /// The removed workers, as long as their last certificates may be valid.
-    pub removed: BTreeSet<NodeId>,
+    pub removed: OrdSet<NodeId>,
     /// The join tokens that were not used and have not expired.
-    pub tokens: BTreeSet<TokenHash>,
+    pub tokens: OrdSet<TokenHash>,
 }
 
 /// All join tokens and joined workers.
@@ -158,7 +159,7 @@ impl Joins {
         check_size(join.name.len(), MAX_KIND)?;
         let Some(hash) = join.token else {
             self.joined(join)?;
-            return Ok(self.set_joined(join, now.time));
+            return Ok(self.set_joined(join, self.next_deadline(join.node, now.time, version)));
         };
         let is_valid = |token: &TokenRecord| !self.dates.left(&hash, token.until, now).is_zero();
         let Some(token) = self.tokens.get(&hash).copied().filter(is_valid) else {
@@ -175,7 +176,7 @@ impl Joins {
             None => {
                 self.make_room(join.node, now.time, version, has_session)?;
                 self.set_token(hash, TokenRecord { used_by: Some(join.node), ..token });
-                Ok(self.set_joined(join, now.time))
+                Ok(self.set_joined(join, now.time + WORKER_KEEP))
             }
         }
     }
@@ -189,8 +190,17 @@ impl Joins {
         }
     }
 
-    fn set_joined(&mut self, join: &Join, now: ClusterTime) -> u64 {
-        let (key, name, since, until) = (join.key, join.name.clone(), join.at, now + WORKER_KEEP);
+    /// Returns the time at which a worker is forgotten that renews its certificate or ends its session at `now`.
+    fn next_deadline(&self, node: NodeId, now: ClusterTime, version: Version) -> ClusterTime {
+        let plain = now + WORKER_KEEP;
+        // The record has the extension already, or it was written long enough ago.
+        let has_served = |worker: &WorkerRecord| worker.until > plain || worker.until + LONG_SERVICE <= plain;
+        let is_extended = forgets_absent_workers(version) && self.workers.get(&node).is_some_and(has_served);
+        if is_extended { plain + EXTENSION } else { plain }
+    }
+
+    fn set_joined(&mut self, join: &Join, until: ClusterTime) -> u64 {
+        let (key, name, since) = (join.key, join.name.clone(), join.at);
         self.set_worker(join.node, WorkerRecord { key, name, since, until, is_removed: false });
         since
     }
@@ -208,7 +218,7 @@ impl Joins {
             return Ok(());
         }
         let absent = if forgets_absent_workers(version) { self.first_absent(now, has_session) } else { None };
-        let Some(node) = absent.or_else(|| self.list.removed.first().copied()) else {
+        let Some(node) = absent.or_else(|| self.list.removed.get_min().copied()) else {
             return Err(Refused::Quota(format!(
                 "{most} workers have joined with a token: remove some with `tenure node remove`"
             )));
@@ -218,14 +228,22 @@ impl Joins {
     }
 
     /// Returns the worker without a session whose record would expire first. Spares those that were just removed.
+    /// Those that have just joined or stopped come last, because they may be about to open a session.
     fn first_absent(&self, now: ClusterTime, has_session: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         // The tokens expire before this time, so the search skips them, and only workers that expire soon anyway.
         let after_tokens = (now + TOKEN_TTL_MAX, RecordId::Worker(NodeId(0)));
-        self.deadlines.range(after_tokens..).find_map(|&(until, id)| {
-            let RecordId::Worker(node) = id else { return None };
-            let is_just_removed = self.is_removed(node) && until + REMOVED_KEEP_MIN > now + REMOVED_KEEP;
-            (!is_just_removed && !has_session(node)).then_some(node)
-        })
+        let mut absent = self
+            .deadlines
+            .range(after_tokens..)
+            .filter_map(|&(until, id)| {
+                let RecordId::Worker(node) = id else { return None };
+                let is_just_removed = self.is_removed(node) && until + REMOVED_KEEP_MIN > now + REMOVED_KEEP;
+                (!is_just_removed && !has_session(node)).then_some((until, node))
+            })
+            .peekable();
+        let (first, plain) = (absent.peek().copied(), now + WORKER_KEEP);
+        let settled = absent.find(|&(until, _)| until > plain || until + START_TIME <= plain);
+        settled.or(first).map(|(_, node)| node)
     }
 
     /// Notes that the session of a node has ended. The absence of a worker counts from this time, so a worker that only
@@ -233,7 +251,8 @@ impl Joins {
     pub(super) fn note_absence(&mut self, node: NodeId, now: ClusterTime, version: Version) {
         let worker = self.workers.get(&node).filter(|worker| !worker.is_removed && forgets_absent_workers(version));
         if let Some(worker) = worker.cloned() {
-            self.set_worker(node, WorkerRecord { until: now + WORKER_KEEP, ..worker });
+            let until = self.next_deadline(node, now, version);
+            self.set_worker(node, WorkerRecord { until, ..worker });
         }
     }
 
@@ -344,7 +363,7 @@ impl Joins {
         let before = self.take_worker(node);
         self.digest.add(fingerprint(Tag::Worker, &(node, &worker)));
         self.deadlines.insert((worker.until, RecordId::Worker(node)));
-        // A change of the list copies it, and makes the node check all its links.
+        // A change of the list makes the node check its links.
         if before.is_none_or(|before| before.is_removed != worker.is_removed) {
             let WorkerList { admitted, removed, .. } = Arc::make_mut(&mut self.list);
             let (from, to) = if worker.is_removed { (admitted, removed) } else { (removed, admitted) };
@@ -380,6 +399,15 @@ pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
 
 /// The time for which a worker may be away. After that, it needs another token.
 const WORKER_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The time after which a worker does not count as short-lived: half a working day.
+const LONG_SERVICE: Duration = Duration::from_secs(4 * 3600);
+
+/// The time by which the record of such a worker outlasts those of short-lived ones: a long weekend.
+const EXTENSION: Duration = Duration::from_secs(4 * 24 * 3600);
+
+/// The time that a worker may need to open a session after it has joined, or to restart.
+const START_TIME: Duration = Duration::from_secs(600);
 
 /// The time for which a removed worker is remembered, several times as long as a certificate is valid.
 const REMOVED_KEEP: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -232,7 +232,7 @@ async fn a_worker_without_the_secret_has_links_while_it_is_admitted() {
     let mut worker = start(identity, Some(tls)).await;
     assert_eq!(refusal(&mut worker, &member).await, Refusal::NoLog.to_string());
     let list = |admitted: &[NodeId], removed: &[NodeId]| {
-        let nodes = |nodes: &[NodeId]| nodes.iter().copied().collect();
+        let nodes = |nodes: &[NodeId]| nodes.to_vec().into();
         let (admitted, removed) = (nodes(admitted), nodes(removed));
         Some(Arc::new(WorkerList { admitted, removed, ..WorkerList::default() }))
     };

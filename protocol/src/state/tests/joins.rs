@@ -28,7 +28,7 @@ fn refusal(answer: Answer) -> String {
 }
 
 fn list(world: &World) -> (Vec<u64>, Vec<u64>) {
-    let numbers = |nodes: &std::collections::BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
+    let numbers = |nodes: &imbl::OrdSet<NodeId>| nodes.iter().map(|node| node.0).collect();
     let list = world.state.workers();
     (numbers(&list.admitted), numbers(&list.removed))
 }
@@ -38,7 +38,7 @@ fn one_of_twenty_workers_gets_the_certificate_of_a_token() {
     let mut world = World::with_worker();
     assert_eq!(create(&mut world, 1), Answer::Ok);
     assert_eq!(create(&mut world, 1), Answer::Ok, "a repetition changes nothing");
-    assert_eq!(world.state.workers().tokens, [TokenHash([1; 32])].into(), "the links know it");
+    assert_eq!(world.state.workers().tokens, imbl::OrdSet::unit(TokenHash([1; 32])), "the links know it");
     let answers: Vec<Answer> = (100..120).map(|node| join(&mut world, node, Some(1), 5)).collect();
     assert_eq!(answers[0], joined(5));
     for answer in &answers[1..] {
@@ -80,7 +80,7 @@ fn a_worker_renews_its_certificate_until_it_was_away_for_a_month() {
     }
     let thief = Join { node: NodeId(100), key: WorkerKey([7; 32]), name: String::new(), token: None, at: 9 };
     assert!(refusal(world.client(Operation::Join(thief))).contains("has not joined"), "the key counts");
-    world.advance(30 * day);
+    world.advance(34 * day);
     while world.state.next_expiry() <= world.now {
         world.expire();
     }
@@ -190,4 +190,39 @@ fn absent_workers_give_way_to_new_ones_and_a_removed_one_stays_out() {
         }
         joins.assert_coherent();
     }
+}
+
+/// Admits a worker while no worker has a session.
+fn admit_numbered(joins: &mut Joins, number: u64, time: ClusterTime) {
+    let (token, now) = (numbered_token(number), Calendar::default().now(time));
+    joins.create(token, now, Version::V8).unwrap();
+    let join =
+        Join { node: NodeId(number), key: WorkerKey([1; 32]), name: String::new(), token: Some(token.hash), at: 5 };
+    joins.admit(&join, now, Version::V8, |_| false).unwrap();
+}
+
+#[test]
+fn a_worker_that_has_served_a_day_outlasts_a_weekend_of_short_lived_ones() {
+    let (mut joins, mut time) = (Joins::default(), ClusterTime(0) + Duration::from_secs(8 * 3600));
+    admit_numbered(&mut joins, 1, ClusterTime(0));
+    joins.note_absence(NodeId(1), time, Version::V8);
+    for number in 2..8_000 {
+        admit_numbered(&mut joins, number, time);
+        time = time + Duration::from_secs(30);
+        joins.note_absence(NodeId(number), time, Version::V8);
+        while joins.forget_one(time) {}
+    }
+    assert!(joins.has(NodeId(1)) && !joins.has(NodeId(2)));
+    joins.assert_coherent();
+}
+
+#[test]
+fn a_worker_that_has_just_joined_does_not_give_way_to_the_next_one() {
+    let (mut joins, evening) = (Joins::default(), ClusterTime(0) + Duration::from_secs(8 * 3600));
+    let most = bounds::MAX_WORKERS as u64;
+    (1..=most).for_each(|number| admit_numbered(&mut joins, number, ClusterTime(0)));
+    (1..=most).for_each(|number| joins.note_absence(NodeId(number), evening, Version::V8));
+    admit_numbered(&mut joins, most + 1, evening);
+    admit_numbered(&mut joins, most + 2, evening);
+    assert!(joins.has(NodeId(most + 1)) && !joins.has(NodeId(2)));
 }
