@@ -57,7 +57,7 @@ fn a_voter_whose_disk_went_back_in_time_gets_again_what_it_acknowledged() {
 }
 
 /// Replaces the folder `to` with a copy of the files in `from`.
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     if to.exists() {
         fs::remove_dir_all(to).expect("a folder of this test");
     }

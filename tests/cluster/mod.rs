@@ -8,6 +8,7 @@ mod formats;
 mod founding;
 mod growth;
 mod held_tasks;
+mod newcomers;
 mod problems;
 mod recover;
 mod same_answers;

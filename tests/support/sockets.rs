@@ -7,14 +7,17 @@ use super::TestCluster;
 /// Returns, for every node, the other nodes to which it has an established connection. One end of the connection must
 /// be open in each of the two processes.
 pub fn links(cluster: &TestCluster) -> Vec<BTreeSet<usize>> {
-    let nodes = 0..cluster.processes.len();
+    let pids = (0..cluster.processes.len()).map(|index| cluster.processes.pid(index).expect("it runs"));
+    links_between(&pids.collect::<Vec<u32>>())
+}
+
+/// Does the same for the processes with these ids.
+pub fn links_between(pids: &[u32]) -> Vec<BTreeSet<usize>> {
+    let nodes = 0..pids.len();
     let established = established();
-    let ends: Vec<BTreeSet<Ends>> = nodes
-        .clone()
-        .map(|index| {
-            let pid = cluster.processes.pid(index).expect("it runs");
-            sockets(pid).into_iter().filter_map(|inode| established.get(&inode).cloned()).collect()
-        })
+    let ends: Vec<BTreeSet<Ends>> = pids
+        .iter()
+        .map(|&pid| sockets(pid).into_iter().filter_map(|inode| established.get(&inode).cloned()).collect())
         .collect();
     let is_linked =
         |a: usize, b: usize| ends[a].iter().any(|(local, remote)| ends[b].contains(&(remote.clone(), local.clone())));
