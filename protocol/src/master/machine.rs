@@ -410,7 +410,7 @@ impl Master {
         );
         commands
             .extend(self.releasing.take_fresh().map(|(host, ())| Command::Master(MasterCommand::EndReleased(host))));
-        let ttl = self.profile.session * stretch(self.workers.nodes());
+        let ttl = self.node_ttl(self.workers.nodes());
         commands.extend(self.openings.take_fresh().map(|(node, opening)| {
             let Opening { incarnation, offer, outside, .. } = opening.clone();
             let offer = Box::new(offer);

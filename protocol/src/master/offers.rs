@@ -9,12 +9,14 @@
 //! * While a node reports, its time to live follows the size of the cluster. A shorter one is safe, because the deadline
 //!   of a session never falls, and the worker counts with the time to live of each single `Welcome`.
 
+use std::time::Duration;
+
 use super::machine::Master;
 use super::worker_state::Opening;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::profile::stretch;
-use crate::state::bounds::check_offer;
+use crate::state::bounds::{MAX_TTL, check_offer};
 use crate::state::{Failing, WorkerOffer};
 use crate::types::{Nanos, NodeId};
 
@@ -46,12 +48,18 @@ impl Master {
         }
     }
 
+    /// Returns the time to live of a node's session in a cluster of this many nodes.
+    pub(super) fn node_ttl(&self, nodes: usize) -> Duration {
+        (self.profile.session * stretch(nodes)).min(MAX_TTL)
+    }
+
     /// Decides to record the session of a node again, if its time to live does not suit the size of the cluster.
     fn correct_ttl(&mut self, now: Nanos, node: NodeId) {
         let Some(session) = self.workers.get(&node).and_then(|worker| worker.session.as_ref()) else { return };
         // The margin keeps the sessions as they are while the size hovers around a step.
         let nodes = self.workers.nodes();
-        let suits = (stretch(nodes)..=stretch(nodes + nodes / 4)).contains(&self.profile.stretch_of(session.ttl));
+        let factor = |nodes| self.profile.stretch_of(self.node_ttl(nodes));
+        let suits = (factor(nodes)..=factor(nodes + nodes / 4)).contains(&self.profile.stretch_of(session.ttl));
         if !suits && session.outside.is_none() && self.openings.get(&node).is_none() {
             let (incarnation, offer, at) = (session.incarnation, session.offer.clone(), self.clock.time(now));
             self.decide_opening(node, Opening { incarnation, offer, outside: None, sent: None, at });

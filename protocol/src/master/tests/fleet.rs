@@ -50,6 +50,17 @@ fn the_time_to_live_follows_the_number_of_nodes_and_no_deadline_falls() {
     }
 }
 
+#[test]
+fn a_stretched_session_is_not_longer_than_the_state_allows() {
+    use crate::master::machine::Master;
+    use crate::state::bounds::MAX_TTL;
+
+    let (bench, profile) = (Bench::new(), crate::Profile { session: MAX_TTL / 3, ..LAN });
+    let view = bench.state.master_view(bench.epoch);
+    let master = Master::new(B, profile, Nanos(0), view, &mut Effects::default());
+    assert_eq!([65, MAX_NODES].map(|nodes| master.node_ttl(nodes)), [profile.session * 2, MAX_TTL]);
+}
+
 /// Lets 512 nodes say hello in each second, and checks that all are welcomed.
 fn greet_slowly(bench: &mut Bench, nodes: &[NodeId]) {
     let kinds = (0..20).map(|number| format!("billing/reports.monthly-{number}")).collect();
