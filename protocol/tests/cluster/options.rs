@@ -148,6 +148,8 @@ pub struct Options {
     /// Welcomes of the master before which a handler begins or ceases to wait, and attempts that a program polls for
     /// too late.
     pub offers: u64,
+    /// True if crowds of further nodes come and go.
+    pub has_crowds: bool,
     /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.
     pub zookeeper: Option<usize>,
     /// The load on shards, a singleton and durable actors. Without it, the run has none of them.
@@ -221,6 +223,7 @@ impl Options {
             plans: 0,
             programs: 0,
             offers: 0,
+            has_crowds: false,
             zookeeper: None,
             actors: None,
             heavy: None,

@@ -91,6 +91,7 @@ pub fn run(seed: u64, options: Options, is_told: bool) -> Result<Report, String>
 fn live(world: &mut World) -> Verdict {
     let (faults, end) = (world.options.faults, world.options.end);
     world.start_all();
+    world.run_with_crowds()?;
     world.run_until(faults)?;
     world.one_slow_disk_delays_no_write()?;
     world.calm();

@@ -209,6 +209,7 @@ impl Stage {
                     self.world.next_jobs.insert(at, span(words.named["for"]));
                 }
             }
+            "crowd" => self.world.set_crowd(words.number("nodes", 0)),
             "heal" => self.world.heal(),
             "hold-up" => {
                 let part = match words.plain[1] {

@@ -10,6 +10,7 @@
 //! * Every check runs after every step that can affect it. The first violation ends the run.
 
 mod application;
+mod crowds;
 mod inside;
 mod jobs;
 mod offers;
