@@ -2,14 +2,21 @@
 
 use api::types::short;
 use membership::{MemberState, View};
-use protocol::ClusterId;
 use protocol::effects::Part;
+use protocol::{ClusterId, NodeId};
 
 use crate::cluster::node_access::{Member, Presence};
 
 /// Returns the members of a view, this node first.
 pub(crate) fn rows(view: &View) -> Vec<Member> {
     std::iter::once(&view.me).chain(view.members.values()).map(row).collect()
+}
+
+/// Returns the name of a node for display, without a copy of all members.
+pub(crate) fn name_in(view: &View, node: NodeId) -> String {
+    let member = if node == view.me.node { Some(&view.me) } else { view.members.get(&node) };
+    let name = member.and_then(|member| member.tags.get(NAME)).filter(|name| !name.is_empty());
+    name.cloned().unwrap_or_else(|| short(node))
 }
 
 /// Converts a member for display.

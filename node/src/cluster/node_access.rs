@@ -35,6 +35,10 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     ///
     /// This node is first, and the others follow by id.
     fn members(&self) -> Vec<Member>;
+    /// Returns the name of one node, like [`name_of`].
+    fn name_of(&self, node: NodeId) -> String {
+        name_of(&self.members(), node)
+    }
     /// Returns the members that belong to another cluster of the same name, each with the id of that cluster.
     fn foreigners(&self) -> BTreeMap<NodeId, String> {
         BTreeMap::new()

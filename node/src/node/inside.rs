@@ -86,6 +86,10 @@ impl NodeAccess for Inside {
         gossip::members(&self.membership)
     }
 
+    fn name_of(&self, node: NodeId) -> String {
+        crate::cluster::member_tags::name_in(&self.membership.members(), node)
+    }
+
     fn foreigners(&self) -> BTreeMap<NodeId, String> {
         gossip::foreigners(&self.membership.members(), self.mastership.borrow().cluster)
     }

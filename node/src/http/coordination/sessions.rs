@@ -18,7 +18,7 @@ use protocol::state::{About, OpenSession, SessionView};
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 
-use crate::cluster::node_access::{Member, name_of};
+use crate::cluster::node_access::NodeAccess;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
@@ -58,14 +58,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery
     let after = query.after.as_deref().map_or(Ok(SessionId(0)), parse)?;
     let limit = query.limit.unwrap_or(PAGE);
     let sessions = state.answer(state.client(&headers).sessions(after, limit)).await?;
-    let members = state.node.members();
-    let sessions = sessions.into_iter().map(|view| session(view, &members)).collect();
+    let sessions = sessions.into_iter().map(|view| session(view, &*state.node)).collect();
     Ok(Sessions { schema: Schema, sessions })
 }
 
 async fn show(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<Session> {
     let view = look(&state, &headers, parse(&id)?).await?;
-    Ok(session(view, &state.node.members()))
+    Ok(session(view, &*state.node))
 }
 
 async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<Session> {
@@ -73,7 +72,7 @@ async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer
     state.answer(state.client(&headers).renew_session(id)).await?;
     let view = look(&state, &headers, id).await?;
     let valid_for_ms = Some(valid_for(view.ttl, asked));
-    Ok(Session { valid_for_ms, ..session(view, &state.node.members()) })
+    Ok(Session { valid_for_ms, ..session(view, &*state.node) })
 }
 
 async fn end(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<EndedSession> {
@@ -90,7 +89,7 @@ async fn look(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<S
     found.into_iter().find(|view| view.id == id).ok_or_else(|| Error::NoSession(id).into())
 }
 
-fn session(view: SessionView, members: &[Member]) -> Session {
+fn session(view: SessionView, own: &dyn NodeAccess) -> Session {
     let kind = kind(&view.about);
     let host = view.about.host.map(|host| host.node);
     Session {
@@ -101,7 +100,7 @@ fn session(view: SessionView, members: &[Member]) -> Session {
         ttl_ms: millis(view.ttl),
         left_ms: millis(view.left),
         host: host.map(|node| node.to_string()),
-        host_label: host.map(|node| name_of(members, node)),
+        host_label: host.map(|node| own.name_of(node)),
         fast_release: view.about.fast_release,
         keys: view.keys,
         claims: view.claims,

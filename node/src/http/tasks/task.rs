@@ -126,8 +126,8 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
         tasks = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;
     }
     let mut details = state.answer(details::of_list(&state.report_reader(&headers), &tasks)).await?.into_iter();
-    let (members, calendar) = (state.node.members(), state.calendar().await);
-    let mut tasks: Vec<Task> = tasks.iter().map(|task| task_answer::task(task, &members)).collect();
+    let calendar = state.calendar().await;
+    let mut tasks: Vec<Task> = tasks.iter().map(|task| task_answer::task(task, &*state.node)).collect();
     for task in &mut tasks {
         if let Some(details) = details.next().flatten() {
             add_brief(task, &details);
@@ -178,7 +178,7 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
 /// Returns the answer for a task, without dates. If the task was cancelled, its output so far is included. The request
 /// for it began at `begin`.
 pub(crate) async fn with_output(state: &HttpState, client: &Client, view: &TaskView, begin: Instant) -> Task {
-    let mut task = task_answer::task(view, &state.node.members());
+    let mut task = task_answer::task(view, &*state.node);
     if let Some(output) = attached::output_of(client, view, begin.elapsed() > AT_ONCE).await {
         (task.output, task.output_encoding) = encoded(&output);
     }
@@ -195,7 +195,7 @@ async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: Body<Cance
         protocol::state::Answer::Task(task) => *task,
         _ => state.answer(client.wait(id, Duration::ZERO)).await?,
     };
-    let mut task = task_answer::task(&task, &state.node.members());
+    let mut task = task_answer::task(&task, &*state.node);
     add_dates(&mut task, &state.calendar().await);
     Ok(task)
 }

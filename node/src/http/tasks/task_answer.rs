@@ -5,10 +5,10 @@ use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause, TaskState, TaskVi
 use protocol::{ClusterTime, TaskId};
 use sdk::tasks::held_tasks::why_lost;
 
-use crate::cluster::node_access::{Member, name_of};
+use crate::cluster::node_access::NodeAccess;
 
 /// Returns the answer for a task, with its history.
-pub(crate) fn task(view: &TaskView, members: &[Member]) -> Task {
+pub(crate) fn task(view: &TaskView, own: &dyn NodeAccess) -> Task {
     let mut task = Task {
         id: view.id.to_string(),
         kind: view.kind.clone(),
@@ -18,7 +18,7 @@ pub(crate) fn task(view: &TaskView, members: &[Member]) -> Task {
         once_key: view.once_key.clone(),
         submitted_ms: view.submitted.0,
         replay_of: view.replayed_task().map(|dead| dead.to_string()),
-        history: view.history.iter().map(|line| event(view.id, line, members)).collect(),
+        history: view.history.iter().map(|line| event(view.id, line, own)).collect(),
         ..Task::default()
     };
     match &view.state {
@@ -29,7 +29,7 @@ pub(crate) fn task(view: &TaskView, members: &[Member]) -> Task {
             task.attempt = Some(format!("{}#{number}", view.id));
             task.fence = Some(fence.0);
             task.node = Some(node.to_string());
-            task.label = Some(name_of(members, *node));
+            task.label = Some(own.name_of(*node));
             task.session = Some(session.to_string());
             task.since_ms = Some(since.0);
         }
@@ -56,11 +56,11 @@ pub(crate) fn task(view: &TaskView, members: &[Member]) -> Task {
 }
 
 /// Returns an event of a task's history, with fields for programs and a sentence for users.
-fn event(task: TaskId, line: &HistoryLine, members: &[Member]) -> TaskEvent {
+fn event(task: TaskId, line: &HistoryLine, own: &dyn NodeAccess) -> TaskEvent {
     let attempt = format!("{task}#{}", line.attempt);
     let (event, text) = match &line.what {
         HistoryEvent::Assigned(node) => {
-            (TaskEventKind::Assigned, format!("{attempt} assigned to {}", name_of(members, *node)))
+            (TaskEventKind::Assigned, format!("{attempt} assigned to {}", own.name_of(*node)))
         }
         HistoryEvent::Released(cause) => {
             (TaskEventKind::Released, format!("{attempt} taken back: {}", explanation(*cause)))
@@ -78,7 +78,7 @@ fn event(task: TaskId, line: &HistoryLine, members: &[Member]) -> TaskEvent {
     match &line.what {
         HistoryEvent::Assigned(node) => {
             event.node = Some(node.to_string());
-            event.label = Some(name_of(members, *node));
+            event.label = Some(own.name_of(*node));
         }
         HistoryEvent::Released(cause) => event.cause = Some((*cause).into()),
         HistoryEvent::LateResultRefused(fence) => event.fence = Some(fence.0),

@@ -333,7 +333,7 @@ impl HttpState {
         attempt: Attempt,
         is_meant: impl Fn(&HistoryEvent) -> bool,
     ) -> Answer<RecordedAttempt> {
-        let task = task_answer::task(view, &self.node.members());
+        let task = task_answer::task(view, &*self.node);
         if view.history.iter().any(|line| line.attempt == attempt.number && is_meant(&line.what)) {
             return Ok(RecordedAttempt { schema: Schema, attempt: attempt.to_string(), state: task.state });
         }
