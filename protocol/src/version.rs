@@ -159,6 +159,7 @@ impl Query {
             | Self::Capacities
             | Self::BareNodes
             | Self::VoterNodes
+            | Self::Offering(_)
             | Self::Stalls { .. }
             | Self::Details(..)
             | Self::ScheduleDetails(_) => Version::V8,

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 109] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 110] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -123,6 +123,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 109] = [
     ("RequestBody::Read::Capacities", Observer, Allowed),
     ("RequestBody::Read::BareNodes", Observer, Allowed),
     ("RequestBody::Read::VoterNodes", Observer, Allowed),
+    ("RequestBody::Read::Offering", Observer, Refused),
     ("RequestBody::Read::Roster", Observer, Allowed),
     ("RequestBody::Read::Right", Observer, Refused),
     ("RequestBody::Read::Waiters", Observer, Refused),

@@ -230,6 +230,7 @@ impl State {
             Query::Describe { tasks, with_input } => Answer::Descriptions(self.describe(tasks, *with_input)),
             Query::Capacities => Answer::Capacities(self.capacities()),
             Query::BareNodes => Answer::Nodes(self.bare_node_views()),
+            Query::Offering(kind) => Answer::Nodes(self.offering(kind)),
             Query::VoterNodes => Answer::Nodes(self.voter_views()),
             Query::Room => Answer::Room(self.room()),
             Query::Right { right, after } => Answer::Right(Box::new(self.rights.view(right, *after))),

@@ -8,7 +8,7 @@
 //! * A move keeps the session, and so all attempts. It opens none: a worker whose session has ended needs a new id.
 //! * The number of moves never falls (D18).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -150,6 +150,24 @@ impl State {
             }
         }
         nodes
+    }
+
+    /// Answers [`Query::Offering`](super::Query::Offering).
+    pub(super) fn offering(&self, kind: &str) -> Vec<WorkerView> {
+        /// So many of the largest offers fit into a message.
+        const OTHERS_MAX: usize = 20;
+
+        let sessions = self.nodes.sessions();
+        if let Some((id, session)) = sessions.iter().find(|(_, it)| it.holder.offer.kinds.contains(kind)) {
+            return vec![session.view(id, 0)];
+        }
+        let mut kinds = BTreeSet::<&String>::new();
+        let others = sessions.iter().filter_map(|(id, session)| {
+            let known = kinds.len();
+            kinds.extend(&session.holder.offer.kinds);
+            (kinds.len() > known).then(|| session.view(id, 0))
+        });
+        others.take(OTHERS_MAX).collect()
     }
 
     /// Returns the nodes with only their own offers and attempts.

@@ -260,6 +260,9 @@ pub enum Query {
     ScheduleDetails(ScheduleRange),
     /// The voters that have a session, without their attempts. Answered with [`Answer::Nodes`]. Since [`Version::V8`].
     VoterNodes,
+    /// One node or outside worker that offers this kind. If there is none, a few with different other kinds. Answered
+    /// with [`Answer::Nodes`], without attempts. Since [`Version::V8`].
+    Offering(String),
 }
 
 impl Query {

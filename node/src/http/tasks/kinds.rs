@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * The kinds of the last check are remembered, so the check costs nothing in the common case.
+//! * The kinds found since the last refusal are remembered, so the check costs nothing in the common case.
 //! * If the check cannot be done, the task is accepted. The check is only a help for users.
 
 use std::collections::BTreeSet;
@@ -13,8 +13,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use protocol::state::{Answer, Query};
-use sdk::client::ClientInternals as _;
+use protocol::state::{Query, WorkerView};
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use crate::cluster::node_access::NodeAccess;
@@ -34,10 +34,10 @@ impl Known {
         // The state of this node is nearly always sufficient, and is read at once. The master is asked only if the kind
         // is missing there.
         let client = node.client().timeout(TIMEOUT);
-        let mut live = kinds(client.read_stale(Query::Nodes).await);
+        let mut live = kinds(&client.clone().stale(), kind).await.unwrap_or_default();
         if !live.contains(kind) {
-            match client.read(Query::Nodes).await {
-                Ok(answer) => live = kinds(Ok(answer)),
+            match kinds(&client, kind).await {
+                Ok(found) => live = found,
                 Err(_) => return Ok(()),
             }
         }
@@ -47,7 +47,10 @@ impl Known {
             live.iter().map(String::as_str).filter(|kind| admission::covers(kind)).take(SHOWN).collect();
         let list = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
         let mut known = self.lock();
-        *known = live;
+        if !is_known || known.len() > KNOWN_MAX {
+            known.clear();
+        }
+        known.extend(live);
         if is_known {
             return Ok(());
         }
@@ -67,12 +70,17 @@ impl Known {
     }
 }
 
-fn kinds(answer: Result<Answer, Error>) -> BTreeSet<String> {
-    match answer {
-        Ok(Answer::Nodes(nodes)) => nodes.into_iter().flat_map(|node| node.offer.kinds).collect(),
-        _ => BTreeSet::new(),
-    }
+/// Returns some kinds that workers offer. They include `wanted` if any worker offers it.
+async fn kinds(client: &Client, wanted: &str) -> Result<BTreeSet<String>, Error> {
+    let workers = match client.read_if_known::<Vec<WorkerView>>(Query::Offering(wanted.to_owned())).await? {
+        Some(workers) => workers,
+        None => client.read(Query::Nodes).await?.try_into()?,
+    };
+    Ok(workers.into_iter().flat_map(|worker| worker.offer.kinds).collect())
 }
+
+/// The number of remembered kinds above which all are forgotten.
+const KNOWN_MAX: usize = 16_384;
 
 /// Time limit for the check. It is long enough for an election.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -21,6 +21,9 @@ fn all_nodes_with_twenty_kinds_are_listed_and_outlast_a_snapshot_and_a_slow_fail
     assert_eq!(views.len(), MAX_NODES);
     assert_eq!(WorkerView::sum(&views), NodeView::sum(&Vec::<NodeView>::try_from(listed.clone()).unwrap()));
     assert_eq!(bench.state.query(&Query::OLDEST_NODE), Answer::Nodes(views[..1].to_vec()));
+    for kind in ["billing/reports.monthly-7", "unknown"] {
+        assert_eq!(bench.state.query(&Query::Offering(kind.into())), Answer::Nodes(views[..1].to_vec()));
+    }
 
     let mut restore = Restore::default();
     for chunk in bench.state.image() {
