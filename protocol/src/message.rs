@@ -67,10 +67,17 @@ impl Body {
             Self::Image(image::Message::Chunk { .. }) => Class::Bulk,
             Self::Image(_) => Class::Control,
             Self::Response(client::Response { result: Ok(Answer::FrozenChunk(_)), .. }) => Class::Bulk,
+            Self::Response(client::Response { result: Ok(Answer::Nodes(nodes)), .. }) if nodes.len() > LISTED_MAX => {
+                Class::Bulk
+            }
             _ => Class::Data,
         }
     }
 }
+
+/// The largest number of nodes in an answer in the data class. A longer list may have megabytes, and its class would
+/// drop dispatches and other answers until it is sent.
+const LISTED_MAX: usize = 256;
 
 /// The largest number of attempts in a worker's renewal that still travels in the control class.
 const HELD_MAX: usize = 64;

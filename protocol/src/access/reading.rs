@@ -130,7 +130,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
             return page(limit);
         }
         Query::Rights { limit, .. } | Query::Sessions { limit, .. } => return page(limit),
-        &mut Query::AwaitNodes { known } => {
+        &mut Query::AwaitNodes { known } if (Query::AwaitNodes { known }) != Query::OLDEST_NODE => {
             *query = Query::Nodes;
             return Goal::OtherNodes(known);
         }
