@@ -318,7 +318,8 @@ impl State {
             SetPurpose::Singleton | SetPurpose::Actors => self.room_for_hosts(),
         };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        self.rights.shards.execute(operation, room, step).map(|()| Answer::Ok)
+        let members_max = super::compat::shards::max_members(self.version);
+        self.rights.shards.execute(operation, (room, members_max), step).map(|()| Answer::Ok)
     }
 
     /// Renews those of the sessions that exist, and returns the others.

@@ -71,8 +71,9 @@ pub const MAX_CLAIMS: usize = 16_384;
 pub const MAX_FORGOTTEN: usize = 1_024;
 /// The greatest number of shards of one set.
 pub const MAX_SHARDS: u32 = 4_096;
-/// The greatest number of members of one set of shards. The whole set must fit into one message.
-pub const MAX_SHARD_MEMBERS: usize = 1_024;
+/// The greatest number of members of one set of shards since cluster version [`Version::V8`]. The whole set must fit
+/// into one message.
+pub const MAX_SHARD_MEMBERS: usize = 4_096;
 /// The greatest number of sets of shards that one session can join. All are balanced in the step in which it ends (F28).
 pub const MAX_JOINED_SETS: usize = 64;
 /// The greatest number of parties of a barrier.

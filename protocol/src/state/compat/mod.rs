@@ -15,6 +15,7 @@ mod offers;
 mod operations;
 mod packed_options;
 mod schedules;
+pub(super) mod shards;
 pub(crate) mod shares;
 mod ticks;
 mod undo;

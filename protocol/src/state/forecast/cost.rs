@@ -33,7 +33,9 @@ impl State {
             Operation::Transact(transaction) => transaction.then.len().max(transaction.or_else.len()),
             Operation::ForgetTasks(tasks) | Operation::Acknowledge(tasks) => tasks.len(),
             Operation::Purge(_) | Operation::RemoveEnded(_) | Operation::DecideHeld(..) => PAGE,
-            Operation::Shards(_) => SEVERAL,
+            Operation::Shards(operation) => {
+                SEVERAL + self.rights.shards.sets().get(&operation.set).map_or(0, |set| set.members.len()) / MEMBERS
+            }
             Operation::Actors(operation) => match &operation.action {
                 ActorAction::Send { messages, .. } => messages.len(),
                 ActorAction::Report { reports, .. } => reports.len(),
@@ -73,8 +75,12 @@ impl State {
     /// Returns the cost of the end of a session, with its keys, claims and attempts.
     fn cost_of_end(&self, session: SessionId) -> usize {
         1 + (self.keys.owned_by(session) + self.rights.owned_by(session) + self.tasks.held_by(session)) as usize
+            + self.rights.shards.members_beside(session) / MEMBERS
     }
 }
+
+/// The number of members of a set of shards whose visit counts as the change of one record.
+const MEMBERS: usize = 16;
 
 /// The cost of a command that works through one page of records, such as a purge.
 const PAGE: usize = 1_024;

@@ -9,8 +9,9 @@ use std::collections::HashMap;
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use protocol::Revision;
 use protocol::state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
-use protocol::state::{ActorId, NewMessage};
+use protocol::state::{ActorId, NewMessage, Query, SetId, SetLine, SetRange, ShardQuery};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorStatus, Message};
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
@@ -40,9 +41,8 @@ impl Client {
             return Err(Error::Invalid(format!("`{found}` cannot be sent to another node; {remedy}")));
         }
         let singleton = ActorId::singleton(name);
-        let hosts = look(self, &singleton.kind, None).await?;
-        if hosts.members.is_empty() {
-            let offered = tokio::time::timeout(self.call_timeout(), look(self, &singleton.kind, Some(hosts.revision)));
+        if !has_members(self, &singleton.kind).await? {
+            let offered = tokio::time::timeout(self.call_timeout(), look(self, &singleton.kind, Some(Revision(0))));
             offered.await.map_err(|_| Error::NoHost(name.to_owned()))??;
         }
         let mut proxies = self.proxies().lock().await;
@@ -57,6 +57,13 @@ impl Client {
         proxies.insert(name.to_owned(), proxy.get_cell());
         Ok(proxy)
     }
+}
+
+/// Returns true if a set has members. It does not read them, because every node may be one.
+async fn has_members(client: &Client, set: &SetId) -> Result<bool, Error> {
+    let range = SetRange { purpose: set.purpose, prefix: set.name.to_string(), after: String::new(), limit: 1 };
+    let sets: Vec<SetLine> = client.read(Query::Shards(ShardQuery::Sets(range))).await?.try_into()?;
+    Ok(sets.iter().any(|line| line.name == set.name))
 }
 
 struct Proxy<M> {

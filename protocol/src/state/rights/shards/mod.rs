@@ -41,18 +41,25 @@ pub(in crate::state) struct Shards {
 }
 
 impl Shards {
-    /// Executes an operation of a live session. `room` is the number of bytes that may be added.
+    /// Executes an operation of a live session. `room` is the number of bytes that may be added, and `members_max`
+    /// limits the members of a set.
     pub(in crate::state) fn execute(
         &mut self,
         ShardOperation { set: id, session, action }: &ShardOperation,
-        room: u64,
+        (room, members_max): (u64, usize),
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         id.check()?;
         match action {
             &ShardAction::Join { count, ref value, version } => {
                 let (session, value, holding) = (*session, value.clone(), Holding::default());
-                self.join(id, count, ShardMember { session, value, version, is_draining: false, holding }, room, step)
+                self.join(
+                    id,
+                    count,
+                    ShardMember { session, value, version, is_draining: false, holding },
+                    (room, members_max),
+                    step,
+                )
             }
             ShardAction::Release(fences) => {
                 let fences: BTreeSet<_> = fences.iter().collect();
@@ -89,7 +96,7 @@ impl Shards {
         id: &SetId,
         count: u32,
         mut member: ShardMember,
-        room: u64,
+        (room, members_max): (u64, usize),
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         let (mut set, session) = (self.copy(id), member.session);
@@ -102,8 +109,8 @@ impl Shards {
         if self.member(id, session).is_some() {
             return Ok(());
         }
-        if set.members.len() >= MAX_SHARD_MEMBERS {
-            return Err(Refused::Quota(format!("{id} has {MAX_SHARD_MEMBERS} members already")));
+        if set.members.len() >= members_max {
+            return Err(Refused::Quota(format!("{id} has {members_max} members already")));
         }
         if self.joined_by(session) >= MAX_JOINED_SETS {
             return Err(Refused::Quota(format!("a session joins at most {MAX_JOINED_SETS} sets of shards")));
@@ -198,6 +205,12 @@ impl Shards {
         let set = |purpose| self.sets.get(&SetId::new(purpose, right.name.clone()));
         let mut grants = SetPurpose::ALL.into_iter().filter_map(set).flat_map(|set| set.grants());
         right.kind == RightKind::Group && grants.any(|(_, grant)| grant.fence == fence)
+    }
+
+    /// Returns the number of members in all sets of a session. A change of a set visits all its members.
+    pub(in crate::state) fn members_beside(&self, session: SessionId) -> usize {
+        let sets = self.joined.get(&session).into_iter().flatten().filter_map(|id| self.sets.get(id));
+        sets.map(|set| set.members.len()).sum()
     }
 
     /// Returns the number of sets that a session has joined.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::dice::Dice;
+use crate::state::{Holding, ShardMember};
 
 fn regions() -> SetId {
     SetId::new(SetPurpose::Application, "regions")
@@ -43,6 +44,26 @@ fn shares_are_even_and_only_the_share_of_the_member_that_comes_or_goes_moves() {
         }
         world.assert_restorable();
     }
+}
+
+#[test]
+fn a_set_has_more_than_1024_members_only_since_version_8() {
+    let mut world = World::new();
+    // Single joins would check the whole state each time.
+    let register = Command::Register { ttl: Duration::from_secs(600) };
+    let members = (0..1_024).map(|_| {
+        let answer = world.state.apply(world.now, &register, &mut Vec::new());
+        let Answer::Registered(session) = answer else { panic!("{answer:?}") };
+        ShardMember { session, value: "n".into(), version: 0, is_draining: false, holding: Holding::default() }
+    });
+    let set = ShardSet { count: 1, members: members.collect(), ..ShardSet::default() };
+    assert!(world.state.rights.shards.restore(&regions(), set.into()));
+    let late = world.register(Duration::from_secs(600));
+    let join = || ShardAction::Join { count: 1, value: "n".into(), version: 0 };
+    assert!(matches!(world.shards(&regions(), late, join()), Answer::Refused(Refused::Quota(_))));
+    (2..=Version::V8.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+    assert_eq!(world.shards(&regions(), late, join()), Answer::Ok);
+    world.assert_restorable();
 }
 
 #[test]
