@@ -77,6 +77,9 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     if let Some(expected) = worker.filter(|worker| *worker != durable.node) {
         return Err(StartError::OtherWorker { found: durable.node, expected });
     }
+    if settings.offer.never_votes && durable.is_new_successor() {
+        return Err(StartError::MustVote);
+    }
     let identity = identity(&settings, &durable);
     let tls = match &settings.transport {
         Transport::Tcp { keyring: Some(keyring), .. } => Some(cluster::encryption(keyring.clone(), &identity)),

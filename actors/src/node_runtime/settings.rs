@@ -126,6 +126,9 @@ pub enum StartError {
         /// The node of the credentials.
         expected: NodeId,
     },
+    /// The node must never vote, but its data folder makes it the only voter of a new cluster.
+    #[error("this node has --never-vote, but would be the only voter of a recovered or restored cluster")]
+    MustVote,
     /// The data folder is a copy, and a process is running on the original.
     #[error("this data folder is a copy of that of node {node}, which runs at {at}")]
     Copy {

@@ -25,6 +25,8 @@ pub fn node_runtime(error: actors::StartError) -> StartError {
             .hint(format!(
                 "to move the node, stop the process at {at} first; to add a node, use an empty folder and --join {at}"
             )),
+        actors::StartError::MustVote => Diagnostic::new(Code::Config, error.to_string())
+            .hint("start it without that flag until other nodes vote, or move the folder to a node that may vote"),
         actors::StartError::OtherWorker { .. } => {
             Diagnostic::new(Code::DataFolder, error.to_string()).hint("use an empty data folder and another join token")
         }

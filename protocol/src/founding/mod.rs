@@ -476,7 +476,7 @@ impl Founding {
             Some(own) => own.clone(),
             None if self.exists || self.declines(effects) => return,
             None => {
-                let mut voters: Vec<NodeId> = self.listed().take(usize::from(self.config.voters)).collect();
+                let mut voters: Vec<NodeId> = self.initial_voters().flatten().copied().collect();
                 voters.sort_unstable();
                 self.new_genesis(bid.ballot, voters)
             }

@@ -2,11 +2,23 @@
 //! the promise of each. So such a node withholds its promise until it knows that it is not among them (F35).
 
 use super::{Effect, Founding};
+use crate::types::NodeId;
 
 impl Founding {
     /// Keeps this node out of the voters of a new cluster.
     pub(crate) fn never_vote(&mut self) {
         self.never_votes = true;
+    }
+
+    /// Returns the node, if it is known, at each position whose node votes in a new cluster.
+    ///
+    /// Only the founder moves up for an excluded address. The other nodes do not know of the exclusion, so they could
+    /// not decline. The first leader fills the open seats.
+    pub(super) fn initial_voters(&self) -> impl Iterator<Item = Option<&NodeId>> {
+        let (founder, seats) = (self.remaining().next(), usize::from(self.config.voters));
+        self.remaining()
+            .filter(move |place| *place < seats || Some(*place) == founder)
+            .map(|place| self.resolved.get(&place))
     }
 
     /// Returns true if a new cluster might give this node a vote that it must not have. Stops the node if that is
@@ -16,9 +28,8 @@ impl Founding {
             return false;
         }
         let own = &self.config.node;
-        let first = || self.remaining().take(usize::from(self.config.voters)).map(|place| self.resolved.get(&place));
-        if !self.config.list.is_empty() && first().all(|node| node != Some(own)) {
-            return first().any(|node| node.is_none()) && self.listed().all(|node| node != *own);
+        if !self.config.list.is_empty() && self.initial_voters().all(|node| node != Some(own)) {
+            return self.initial_voters().any(|node| node.is_none()) && self.listed().all(|node| node != *own);
         }
         if !self.exists {
             effects.push(Effect::Fatal(
@@ -38,7 +49,7 @@ mod tests {
     use super::*;
     use crate::durable::{Ballot, Durable};
     use crate::founding::Config;
-    use crate::types::{ClusterId, Incarnation, Nanos, NodeId};
+    use crate::types::{ClusterId, Incarnation, Nanos};
 
     const OWN: NodeId = NodeId(9);
 
@@ -61,6 +72,16 @@ mod tests {
             founding.tick(Nanos(1), false, &mut effects);
             assert!(matches!(effects.last(), Some(Effect::Fatal(_))) && founding.genesis().is_none(), "{effects:?}");
         }
+    }
+
+    #[test]
+    fn f35_only_a_founder_that_may_vote_moves_up_for_an_excluded_address() {
+        let (mut founding, mut effects) = (node(4, 3, Some(3)), Vec::new());
+        founding.found_without(Nanos(1), &[1].into(), &mut effects);
+        assert_eq!(founding.initial_voters().collect::<Vec<_>>(), [None, None]);
+        founding.found_without(Nanos(1), &[0, 1, 2].into(), &mut effects);
+        founding.tick(Nanos(2), false, &mut effects);
+        assert!(matches!(effects.last(), Some(Effect::Fatal(_))) && founding.genesis().is_none(), "{effects:?}");
     }
 
     #[test]

@@ -157,6 +157,16 @@ impl Remembered {
     }
 }
 
+impl Durable {
+    /// Returns true if a recovery or a restoration has made this node the only voter, and it has not voted yet.
+    #[must_use]
+    pub fn is_new_successor(&self) -> bool {
+        let is_alone = self.snapshot.as_ref().is_some_and(|snapshot| snapshot.meta.conf.voters == [self.node]);
+        let is_founder = self.genesis.as_ref().is_some_and(|genesis| genesis.voters == [self.node]);
+        is_alone && is_founder && self.hard_state.vote.is_none() && self.entries.is_empty()
+    }
+}
+
 /// Returns the first data of the only voter of a new cluster: a snapshot of the successor of this state. `old` has the
 /// highest known epoch and index of the lost cluster.
 pub(super) fn first_data(new: Successor, mut state: State, old: LogId, numbering: Numbering) -> Durable {

@@ -263,8 +263,10 @@ fn a_recovered_node_can_be_recovered_again() {
     let first = Survivor::new().remembered().succeeded_by(NEW, NOW_MS);
     let again = Remembered::of(&first).unwrap();
     assert_eq!((again.cluster, again.is_alone(), again.is_unused()), (NEW.cluster, true, true));
+    assert!(first.is_new_successor());
     let used = Durable { hard_state: HardState { epoch: again.epoch.next(), vote: Some(NEW.node) }, ..first };
     assert!(!Remembered::of(&used).unwrap().is_unused(), "it has elected itself");
+    assert!(!used.is_new_successor());
     let other = Successor { cluster: ClusterId(10), node: NodeId(10) };
     let second = Remembered::of(&again.succeeded_by(other, NOW_MS + 1)).unwrap();
     assert!(second.state.revision() > again.state.revision());
