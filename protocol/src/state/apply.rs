@@ -274,11 +274,7 @@ impl State {
                 }
                 Ok(())
             }
-            change => {
-                self.roster.change(change)?;
-                self.former_voters.follow(change);
-                Ok(())
-            }
+            change => self.change_seats(change),
         }
     }
 

@@ -278,6 +278,8 @@ pub(super) enum Item {
     UndoRecord(TaskId, u32, Arc<TaskDefinition>),
     /// A stand-in, and the former voters of its seat. The roster comes before.
     FormerVoters(NodeId, Vec<NodeId>),
+    /// A node that an operator has promoted.
+    PromotedVoter(NodeId),
 }
 
 /// A record on its way into an image.
@@ -465,6 +467,7 @@ impl Restore {
                     && state.rights.shards.restore(&id, set)
             }
             Item::Revocations(id, times) => state.rights.shards.restore_revocations(&id, times),
+            Item::PromotedVoter(node) => state.former_voters.restore_promoted(node),
             Item::FormerVoters(stand_in, line) => state.former_voters.restore(&state.roster, stand_in, line),
             Item::Actor(item) => state.actors.restore(item, state.revision),
         };

@@ -143,7 +143,7 @@ impl HttpState {
         Ok(self.answer(client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes)).await?.unwrap_or_default())
     }
 
-    /// Refuses a node that never votes. The leader would not carry out its promotion.
+    /// Refuses a node that never votes. The state does so, too, but without its name, and only from version 8 on.
     async fn check_may_vote(&self, node: NodeId, headers: &HeaderMap) -> Result<(), Diagnostic> {
         let answer = self.answer(self.client(headers).read(Query::Nodes)).await?;
         let sessions = Vec::<WorkerView>::try_from(answer).map_err(Error::from)?;

@@ -244,6 +244,7 @@ impl KnownNodes {
             barred: &picture.barred,
             zones: &picture.zones,
             former: state.former_voters(),
+            promoted: state.promoted_voters(),
             stable: &stable,
             unreliable: &unreliable,
         });

@@ -52,6 +52,8 @@ pub(in crate::replica) struct View<'a> {
     pub(in crate::replica) zones: &'a BTreeMap<NodeId, Option<&'a str>>,
     /// Each stand-in with the former voters of its seat, the earliest first.
     pub(in crate::replica) former: &'a BTreeMap<NodeId, Vec<NodeId>>,
+    /// Nodes that an operator has promoted. Zones do not move their seats.
+    pub(in crate::replica) promoted: &'a BTreeSet<NodeId>,
     /// Learners that have kept up for long enough to take the seat of a healthy voter.
     pub(in crate::replica) stable: &'a BTreeSet<NodeId>,
     /// Nodes that were given up lately although they had a link, for example because of their disk.
@@ -228,7 +230,7 @@ impl Seats {
         if self.missing == 0 {
             return self.coming.first().map(|node| format!("{node} to keep up for a while"));
         }
-        if let Some(node) = view.roster.preferred.intersection(view.barred).next() {
+        if let Some(node) = view.roster.preferred.intersection(view.barred).find(|node| view.zones.contains_key(node)) {
             return Some(format!("{node} to run without --never-vote, or to be demoted"));
         }
         let absent = view.roster.preferred.iter().find(|node| !view.candidates.contains(node));

@@ -60,7 +60,7 @@ fn spread(view: &View<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     if zones.len() < 3 || voters_beside(view, view.voters, new)? >= view.voters.len() / 2 {
         return None;
     }
-    let crowd = view.voters.iter().copied().filter(|node| view.zone(*node) == Some(zone));
+    let crowd = view.voters.difference(view.promoted).copied().filter(|node| view.zone(*node) == Some(zone));
     let old = crowd.max_by_key(|node| (view.former.contains_key(node), *node != view.leader))?;
     Some(moved(view, &[(old, new)]))
 }

@@ -141,6 +141,7 @@ impl Bench {
                 .map(|node| (*node, self.zones.get(node.0 as usize - 1..node.0 as usize)))
                 .collect(),
             former: self.state.former_voters(),
+            promoted: self.state.promoted_voters(),
             stable: &(&self.learners - &self.unstable),
             unreliable: &self.unreliable,
             observers: &self.observers.intersection(&self.here.union(&members).copied().collect()).copied().collect(),
@@ -521,4 +522,20 @@ fn f36_after_any_reboots_the_seats_come_to_rest_without_a_majority_in_one_zone()
         let zones: Vec<&str> = bench.voters.iter().map(|node| &bench.zones[node.0 as usize - 1..][..1]).collect();
         assert_eq!((zones.len() as u64, crate::state::majority_zone(&zones, zones.len())), (voters, None), "{drawn}");
     }
+}
+
+#[test]
+fn f36_zones_move_no_seat_that_an_operator_gave() {
+    assert_eq!(Bench::zoned(3, "aabc").promote(2).steps(), ["123|4", "hand over", "234|"]);
+    assert_eq!(Bench::zoned(3, "aabc").promote(1).promote(2).steps(), [""; 0]);
+}
+
+#[test]
+fn f37_a_former_stand_in_that_is_promoted_has_a_seat_of_its_own() {
+    let mut bench = Bench::zoned(3, "aaaaa");
+    bench.lose(3).steps();
+    bench.lose(4).steps();
+    bench.back(4).promote(4).steps();
+    bench.back(3).steps();
+    assert!(bench.voters.contains(&NodeId(4)), "{:?}", bench.voters);
 }
