@@ -53,6 +53,7 @@ impl Seen {
         let mut findings = missing;
         findings.extend(judge_unready(&answers));
         findings.extend(roster.iter().flat_map(judge_voters));
+        findings.extend(roster.iter().flat_map(|roster| judge_seats(&roster.voters, &members)));
         findings.extend(judge_members(&members));
         findings.push(judge_releases(&members, answers.iter().filter_map(|answer| answer.status.version).max()));
         findings.extend(quota.iter().flat_map(judge_quota));
@@ -118,16 +119,17 @@ fn judge_voters(roster: &RosterStatus) -> Vec<Finding> {
             "start it again, or check the network; if it is lost for good: `tenure node remove {label}`"
         ))
     });
-    std::iter::once(count).chain(silent).chain(judge_seats(&roster.voters)).collect()
+    std::iter::once(count).chain(silent).collect()
 }
 
 /// Judges the zones of the voters, and each voter that should have no vote.
-fn judge_seats(voters: &[Seat]) -> Vec<Finding> {
+fn judge_seats(voters: &[Seat], members: &[Member]) -> Vec<Finding> {
     let zones: Vec<&str> = voters.iter().filter_map(|seat| seat.zone.as_deref()).collect();
-    let crowded = majority_zone(&zones, voters.len()).map(|(zone, count)| {
+    let has_other = |zone: &str| members.iter().filter_map(|member| member.zone.as_deref()).any(|other| other != zone);
+    let crowded = majority_zone(&zones, voters.len()).filter(|(zone, _)| has_other(zone)).map(|(zone, count)| {
         Finding::new(Level::Warning, "voters", format!("voters in zone {zone}"), format!("{count} of {}", voters.len()))
             .should_be("a minority")
-            .remedy("run nodes that may vote in three zones: the votes then move by themselves")
+            .remedy("run nodes that may vote in three zones: votes then move, except those of promoted nodes")
     });
     let unwanted = voters.iter().filter(|seat| seat.never_votes).map(|Seat { label, .. }| {
         Finding::new(Level::Warning, "voters", format!("voter {label}"), "runs with --never-vote")
@@ -269,9 +271,11 @@ mod tests {
     #[test]
     fn a_majority_in_one_zone_and_an_unwanted_vote_are_warnings() {
         let seat = |zone: &str| Seat { zone: Some(zone.into()), ..Seat::default() };
-        assert!(judge_seats(&["a", "b", "c"].map(seat)).is_empty());
+        let members = ["a", "b"].map(|zone| Member { zone: Some(zone.into()), ..Member::default() });
+        assert!(judge_seats(&["a", "b", "c"].map(seat), &members).is_empty());
+        assert!(judge_seats(&["a"; 3].map(seat), &members[..1]).is_empty(), "all nodes are in one zone");
         let voters = [seat("a"), seat("a"), Seat { never_votes: true, ..Seat::default() }];
-        assert_eq!(levels(&judge_seats(&voters)), [Level::Warning, Level::Warning]);
+        assert_eq!(levels(&judge_seats(&voters, &members)), [Level::Warning, Level::Warning]);
     }
 
     #[test]

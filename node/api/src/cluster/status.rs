@@ -337,6 +337,9 @@ pub struct Member {
     /// True if the node has a session, and runs with `--never-vote`. Otherwise missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_votes: bool,
+    /// The zone of the node. Missing without a zone or a session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     /// The release that the node runs. Missing without a session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build: Option<String>,
@@ -462,6 +465,7 @@ impl From<&WorkerView> for Member {
             kinds: view.offer.kinds.clone(),
             labels: Some(view.offer.labels.clone()),
             never_votes: view.offer.never_votes,
+            zone: view.offer.zone().map(str::to_owned),
             build: Some(view.offer.release().to_owned()),
             failing: Some(view.offer.failing.as_deref().cloned().map(Failing::from)),
             ..Self::default()

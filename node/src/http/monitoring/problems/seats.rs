@@ -12,10 +12,12 @@ use crate::cluster::node_access::{Member, name_of};
 pub(super) async fn check(count: usize, members: &[Member], client: &Client, report: &Report) -> Result<(), Error> {
     let voters = client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes).await?.unwrap_or_default();
     let zones: Vec<&str> = voters.iter().filter_map(|voter| voter.offer.zone()).collect();
-    if let Some((zone, there)) = majority_zone(&zones, count) {
+    if let Some((zone, there)) = majority_zone(&zones, count)
+        && (there < zones.len() || has_other_zone(zone, client).await?)
+    {
         let message =
             format!("{there} of {count} voters are in the zone {}; its failure stops the cluster", zone.escape_debug());
-        let hint = "run nodes that may vote in three zones: the votes then move by themselves";
+        let hint = "run nodes that may vote in three zones: votes then move, except those of promoted nodes";
         report.add(warning(ProblemCode::ZoneMajority, zone, message, hint));
     }
     for voter in voters.iter().filter(|voter| voter.offer.never_votes) {
@@ -25,4 +27,10 @@ pub(super) async fn check(count: usize, members: &[Member], client: &Client, rep
         report.add(warning(ProblemCode::UnwantedVote, &name, message, hint));
     }
     Ok(())
+}
+
+/// Returns true if a node is in another zone. Otherwise no choice of voters would survive the failure of this one.
+async fn has_other_zone(zone: &str, client: &Client) -> Result<bool, Error> {
+    let nodes = Vec::<WorkerView>::try_from(client.read(Query::Nodes).await?)?;
+    Ok(nodes.iter().filter_map(|node| node.offer.zone()).any(|other| other != zone))
 }
