@@ -74,6 +74,7 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
                     } else {
                         or_dash(member.role.as_ref())
                     };
+                    let role = if member.never_votes { format!("{role} (never-vote)") } else { role };
                     let (paint, symbol) = match member.state {
                         Some(Presence::Alive) => (Paint::Good, "●"),
                         Some(Presence::Suspect) => (Paint::Odd, "○"),

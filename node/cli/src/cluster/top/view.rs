@@ -239,6 +239,7 @@ impl View {
             let drained = if member.is_drained { ", drained" } else { "" };
             let state = format!("{} {}{drained}", output.symbol(symbol), or_dash(member.state.as_ref()));
             let role = or_dash(member.role.as_ref());
+            let role = if member.never_votes { format!("{role} (never-vote)") } else { role };
             vec![
                 short(&member.label),
                 if member.role == Some(Part::Master) { output.paint(Paint::Good, &role) } else { role },

@@ -46,7 +46,7 @@ export async function overview(context) {
 function nodes(context) {
   const { rows, above, below } = select(nodeRows(context.members), context, "overview", "nodes");
   return section("Nodes", above, table(NODE, rows.map(({ item: member, states }) => [
-    member.label, member.role === "master" ? badge("master") : member.role,
+    member.label, member.role === "master" ? badge("master") : `${member.role}${member.never_votes ? " (never-vote)" : ""}`,
     above ? states.flatMap((state) => [badge(state), " "]) : badge(member.state), member.http ?? "–",
     member.rtt_ms ? `${member.rtt_ms.toFixed(1)} ms` : "–",
     member.slots === undefined ? "–" : `${member.assigned} of ${member.slots}`, member.build ?? "–",
