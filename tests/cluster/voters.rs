@@ -67,3 +67,18 @@ fn a_replaced_voter_gets_its_seat_back_after_all_nodes_have_restarted() {
     (0..4).for_each(|index| cluster.processes.restart(index).expect("it starts again"));
     until_voters(&cluster, &["n1", "n2", "n3"]);
 }
+
+#[test]
+fn a_drained_node_without_slots_takes_a_seat() {
+    let mut cluster = TestCluster::with(|settings| {
+        lan(settings);
+        (settings.nodes, settings.slots) = (4, 0);
+        settings.flags = vec!["--replace-after=3s".into(), "--label=zone=a".into()];
+    });
+    let http = cluster.http().patient();
+    let drained: Result<serde_json::Value, Diagnostic> = cluster.wait(http.post("/v1/nodes/n4/drain", &()));
+    drained.expect("it is drained");
+    assert!(cluster.problems(&ProblemCode::ZoneMajority).is_empty(), "all nodes are in one zone");
+    cluster.processes.kill(2);
+    until_voters(&cluster, &["n1", "n2", "n4"]);
+}

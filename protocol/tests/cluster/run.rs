@@ -116,6 +116,7 @@ fn live(world: &mut World) -> Verdict {
     world.resume_everything(operator)?;
     world.end_dates(operator)?;
     world.actors_recover()?;
+    crate::checks::voters::seats_come_to_rest(world)?;
     run_while_tasks_end(world)?;
     all_tasks_end_and_logs_are_equal(world)?;
     every_seat_is_taken(world)?;

@@ -1,4 +1,4 @@
-//! Nodes that never vote, and zones: the settings of the hosts, and the law about them (F35).
+//! Nodes that never vote, and zones: the settings of the hosts, and the laws about them (F35 to F37).
 
 use protocol::durable::ConfState;
 use protocol::founding::voters_wanted;
@@ -7,7 +7,8 @@ use protocol::state::WorkerOffer;
 
 use super::check::Verdict;
 use crate::host::Host;
-use crate::options::Options;
+use crate::options::{Options, SECOND};
+use crate::world::World;
 
 /// The settings of a host that decide whether it gets a vote.
 #[derive(Clone, Debug, Default)]
@@ -54,3 +55,26 @@ pub fn barred_nodes_have_no_vote(hosts: &[Host], conf: Option<&ConfState>) -> Ve
         None => Ok(()),
     }
 }
+
+/// Checks that the configuration comes to rest after the faults, and never returns to earlier voters (F36, F37).
+pub fn seats_come_to_rest(world: &mut World) -> Verdict {
+    let mut seen = Vec::new();
+    for _ in 0..CHANGES_MAX {
+        let Some(conf) = world.check.oracle.conf.clone() else { return Err("I11 nobody votes".into()) };
+        if seen.last() != Some(&conf.voters) {
+            if seen.contains(&conf.voters) {
+                return Err(format!("F37 without a fault, the voters went through {seen:?} and back: {conf:?}"));
+            }
+            seen.push(conf.voters.clone());
+        }
+        // A move begins with a learner, which must keep up for 12 s.
+        let quiet = if conf.learners.is_empty() { SECOND } else { 15 * SECOND };
+        if !world.run_while(world.time + quiet, |world| world.check.oracle.conf.as_ref() != Some(&conf))? {
+            return Ok(());
+        }
+    }
+    Err(format!("F36 the configuration does not come to rest; its voters were {seen:?}"))
+}
+
+/// The number of configurations after the faults. A move takes three, and each of five seats may move twice.
+const CHANGES_MAX: usize = 32;
