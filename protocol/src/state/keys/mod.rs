@@ -8,6 +8,7 @@
 //! * Plain reads, writes and watches see only what the access lists of the tree allow to anyone (K5 in
 //!   `docs/internals/rules.md`).
 
+mod hidden;
 mod paths;
 mod savepoint;
 mod steps;
@@ -22,6 +23,7 @@ use imbl::{OrdMap, OrdSet};
 pub(super) use self::paths::Attributes;
 pub use self::types::*;
 
+use self::hidden::Hidden;
 use self::paths::Writing;
 use self::savepoint::Savepoint;
 use super::bounds::{
@@ -45,6 +47,7 @@ pub(super) struct Keys {
     /// The keys that each session owns.
     owned: OrdMap<SessionId, Owned>,
     expiries: OrdSet<(ClusterTime, Arc<str>)>,
+    hidden: Hidden,
     /// The time in milliseconds by which the date is ahead of the cluster's clock. `None` until the tree has a root.
     date_ahead_ms: Option<u64>,
     bytes: u64,
@@ -232,10 +235,9 @@ impl Keys {
         } else {
             Bound::Included(list.prefix.as_str())
         };
-        let rest = self.values.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
+        let rest = self.open_keys_from(begin).filter(|(key, _)| !key.is_empty());
         let (mut entries, mut bytes) = (Vec::new(), 0);
-        let is_shown = |(key, stored): &(&Arc<str>, &Stored)| !key.is_empty() && stored.is_open();
-        for (key, stored) in rest.take_while(|(key, _)| key.starts_with(&list.prefix)).filter(is_shown) {
+        for (key, stored) in rest.take_while(|(key, _)| key.starts_with(&list.prefix)) {
             let mut value = stored.value.clone();
             if list.keys_only {
                 value.value.clear();
@@ -339,8 +341,10 @@ impl Keys {
         self.digest.add(attributes.as_ref().map_or(0, |attributes| attributes.fingerprint(&key)));
         self.bytes += weight(&key, &value, attributes.as_ref());
         let stored = Stored { value, digest, attributes: attributes.map(Arc::new) };
-        if let Some(earlier) = self.values.insert(key.clone(), stored) {
-            self.forget(&key, &earlier);
+        self.hidden.count += usize::from(!stored.is_open());
+        match self.values.insert(key.clone(), stored) {
+            Some(earlier) => self.forget(&key, &earlier),
+            None => self.index_hidden(&key),
         }
         if let Some(owner) = owner {
             let owned = self.owned.entry(owner).or_default();
@@ -361,8 +365,11 @@ impl Keys {
         self.report(key, stored.is_open(), why, writing);
     }
 
-    /// Removes a value from the indexes, the size and the hash.
-    fn forget(&mut self, key: &Arc<str>, Stored { value, digest, attributes }: &Stored) {
+    /// Removes a value that has left the map from the indexes, the size and the hash.
+    fn forget(&mut self, key: &Arc<str>, stored: &Stored) {
+        let Stored { value, digest, attributes } = stored;
+        self.hidden.count -= usize::from(!stored.is_open());
+        self.index_hidden(key);
         self.digest.remove(*digest);
         self.digest.remove(attributes.as_ref().map_or(0, |attributes| attributes.fingerprint(key)));
         self.bytes -= weight(key, value, attributes.as_deref());

@@ -247,7 +247,11 @@ impl Keys {
         }
     }
 
-    fn keys_from<'a>(&'a self, from: Bound<&str>) -> impl Iterator<Item = (&'a Arc<str>, &'a Stored)> + use<'a> {
+    /// Returns the keys from this bound on, in their order.
+    pub(super) fn keys_from<'a>(
+        &'a self,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Stored)> + use<'a> {
         self.values.range::<(Bound<Arc<str>>, Bound<Arc<str>>), Arc<str>>((from.map(Arc::from), Bound::Unbounded))
     }
 }
