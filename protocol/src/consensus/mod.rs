@@ -319,12 +319,15 @@ impl Consensus {
     }
 
     /// Takes back the last [`Effect::Apply`] from this entry on, and applies nothing until
-    /// [`Consensus::resume_applying`]. The caller must not answer reads of the same step that need these entries, and
-    /// must not install a snapshot during the pause.
+    /// [`Consensus::resume_applying`]. The caller must not answer reads of the same step that need these entries, or
+    /// show a lease that needs them. It must not install a snapshot during the pause.
     pub(crate) fn pause_applying(&mut self, from: Index) {
         assert!(self.log.base().index < from && from <= self.applied, "a pause at an entry that was not handed out");
         self.applied = Index(from.0 - 1);
         self.is_applying_paused = true;
+        if self.applied < self.noop {
+            self.told_authority = None;
+        }
     }
 
     /// Lets the next step apply all committed entries.

@@ -125,7 +125,7 @@ impl Replica {
                         }
                         cost += self.cost_of(&entry, &commands);
                         if self.heavy.is_exceeded_by(cost) {
-                            return self.apply_aside(&entry, commands);
+                            return self.apply_aside(&entry, commands, effects);
                         }
                         self.apply_commands(&entry, &commands, &mut changes, effects);
                     }

@@ -623,6 +623,9 @@ impl Replica {
                 }
                 consensus::Effect::Dropped { context, why } => self.on_dropped(context, why, effects),
                 consensus::Effect::Role { role, epoch, leader } => self.on_role(role, epoch, leader, effects),
+                // A heavy entry has stopped this step before the no-op, with which the lease begins (L3).
+                consensus::Effect::Authority(Some(_))
+                    if self.consensus.is_applying_paused() && self.consensus.lease_until(self.now).is_none() => {}
                 consensus::Effect::Authority(authority) => effects.publish.push(Event::Authority(authority)),
                 consensus::Effect::Surrender { epoch, transfer_target, why } => {
                     let line = format!("this node transfers leadership to {transfer_target}: {why}");

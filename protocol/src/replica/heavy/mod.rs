@@ -22,7 +22,7 @@ use std::mem;
 use super::{Replica, batch};
 use crate::consensus::{self, Message, ReadMode};
 use crate::durable::{Entry, Payload};
-use crate::effects::{Effects, Local};
+use crate::effects::{Effects, Local, Role};
 use crate::master;
 use crate::state::{ClusterChange, Command, Renewals, State};
 use crate::types::{Index, Nanos};
@@ -87,13 +87,16 @@ impl Replica {
         if entry.id.index <= self.heavy.replayed {
             return 0;
         }
-        let records: usize = commands.iter().map(|command| self.state.cost(command)).sum();
-        records + entry.payload.command_bytes() / BYTES_PER_RECORD
+        self.state.cost_of_all(commands) + entry.payload.command_bytes() / BYTES_PER_RECORD
     }
 
     /// Gives an entry to a job, and applies nothing until it returns.
-    pub(super) fn apply_aside(&mut self, entry: &Entry, commands: Vec<Command>) {
+    pub(super) fn apply_aside(&mut self, entry: &Entry, commands: Vec<Command>, effects: &mut Effects) {
         self.consensus.pause_applying(entry.id.index);
+        self.heavy.confirmed.take_if(|(last, _)| *last < entry.id.index);
+        if self.heavy.confirmed.is_none() {
+            self.confirm_renewals_in(entry, &commands, effects);
+        }
         self.heavy.jobs.push(Job::apply(entry, commands, self.state.clone(), self.change_history.clone()));
     }
 
@@ -104,8 +107,13 @@ impl Replica {
         self.consensus.resume_applying();
         self.core(now, consensus::Input::Tick, effects);
         for context in reads {
-            if self.reads.contains_key(&context) {
+            let Some(question) = self.reads.get(&context) else { continue };
+            // A leader proposes little during a pause, so it catches up. A follower might hold the read again and again.
+            let has_caught_up = !self.consensus.is_applying_paused();
+            if self.consensus.role() == Role::Leader || (has_caught_up && self.reads_here(&question.query)) {
                 self.core(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
+            } else {
+                self.on_dropped(context, consensus::Drop::Behind, effects);
             }
         }
     }
@@ -132,26 +140,30 @@ impl Replica {
     /// Tells the master of the committed renewals that wait behind a heavy entry. Otherwise its workers would get no
     /// answer, and would stop their attempts by their own clocks.
     pub(super) fn confirm_renewals(&mut self, effects: &mut Effects) {
-        let Some(epoch) = self.mastering.filter(|_| self.consensus.is_applying_paused()) else {
+        if self.mastering.is_none() || !self.consensus.is_applying_paused() {
             self.heavy.confirmed = None;
             return;
-        };
-        let (applied, commit) = (self.consensus.applied(), self.consensus.commit());
-        self.heavy.confirmed.take_if(|(last, _)| *last <= applied);
-        let (last, renewals) = self.heavy.confirmed.get_or_insert_with(|| (applied, Renewals::after(&self.state)));
-        while *last < commit {
-            let entry = &self.consensus.entries(last.next()..=commit)[0];
+        }
+        let last = self.heavy.confirmed.as_ref().map_or(self.consensus.applied(), |(last, _)| *last);
+        for index in (last.next().0..=self.consensus.commit().0).map(Index) {
+            let entry = self.consensus.entries(index..=index)[0].clone();
             if let Payload::Commands(bytes) = &entry.payload {
                 // The replica stops when it reaches an entry that it cannot read.
                 let Ok(commands) = batch::decode(bytes.as_ref()) else { return };
-                let time = entry.time;
-                let renewed: Vec<_> = commands.iter().flat_map(|command| renewals.follow(time, command)).collect();
-                if !renewed.is_empty() {
-                    let (waiting, changes) = (self.state.waiting_tasks(), vec![ClusterChange::Renewed(renewed)]);
-                    effects.local.push(Local::Master(master::Input::Applied { epoch, time, waiting, changes }));
-                }
+                self.confirm_renewals_in(&entry, &commands, effects);
             }
-            *last = entry.id.index;
+        }
+    }
+
+    /// Confirms the renewals in the entry after the last confirmed or applied one, if this node is the master.
+    fn confirm_renewals_in(&mut self, entry: &Entry, commands: &[Command], effects: &mut Effects) {
+        let Some(epoch) = self.mastering else { return };
+        let mut renewals = self.heavy.confirmed.take().map_or_else(|| Renewals::after(&self.state), |(_, ahead)| ahead);
+        let renewed: Vec<_> = commands.iter().flat_map(|command| renewals.follow(entry.time, command)).collect();
+        self.heavy.confirmed = Some((entry.id.index, renewals));
+        if !renewed.is_empty() {
+            let (waiting, changes) = (self.state.waiting_tasks(), vec![ClusterChange::Renewed(renewed)]);
+            effects.local.push(Local::Master(master::Input::Applied { epoch, time: entry.time, waiting, changes }));
         }
     }
 
@@ -176,7 +188,7 @@ pub const HEAVY_COST: usize = 8_192;
 const BYTES_PER_RECORD: usize = 1_024;
 
 /// The number of committed entries that may wait behind a heavy one on a follower.
-const UNAPPLIED_MAX: usize = 16_384;
+pub(super) const UNAPPLIED_MAX: usize = 16_384;
 
 /// The size of these entries, in bytes.
 const UNAPPLIED_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -1,8 +1,11 @@
 //! Tests of entries that a job applies.
 
 use super::*;
+use crate::consensus::{Append, Message};
+use crate::durable::{Entry, Payload};
+use crate::replica::heavy::UNAPPLIED_MAX;
 use crate::state::{Begun, ClientEnd, Renewals};
-use crate::types::ClusterTime;
+use crate::types::{ClusterTime, LogId};
 
 fn write(session: SessionId, seq: u64, operation: Operation) -> RequestBody {
     RequestBody::Write { session, seq: Seq(seq), first_incomplete: Seq(1), operation }
@@ -79,4 +82,107 @@ fn no_renewal_is_confirmed_early_if_its_session_may_have_ended() {
     assert!(!is_confirmed(state.time(), open(2, own.ttl)));
     assert!(!is_confirmed(state.time(), open(1, own.ttl / 2)));
     assert!(!is_confirmed(state.time(), MasterCommand::EndNode { session: own.session, begun: Begun::default() }));
+}
+
+#[test]
+fn a_release_costs_as_much_as_it_grants() {
+    for (waiting, granted) in [(Mode::Shared, 100), (Mode::Exclusive, 1)] {
+        let mut alone = Alone::new();
+        let (holder, other) = (alone.open_session(), alone.open_session());
+        let right = RightId::new(RightKind::Lock, "stock");
+        let mut claim = |session, seq, mode| {
+            let claim = Claim { right: right.clone(), session, mode, value: bytes::Bytes::new(), wait: true };
+            let answer = alone.ask(2, write(session, seq, Operation::Right(RightOperation::Claim(claim))));
+            let Some(Answer::Claimed(claimed)) = answer else { panic!("{answer:?}") };
+            claimed.claim
+        };
+        let held = claim(holder, 1, Mode::Exclusive);
+        for seq in 1..=100 {
+            claim(other, seq, waiting);
+        }
+        let state = &alone.replica.state;
+        let cost = |operation| {
+            state.cost(&Command::Client { session: holder, seq: Seq(2), first_incomplete: Seq(2), operation })
+        };
+        assert_eq!(
+            cost(Operation::Right(RightOperation::Release { right, session: holder, claim: held })),
+            1 + granted
+        );
+        assert_eq!(cost(Operation::Close), 3 + granted);
+    }
+}
+
+/// Returns a node that follows another leader, and for which every further entry is heavy.
+fn follower() -> Alone {
+    let mut alone = Alone::new();
+    alone.replica.use_jobs_above(0);
+    append(&mut alone, 0, true);
+    alone
+}
+
+/// Sends entries as the other leader.
+fn append(alone: &mut Alone, count: usize, are_committed: bool) {
+    let (epoch, prev, time) = (Epoch(9), alone.replica.consensus.last(), alone.replica.state.time());
+    let mut bytes = Vec::new();
+    wire::encode_into(&vec![Command::Renew { sessions: Vec::new() }], &mut bytes, wire::MAX_ENCODED).expect("it fits");
+    let (payload, last) = (Payload::Commands(bytes.into()), prev.index.0 + count as u64);
+    let entry = |index| Entry { id: LogId { epoch, index: Index(index) }, time, payload: payload.clone() };
+    let entries = (prev.index.next().0..=last).map(entry).collect();
+    let commit = if are_committed { Index(last) } else { prev.index };
+    let message = Message::Append(Append { epoch, prev, entries, commit, sent: alone.now });
+    alone.step(Input::Consensus { from: NodeId(2), message });
+}
+
+fn run_job(alone: &mut Alone) -> Input {
+    Input::Applied(alone.replica.take_job().and_then(Job::run).expect("an entry is heavy"))
+}
+
+#[test]
+fn a_follower_far_behind_takes_only_heartbeats_until_it_has_caught_up() {
+    let mut alone = follower();
+    append(&mut alone, UNAPPLIED_MAX + 1, true);
+    let last = alone.replica.consensus.last().index;
+    append(&mut alone, 1, true);
+    assert_eq!(alone.replica.consensus.last().index, last);
+    for _ in 0..100 {
+        append(&mut alone, 0, true);
+        alone.pass(Profile::LAN.heartbeat);
+    }
+    assert_eq!(alone.replica.consensus.leader(), Some(NodeId(2)));
+
+    let applied = run_job(&mut alone);
+    alone.step(applied);
+    append(&mut alone, 1, true);
+    assert_eq!(alone.replica.consensus.last().index, last.next());
+}
+
+#[test]
+fn a_follower_holds_a_read_for_one_heavy_entry_only() {
+    let mut alone = follower();
+    let read = RequestBody::Read { query: Query::Get("k".into()), consistency: Consistency::Linearizable };
+    assert_eq!(alone.ask(1, read), None);
+    append(&mut alone, 2, true);
+    alone.replica.heavy.hold_read(alone.replica.next_context);
+    let applied = run_job(&mut alone);
+    assert_eq!(alone.step(applied).pop().map(|response| response.result), Some(Err(Denied::NotMaster)));
+}
+
+#[test]
+fn a_new_leader_shows_no_lease_before_an_inherited_heavy_entry_is_applied() {
+    let shows_lease = |alone: &mut Alone, input: Input| {
+        let (mut inputs, mut is_shown) = (vec![input], false);
+        while let Some(input) = inputs.pop() {
+            let mut effects = Effects::new();
+            alone.replica.step(alone.now, input, &mut effects);
+            inputs.extend(effects.persist.iter().map(|batch| Input::Persisted { seq: batch.seq }));
+            is_shown |= effects.publish.iter().any(|event| matches!(event, Event::Authority(Some(_))));
+        }
+        is_shown
+    };
+    let mut alone = follower();
+    append(&mut alone, 1, false);
+    alone.now = alone.now + Duration::from_secs(5);
+    assert!(!shows_lease(&mut alone, Input::Tick));
+    let applied = run_job(&mut alone);
+    assert!(shows_lease(&mut alone, applied));
 }

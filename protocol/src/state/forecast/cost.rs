@@ -7,6 +7,11 @@ use crate::state::{ActorAction, Command, MasterCommand, Operation, Outcome, Rost
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 
 impl State {
+    /// Returns the cost of the commands of one entry.
+    pub(crate) fn cost_of_all(&self, commands: &[Command]) -> usize {
+        total(commands.iter().map(|command| self.cost(command)))
+    }
+
     /// Returns the cost of a command in this state, at least one.
     pub(crate) fn cost(&self, command: &Command) -> usize {
         1 + match command {
@@ -33,6 +38,7 @@ impl State {
             Operation::Transact(transaction) => transaction.then.len().max(transaction.or_else.len()),
             Operation::ForgetTasks(tasks) | Operation::Acknowledge(tasks) => tasks.len(),
             Operation::Purge(_) | Operation::RemoveEnded(_) | Operation::DecideHeld(..) => PAGE,
+            Operation::Right(operation) => self.rights.cost(operation),
             Operation::Shards(operation) => {
                 SEVERAL + self.rights.shards.sets().get(&operation.set).map_or(0, |set| set.members.len()) / MEMBERS
             }
@@ -62,22 +68,39 @@ impl State {
 
     fn cost_of_expiry(&self, before: ClusterTime) -> usize {
         let due = self.nodes.sessions().all_due(before).chain(self.clients.sessions().all_due(before));
-        SEVERAL + due.take(MAX_EXPIRED_AT_ONCE).map(|session| self.cost_of_end(session)).sum::<usize>()
+        SEVERAL + total(due.take(MAX_EXPIRED_AT_ONCE).map(|session| self.cost_of_end(session)))
     }
 
     /// Returns the cost of the end of all sessions in some processes of a node.
     fn cost_of_processes(&self, node: NodeId, ends: impl Fn(Incarnation) -> bool) -> usize {
         let own = self.nodes.of_node(node).map(|(session, run)| (run, session));
         let sessions = self.clients.hosted(node).into_iter().chain(own);
-        sessions.filter(|(run, _)| ends(*run)).map(|(_, session)| self.cost_of_end(session)).sum()
+        total(sessions.filter(|(run, _)| ends(*run)).map(|(_, session)| self.cost_of_end(session)))
     }
 
     /// Returns the cost of the end of a session, with its keys, claims and attempts.
     fn cost_of_end(&self, session: SessionId) -> usize {
-        1 + (self.keys.owned_by(session) + self.rights.owned_by(session) + self.tasks.held_by(session)) as usize
+        let owned = self.keys.owned_by(session) + self.rights.owned_by(session) + self.tasks.held_by(session);
+        1 + owned as usize
             + self.rights.shards.members_beside(session) / MEMBERS
+            + total(self.rights.granted_after_end(session))
     }
 }
+
+/// Adds up costs until they exceed [`COUNTED_MAX`], so that the estimate itself stays cheap.
+fn total(costs: impl Iterator<Item = usize>) -> usize {
+    let mut sum = 0;
+    for cost in costs {
+        sum += cost;
+        if sum > COUNTED_MAX {
+            break;
+        }
+    }
+    sum
+}
+
+/// The cost at which counting ends. It must not be below the replica's `HEAVY_COST`.
+const COUNTED_MAX: usize = 16_384;
 
 /// The number of members of a set of shards whose visit counts as the change of one record.
 const MEMBERS: usize = 16;

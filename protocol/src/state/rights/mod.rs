@@ -97,6 +97,27 @@ impl Rights {
         (self.owned.get(&session).map_or(0, OrdMap::len) + self.shards.joined_by(session)) as u32
     }
 
+    /// Returns an estimate of the number of other claims and items that an operation changes.
+    pub(super) fn cost(&self, operation: &RightOperation) -> usize {
+        match operation {
+            RightOperation::Release { right, claim, .. } => self.granted_after(right, *claim),
+            RightOperation::Settle { right, .. } if right.kind == RightKind::Once => {
+                self.records.get(right).map_or(0, |record| record.len())
+            }
+            RightOperation::Forget(right) if right.kind == RightKind::Queue => MAX_FORGOTTEN,
+            _ => 0,
+        }
+    }
+
+    /// Returns, for each claim of a session, an estimate of the number of claims that its end grants.
+    pub(super) fn granted_after_end(&self, session: SessionId) -> impl Iterator<Item = usize> {
+        self.owned.get(&session).into_iter().flatten().map(|(claim, right)| self.granted_after(right, *claim))
+    }
+
+    fn granted_after(&self, right: &RightId, claim: ClaimId) -> usize {
+        self.records.get(right).map_or(0, |record| record.granted_after(right.kind, claim))
+    }
+
     /// Ends all claims of a session under the newest revision, which is that of the session's end. Then grants the free
     /// rights to the next claims.
     pub(super) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {

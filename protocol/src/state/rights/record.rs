@@ -158,6 +158,18 @@ impl Record {
         next
     }
 
+    /// Returns the number of waiting claims that the end of this claim grants. A short line counts as none, so that an
+    /// ordinary release needs no trial.
+    pub(super) fn granted_after(&self, kind: RightKind, id: ClaimId) -> usize {
+        const SHORT_LINE: usize = 64;
+        if self.waiting.len() <= SHORT_LINE {
+            return 0;
+        }
+        let mut trial = self.clone();
+        trial.remove(id);
+        trial.next(kind).len()
+    }
+
     /// Returns the parties of the next round of a barrier, if enough claims wait. Holders from earlier rounds are not counted.
     fn next_round(&self) -> Vec<ClaimId> {
         let enough = self.waiting.get_min().map(|id| self.claims[id].mode.parties());
