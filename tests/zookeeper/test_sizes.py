@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from case import Case
 from cluster import PATIENCE, Additions, Cluster, Server, environment, wait_until
 from wire import (
     CLOSE_SESSION,
+    DELETED,
     EPHEMERAL,
     Connection,
+    add_watch,
     create,
     delete,
     exists,
@@ -61,6 +64,29 @@ class Sizes(unittest.TestCase):
         self.assertEqual(self.follower.ask("dump").count(f"\t{self.root}/n-"), 100_000)
         owner.call(CLOSE_SESSION)
         self.assertEqual(self.zk.do(get_children(self.root)), [])
+
+    def test_a_heavy_removal_is_atomic_and_reaches_watches(self) -> None:
+        # More than `HEAVY_COST`, so each node applies the end of the session on another thread.
+        paths = [f"{self.root}/{number:04}" for number in range(9_000)]
+        owner = self.session(self.follower)
+        owner.do(multi(*(create(path, flags=EPHEMERAL) for path in paths)))
+        readers = [self.session(server) for server in self.cluster.servers]
+        for reader in readers:
+            reader.take_events()
+            reader.do(add_watch(self.root, recursive=True))
+
+        def is_removed() -> bool:
+            counts = {reader.do(exists(self.root)).numChildren for reader in readers}
+            self.assertLessEqual(counts, {0, len(paths)})
+            return counts == {0}
+
+        with ThreadPoolExecutor() as pool:
+            closed = pool.submit(owner.call, CLOSE_SESSION)
+            wait_until(is_removed, "the removal")
+            closed.result()
+        for reader in readers:
+            self.assertCountEqual(reader.take_events(), [(DELETED, path) for path in paths])
+        self.assertIs(self.cluster.master(), self.master)
 
     def test_large_znodes_cause_no_election_and_outlast_a_restart(self) -> None:
         self.other.kill()
