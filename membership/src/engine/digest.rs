@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 
 use super::table::{PARTS, checksum, part_of};
 use super::{Effects, Engine};
+use crate::member::MemberState;
 use crate::packet::Message;
 
 impl Engine {
@@ -51,7 +52,7 @@ impl Engine {
     /// Returns the checksums of `count` equal parts of the active members, including this node.
     fn sums(&self, count: usize) -> Vec<u32> {
         let mut sums = self.peers.sums();
-        sums[part_of(self.me().node)] ^= checksum(self.me(), self.generation, self.tags_version);
+        sums[part_of(self.me().node)] ^= checksum(self.me(), self.generation, MemberState::Alive, self.tags_version);
         sums.chunks(PARTS / count).map(|chunk| chunk.iter().fold(0, |all: u32, sum| all ^ sum)).collect()
     }
 }

@@ -80,7 +80,7 @@ impl Table {
         if let Some(absence) = peer.absence() {
             self.absent[absence as usize].insert((peer.since, node));
         } else {
-            peer.sum = checksum(&peer.id, peer.generation, tags_version);
+            peer.sum = checksum(&peer.id, peer.generation, peer.state, tags_version);
             peer.slot = u16::try_from(self.active.len()).expect("the engine limits the active members");
             self.sums[part_of(node)] ^= peer.sum;
             self.active.push(node);
@@ -185,9 +185,11 @@ impl Peer {
     }
 }
 
-/// Returns the checksum of an active member. A suspicion does not change it, but a refutation does.
-pub(super) fn checksum(id: &Identity, generation: u16, tags_version: u64) -> u32 {
-    let words = [id.node.0, id.incarnation.0, u64::from(id.bump), u64::from(generation), tags_version];
+/// Returns the checksum of an active member. A suspicion changes it, so that push-pull brings a suspicion that gossip has
+/// lost to the member, which refutes it.
+pub(super) fn checksum(id: &Identity, generation: u16, state: MemberState, tags_version: u64) -> u32 {
+    let is_suspect = state == MemberState::Suspect;
+    let words = [id.node.0, id.incarnation.0, id.bump.into(), generation.into(), is_suspect.into(), tags_version];
     words.into_iter().fold(0, |sum: u64, word| mix(sum ^ word)) as u32
 }
 
