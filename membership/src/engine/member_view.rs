@@ -79,10 +79,18 @@ impl Engine {
     /// Updates the view from foca's table and reports the changes. Returns true if a change should be spread at once.
     pub(super) fn refresh(&mut self, now: Nanos, effects: &mut Effects) -> bool {
         let me = self.me().node;
-        let rows: Vec<Row> = self.foca.iter_membership_state().filter(|row| row.id().node != me).cloned().collect();
+        let mut compared = std::mem::take(&mut self.compared);
+        // A member that is down may have left since, or may be forgotten.
+        let has_changed =
+            |(index, row): &(usize, &Row)| row.state() == State::Down || compared.get(*index) != Some(row);
+        let rows = self.foca.iter_membership_state().enumerate();
+        let changed: Vec<Row> = rows.filter(has_changed).map(|(_, row)| row.clone()).collect();
+        compared.clear();
+        compared.extend(self.foca.iter_membership_state().cloned());
+        self.compared = compared;
         let mut is_urgent = false;
-        for row in rows {
-            if let Some(event) = self.update(&row, now) {
+        for row in changed.iter().filter(|row| row.id().node != me) {
+            if let Some(event) = self.update(row, now) {
                 is_urgent |= matches!(event, Event::Failed(_) | Event::Left(_));
                 self.tell(event, effects);
             }

@@ -71,6 +71,8 @@ pub struct Engine {
     broadcasts: SharedBroadcasts,
     peers: Table,
     neighbours: Vec<NodeId>,
+    /// foca's table as it was last compared with `peers`.
+    compared: Vec<neighbours::Row>,
     /// The member that was last active at each seed address.
     seed_members: BTreeMap<SocketAddr, NodeId>,
     /// Nodes whose tags have arrived although they are not listed, with the time of arrival.
@@ -154,6 +156,7 @@ impl Engine {
             broadcasts,
             peers: Table::new(),
             neighbours: Vec::new(),
+            compared: Vec::new(),
             seed_members: BTreeMap::new(),
             unlisted: BTreeMap::new(),
             contacts: VecDeque::new(),
