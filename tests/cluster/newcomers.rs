@@ -35,7 +35,9 @@ fn newcomers_without_a_master_form_no_mesh() {
 fn members_are_filtered_and_a_removed_one_is_forgotten() {
     let cluster = TestCluster::start();
     let [_stays, leaves] = ["w1", "w2"].map(|name| start(&cluster, name));
-    for (flag, count) in [("--label=pool=spot", 2), ("--name=w2", 1), ("--all", 5), ("--state=left", 0)] {
+    for (flag, count) in
+        [("--label=pool=spot", 2), ("--name=w2", 1), ("--label=name=w2", 1), ("--all", 5), ("--state=left", 0)]
+    {
         cluster.until(flag, || listed(&cluster, flag) == count);
     }
     leaves.signal(Signal::SIGTERM);

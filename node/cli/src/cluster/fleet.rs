@@ -27,6 +27,12 @@ pub(crate) struct Row<'a, T> {
 }
 
 impl<T> Row<'_, T> {
+    /// Returns the value of a label. The name counts as one, as it does in the needs of a task.
+    fn label(&self, name: &str) -> Option<&str> {
+        let value = self.labels.and_then(|labels| labels.get(name));
+        value.map(String::as_str).or((name == "name").then_some(self.name))
+    }
+
     /// Returns the index of its worst state in [`TROUBLES`].
     fn trouble(&self) -> Option<usize> {
         TROUBLES.iter().position(|state| self.states.contains(state))
@@ -142,7 +148,7 @@ impl Filter {
     fn matches<T>(&self, row: &Row<'_, T>, states: &[String]) -> bool {
         (states.is_empty() || states.iter().any(|state| row.states.contains(&state.as_str())))
             && self.name.as_deref().is_none_or(|text| row.name.contains(text))
-            && self.label.iter().all(|(name, value)| row.labels.and_then(|labels| labels.get(name)) == Some(value))
+            && self.label.iter().all(|(name, value)| row.label(name) == Some(value.as_str()))
     }
 }
 
