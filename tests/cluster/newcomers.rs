@@ -34,7 +34,7 @@ fn newcomers_without_a_master_form_no_mesh() {
 #[test]
 fn members_are_filtered_and_a_removed_one_is_forgotten() {
     let cluster = TestCluster::start();
-    let [_stays, leaves] = ["w1", "w2"].map(|name| start(&cluster, name));
+    let [_stays, mut leaves] = ["w1", "w2"].map(|name| start(&cluster, name));
     for (flag, count) in
         [("--label=pool=spot", 2), ("--name=w2", 1), ("--label=name=w2", 1), ("--all", 5), ("--state=left", 0)]
     {
@@ -44,12 +44,19 @@ fn members_are_filtered_and_a_removed_one_is_forgotten() {
     cluster.until("it has left", || listed(&cluster, "--state=left,unreachable") == 1);
     let removed = ask(&cluster, &["node", "remove", "w2"]);
     assert!(removed.status.success(), "{}", err(&removed));
-    for index in 0..3 {
-        cluster.until("each voter forgets it", || {
-            let members = cluster.wait(cluster.processes.get::<serde_json::Value>(index, "/v1/members"));
-            members.is_some_and(|list| list["members"].as_array().is_some_and(|rows| rows.len() == 4))
-        });
-    }
+    let until_forgotten = || {
+        for index in 0..3 {
+            cluster.until("each voter forgets it", || {
+                let members = cluster.wait(cluster.processes.get::<serde_json::Value>(index, "/v1/members"));
+                members.is_some_and(|list| list["members"].as_array().is_some_and(|rows| rows.len() == 4))
+            });
+        }
+    };
+    until_forgotten();
+    cluster.until("it has ended", || leaves.0.try_wait().expect("it is our child").is_some());
+    let mut again = start(&cluster, "w2");
+    cluster.until("it stops itself", || again.0.try_wait().expect("it is our child").is_some());
+    until_forgotten();
 }
 
 #[test]

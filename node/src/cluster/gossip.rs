@@ -251,6 +251,10 @@ pub(crate) async fn show(
                 tracing::warn!(%error, "cannot tell the other members the cluster of this node");
             }
         }
+        // The announcement of the removal has named an earlier process if this node was down then.
+        if now.is_removed {
+            membership.remove(identity.node);
+        }
         if now.is_master(identity.node) {
             membership.announce_master(now.epoch, identity.node);
         }
