@@ -16,6 +16,9 @@ pub(crate) fn in_words(Refusal { code, field, .. }: &Refusal) -> String {
         RefusalCode::UNDONE_SURVIVOR => {
             "a task with `survive_outage` may outlast its attempt, so it can neither have nor be an undo task".into()
         }
+        RefusalCode::SERIAL_SURVIVOR => {
+            "a task with `survive_outage` may run twice at a time, so its schedule needs `--overlap parallel`".into()
+        }
         RefusalCode::LONG_OUTAGE => "`survive_outage` must be at most 24h".into(),
         code => format!("the cluster has refused with the code {code}, which needs a later release of this client"),
     }

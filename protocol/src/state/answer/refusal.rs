@@ -34,6 +34,8 @@ impl RefusalCode {
     pub const UNDONE_SURVIVOR: Self = Self(5);
     /// A task asks to survive an outage of more than a day.
     pub const LONG_OUTAGE: Self = Self(6);
+    /// The task of a schedule survives outages, but must not overlap with the next one.
+    pub const SERIAL_SURVIVOR: Self = Self(7);
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -30,6 +30,7 @@ pub(in crate::state) use self::ticks::Tally;
 pub use self::ticks::{DueDates, NextDate, Skips};
 use super::Submission;
 use super::Tasks;
+use super::definition::check_survival;
 use super::definition::once_keys::overlap_key;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::{Numbered as _, numbered};
@@ -296,10 +297,15 @@ impl ScheduleDefinition {
         task
     }
 
-    fn check(&self) -> Result<(), Refused> {
+    fn check(&self, name: &str) -> Result<(), Refused> {
         self.check_known()?;
         self.timing.check()?;
         self.task.check()?;
+        // A tick adds to the task, and must not be refused for that.
+        let TaskDefinition { spec, plan, options } = self.task(name, None, None);
+        if check_survival(options.survive_outage, &spec, Some(&plan)).is_err() {
+            return Err(Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
+        }
         let only_limits = TaskPlan { limits: self.task.plan.limits.clone(), ..TaskPlan::default() };
         if self.task.plan == only_limits { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_SCHEDULE).into()) }
     }
@@ -409,7 +415,7 @@ impl Schedules {
             return Err(Refused::Invalid("a schedule needs a name".into()));
         }
         check_size(name.len(), MAX_KIND)?;
-        schedule.check()?;
+        schedule.check(name)?;
         schedule.task.spec.once_key = None;
         let record = match self.records.get(name) {
             Some(old) => {

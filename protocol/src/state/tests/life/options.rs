@@ -153,3 +153,19 @@ fn a_task_that_survives_outages_has_nothing_that_relies_on_its_stop() {
     let [.., undo] = carriers(Options::new(), TaskPlan::default(), fence);
     assert_eq!(world.client(undo), refused(RefusalCode::UNDONE_SURVIVOR));
 }
+
+#[test]
+fn a_schedule_of_survivors_is_accepted_only_if_it_can_submit() {
+    let mut world = World::with_version(Version::V8);
+    let mut survivor = TaskDefinition::from(task());
+    survivor.options.survive_outage = Duration::from_secs(60);
+    let refused = || Answer::Refused(crate::state::Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
+    for (overlap, answer) in [(Overlap::Skip, refused()), (Overlap::Queue, refused()), (Overlap::Parallel, Answer::Ok)]
+    {
+        let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), survivor.clone()));
+        schedule.overlap = overlap;
+        let define = ScheduleOperation::Define { name: "s".into(), schedule, next: UnixTime(u64::MAX / 2) };
+        assert_eq!(world.client(Operation::Schedule(define)), answer);
+    }
+    assert!(matches!(world.client(Operation::Schedule(ScheduleOperation::Run("s".into()))), Answer::Submitted(_)));
+}
