@@ -19,6 +19,7 @@ use super::sessions::Session;
 use super::{Answer, ClusterChange, Refused, State, WorkerOffer, WorkerView};
 use crate::profile::Profile;
 use crate::types::{Attempt, Fence, Incarnation, NodeId, SessionId};
+use crate::version::Version;
 
 /// The process of an outside worker, as it has described itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -96,6 +97,10 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         self.nodes.check(&run, ttl, self.most_offered())?;
+        // Its offer names the build of its node, which must be able to read its grants (V3).
+        if self.version >= Version::V8 {
+            self.check_build(&run.offer)?;
+        }
         let worker = run.node;
         let session = match self.nodes.of_node(worker) {
             Some((session, moves)) if moves <= run.incarnation && moves != LAST_MOVE => {

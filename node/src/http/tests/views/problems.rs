@@ -308,7 +308,9 @@ async fn messages_that_fill_their_share_and_dead_letters_are_reported() {
 #[tokio::test]
 async fn a_node_keeps_its_kind_beside_an_outside_worker_that_has_it_too() {
     let (fixture, _) = small().await;
-    let offer = Offer { kinds: ["render", "mail"].map(str::to_owned).into(), ..Offer::default() };
+    let labels =
+        [(Build::LABEL.to_owned(), Build { speaks: Version::NEWEST, release: "test".into() }.to_label())].into();
+    let offer = Offer { kinds: ["render", "mail"].map(str::to_owned).into(), labels, ..Offer::default() };
     let outside = Box::new(Outside { via: NodeId(2), program: Program::default() });
     let (worker, moves, ttl) = (NodeId(77), Incarnation(0), Duration::from_secs(60));
     let opened = fixture.toy.apply(&Command::Master(MasterCommand::OpenOutside {

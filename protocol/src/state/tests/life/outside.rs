@@ -78,3 +78,15 @@ fn pages_have_every_outside_worker_once() {
     }
     assert_eq!(ids, [10, 11, 12, 13, 14]);
 }
+
+#[test]
+fn v3_an_outside_worker_neither_begins_at_nor_moves_to_a_node_that_speaks_less() {
+    let mut world = World::with_version(Version::V7);
+    let session = open(&mut world, WORKER, 0, 1).try_into().unwrap();
+    world.apply(Command::Raise { version: Version::V8 });
+    let why = "the cluster has version 8, and this node's release 0.1.0 speaks only up to 1";
+    for (worker, moves) in [(WORKER, 1), (NodeId(78), 0)] {
+        assert_eq!(open(&mut world, worker, moves, 2), Answer::Refused(Refused::Invalid(why.into())));
+    }
+    assert!(world.state.has_session(session));
+}
