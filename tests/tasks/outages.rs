@@ -21,6 +21,18 @@ fn attempts_survive_the_restart_of_a_sole_voter() {
 }
 
 #[test]
+fn an_outside_attempt_survives_the_shutdown_of_its_node() {
+    let (mut cluster, _) = start(1, 1);
+    let (_worker, ledger) = (outside_worker(&cluster), cluster.ledger("runs"));
+    let id = cluster.submit(survivor(format!("{}; {}", ledger.append("$$"), ledger.until_open())));
+    cluster.until("it runs", || ledger.lines().len() == 1);
+    cluster.stop(0);
+    cluster.processes.restart(0).expect("it has started before");
+    ledger.open();
+    assert_eq!((cluster.ended(&id).state, ledger.lines().len()), (TaskState::Done, 1));
+}
+
+#[test]
 fn attempts_survive_a_lost_quorum() {
     let kill = |cluster: &mut TestCluster| (0..2).for_each(|index| cluster.processes.kill(index));
     survive(start(3, 3).0, 2, kill, |cluster| cluster.processes.restart(0).expect("it has started before"));
@@ -41,26 +53,36 @@ fn the_session_of_a_submitter_outlasts_the_outage_that_its_task_survives() {
 fn start(nodes: usize, voters: u8) -> (TestCluster, usize) {
     let cluster = TestCluster::with(|settings| {
         lan(settings);
-        (settings.nodes, settings.slots, settings.flags) = (nodes, 3, vec![format!("--voters={voters}")]);
+        (settings.nodes, settings.slots, settings.flags) =
+            (nodes, 3, vec![format!("--voters={voters}"), "--drain=1s".into()]);
     });
     let (master, _) = cluster.master_after(0);
     (cluster, master)
 }
 
-/// Runs three tasks on a node, and three in an outside worker. One of each is given up, one ends during the outage, and
-/// one after it.
-fn survive(mut cluster: TestCluster, node: usize, begin: impl Fn(&mut TestCluster), end: impl Fn(&mut TestCluster)) {
+fn outside_worker(cluster: &TestCluster) -> Running {
     let flags = ["worker", "exec", "script", "--slots", "3", "--ttl", "4s", "--", "sh"];
     let mut worker = command(&flags, cluster.processes.folder());
     worker.env("TENURE_NODES", cluster.processes.https().join(",")).stdin(Stdio::null());
-    let _worker = Running(worker.spawn().expect("the binary is there"));
+    Running(worker.spawn().expect("the binary is there"))
+}
+
+/// Returns a task for the outside worker.
+fn survivor(script: String) -> NewTask {
+    let task = NewTask { kind: "script".into(), payload_text: Some(script), queue: true, ..NewTask::default() };
+    NewTask { survive_outage_ms: Some(600_000), retries: Some(0), ..task }
+}
+
+/// Runs three tasks on a node, and three in an outside worker. One of each is given up, one ends during the outage, and
+/// one after it.
+fn survive(mut cluster: TestCluster, node: usize, begin: impl Fn(&mut TestCluster), end: impl Fn(&mut TestCluster)) {
+    let _worker = outside_worker(&cluster);
     let [brief, early, late] = ["brief", "early", "late"].map(|name| cluster.ledger(name));
     let tasks = [(&brief, 4_000), (&early, 600_000), (&late, 600_000)].map(|(ledger, outage_ms)| {
         let script = format!("{}; {}; echo last words >&2", ledger.append("$$"), ledger.until_open());
         let needs = [("name".to_owned(), cluster.processes.label(node).to_owned())].into();
         let inside = NewTask { needs, ..shell(&script) };
-        let outside = NewTask { kind: "script".into(), payload_text: Some(script), queue: true, ..NewTask::default() };
-        [inside, outside]
+        [inside, survivor(script)]
             .map(|task| cluster.submit(NewTask { survive_outage_ms: Some(outage_ms), retries: Some(0), ..task }))
     });
     cluster.until("all tasks run", || [&brief, &early, &late].iter().all(|ledger| ledger.lines().len() == 2));

@@ -101,6 +101,11 @@ async fn heartbeat(
         stop = workers.stopped(&id, &held, wait_of(wait_ms, ttl)) => stop,
         () = state.stopping.cancelled() => Vec::new(),
     };
+    if !stop.is_empty() {
+        // The handlers also end when this node gives the worker up, whose attempts may go on after a move. The state
+        // machine answers no sign of life after that, so the worker gets a 404 instead of an order to stop.
+        state.in_time(&headers, workers.renew(&id, admission::token())).await?;
+    }
     let stop = stop.into_iter().map(|fence| fence.0).collect();
     Ok(WorkerOrders { schema: Schema, stop, is_leaving: state.node.is_leaving() })
 }
