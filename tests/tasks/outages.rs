@@ -33,6 +33,19 @@ fn an_outside_attempt_survives_the_shutdown_of_its_node() {
 }
 
 #[test]
+fn an_outside_attempt_stops_at_its_time_limit_in_an_outage() {
+    let (mut cluster, _) = start(1, 1);
+    let (_worker, ledger) = (outside_worker(&cluster), cluster.ledger("runs"));
+    let script = format!("{}; {}", ledger.append("$$"), ledger.until_open());
+    let id = cluster.submit(NewTask { timeout_ms: Some(4_000), ..survivor(script) });
+    cluster.until("it runs", || ledger.lines().len() == 1);
+    cluster.processes.kill(0);
+    cluster.until_gone("it is stopped", &ledger.lines()[0]);
+    cluster.processes.restart(0).expect("it has started before");
+    assert_eq!((cluster.ended(&id).state, ledger.lines().len()), (TaskState::Failed, 1));
+}
+
+#[test]
 fn attempts_survive_a_lost_quorum() {
     let kill = |cluster: &mut TestCluster| (0..2).for_each(|index| cluster.processes.kill(index));
     survive(start(3, 3).0, 2, kill, |cluster| cluster.processes.restart(0).expect("it has started before"));

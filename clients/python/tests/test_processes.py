@@ -251,6 +251,17 @@ class Outages(RealCluster):
         assert "passed the gate" in self.tenure("task", "logs", survivor.id)
         plain.result(60)
 
+    def test_a_survivor_stops_at_its_time_limit(self) -> None:
+        self.worker("--processes", "1")
+        late = self.client.submit("stubborn", "a", retries=0, timeout=4, survive_outage=600)
+        process = self.begun("a")
+        (self.folder / "a").unlink()
+        with self.frozen():
+            self.until(lambda: not is_alive(process))
+        with self.assertRaisesRegex(tenure.TenureError, "timed out|longer than it may"):
+            late.result(60)
+        assert not (self.folder / "a").exists()
+
     def test_a_survivor_cannot_have_a_key(self) -> None:
         with self.assertRaisesRegex(tenure.TenureError, "survive_outage"):
             self.client.submit("gate", "a", one_per="key", survive_outage=600)

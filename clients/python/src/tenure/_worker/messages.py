@@ -41,6 +41,8 @@ class Start(NamedTuple):
     previous: dict[str, Any] | None
     #: Time in seconds for which it may go on after the end of the lease.
     survives: float = 0.0
+    #: Its time limit in seconds, or zero.
+    timeout: float = 0.0
 
 
 class Lease(NamedTuple):

@@ -81,6 +81,8 @@ class Run:
     is_waiting: bool = False
     #: True if it was stopped for the lack of a lease. Nothing more is said about it.
     is_given_up: bool = False
+    #: True if the worker itself has stopped it at its time limit. It fails, whatever the function returns.
+    is_late: bool = False
     #: The oldest task that it waited for at the last heartbeat.
     awaited: str | None = None
     #: The times of the next steps against a function that must stop.

@@ -138,6 +138,7 @@ class Registration:
             checkpoint=decoded(given, "checkpoint") if given.get("checkpoint") is not None else None,
             previous=given.get("previous"),
             survives=given.get("survive_outage_ms", 0) / 1000 if self.link.can_move else 0.0,
+            timeout=given.get("timeout_ms", 0) / 1000,
         )
         run = self._held[start.fence] = Run(start, self._reports)
         self._last_fence = max(self._last_fence, start.fence)
@@ -203,6 +204,7 @@ class Registration:
         """Send heartbeats, stop the attempts that must stop, and move if the node fails."""
         wait = min(1.0, self._ttl / 10)
         while not self._has_no_lease():
+            self._stop_late()
             asked = now()
             # The node lets others begin soon after a heartbeat has left an attempt out.
             runs = {run.start.fence: run for run in self._running()}
@@ -231,6 +233,7 @@ class Registration:
     def _outlast(self) -> bool:
         """Try to resume after the end of the lease, while an attempt survives. Returns true if there is a new lease."""
         while self.link.can_move:
+            self._stop_late()
             with self._changed:
                 for run in self._held.values():
                     if not run.is_given_up and now() >= self._stop_at + run.start.survives:
@@ -248,6 +251,15 @@ class Registration:
             elif not self._has_no_lease():
                 return True
         return False
+
+    def _stop_late(self) -> None:
+        """Stop the survivors that have passed their time limit. In an outage, no node orders that."""
+        with self._changed:
+            for run in self._held.values():
+                is_late = 0 < run.start.timeout < now() - run.since - ORDER_TIMEOUT
+                if is_late and run.start.survives and not run.is_stopped:
+                    run.is_late = True
+                    self._pool.stop([run], min(GRACE, self._ttl / 2))
 
     def _stop_in_time(self, run: Run) -> None:
         """Stop a function, and end it before its right to run does."""
@@ -303,6 +315,9 @@ class Registration:
 
 #: Time in seconds from the order to stop a function to the end of its process.
 GRACE = 3.0
+
+#: Time in seconds after its limit at which a survivor is stopped without an order of the node.
+ORDER_TIMEOUT = 1.0
 
 #: Time in seconds that a killed process may take to end. A function in a thread may never end.
 KILL_TIME = 1.0

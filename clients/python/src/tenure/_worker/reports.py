@@ -95,6 +95,8 @@ class Reports:
 
     def end(self, run: Run, outcome: Done | Failed) -> None:
         name = f"{run.start.attempt} {run.start.kind}"
+        if run.is_late:
+            outcome = Failed(run.start.fence, f"timed out after {run.start.timeout:g}s")
         if isinstance(outcome, Failed):
             self.write(run, (outcome.trace or f"{outcome.message}\n").encode())
             self._later(self._report, run, "fail", _failure(run, outcome))

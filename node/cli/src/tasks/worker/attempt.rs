@@ -43,8 +43,15 @@ pub(super) async fn run(
             return link.report(Err(failure), Duration::ZERO).await;
         }
     };
+    let (outage, limit) = (survival(task), Duration::from_millis(task.timeout_ms));
+    let is_late = CancellationToken::new();
     let stopped = async {
-        stop.cancelled().await;
+        // In an outage, no node orders the stop at the time limit.
+        let overdue = tokio::time::sleep(limit + ORDER_TIMEOUT);
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = overdue, if !outage.is_zero() && !limit.is_zero() => is_late.cancel(),
+        }
         link.last_words()
     };
     let node = link.node();
@@ -66,7 +73,17 @@ pub(super) async fn run(
     };
     let waits = waits::follow(|| reports.awaited(), |awaited| report_wait(link, task.fence, awaited));
     // A checkpoint that waits for an unreachable node must not delay the stop of the program.
-    let (ended, ..) = tokio::join!(run, watch, has_ended.run_until_cancelled(waits));
+    let (mut ended, ..) = tokio::join!(run, watch, has_ended.run_until_cancelled(waits));
+    if is_late.is_cancelled() {
+        let (attempt, message) = (task.attempt.clone(), format!("timed out after {limit:?}"));
+        ended = Err(FailAttempt {
+            attempt,
+            fence: task.fence,
+            message,
+            retry: Some(true),
+            ..ended.err().unwrap_or_default()
+        });
+    }
     if let Ok(CompleteAttempt { warning: Some(warning), .. }) = &ended {
         cut::pass_on(&task.id, warning, &link.output);
     }
@@ -77,7 +94,6 @@ pub(super) async fn run(
         let limit = if stop.is_cancelled() { LAST_CHECKPOINT } else { Duration::MAX };
         let _ = tokio::time::timeout(limit, saved).await;
     }
-    let outage = survival(task);
     if !outage.is_zero() && !output.is_terminated() {
         // The worker notices an outage within one lease. The result would wait for its end, too.
         let outage_ended = tokio::time::sleep(link.ttl).then(|()| link.settled());
@@ -191,3 +207,6 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum size of a checkpoint, in bytes.
 const CHECKPOINT_MAX: u64 = 256 * 1024;
+
+/// Time after its limit at which a survivor is stopped without an order of the node.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(1);
