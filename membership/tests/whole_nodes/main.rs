@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use costs::Costs;
 use fleet::Fleet;
-use network::VOTERS;
+use network::{VOTERS, id_of};
 use protocol::Epoch;
 use protocol::effects::Part;
 
@@ -24,6 +24,23 @@ fn the_costs_of_a_worker_grow_with_log_n_and_those_of_the_master_with_n() {
     for (small, large) in run((nodes / 2).min(64), seed).iter().zip(run(nodes, seed)) {
         large.assert_growth_from(small);
     }
+}
+
+#[test]
+fn f38_more_workers_without_a_master_do_not_send_the_voters_more_requests() {
+    let [few, many] = [36, 72].map(|nodes| {
+        let mut fleet = Fleet::new(0);
+        fleet.start(nodes);
+        fleet.settle();
+        let last = fleet.leader().expect("there is a master").id;
+        (0..VOTERS).map(id_of).filter(|voter| *voter != last).for_each(|voter| fleet.kill(voter));
+        fleet.submit(nodes);
+        fleet.run_for(Duration::from_secs(4));
+        let before = fleet.node_mut(last).traffic.messages;
+        fleet.run_for(Duration::from_secs(4));
+        fleet.node_mut(last).traffic.messages - before
+    });
+    assert!(many * 2 < few * 3, "{few} messages among 36 nodes, and {many} among 72");
 }
 
 /// Runs all phases. Half of the nodes have a task, which must run again only if its node is lost.

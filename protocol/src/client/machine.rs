@@ -48,6 +48,8 @@ pub struct Client {
     put_off: BTreeSet<u64>,
     /// True if the session is to be closed as soon as no write of it is in flight.
     is_closing: bool,
+    /// The factor by which pauses are longer while there is no master.
+    crowd: u32,
 }
 
 impl Client {
@@ -70,6 +72,7 @@ impl Client {
             queue: BTreeSet::new(),
             put_off: BTreeSet::new(),
             is_closing: false,
+            crowd: 1,
         }
     }
 
@@ -85,6 +88,8 @@ impl Client {
             Input::Response(response) => self.on_response(now, response, effects),
             Input::LinkUp { node } => self.on_link_up(now, node, effects),
             Input::LinkDown { node } => self.on_link_down(now, node, effects),
+            Input::Crowd(factor) => self.crowd = factor.max(1),
+            Input::MasterAnnounced => self.ask_the_new_leader(now, None, effects),
             Input::Close => self.is_closing = true,
             Input::Tick => {}
         }
@@ -187,6 +192,8 @@ impl Client {
         let timeout = match &call.purpose {
             Purpose::Read { query: Query::Watch(_) | Query::Events(_), .. } => self.config.timeout.max(WATCH_TIMEOUT),
             Purpose::Read { query, .. } if query.waits() => self.config.timeout.max(AWAIT_TIMEOUT),
+            // Early repetitions would add to the load of a slow master. The replica reports a change of the master.
+            _ if self.crowd > 1 => self.config.timeout * 2,
             // A missing answer is rare, and most often means that the leader is frozen. By the end of this time,
             // another node may lead.
             _ if call.silent.is_none() => self.config.timeout / 2,
@@ -305,19 +312,19 @@ impl Client {
             Err(denied) => self.retry(now, number, denied, effects),
         }
         if is_news {
-            self.ask_the_new_leader(now, number, effects);
+            self.ask_the_new_leader(now, Some(number), effects);
         }
     }
 
     /// Sends the calls that pause for lack of a leader to the new leader at once. The call that brought the news keeps
     /// its pause, so that two nodes that name each other are not asked without end.
-    fn ask_the_new_leader(&mut self, now: Nanos, messenger: u64, effects: &mut Effects) {
+    fn ask_the_new_leader(&mut self, now: Nanos, messenger: Option<u64>, effects: &mut Effects) {
         let waits = |call: &Call| {
             matches!(call.phase, Phase::Pausing(_)) && matches!(call.last, Some(Denied::NotMaster | Denied::Unknown))
         };
         let waiting: Vec<u64> = self.asked.iter().filter(|(_, call)| waits(call)).map(|(&number, _)| number).collect();
         for number in waiting {
-            if number != messenger {
+            if Some(number) != messenger {
                 self.ask(now, number, effects);
             }
         }
@@ -370,6 +377,7 @@ impl Client {
     fn retry(&mut self, now: Nanos, number: u64, denied: Denied, effects: &mut Effects) {
         let (own, has_own) = (self.config.node, self.config.local_replica);
         let has_leader = self.leader.is_some_and(|leader| leader != own && self.links.contains(&leader));
+        let factor = if denied == Denied::Busy { 1 } else { self.crowd };
         self.change(number, |call| {
             if denied != Denied::Unknown {
                 call.refuse();
@@ -382,7 +390,7 @@ impl Client {
                 let is_loyal = has_own && node == own && !has_leader && !call.has_paused_often();
                 call.avoid = Some(node).filter(|_| denied == Denied::NotMaster && !is_loyal);
             }
-            call.phase = Phase::Pausing(now + call.pause(number));
+            call.phase = Phase::Pausing(now + call.pause(number) * factor);
         });
         if denied == Denied::Busy {
             self.put_off(number, effects);

@@ -42,6 +42,10 @@ pub enum Input {
         /// The peer.
         node: NodeId,
     },
+    /// This process is one of many that lose the master together. It retries less often, by this factor (F38).
+    Crowd(u32),
+    /// A master has announced itself, so calls that pause for lack of one are sent at once.
+    MasterAnnounced,
     /// Closes the session when no write of it is in flight.
     Close,
     /// A deadline may have passed.

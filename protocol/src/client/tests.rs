@@ -777,3 +777,20 @@ fn a_session_that_somebody_else_keeps_is_renewed_only_when_asked() {
     bench.answer(renew.number, Ok(RENEWED));
     assert_eq!(bench.completed(), [(3, Ok(RENEWED))]);
 }
+
+#[test]
+fn f38_one_of_a_crowd_retries_seldom_until_a_master_announces_itself() {
+    let mut bench = Bench::new(true);
+    bench.step(Input::Crowd(16));
+    bench.read(1, Query::Roster);
+    let mut tries = 0;
+    for _ in 0..1_000 {
+        for request in bench.after(SECOND / 100).sent() {
+            tries += 1;
+            bench.answer(request.number, Err(Denied::NotMaster));
+        }
+    }
+    assert!(tries < 25, "{tries} tries in ten seconds");
+    bench.step(Input::MasterAnnounced);
+    assert_eq!(bench.only().to, OWN);
+}

@@ -205,6 +205,8 @@ pub struct Replica {
     /// opposite.
     removed_since: Option<(Nanos, Nanos)>,
     known_nodes: KnownNodes,
+    /// The factor of its pauses that the client was told last.
+    crowd: u32,
     /// Queries about the roster that wait for answers of the voters.
     roll_calls: Vec<RollCall>,
     catch_up: CatchUp,
@@ -324,6 +326,7 @@ impl Replica {
             compaction: config.compaction,
             speaks: config.speaks,
             stored_version: Version::FIRST,
+            crowd: 1,
             raising: Raising::default(),
             wall_clock: WallClock::default(),
             unreadable,
@@ -422,6 +425,7 @@ impl Replica {
                 self.core(now, consensus::Input::Suspected { node }, effects);
             }
         }
+        self.note_crowd(effects);
         self.install(now, effects);
         self.propose_ticks(now);
         self.propose_batch(now, effects);

@@ -177,6 +177,11 @@ impl KnownNodes {
         self.parted.remove(&node);
     }
 
+    /// Returns the number of members that gossip takes for alive.
+    pub(super) fn living(&self) -> usize {
+        self.by_address.len()
+    }
+
     /// Returns the nodes to which a link is up.
     pub(in crate::replica) fn links(&self) -> impl Iterator<Item = &NodeId> {
         self.links.keys()

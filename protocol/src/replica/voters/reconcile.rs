@@ -106,6 +106,7 @@ impl Replica {
         if is_news && self.is_outside() {
             self.give_back_forwarded(|forwarded| forwarded.to != node, effects);
         }
+        self.wake_client(effects);
     }
 
     /// Handles a master's message that this node was removed. A process that was frozen may read an old message after
