@@ -57,6 +57,7 @@ pub(crate) use self::launch::Plan;
 pub(crate) use self::local::Local;
 use crate::cluster::members::Members;
 use crate::cluster::node_access::NodeAccess;
+use crate::cluster::polling;
 use crate::cluster::readiness;
 use crate::cluster::readiness_state::DISK_MAX;
 use crate::http::Server;
@@ -159,12 +160,13 @@ impl Node {
     ///
     /// The node may not be a voter yet, and may not hold the data yet. [`Node::seated`] waits for that, too.
     pub async fn ready(&self) {
+        let began = std::time::Instant::now();
         loop {
             match self.status().await {
                 Some(status) if status.cluster != ClusterId::NONE && status.leader.is_some() && status.master_fresh => {
                     return;
                 }
-                _ => tokio::time::sleep(POLL).await,
+                _ => polling::pause(began, POLL).await,
             }
         }
     }
@@ -176,8 +178,9 @@ impl Node {
     /// that does not answer keeps its place for some time ([`Builder::replace_after`](crate::Builder::replace_after)),
     /// and a node that could replace it waits until then.
     pub async fn seated(&self) {
+        let began = std::time::Instant::now();
         while readiness::checks(&*self.inside, DISK_MAX).await.iter().any(|check| check.failure.is_some()) {
-            tokio::time::sleep(SEAT_POLL).await;
+            polling::pause(began, SEAT_POLL).await;
         }
     }
 

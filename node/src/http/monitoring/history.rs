@@ -14,6 +14,7 @@ use protocol::access::NodeRequest;
 use protocol::effects::Part;
 use protocol::state::Summary;
 
+use crate::cluster::polling;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::cluster::status::summary;
@@ -42,9 +43,10 @@ async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Activity
 
 /// Records the totals at intervals. It never returns.
 pub(crate) async fn record(state: HttpState) {
+    let began = Instant::now();
     // A node that replays its log at the start would record old activity as new.
     while !state.node.status().await.is_some_and(|status| status.has_caught_up || is_worker(&status)) {
-        tokio::time::sleep(START_POLL).await;
+        polling::pause(began, START_POLL).await;
     }
     loop {
         let (totals, interval) = match state.node.stats().await {
