@@ -31,6 +31,9 @@ pub struct Args {
     /// Number of files that the command may open, if that is less than its parent may
     #[arg(long, value_name = "N")]
     files: Option<u64>,
+    /// Run the command in a Unix session of its own
+    #[arg(long)]
+    detach: bool,
     /// The command
     #[arg(last = true, required = true)]
     command: Vec<std::ffi::OsString>,
@@ -55,6 +58,9 @@ pub fn die_with(parent: i32) -> Result<(), Diagnostic> {
 /// Replaces this process by the command.
 pub fn run(args: Args) -> Result<Exit, Diagnostic> {
     die_with(args.parent)?;
+    if args.detach {
+        platform::ProcessSession::detach();
+    }
     args.files.into_iter().for_each(platform::lower_open_files);
     let (program, rest) = args.command.split_first().expect("clap asks for at least one word");
     // `exec` returns only if the command cannot be started. The request for the signal stays valid in the new

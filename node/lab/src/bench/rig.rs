@@ -47,9 +47,16 @@ impl Rig {
         secret: Option<&Path>,
         network: Option<Arc<Network>>,
     ) -> Result<Self, Diagnostic> {
-        let mut settings = settings(slots)?;
+        Self::with_secret(Settings { network, ..settings(slots)? }, secret).await
+    }
+
+    /// Starts voters without slots, each with its own share of the processors.
+    pub(super) async fn of_voters(secret: &Path) -> Result<Self, Diagnostic> {
+        Self::with_secret(Settings { is_detached: true, ..settings(0)? }, Some(secret)).await
+    }
+
+    async fn with_secret(mut settings: Settings, secret: Option<&Path>) -> Result<Self, Diagnostic> {
         settings.flags = secret.iter().map(|file| format!("--secret={}", file.display())).collect();
-        settings.network = network;
         let processes = Processes::start(settings, TIMEOUT).await?;
         let of_client = of_client(CLUSTER, &processes.links(), processes.is_on_network());
         let client = match secret {

@@ -59,6 +59,9 @@ pub struct Settings {
     pub zookeeper: Option<SocketAddr>,
     /// The address at which the first node serves HTTP, in the same way. By default, all take free ports.
     pub http: Option<SocketAddr>,
+    /// True if each of the first nodes leads a Unix session. With autogroups, Linux divides the processors between
+    /// sessions, so workers that are added later cannot starve these nodes.
+    pub is_detached: bool,
 }
 
 /// The reason why a cluster did not start.
@@ -151,6 +154,7 @@ impl Settings {
             network: None,
             zookeeper: None,
             http: None,
+            is_detached: false,
         })
     }
 }
@@ -349,8 +353,12 @@ impl Processes {
         let log = self.log(index);
         // A cleaner of temporary files may have removed the folder.
         std::fs::create_dir_all(&self.folder).map_err(io(format!("create {}", self.folder.display())))?;
-        let wrapper = self.settings.network.as_ref().map_or(Vec::new(), |network| network.wrapper(index));
+        let mut wrapper = self.settings.network.as_ref().map_or(Vec::new(), |network| network.wrapper(index));
         let program = program.unwrap_or(&self.settings.program);
+        if self.settings.is_detached && index < self.settings.nodes {
+            let (program, parent) = (program.display().to_string(), std::process::id().to_string());
+            wrapper.extend([program, cli::shell::parent::VERB.into(), parent, "--detach".into(), "--".into()]);
+        }
         let child = Child::spawn(program, &wrapper, &args, &log).map_err(io(format!("start {}", program.display())))?;
         self.nodes[index].child = Some(child);
         Ok(())

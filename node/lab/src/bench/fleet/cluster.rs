@@ -23,7 +23,7 @@ pub(super) struct Fleet {
 impl Fleet {
     /// Starts the voters, and waits until the cluster has the newest version.
     pub(super) async fn start(secret: &Path) -> Result<Self, Diagnostic> {
-        let rig = Rig::with(0, Some(secret), None).await?;
+        let rig = Rig::of_voters(secret).await?;
         if !rig.own()?.upgraded(TIMEOUT).await {
             return Err(Diagnostic::new(Code::Timeout, "the cluster did not reach the newest version"));
         }
