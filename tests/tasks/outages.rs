@@ -36,13 +36,19 @@ fn an_outside_attempt_survives_the_shutdown_of_its_node() {
 fn an_outside_attempt_stops_at_its_time_limit_in_an_outage() {
     let (mut cluster, _) = start(1, 1);
     let (_worker, ledger) = (outside_worker(&cluster), cluster.ledger("runs"));
-    let script = format!("{}; {}", ledger.append("$$"), ledger.until_open());
-    let id = cluster.submit(NewTask { timeout_ms: Some(4_000), ..survivor(script) });
-    cluster.until("it runs", || ledger.lines().len() == 1);
+    let in_time = cluster.ledger("in-time");
+    let [done, id] = [&in_time, &ledger].map(|ledger| {
+        let script = format!("{}; {}", ledger.append("$$"), ledger.until_open());
+        let id = cluster.submit(NewTask { timeout_ms: Some(6_000), ..survivor(script) });
+        cluster.until("it runs", || ledger.lines().len() == 1);
+        id
+    });
     cluster.processes.kill(0);
+    in_time.open();
     cluster.until_gone("it is stopped", &ledger.lines()[0]);
     cluster.processes.restart(0).expect("it has started before");
     assert_eq!((cluster.ended(&id).state, ledger.lines().len()), (TaskState::Failed, 1));
+    assert_eq!(cluster.ended(&done).state, TaskState::Done, "only its result was late");
 }
 
 #[test]

@@ -252,12 +252,16 @@ class Outages(RealCluster):
         plain.result(60)
 
     def test_a_survivor_stops_at_its_time_limit(self) -> None:
-        self.worker("--processes", "1")
-        late = self.client.submit("stubborn", "a", retries=0, timeout=4, survive_outage=600)
+        self.worker("--processes", "2")
+        in_time = self.client.submit("gate", "b", retries=0, timeout=6, survive_outage=600)
+        self.begun("b")
+        late = self.client.submit("stubborn", "a", retries=0, timeout=6, survive_outage=600)
         process = self.begun("a")
         (self.folder / "a").unlink()
         with self.frozen():
+            self.open_gate()
             self.until(lambda: not is_alive(process))
+        in_time.result(60)
         with self.assertRaisesRegex(tenure.TenureError, "timed out|longer than it may"):
             late.result(60)
         assert not (self.folder / "a").exists()

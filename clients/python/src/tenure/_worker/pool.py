@@ -83,6 +83,8 @@ class Run:
     is_given_up: bool = False
     #: True if the worker itself has stopped it at its time limit. It fails, whatever the function returns.
     is_late: bool = False
+    #: True once the function has ended. Its result may wait for the end of an outage, beyond the time limit.
+    has_outcome: bool = False
     #: The oldest task that it waited for at the last heartbeat.
     awaited: str | None = None
     #: The times of the next steps against a function that must stop.

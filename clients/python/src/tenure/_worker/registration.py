@@ -257,7 +257,7 @@ class Registration:
         with self._changed:
             for run in self._held.values():
                 is_late = 0 < run.start.timeout < now() - run.since - ORDER_TIMEOUT
-                if is_late and run.start.survives and not run.is_stopped:
+                if is_late and run.start.survives and not run.is_stopped and not run.has_outcome:
                     run.is_late = True
                     self._pool.stop([run], min(GRACE, self._ttl / 2))
 
@@ -298,7 +298,10 @@ class Registration:
             self.link.moves += 1
             self.link.is_settled.clear()
             runs = [run for run in self._held.values() if not run.is_given_up]
-            held = [{"fence": run.start.fence, "ran_ms": int((now() - run.since) * 1000)} for run in runs]
+            held = [
+                {"fence": run.start.fence, "ran_ms": 0 if run.has_outcome else int((now() - run.since) * 1000)}
+                for run in runs
+            ]
             return {"moves": self.link.moves, "held": held, "last_fence": self._last_fence}
 
     def _lose(self) -> bool:

@@ -95,6 +95,7 @@ class Reports:
 
     def end(self, run: Run, outcome: Done | Failed) -> None:
         name = f"{run.start.attempt} {run.start.kind}"
+        run.has_outcome = True
         if run.is_late:
             outcome = Failed(run.start.fence, f"timed out after {run.start.timeout:g}s")
         if isinstance(outcome, Failed):

@@ -74,6 +74,7 @@ pub(super) async fn run(
     let waits = waits::follow(|| reports.awaited(), |awaited| report_wait(link, task.fence, awaited));
     // A checkpoint that waits for an unreachable node must not delay the stop of the program.
     let (mut ended, ..) = tokio::join!(run, watch, has_ended.run_until_cancelled(waits));
+    running.note_exit(task.fence);
     if is_late.is_cancelled() {
         let (attempt, message) = (task.attempt.clone(), format!("timed out after {limit:?}"));
         ended = Err(FailAttempt {

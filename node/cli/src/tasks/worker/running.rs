@@ -26,7 +26,8 @@ struct Attempts {
 struct Attempt {
     /// The signal that stops it.
     stop: CancellationToken,
-    since: Instant,
+    /// The start of its time limit. `None` once its program has ended, because the result may wait for a long outage.
+    since: Option<Instant>,
     progress: Option<TaskProgress>,
     /// True while it waits for other tasks. It takes no slot meanwhile.
     is_waiting: bool,
@@ -53,7 +54,7 @@ impl Running {
         }
         let stop = CancellationToken::new();
         attempts.last_fence = attempts.last_fence.max(fence);
-        let (since, survives) = (Instant::now(), Some(survives));
+        let (since, survives) = (Some(Instant::now()), Some(survives));
         attempts
             .running
             .insert(fence, Attempt { stop: stop.clone(), since, progress: None, is_waiting: false, survives });
@@ -65,6 +66,13 @@ impl Running {
         attempts.running.remove(&fence);
         attempts.ended.push_front(fence);
         attempts.ended.truncate(ENDED_MAX);
+    }
+
+    /// Notes that the program of an attempt has ended, and only its result is left.
+    pub(super) fn note_exit(&self, fence: u64) {
+        if let Some(attempt) = self.lock().running.get_mut(&fence) {
+            attempt.since = None;
+        }
     }
 
     pub(super) fn set_progress(&self, fence: u64, progress: Option<TaskProgress>) {
@@ -105,7 +113,10 @@ impl Running {
     /// Returns the attempts that were not given up, and the highest fence that there ever was.
     pub(super) fn held(&self) -> (Vec<HeldAttempt>, u64) {
         let attempts = self.lock();
-        let held = |(&fence, attempt): (&u64, &Attempt)| HeldAttempt { fence, ran_ms: millis(attempt.since.elapsed()) };
+        let held = |(&fence, attempt): (&u64, &Attempt)| HeldAttempt {
+            fence,
+            ran_ms: attempt.since.map_or(0, |since| millis(since.elapsed())),
+        };
         (attempts.running.iter().filter(|(_, one)| one.survives.is_some()).map(held).collect(), attempts.last_fence)
     }
 
