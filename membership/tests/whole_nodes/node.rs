@@ -150,7 +150,11 @@ impl Node {
             Event::Role { role: Role::Leader, epoch, .. } => {
                 self.step_gossip(now, engine::Input::Master { epoch, node: self.id });
             }
-            Event::Start(run) => drop(self.running.insert(run.grant.fence, run.grant.attempt.task)),
+            Event::Start(run) => {
+                let attempt = run.grant.attempt;
+                assert!(attempt.number <= 2, "D27 {attempt:?} has gone from one lost worker to another");
+                self.running.insert(run.grant.fence, attempt.task);
+            }
             Event::Drained => self.step_gossip(now, engine::Input::Leave),
             Event::Abort { .. } | Event::Completed { result: Err(_), .. } | Event::Fatal(_) | Event::Violation(_) => {
                 panic!("node {} at {now:?}: {event:?}", index_of(self.id))

@@ -15,6 +15,7 @@ use super::message::{Grant, ToWorker};
 use super::worker_state::Report;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
+use crate::profile::stretch;
 use crate::state::compat;
 use crate::state::{Assigned, Begun, Delivery, Host, LiveTask, ReleaseCause, Setbacks};
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
@@ -285,6 +286,21 @@ impl Master {
         }
     }
 
+    /// Returns the time before which a task with these new setbacks is not placed again.
+    ///
+    /// In a large cluster, workers die together, and the master learns of one after the other: their sessions expire over
+    /// one renewal period. A task that moved at once could go from one dead worker to the next, and fail as the cause of
+    /// their deaths (D27).
+    pub(super) fn end_of_losses(&self, now: Nanos, task: TaskId, setbacks: Option<&Setbacks>) -> ClusterTime {
+        let losses = |setbacks: Option<&Setbacks>| setbacks.map_or(0, |setbacks| setbacks.deaths + setbacks.spared);
+        let before = self.live_tasks.item(task).and_then(|item| item.task.setbacks.as_deref());
+        let nodes = self.workers.nodes();
+        if nodes <= FEW_NODES || losses(setbacks) <= losses(before) {
+            return ClusterTime(0);
+        }
+        self.clock.time(now) + self.profile.renewal * 2 * stretch(nodes)
+    }
+
     /// Returns true if the death of its worker does not count against a task: one more would be its end, and something else may be the cause.
     ///
     /// The cause is most likely the one attempt that had not run for long, so a task is only blamed if it was that. After [`SPARED_MAX`] times
@@ -321,6 +337,9 @@ impl Master {
         self.workers.get_mut(&node).is_some_and(|worker| worker.reserved.remove(&task).is_some())
     }
 }
+
+/// The most nodes of a cluster in which the tasks of a dead worker move at once.
+const FEW_NODES: usize = 16;
 
 /// The number of times that a suspect may be lost with its worker before that counts against it in any case.
 const SPARED_MAX: u32 = 3;

@@ -301,6 +301,7 @@ impl Master {
             }
             ClusterChange::Pending { attempt, not_before, setbacks, .. } => {
                 self.end_grant(attempt.task, effects);
+                let not_before = not_before.max(self.end_of_losses(now, attempt.task, setbacks.as_deref()));
                 self.live_tasks.note_setbacks(attempt.task, setbacks);
                 self.live_tasks.queue(attempt.task, not_before, self.clock.time(now));
                 self.has_news = true;
