@@ -37,8 +37,10 @@ impl Engine {
     pub(super) fn stretch(&self, now: Nanos, timer: &Timer<Identity>, after: Duration) -> Duration {
         // The voters relay nearly every probe of a confined node.
         let probes_less = self.is_slow(now) || (self.is_large() && self.is_confined());
+        // Beside the long suspicion of a large cluster, frequent probes would save little time.
+        let factor = self.scale().div_ceil(2).min(SLOWDOWN) * if probes_less { SLOWDOWN } else { 1 };
         match timer {
-            Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } if probes_less => after * SLOWDOWN,
+            Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => after * factor,
             Timer::PeriodicGossip(_) => self.gossip_gap(now),
             _ => after,
         }
