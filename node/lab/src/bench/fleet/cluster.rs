@@ -106,7 +106,7 @@ impl Wait {
             let timeout = Diagnostic::new(Code::Timeout, format!("{unmet} after {} s", TIMEOUT.as_secs()));
             return Err(timeout.hint("stop other programs on this machine, or lower --sizes"));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(LOOK_EVERY.max(self.0.elapsed() / 20)).await;
         Ok(())
     }
 }
@@ -116,5 +116,5 @@ pub(super) const SLOTS: u32 = 4;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A check reads a list of all nodes, so frequent checks would distort the processor times.
+/// A check reads a list of all nodes, so frequent checks would distort the processor times. Pauses grow with the wait.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

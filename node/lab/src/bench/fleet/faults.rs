@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use cli::shell::output::{Output, ms};
 use protocol::state::{TaskSpec, TaskState};
 use protocol::{NodeId, Profile, TaskId};
@@ -28,7 +28,7 @@ pub(super) async fn measure(fleet: &mut Fleet, mut harm: Harm, output: &Output) 
     figures.extend(harm.count(fleet, BURST, 0).await?);
     let mut tasks = Vec::new();
     for _ in fleet.workers() {
-        tasks.push(fleet.rig.client.submit_raw(SLEEP, r#"{"ms":3600000}"#).retries(RETRIES).await?.id());
+        tasks.push(fleet.rig.client.submit_raw(SLEEP, r#"{"ms":3600000}"#).await?.id());
     }
     for (name, fault) in FAULTS {
         output.note(name);
@@ -73,7 +73,8 @@ async fn survive(
     let time = begin.elapsed();
 
     // A node that the fault has cut off from the master loses its session only after this time.
-    tokio::time::sleep(Profile::LAN.session + Profile::LAN.renewal).await;
+    let session = fleet.sessions().await?.values().map(|view| view.ttl).max().unwrap_or_default();
+    tokio::time::sleep(session + Profile::LAN.renewal).await;
     // Gossip needs as long for a false death as for a true one. A true one also proves that the logs show deaths.
     let wait = Wait::begin();
     while fault == Fault::ThirdFrozen && !harm.is_any_reported(fleet, &victims)? {
@@ -91,6 +92,10 @@ async fn survive(
 async fn until_assigned(fleet: &Fleet, count: usize) -> Result<(), Diagnostic> {
     let wait = Wait::begin();
     while fleet.sessions().await?.values().map(|view| view.assigned as usize).sum::<usize>() < count {
+        let failed = fleet.rig.client.status().await?.failed;
+        if failed > 0 {
+            return Err(Diagnostic::new(Code::Fatal, format!("{failed} tasks have failed with their workers")));
+        }
         wait.pause("some tasks have no healthy worker").await?;
     }
     Ok(())
@@ -127,6 +132,3 @@ const BURST: &str = "fleet.burst";
 const BURST_ROUNDS: usize = 5;
 
 const SLEEP: &str = "tenure.sleep";
-
-/// The master may grant a task to several failed workers before it knows of their failure.
-const RETRIES: u32 = 20;
