@@ -9,6 +9,7 @@
 
 use std::net::SocketAddr;
 
+use super::sync::ENTRIES_PER_ROUND;
 use super::table::{PARTS, checksum, part_of};
 use super::{Effects, Engine};
 use crate::member::MemberState;
@@ -33,7 +34,7 @@ impl Engine {
         }
         let (ours, width) = (self.sums(theirs.len()), PARTS / theirs.len());
         let differing = (0..PARTS).filter(|part| ours[part / width] != theirs[part / width]).collect();
-        self.send_parts(from, Vec::new(), differing, effects);
+        self.send_parts(from, Vec::new(), differing, ENTRIES_PER_ROUND, effects);
         if wants_reply {
             self.send_sums(from, false, effects);
         }

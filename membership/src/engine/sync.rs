@@ -263,7 +263,7 @@ impl Engine {
         if self.is_table_short() {
             self.send_entries(to, self.all_entries(), false, effects);
         } else {
-            self.send_parts(to, first, (0..PARTS).collect(), effects);
+            self.send_parts(to, first, (0..PARTS).collect(), NEWCOMER_ENTRIES_PER_ROUND, effects);
         }
     }
 
@@ -274,10 +274,11 @@ impl Engine {
         to: SocketAddr,
         mut entries: Vec<Entry>,
         mut parts: Vec<usize>,
+        per_round: usize,
         effects: &mut Effects,
     ) {
         parts.shuffle(&mut self.rng);
-        let limit = ENTRIES_PER_ROUND.saturating_sub(self.sent_entries).max(SHORT_TABLE);
+        let limit = per_round.saturating_sub(self.sent_entries).max(SHORT_TABLE);
         entries.extend(
             parts
                 .into_iter()
@@ -387,4 +388,7 @@ const SHORT_TABLE: usize = 16;
 const WANTED_MAX: usize = 64;
 
 /// Number of entries between two rounds of maintenance after which answers are shortened: one table of full size.
-const ENTRIES_PER_ROUND: usize = 4096;
+pub(super) const ENTRIES_PER_ROUND: usize = 4096;
+
+/// The same for answers to newcomers. They all ask the same few seeds, whose work would otherwise grow with N².
+const NEWCOMER_ENTRIES_PER_ROUND: usize = 256;
