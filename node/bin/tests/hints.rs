@@ -39,6 +39,7 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/src/http/monitoring/problems/seats.rs", &["node"]),
     ("node/src/http", &[""]),
     ("node/src", &["node"]),
+    ("node/sdk/src/refusal.rs", &["schedule add"]),
     ("node/sdk/src/start.rs", &["node"]),
     ("node/api/src/secret_files.rs", &["node"]),
     ("actors", &["node"]),
