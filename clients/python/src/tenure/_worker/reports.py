@@ -144,15 +144,17 @@ class Reports:
         # The worker notices an outage within one lease, and then tries to move.
         end = now() + self._link.ttl
         while True:
-            try:
-                self._link.ask("log", body, timeout=self._link.ttl / 2)
-                return True
-            except TenureError as error:
-                if not self._link.is_settled.is_set():
-                    end = now() + self._link.ttl
-                survives = run.start.survives > 0 and self._link.can_move and not run.is_stopped and not run.is_given_up
-                if not (survives and isinstance(error, (NotFound, Unavailable)) and now() < end):
-                    return False
+            survives = run.start.survives > 0 and self._link.can_move and not run.is_stopped and not run.is_given_up
+            if survives and not self._link.is_settled.is_set():
+                # The old node may take the output as the outage ends, but the log is read at the new one.
+                end = now() + self._link.ttl
+            else:
+                try:
+                    self._link.ask("log", body, timeout=self._link.ttl / 2)
+                    return True
+                except TenureError as error:
+                    if not (survives and isinstance(error, (NotFound, Unavailable)) and now() < end):
+                        return False
             time.sleep(0.2)
 
     def _send_results(self) -> None:

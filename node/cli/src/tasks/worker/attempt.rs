@@ -57,7 +57,7 @@ pub(super) async fn run(
     let node = link.node();
     let has_ended = CancellationToken::new();
     let run = program.run(task, &node, file.path(), &reports, stopped).inspect(|_| has_ended.cancel());
-    let mut output = pin!(send_output(link, task.fence, &reports).fuse());
+    let mut output = pin!(send_output(link, task, &reports).fuse());
     let watch = async {
         loop {
             tokio::select! {
@@ -135,11 +135,15 @@ async fn report_wait(link: &Link, fence: u64, awaited: Option<TaskId>) -> Result
 }
 
 /// Sends the output of a program to the node, for the log of the attempt, until the program has ended.
-async fn send_output(link: &Link, fence: u64, reports: &ProgramReports) {
-    let mut position = 0;
+async fn send_output(link: &Link, task: &PolledTask, reports: &ProgramReports) {
+    let (fence, mut position) = (task.fence, 0);
     loop {
         let (offset, bytes, is_last) = reports.output(position).await;
         if !bytes.is_empty() {
+            if !survival(task).is_zero() {
+                // The old node may take the output as the outage ends, but the log is read at the new one.
+                link.settled().await;
+            }
             let (output, output_encoding) = encoded(&bytes);
             let new = NewOutput { fence, offset: Some(offset), output: output.unwrap_or_default(), output_encoding };
             match link.ask(workers::LOG, &new).await {
