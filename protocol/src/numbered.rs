@@ -7,7 +7,8 @@
 //! * The list is in ascending order, and leaves out default values. So a new field changes neither the bytes nor the
 //!   hash of a record that does not use it.
 //! * A field of a later release is kept, and encoded again. The reader of an answer ignores it. In a command or a
-//!   snapshot it is refused ([`Numbered::check_known`]), because replicas must not differ.
+//!   snapshot it is refused ([`Numbered::check_known`]), because replicas must not differ. Only a record in an old form
+//!   accepts it, so a rule of the state that reads such a field must wait for its cluster version.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -81,6 +82,58 @@ macro_rules! numbered {
 }
 pub(crate) use numbered;
 
+/// Declares a record with numbered fields whose released encoding has no list for them. Its `compat` module carries
+/// each field in a part that all releases pass on unchanged, so the fields need no cluster version.
+macro_rules! numbered_in_old_form {
+    (
+        $(#[$attribute:meta])*
+        pub struct $name:ident {
+            $($(#[$old_doc:meta])* pub $old:ident: $old_type:ty,)*
+        } and {
+            $($(#[$doc:meta])* $number:literal => pub $field:ident: $type:ty,)*
+        }
+    ) => {
+        $(#[$attribute])*
+        pub struct $name {
+            $($(#[$old_doc])* pub $old: $old_type,)*
+            $($(#[$doc])* pub $field: $type,)*
+        }
+
+        impl $name {
+            /// Encodes the numbered fields that are set.
+            pub(crate) fn fields(&self) -> $crate::numbered::Fields {
+                $crate::numbered::Fields::default()$(.with($number, &self.$field))*
+            }
+
+            /// Sets a field. Returns false if it is unknown, or would not be encoded as these bytes again.
+            #[deny(unreachable_patterns, reason = "two fields have the same number")]
+            pub(crate) fn set_field(&mut self, number: u16, bytes: &[u8]) -> bool {
+                match number {
+                    $($number => $crate::numbered::set_exactly(&mut self.$field, bytes),)*
+                    _ => false,
+                }
+            }
+
+            /// Adds a sample of each numbered field to the golden bytes.
+            #[cfg(test)]
+            pub(crate) fn check_fields(forms: &mut $crate::forms::Forms) {
+                $(forms.check::<$type>(concat!(stringify!($name), ".", $number, ".", stringify!($field)));)*
+            }
+        }
+    };
+}
+pub(crate) use numbered_in_old_form;
+
+/// Decodes a field. Returns false and changes nothing unless [`Fields::with`] writes these bytes for the value.
+pub(crate) fn set_exactly<T: Serialize + DeserializeOwned + Default + PartialEq>(field: &mut T, bytes: &[u8]) -> bool {
+    let Ok(value) = wire::decode::<T>(bytes, wire::MAX_ENCODED) else { return false };
+    let is_exact = Fields::default().with(0, &value).iter().any(|(_, again)| again == bytes);
+    if is_exact {
+        *field = value;
+    }
+    is_exact
+}
+
 /// A record with numbered fields. The methods do not look into nested records.
 pub(crate) trait Numbered {
     /// Returns the cluster version that introduced a field, if this build knows it.
@@ -128,6 +181,11 @@ impl Fields {
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.0.iter().map(|(_, bytes)| FIELD_BYTES + bytes.len()).sum()
+    }
+
+    /// Returns the number and the bytes of each field.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u16, &[u8])> {
+        self.0.iter().map(|(number, bytes)| (*number, &bytes[..]))
     }
 
     fn numbers(&self) -> impl Iterator<Item = u16> {

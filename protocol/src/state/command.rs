@@ -16,6 +16,7 @@ use super::compat::{Offer, PackedOptions};
 #[cfg(doc)]
 use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
+use crate::numbered::numbered_in_old_form;
 use crate::state::{
     ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, Join, LimitOperation,
     NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation,
@@ -347,28 +348,33 @@ pub enum MasterCommand {
     },
 }
 
-/// The offer of a node or of an outside worker to the master. It is encoded as the public [`Offer`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(into = "Offer", from = "Offer")]
-pub struct WorkerOffer {
-    /// The worker's display name.
-    pub label: String,
-    /// The number of attempts that may run at the same time.
-    pub slots: u32,
-    /// The task kinds for which the worker has handlers.
-    pub kinds: BTreeSet<String>,
-    /// Labels of the worker, which tasks can require.
-    pub labels: BTreeMap<String, String>,
-    /// The build of its node, if the node announces it.
-    pub build: Option<Build>,
-    /// A kind that fails here. The master records it, so that every node can show it.
-    pub failing: Option<Box<Failing>>,
-    /// The kinds that belong to a [share](crate::worker::Share), each with the number and the slots of that share.
-    pub shares: BTreeMap<String, (u32, u32)>,
-    /// True if the node must get no vote.
-    pub never_votes: bool,
-    /// The name of the label that holds the node's zone, unless it is [`WorkerOffer::ZONE`].
-    pub zone_label: Option<Box<str>>,
+numbered_in_old_form! {
+    /// The offer of a node or of an outside worker to the master. It is encoded as the public [`Offer`].
+    ///
+    /// A new fact is one more numbered field, of at most 128 bytes when encoded.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+    #[serde(into = "Offer", from = "Offer")]
+    pub struct WorkerOffer {
+        /// The worker's display name.
+        pub label: String,
+        /// The number of attempts that may run at the same time.
+        pub slots: u32,
+        /// The task kinds for which the worker has handlers.
+        pub kinds: BTreeSet<String>,
+        /// Labels of the worker, which tasks can require.
+        pub labels: BTreeMap<String, String>,
+        /// The build of its node, if the node announces it.
+        pub build: Option<Build>,
+        /// A kind that fails here. The master records it, so that every node can show it.
+        pub failing: Option<Box<Failing>>,
+        /// The kinds that belong to a [share](crate::worker::Share), each with the number and the slots of that share.
+        pub shares: BTreeMap<String, (u32, u32)>,
+    } and {
+        /// True if the node must get no vote.
+        1 => pub never_votes: bool,
+        /// The name of the label that holds the node's zone, unless it is [`WorkerOffer::ZONE`].
+        2 => pub zone_label: Option<Box<str>>,
+    }
 }
 
 /// A task kind that fails on one node and succeeds on others.

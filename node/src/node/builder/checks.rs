@@ -10,7 +10,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse::NAME_MAX;
 use api::{parse, paths, secret_files};
 use protocol::state::WorkerOffer;
-use protocol::state::bounds::{MAX_KIND, MAX_KINDS, MAX_LABELS};
+use protocol::state::bounds::{MAX_KIND, MAX_KINDS};
 use sdk::actors::host::Hosted;
 use sdk::handler::exec;
 use sdk::handler::exec::ExecHandler;
@@ -315,10 +315,9 @@ fn check_distinct(settings: &[(&str, Option<SocketAddr>)]) -> Result<(), Diagnos
 /// Returns an error message if the cluster would refuse this offer.
 fn check_words(offer: &WorkerOffer) -> Result<(), String> {
     let (labels, kinds) = (offer.labels.len(), offer.kinds.len());
-    // The node adds labels that announce its build and these settings.
-    let most = MAX_LABELS - 1 - usize::from(offer.never_votes) - usize::from(offer.zone_label.is_some());
-    if let Some(key) = offer.zone_label.as_deref().filter(|key| key.len() > MAX_KIND) {
-        return Err(format!("the zone label `{}` is longer than {MAX_KIND} bytes", excerpt(key)));
+    let most = offer.max_labels();
+    if let Some(key) = offer.zone_label.as_deref().filter(|key| key.len() > ZONE_LABEL_MAX) {
+        return Err(format!("the zone label `{}` is longer than {ZONE_LABEL_MAX} bytes", excerpt(key)));
     }
     if labels > most {
         return Err(format!("{labels} labels are more than the {most} allowed"));
@@ -371,6 +370,9 @@ const SLOTS_MAX: u32 = 4096;
 
 /// Maximum length of the join list. All its addresses are asked before a cluster is created.
 const JOIN_MAX: usize = 64;
+
+/// The longest key of a zone label, in bytes. It must fit into a numbered field of the offer.
+const ZONE_LABEL_MAX: usize = 120;
 
 #[cfg(test)]
 mod tests {

@@ -5,24 +5,25 @@
 //! | build | `tenure.build` | `VERSION RELEASE` |
 //! | failing kind | `tenure.failing` | the time, the kind and the message, in three lines |
 //! | share | `tenure.slots KIND` | `NUMBER SLOTS` |
-//! | no vote | `tenure.votes` | `never` |
-//! | label of the zone | `tenure.zone-label` | its name |
+//! | each numbered field | `tenure.field NUMBER` | its bytes, in hexadecimal digits |
 //!
 //! A [`WorkerOffer`] is encoded as an [`Offer`]. A node announces its build before it knows the version of the cluster.
+//! A master of any release records all labels, so the fields are in the log when a newer master takes over.
 //!
 //! # Invariants
 //!
 //! * An [`Offer`] converts to a [`WorkerOffer`] and back without a change. A label that its field would not reproduce
-//!   stays a label.
+//!   stays a label, and so does a field of a later release. So all builds agree on the hash and the size of an offer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::bounds::{MAX_KIND, MAX_OFFERED, cut};
+use crate::state::bounds::{MAX_KIND, MAX_LABELS, MAX_OFFERED, cut};
 use crate::state::digest::{Tag, fingerprint};
 use crate::state::{Answer, Failing, Query, State, UnexpectedAnswer, WorkerOffer, WorkerView};
+use crate::text::hex;
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 use crate::version::{Build, Version};
 use crate::worker::Share;
@@ -113,6 +114,12 @@ impl WorkerOffer {
         self.build.as_ref().map_or(FIRST_RELEASE, |build| build.release.as_str())
     }
 
+    /// Returns the number of labels for which the encoding has room beside the build and the numbered fields.
+    #[must_use]
+    pub fn max_labels(&self) -> usize {
+        MAX_LABELS - 1 - self.fields().iter().count()
+    }
+
     /// Returns the offer as the log holds it, with a long failure cut.
     pub(crate) fn as_stored(&self) -> Self {
         Offer::from(self.clone()).into()
@@ -151,8 +158,7 @@ impl WorkerOffer {
         if self.build != Build::from_labels(&labels) {
             labels.extend(self.build.iter().map(|build| (Build::LABEL.to_owned(), build.to_label())));
         }
-        labels.extend(self.never_votes.then(|| (VOTES.to_owned(), NEVER.to_owned())));
-        labels.extend(self.zone_label.as_deref().map(|name| (ZONE_LABEL.to_owned(), name.to_owned())));
+        labels.extend(self.fields().iter().map(|(number, bytes)| field_label(number, bytes)));
         labels.extend(self.failing.iter().map(|failing| (Failing::LABEL.to_owned(), failing.to_label())));
         labels.extend(self.shares.iter().map(|(kind, share)| (format!("{}{kind}", Share::LABEL), share_label(*share))));
         labels
@@ -170,6 +176,9 @@ impl From<Offer> for WorkerOffer {
         // The state decides by the build, so every spelling of it counts.
         let mut offer = Self { label, slots, kinds, build: Build::from_labels(&labels), ..Self::default() };
         for (name, value) in labels {
+            if parse_field(&name, &value).is_some_and(|(number, bytes)| offer.set_field(number, &bytes)) {
+                continue;
+            }
             if name == Failing::LABEL
                 && let Some(failing) = Failing::from_label(&value)
             {
@@ -178,10 +187,6 @@ impl From<Offer> for WorkerOffer {
                 && let Some(share) = parse_share(&value)
             {
                 offer.shares.insert(kind.to_owned(), share);
-            } else if name == VOTES && value == NEVER {
-                offer.never_votes = true;
-            } else if name == ZONE_LABEL {
-                offer.zone_label = Some(value.into());
             } else if name != Build::LABEL || offer.build.as_ref().is_none_or(|build| build.to_label() != value) {
                 offer.labels.insert(name, value);
             }
@@ -270,6 +275,18 @@ fn parse_share(label: &str) -> Option<(u32, u32)> {
     (share_label(share) == label).then_some(share)
 }
 
+fn field_label(number: u16, bytes: &[u8]) -> (String, String) {
+    (format!("{FIELD}{number}"), hex(bytes))
+}
+
+fn parse_field(name: &str, value: &str) -> Option<(u16, Vec<u8>)> {
+    let number: u16 = name.strip_prefix(FIELD).filter(|_| value.len() <= MAX_KIND)?.parse().ok()?;
+    let byte = |index: usize| u8::from_str_radix(value.get(index..index + 2)?, 16).ok();
+    let bytes = (0..value.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?;
+    let (same_name, same_value) = field_label(number, &bytes);
+    (same_name == name && same_value == value).then_some((number, bytes))
+}
+
 /// Returns the label under which the master searches for tasks that require this one.
 pub(in crate::state) fn label_group<'a>((name, value): (&'a String, &'a String)) -> (&'a str, &'a str) {
     if name.starts_with(OWN_LABELS.0) { OWN_LABELS } else { (name.as_str(), value.as_str()) }
@@ -281,9 +298,8 @@ pub(in crate::state) const OWN_LABELS: (&str, &str) = ("tenure.", "");
 /// The value of [`MAX_OFFERED`] in earlier cluster versions.
 const MAX_OFFERED_BEFORE_V8: usize = 1024 * 1024;
 
-const VOTES: &str = "tenure.votes";
-const NEVER: &str = "never";
-const ZONE_LABEL: &str = "tenure.zone-label";
+/// The beginning of the name of a label that carries a numbered field.
+const FIELD: &str = "tenure.field ";
 
 /// The release that announces no build.
 const FIRST_RELEASE: &str = "0.1.0";

@@ -5,7 +5,7 @@ use crate::message::Body;
 use crate::state::image::Item;
 use crate::state::tasks::reports::Notes;
 use crate::state::tasks::schedules::ScheduleRecord;
-use crate::state::{Command, Failing, Options, Refusal, ScheduleDefinition, ScheduleDetails, TaskDetails};
+use crate::state::{Command, Failing, Options, Refusal, ScheduleDefinition, ScheduleDetails, TaskDetails, WorkerOffer};
 use crate::types::ClusterTime;
 use crate::version::{Build, Version};
 
@@ -16,6 +16,7 @@ fn forms_never_change() {
     forms.check::<Vec<Command>>("Commands");
     forms.check::<Item>("Item");
     Options::check_fields(&mut forms);
+    WorkerOffer::check_fields(&mut forms);
     Notes::check_fields(&mut forms);
     TaskDetails::check_fields(&mut forms);
     ScheduleDefinition::check_fields(&mut forms);

@@ -36,6 +36,29 @@ fn an_old_offer_keeps_its_bytes_its_size_and_its_labels() {
 }
 
 #[test]
+fn numbered_fields_pass_through_an_earlier_release() {
+    let new = WorkerOffer { never_votes: true, zone_label: Some("z".into()), ..WorkerOffer::default() };
+    let old: Offer = received(&new);
+    let labels: Vec<_> = old.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    assert_eq!(labels, [("tenure.field 1", "0101"), ("tenure.field 2", "0101017a")]);
+    assert_eq!(received::<WorkerOffer>(&old), new);
+    assert_eq!(new.max_labels(), 61);
+}
+
+#[test]
+fn an_unknown_or_malformed_field_stays_a_label() {
+    let numbers = ["999", "01", "+1", "", "65537"].map(|number| (number, "0101"));
+    let flags = ["", "010", "0100", "0102", "010100", "01+1", "0é1"].map(|value| ("1", value));
+    let texts = ["0101017A", "0101fb01007a", "0101027a"].map(|value| ("2", value));
+    for (number, value) in numbers.into_iter().chain(flags).chain(texts) {
+        let old = Offer { labels: [(format!("tenure.field {number}"), value.to_owned())].into(), ..Offer::default() };
+        let new: WorkerOffer = received(&old);
+        assert_eq!(encoded(&new), encoded(&old));
+        assert_eq!(new, WorkerOffer { labels: old.labels, ..WorkerOffer::default() });
+    }
+}
+
+#[test]
 fn a_build_comes_back_from_its_label_and_anything_else_is_the_first_release() {
     for label in ["7 1.2.3 beta", "+07 1.2.3 beta"] {
         assert_eq!(with_build(label).build, Some(Build { speaks: Version(7), release: "1.2.3 beta".into() }));
