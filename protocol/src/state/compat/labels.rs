@@ -120,7 +120,7 @@ pub(in crate::state) fn recorded<'a>(
 /// Returns the options that go to a worker with a grant. A record of version 3 has them in labels, which a grant lacks.
 pub(crate) fn dispatched(task: &LiveTask, worker: &WorkerOffer) -> PackedOptions {
     if task.spec.has_encoded_labels() && worker.speaks() >= Version::V8 {
-        options_in(&task.spec).into()
+        task.options.clone().or(options_in(&task.spec).into())
     } else {
         task.options.clone()
     }
@@ -223,7 +223,28 @@ pub(crate) const FOLDERS: [&str; 3] = [OUTPUTS, CHECKPOINTS, PROGRESS];
 mod tests {
     use super::*;
     use crate::state::tasks::definition::once_keys::{replay_key, schedule_key};
-    use crate::types::UnixTime;
+    use crate::types::{ClusterTime, UnixTime};
+    use crate::version::Build;
+
+    #[test]
+    fn a_detached_task_of_version_3_reaches_its_worker_without_the_session() {
+        let key = attached_key("s7", 1);
+        let mut spec = TaskSpec { once_key: Some(key.clone()), ..TaskSpec::new("a", "") };
+        spec.set_tenant("acme");
+        let task = LiveTask {
+            id: TaskId(1),
+            spec: spec.into(),
+            options: Options { is_detached: true, ..Options::new() }.into(),
+            attempts: 0,
+            not_before: ClusterTime(0),
+            assigned: None,
+            setbacks: None,
+        };
+        let build = Some(Build { speaks: Version::V8, release: "test".into() });
+        let worker = WorkerOffer { build, ..WorkerOffer::default() };
+        let options = dispatched(&task, &worker).unpack_for("a", Some(key.as_str()));
+        assert_eq!((options.tenant.as_deref(), options.attached_to), (Some("acme"), None));
+    }
 
     #[test]
     fn the_once_key_of_a_replay_names_the_dead_task() {
