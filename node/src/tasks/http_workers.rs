@@ -30,7 +30,6 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use bytes::Bytes;
 use futures_util::future::select_all;
-use protocol::state::bounds::MAX_LABELS;
 use protocol::state::{TokenHash, WorkerOffer};
 use protocol::worker::{Address, Input, OutsideInput};
 use protocol::{Fence, NodeId};
@@ -117,8 +116,8 @@ struct Relayed {
 impl HttpWorkers {
     /// Creates the table for a node with this offer.
     pub(crate) fn new(own: &WorkerOffer) -> Self {
-        // The offer also has the labels of the build and of a failing kind.
-        let kinds_max = SHARED_KINDS_MAX.min(MAX_LABELS.saturating_sub(own.labels.len() + 2));
+        // One label stays free for a failing kind.
+        let kinds_max = SHARED_KINDS_MAX.min(own.max_labels().saturating_sub(own.labels.len() + 1));
         Self {
             table: Mutex::default(),
             news: Arc::default(),
