@@ -31,6 +31,7 @@ pub mod permission;
 pub mod profile;
 pub mod replica;
 pub mod route;
+pub mod split_mix;
 pub mod state;
 pub mod text;
 pub mod types;

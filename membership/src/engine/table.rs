@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foca::State;
+use protocol::split_mix::mix;
 use protocol::{Nanos, NodeId};
 
 use crate::identity::Identity;
@@ -195,13 +196,6 @@ pub(super) fn checksum(id: &Identity, generation: u16, state: MemberState, tags_
 
 pub(super) fn part_of(node: NodeId) -> usize {
     (mix(node.0) >> PART_SHIFT) as usize
-}
-
-/// Returns a hash without collisions: the finaliser of SplitMix64.
-fn mix(word: u64) -> u64 {
-    let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^ (word >> 31)
 }
 
 /// Number of parts of a table. Their checksums fit one datagram.

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::message::{Consistency, Denied};
+use crate::split_mix;
 use crate::state::{Operation, Query};
 use crate::types::{Epoch, Nanos, NodeId, Seq, SessionId};
 
@@ -133,7 +134,8 @@ impl Call {
         let longest = PAUSE_MIN.saturating_mul(1 << self.pauses.min(8)).min(max);
         self.pauses += 1;
         let spread = (longest - PAUSE_MIN).as_micros() as u64;
-        PAUSE_MIN + Duration::from_micros(scramble(number ^ (u64::from(self.pauses) << 48)) % (spread + 1))
+        let mut seed = number ^ (u64::from(self.pauses) << 48);
+        PAUSE_MIN + Duration::from_micros(split_mix::next(&mut seed) % (spread + 1))
     }
 
     /// Returns true for one try in four. Such a try may go to a node that is otherwise not asked.
@@ -148,14 +150,6 @@ impl Call {
             Phase::Asked(_, until) | Phase::Pausing(until) => until.min(self.deadline),
         }
     }
-}
-
-/// Spreads neighbouring numbers over the whole range (the finish of SplitMix64).
-fn scramble(number: u64) -> u64 {
-    let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
 }
 
 /// The shortest wait before another try.

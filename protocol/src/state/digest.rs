@@ -218,10 +218,7 @@ impl Hasher {
         self.mix(self.carry);
         self.mix(self.len);
         // Final mixing: the sum of many hashes must depend on every bit of each hash.
-        let mut hash = self.state;
-        hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        hash ^ hash >> 31
+        crate::split_mix::mix(self.state)
     }
 }
 
