@@ -13,6 +13,7 @@
 
 mod compat;
 mod internals;
+pub mod polling;
 
 use std::sync::Arc;
 use std::time::Duration;

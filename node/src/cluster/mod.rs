@@ -9,7 +9,6 @@ pub mod member_file;
 pub(crate) mod member_tags;
 pub(crate) mod members;
 pub mod node_access;
-pub(crate) mod polling;
 pub(crate) mod readiness;
 pub(crate) mod readiness_state;
 pub(crate) mod secrets;

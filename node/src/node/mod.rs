@@ -48,7 +48,7 @@ use futures_util::future::BoxFuture;
 use protocol::replica::Status;
 use protocol::{ClusterId, Incarnation, NodeId};
 use sdk::actors::host::Hosts;
-use sdk::client::Client;
+use sdk::client::{Client, polling};
 use sdk::os::service_thread::ServiceThread;
 use security::audit;
 
@@ -57,7 +57,6 @@ pub(crate) use self::launch::Plan;
 pub(crate) use self::local::Local;
 use crate::cluster::members::Members;
 use crate::cluster::node_access::NodeAccess;
-use crate::cluster::polling;
 use crate::cluster::readiness;
 use crate::cluster::readiness_state::DISK_MAX;
 use crate::http::Server;
@@ -166,7 +165,7 @@ impl Node {
                 Some(status) if status.cluster != ClusterId::NONE && status.leader.is_some() && status.master_fresh => {
                     return;
                 }
-                _ => polling::pause(began, POLL).await,
+                _ => polling::pause(began.elapsed(), POLL).await,
             }
         }
     }
@@ -180,7 +179,7 @@ impl Node {
     pub async fn seated(&self) {
         let began = std::time::Instant::now();
         while readiness::checks(&*self.inside, DISK_MAX).await.iter().any(|check| check.failure.is_some()) {
-            polling::pause(began, SEAT_POLL).await;
+            polling::pause(began.elapsed(), SEAT_POLL).await;
         }
     }
 

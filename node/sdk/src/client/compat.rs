@@ -18,7 +18,7 @@ use protocol::state::{Query, WorkerView};
 use protocol::version::Version;
 use tokio::time::Instant;
 
-use super::Client;
+use super::{Client, polling};
 use crate::error::Error;
 
 /// The highest cluster version that the clients of one backend have seen.
@@ -108,7 +108,7 @@ pub(super) async fn await_rise(client: &Client, version: Version) -> Result<(), 
         if spoken < version || began.elapsed() >= client.timeout / 4 * 3 {
             return Err(too_early(version));
         }
-        tokio::time::sleep((began.elapsed() / 8).clamp(RISE_POLL_MIN, RISE_POLL_MAX)).await;
+        polling::pause(began.elapsed(), RISE_POLL_MIN).await;
     }
     Ok(())
 }
@@ -137,9 +137,8 @@ pub(super) fn too_early(version: Version) -> Error {
     Error::Invalid(format!("this needs cluster version {version}; the version rises when all nodes run this release"))
 }
 
-/// The shortest and the longest interval between two checks while a cluster raises its version.
+/// The shortest interval between two checks while a cluster raises its version.
 const RISE_POLL_MIN: Duration = Duration::from_millis(20);
-const RISE_POLL_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

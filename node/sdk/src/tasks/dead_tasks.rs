@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use protocol::TaskId;
 use protocol::state::{Operation, Submitted, TaskDetails, TaskFilter, TaskRange, TaskStage, TaskView};
 
-use super::details::PAGE;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::replays::{Choice, Replay, replay};
@@ -94,7 +93,7 @@ impl Client {
             all.extend(known.iter().flatten().filter_map(origin));
         }
         let mut count = 0;
-        for part in all.chunks(PAGE) {
+        for part in all.chunks(search::PAGE as usize) {
             count += u64::try_from(self.write(Operation::ForgetTasks(part.to_vec())).await?)?;
         }
         Ok(count)

@@ -6,13 +6,14 @@ use std::time::Duration;
 use protocol::TaskId;
 use protocol::state::{Query, TaskDetails, TaskPart, TaskStage, TaskView};
 
+use super::search::PAGE;
 use crate::client::{Client, ClientInternals as _};
 use crate::compat;
 use crate::error::Error;
 
 /// Returns the first of these tasks, as many as fit into one answer, but at least one.
 pub async fn page(client: &Client, tasks: &[TaskId], part: TaskPart) -> Result<Vec<Option<TaskDetails>>, Error> {
-    let tasks = &tasks[..tasks.len().min(PAGE)];
+    let tasks = &tasks[..tasks.len().min(PAGE as usize)];
     let found: Vec<_> = match client.read_if_known(Query::Details(tasks.to_vec(), part)).await? {
         Some(found) => found,
         None => Box::pin(compat::details::tasks(client, tasks, part)).await?,
@@ -61,6 +62,3 @@ pub async fn warnings(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<Task
     }
     Ok(found.into_iter().flatten().filter_map(|it| Some((it.task, it.warning?))).collect())
 }
-
-/// Number of tasks in one request to the cluster.
-pub(super) const PAGE: usize = 1_000;

@@ -13,8 +13,8 @@ use axum::http::HeaderMap;
 use protocol::access::NodeRequest;
 use protocol::effects::Part;
 use protocol::state::Summary;
+use sdk::client::polling;
 
-use crate::cluster::polling;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::cluster::status::summary;
@@ -46,7 +46,7 @@ pub(crate) async fn record(state: HttpState) {
     let began = Instant::now();
     // A node that replays its log at the start would record old activity as new.
     while !state.node.status().await.is_some_and(|status| status.has_caught_up || is_worker(&status)) {
-        polling::pause(began, START_POLL).await;
+        polling::pause(began.elapsed(), START_POLL).await;
     }
     loop {
         let (totals, interval) = match state.node.stats().await {
