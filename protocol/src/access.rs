@@ -346,7 +346,7 @@ impl Judge<'_> {
             Query::FindTasks { filter, .. } => {
                 self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
             }
-            Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View) => {
+            Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View | TaskPart::Notable) => {
                 self.tasks(Observer, tasks)
             }
             // The inputs are for clients that may submit such tasks again.

@@ -145,9 +145,11 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use actors::KeptSession;
-    use protocol::state::{Answer, Capacity, Command, Host, MasterCommand, Offer, OpenSession, State};
+    use protocol::state::{
+        Answer, Capacity, Command, Host, MasterCommand, Offer, OpenSession, State, TaskPart, TaskState, TaskView,
+    };
     use protocol::version::Build;
-    use protocol::{Incarnation, NodeId, Profile, SessionId};
+    use protocol::{ClusterTime, Incarnation, NodeId, Profile, SessionId, TaskId};
 
     use super::*;
     use crate::client::{Backend, ClientInternals as _};
@@ -218,6 +220,25 @@ mod tests {
         client.read(Query::Capacities).await.unwrap();
         client.clone().stale().read(Query::BareNodes).await.unwrap();
         assert_eq!(remote.take_asked(), [Query::Version, Query::Capacities, Query::BareNodes]);
+    }
+
+    #[tokio::test]
+    async fn a_list_asks_about_waiting_tasks_only_if_some_are_held() {
+        let (remote, client) = connect();
+        remote.run(Version::NEWEST);
+        let tasks = [TaskView {
+            id: TaskId(1),
+            kind: "mail".into(),
+            state: TaskState::Pending { not_before: ClusterTime(0) },
+            attempts: 0,
+            once_key: None,
+            submitted: ClusterTime(0),
+            history: Vec::new(),
+        }];
+        crate::tasks::details::notable(&client, &tasks, false).await.unwrap();
+        assert!(remote.take_asked().is_empty());
+        crate::tasks::details::notable(&client, &tasks, true).await.unwrap();
+        assert_eq!(remote.take_asked().pop(), Some(Query::Details(vec![TaskId(1)], TaskPart::Notable)));
     }
 
     #[tokio::test]

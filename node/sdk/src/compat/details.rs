@@ -48,7 +48,10 @@ pub(crate) async fn tasks(
 async fn add_part(client: &Client, details: &mut TaskDetails, part: TaskPart) -> Result<(), Error> {
     let task = details.task;
     // A task that has had an attempt waits for no other one.
-    if part != TaskPart::Brief && details.stage.is_dead() && details.failures + details.deaths == 0 {
+    if matches!(part, TaskPart::Input | TaskPart::View)
+        && details.stage.is_dead()
+        && details.failures + details.deaths == 0
+    {
         details.unmet = client.read_if_known(Query::Unmet(task)).await?.flatten();
     }
     if part == TaskPart::View {

@@ -44,10 +44,22 @@ pub async fn with_view(client: &Client, task: TaskId) -> Result<(TaskView, Optio
     Ok((details.view.take().ok_or(Error::NotFound)?, Some(details)))
 }
 
-/// Returns the brief details of the tasks in a list, in the same order, if the cluster has any.
-pub async fn of_list(client: &Client, tasks: &[TaskView]) -> Result<Vec<Option<TaskDetails>>, Error> {
-    let ids = Vec::from_iter(tasks.iter().map(|task| task.id));
-    if compat::details::exist(client).await? { client.describe(&ids).await } else { Ok(Vec::new()) }
+/// Returns the brief details of at least those listed tasks that are held, or have a progress or a warning. Waiting
+/// tasks cost no request, unless the cluster `has_held` ones.
+pub async fn notable(
+    client: &Client,
+    tasks: &[TaskView],
+    has_held: bool,
+) -> Result<BTreeMap<TaskId, TaskDetails>, Error> {
+    let asked = tasks.iter().filter(|task| match task.state.stage() {
+        TaskStage::Pending => has_held,
+        stage => matches!(stage, TaskStage::Assigned | TaskStage::Done),
+    });
+    let ids = Vec::from_iter(asked.map(|task| task.id));
+    if ids.is_empty() || !compat::details::exist(client).await? {
+        return Ok(BTreeMap::new());
+    }
+    Ok(all(client, &ids, TaskPart::Notable).await?.into_iter().flatten().map(|it| (it.task, it)).collect())
 }
 
 /// Returns the warnings of tasks that are done. They never change, so this seldom needs a round trip to the master.

@@ -15,6 +15,8 @@ use crate::error::Error;
 pub struct Found {
     /// The tasks, in the order of the search.
     pub tasks: Vec<TaskView>,
+    /// The tenants of those that have one.
+    pub tenants: BTreeMap<TaskId, String>,
     /// The last task that was checked, if there may be more tasks after it.
     pub next: Option<TaskId>,
 }
@@ -133,10 +135,9 @@ pub(super) async fn collect_pages(
     let mut found = Found::default();
     loop {
         let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
-        let (tasks, next) = match client.read(query(range, left)).await? {
-            Answer::Found { tasks, next, .. } => (tasks, next),
-            other => return Err(unexpected(&other)),
-        };
+        let answer = client.read(query(range, left)).await?;
+        let Answer::Found { tasks, tenants, next } = answer else { return Err(unexpected(&answer)) };
+        found.tenants.extend(tenants);
         found.tasks.extend(tasks);
         found.next = next;
         let is_over = found.tasks.len() >= limit as usize || begin.elapsed() >= timeout;

@@ -13,6 +13,7 @@ use api::types::{
 };
 use api::{parse, trace_context};
 use axum::http::{HeaderMap, StatusCode};
+use futures_util::future::try_join;
 use protocol::TaskId;
 use protocol::state::{Operation, Submitted, TaskDefinition, TaskFilter, TaskRange, TaskStage, TaskView};
 use sdk::client::{Client, ClientInternals as _};
@@ -115,25 +116,33 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     let since = state.answer(search::begin_of(&client, query.since)).await?;
     let filter = TaskFilter { stages: stages.into_iter().collect(), kind, since };
     let range = if is_newest_first { TaskRange::Before(before) } else { TaskRange::After(after.unwrap_or_default()) };
-    let Found { mut tasks, next } = if query.held {
-        state.answer(held_tasks::find(&client, filter, range, limit, SEARCH_MAX)).await?
-    } else if is_dead {
-        state.answer(search::find(&client, filter, range, limit, SEARCH_MAX)).await?
-    } else {
-        state.answer(sdk::compat::search::find(&client, filter, range, limit, SEARCH_MAX)).await?
+    let found = async {
+        if query.held {
+            held_tasks::find(&client, filter, range, limit, SEARCH_MAX).await
+        } else if is_dead {
+            search::find(&client, filter, range, limit, SEARCH_MAX).await
+        } else {
+            sdk::compat::search::find(&client, filter, range, limit, SEARCH_MAX).await
+        }
     };
+    // Both reads are in flight together, so a list of waiting tasks takes one round trip.
+    let reader = state.report_reader(&headers);
+    let both = Box::pin(try_join(found, held_tasks::count(&reader)));
+    let (Found { mut tasks, mut tenants, next }, held) = state.answer(both).await?;
     if is_dead {
         tasks = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;
     }
-    let mut details = state.answer(details::of_list(&state.report_reader(&headers), &tasks)).await?.into_iter();
+    let notable = state.answer(details::notable(&reader, &tasks, query.held || held > 0)).await?;
     let calendar = state.calendar().await;
-    let mut tasks: Vec<Task> = tasks.iter().map(|task| task_answer::task(task, &*state.node)).collect();
-    for task in &mut tasks {
-        if let Some(details) = details.next().flatten() {
-            add_brief(task, &details);
+    let answer = |view: &TaskView| {
+        let mut task = Task { tenant: tenants.remove(&view.id), ..task_answer::task(view, &*state.node) };
+        if let Some(details) = notable.get(&view.id) {
+            add_brief(&mut task, details);
         }
-        add_dates(task, &calendar);
-    }
+        add_dates(&mut task, &calendar);
+        task
+    };
+    let tasks = tasks.iter().map(answer).collect();
     Ok(Reply::new(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }))
 }
 

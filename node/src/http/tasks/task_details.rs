@@ -19,7 +19,6 @@ pub(super) async fn add_warnings(client: &Client, tasks: &mut [Task]) -> Result<
 
 /// Adds the facts that lists show. The task may have changed between the reads of its view and its details.
 pub(super) fn add_brief(task: &mut Task, details: &TaskDetails) {
-    task.tenant.clone_from(&details.definition.options.tenant);
     task.warning = details.warning.clone().filter(|_| task.is_final);
     let progress = details.progress.as_ref().filter(|(attempt, _)| task.attempt == Some(attempt.to_string()));
     task.progress = progress.map(|(_, progress)| TaskProgress::new(progress.fraction(), progress.text()));
@@ -36,6 +35,7 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails) {
     task.options = Some(TaskOptions::from(&details.definition));
     task.attached_to = details.definition.options.attached_to.map(|session| session.to_string());
     task.is_detached = details.definition.options.is_detached;
+    task.tenant = details.definition.options.tenant;
     task.schedule = details.definition.options.schedule;
     task.replay = details.replay.map(|replay| replay.to_string());
     task.awaits = details.awaits.map(|other| other.to_string());

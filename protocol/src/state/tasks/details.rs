@@ -55,12 +55,15 @@ numbered! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TaskPart {
-    /// None, as in lists.
+    /// None.
     Brief,
     /// The input, and what else a replay needs. A task that is done has no input.
     Input,
     /// The output, the history and the reasons for a wait.
     View,
+    /// The same as [`Self::Brief`], but only for a task that is held or has a progress or a warning. The answer may
+    /// show other tasks as missing, which spares lists the decoding of their records.
+    Notable,
 }
 
 impl Tasks {
@@ -76,25 +79,29 @@ impl Tasks {
     }
 
     fn details_of(&self, task: TaskId, part: TaskPart, now: ClusterTime) -> Option<TaskDetails> {
+        let (notes, progress) = (self.reports.notes_of(task), self.progress_of(&[task]).pop());
+        let is_held = self.doubts.holds_back(task);
+        if part == TaskPart::Notable && !is_held && progress.is_none() && notes.warning.is_none() {
+            return None;
+        }
         let record = self.records.get(&task)?.record();
         let (stage, mut spec) = (record.state().stage(), record.spec().clone());
         if part != TaskPart::Input {
             spec.payload = Bytes::new();
         }
         let definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
-        let notes = self.reports.notes_of(task);
         let brief = TaskDetails {
             failures: record.failures,
             deaths: record.deaths,
             replay: self.once.get(replay_key(&definition.spec.kind, task).as_str()).copied(),
-            progress: self.progress_of(&[task]).pop(),
+            progress,
             warning: notes.warning.filter(|_| stage == TaskStage::Done),
             awaits: notes.awaits,
-            is_held: self.doubts.holds_back(task),
+            is_held,
             ..TaskDetails::new(task, stage, definition)
         };
         Some(match part {
-            TaskPart::Brief => brief,
+            TaskPart::Brief | TaskPart::Notable => brief,
             TaskPart::Input => TaskDetails { unmet: self.unmet_of(task), ..brief },
             TaskPart::View => TaskDetails {
                 view: Some(record.view()),

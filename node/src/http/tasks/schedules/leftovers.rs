@@ -6,7 +6,6 @@ use protocol::TaskId;
 use protocol::state::{Answer, Query, ScheduleDetails, TaskFilter, TaskRange, TaskStage};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
-use sdk::tasks::details;
 
 /// Returns the tasks, newest first, and true if the search was completed. It cannot fail, because the removal is done.
 /// `reader` reads the details of the tasks that `client` may see.
@@ -28,7 +27,8 @@ async fn search(
     let query = |before| Query::FindTasks { filter: filter.clone(), range: TaskRange::Before(before), limit: u32::MAX };
     let mut before = None;
     while let Answer::Found { tasks, next, .. } = client.read(query(before)).await? {
-        let tasks = details::of_list(reader, &tasks).await?.into_iter().flatten();
+        let ids = Vec::from_iter(tasks.iter().map(|task| task.id));
+        let tasks = reader.describe(&ids).await?.into_iter().flatten();
         let own = tasks.filter(|it| {
             it.definition.options.schedule.as_ref() == Some(&schedule.name) || Some(it.task) == schedule.last_task
         });

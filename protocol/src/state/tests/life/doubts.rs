@@ -21,6 +21,10 @@ impl World {
         let query = HeldQuery::Find { filter: TaskFilter::default(), range: TaskRange::After(TaskId(0)), limit: 1_000 };
         let Answer::Found { tasks, .. } = self.state.query(&Query::Held(query)) else { panic!("no tasks") };
         assert_eq!(self.count_held(""), tasks.len() as u64);
+        for task in &tasks {
+            let mut notable = self.state.tasks.details(&[task.id], crate::state::TaskPart::Notable, self.state.time);
+            assert!(notable.remove(0).unwrap().is_held);
+        }
         tasks.iter().map(|task| task.id).collect()
     }
 

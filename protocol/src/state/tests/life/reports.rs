@@ -58,6 +58,8 @@ fn a_warning_stays_only_with_the_result_of_its_own_attempt() {
     world.finish(repeated, fence, done(""));
     world.reload();
     assert_eq!((warning(&world, kept), warning(&world, repeated)), (Some("é".repeat(128)), None));
+    let notable = world.state.tasks.details(&[kept, repeated], TaskPart::Notable, world.state.time);
+    assert!(matches!(&notable[..], [Some(first), None] if first.warning.is_some()), "{notable:?}");
     world.advance(Duration::from_millis(48 * HOUR));
     world.expire();
     assert_eq!(world.state.bytes(), 0);
