@@ -286,19 +286,14 @@ impl Master {
         }
     }
 
-    /// Returns the time before which a task with these new setbacks is not placed again.
+    /// Sets the time for which a lost task is not placed again, in a cluster of this many nodes.
     ///
     /// In a large cluster, workers die together, and the master learns of one after the other: their sessions expire over
     /// one renewal period. A task that moved at once could go from one dead worker to the next, and fail as the cause of
     /// their deaths (D27).
-    pub(super) fn end_of_losses(&self, now: Nanos, task: TaskId, setbacks: Option<&Setbacks>) -> ClusterTime {
-        let losses = |setbacks: Option<&Setbacks>| setbacks.map_or(0, |setbacks| setbacks.deaths + setbacks.spared);
-        let before = self.live_tasks.item(task).and_then(|item| item.task.setbacks.as_deref());
-        let nodes = self.workers.nodes();
-        if nodes <= FEW_NODES || losses(setbacks) <= losses(before) {
-            return ClusterTime(0);
-        }
-        self.clock.time(now) + self.profile.renewal * 2 * stretch(nodes)
+    pub(super) fn scale_loss_pause(&mut self, nodes: usize) {
+        let renewals = if nodes <= FEW_NODES { 0 } else { 2 * stretch(nodes) };
+        self.live_tasks.loss_pause = self.profile.renewal * renewals;
     }
 
     /// Returns true if the death of its worker does not count against a task: one more would be its end, and something else may be the cause.

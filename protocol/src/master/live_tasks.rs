@@ -43,6 +43,8 @@ pub(super) struct LiveTasks {
     taken: BTreeMap<TaskId, Taken>,
     /// Pending tasks that have had an attempt under an earlier master, and that this one has not read.
     unread: ReturnedTasks,
+    /// The time for which a task waits after the loss of an attempt.
+    pub(super) loss_pause: Duration,
 }
 
 /// The reason why a task without an attempt must not be placed now.
@@ -245,10 +247,12 @@ impl LiveTasks {
         }
     }
 
-    /// Makes a task pending, but not before this time.
+    /// Makes a task pending, but not before this time, nor during the pause after a loss (D27).
     pub(super) fn queue(&mut self, id: TaskId, not_before: ClusterTime, now: ClusterTime) {
         self.unqueue(id);
         let Some(item) = self.items.get_mut(&id) else { return };
+        let lost_at = item.task.setbacks.as_ref().and_then(|setbacks| setbacks.lost_at);
+        let not_before = lost_at.map_or(not_before, |lost_at| not_before.max(lost_at + self.loss_pause));
         item.task.not_before = not_before;
         // The next grant brings the input again. Until then, only the record needs it.
         if !item.task.spec.payload.is_empty() {

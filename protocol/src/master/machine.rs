@@ -134,6 +134,7 @@ impl Master {
         master.workers.set_pauses(view.waiting.pauses());
         master.live_tasks.renew_fresh(view.waiting);
         master.live_tasks.take_over(view.returned);
+        master.scale_loss_pause(view.nodes.iter().filter(|session| session.outside.is_none()).count());
         for session in view.nodes {
             if let Some(failing) = session.offer.failing.clone().filter(|it| session.offer.kinds.contains(&it.kind)) {
                 master.faults.inherit((session.node, session.incarnation), *failing, view.time);
@@ -257,6 +258,7 @@ impl Master {
     /// Turns the recorded facts into one proposal, and sends the messages that are due.
     pub(super) fn decide(&mut self, now: Nanos, effects: &mut Effects) {
         self.workers.refresh(self.clock.time(now));
+        self.scale_loss_pause(self.workers.nodes());
         self.keep_up(now, effects);
         self.has_news |= self.live_tasks.read(self.clock.time(now));
         if now < self.hold_until {
@@ -301,7 +303,6 @@ impl Master {
             }
             ClusterChange::Pending { attempt, not_before, setbacks, .. } => {
                 self.end_grant(attempt.task, effects);
-                let not_before = not_before.max(self.end_of_losses(now, attempt.task, setbacks.as_deref()));
                 self.live_tasks.note_setbacks(attempt.task, setbacks);
                 self.live_tasks.queue(attempt.task, not_before, self.clock.time(now));
                 self.has_news = true;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::state::bounds::MAX_NODES;
-use crate::state::{NodeSession, NodeView, Query, Restore, WorkerOffer, WorkerView};
+use crate::state::{NodeSession, NodeView, Query, Restore, TaskLimits, TaskPlan, WorkerOffer, WorkerView};
 use crate::version::{Build, Version};
 use crate::wire;
 
@@ -62,6 +62,34 @@ fn a_stretched_session_is_not_longer_than_the_state_allows() {
     let view = bench.state.master_view(bench.epoch);
     let master = Master::new(B, profile, Nanos(0), view, &mut Effects::default());
     assert_eq!([65, MAX_NODES].map(|nodes| master.node_ttl(nodes)), [profile.session * 2, MAX_TTL]);
+}
+
+#[test]
+fn d27_a_lost_task_waits_under_a_new_master_and_after_its_permits() {
+    for (one_per, has_failover) in [(None, true), (Some("k".to_owned()), false)] {
+        let mut bench = Bench::with_workers(&[(B, 1), (C, 1)]);
+        bench.commit(&[2, 3, 4].map(|next| Command::Raise { version: Version(next) }));
+        (4..=20).for_each(|node| bench.link_up(NodeId(node)));
+        let plan = TaskPlan { limits: TaskLimits { one_per, ..TaskLimits::default() }, ..TaskPlan::default() };
+        let answer = bench.operate(Operation::SubmitPlanned { tasks: vec![echo()], plans: [(0, plan)].into() });
+        let Answer::Submitted(tasks) = answer else { panic!("{answer:?}") };
+        let task = tasks[0].task;
+        bench.settle();
+        let fence = bench.grant(task).1.fence;
+        bench.commit(&[Command::Master(MasterCommand::Release { task, fence, cause: ReleaseCause::Evidence })]);
+        bench.commit(&[Command::Master(MasterCommand::Stopped { task, fence })]);
+        bench.wait(LAN.renewal);
+        if has_failover {
+            bench.begin(2);
+            bench.hello(B, 1, &[]);
+            bench.hello(C, 1, &[]);
+        }
+        bench.settle();
+        assert!(!bench.is_granted(task), "failover: {has_failover}");
+        bench.wait(LAN.renewal);
+        bench.settle();
+        assert!(bench.is_granted(task), "failover: {has_failover}");
+    }
 }
 
 /// Lets 512 nodes say hello in each second, and checks that all are welcomed.

@@ -23,6 +23,8 @@ pub struct Setbacks {
     pub lost_on: Vec<NodeId>,
     /// The longest time between the grant and the loss of an attempt.
     pub longest: Duration,
+    /// The time at which the last attempt was lost.
+    pub lost_at: Option<ClusterTime>,
 }
 
 impl Setbacks {
@@ -40,6 +42,7 @@ impl Setbacks {
                 HistoryEvent::Released(ReleaseCause::HandedBack) => continue,
                 HistoryEvent::Released(cause) => {
                     setbacks.spared += u32::from(*cause == ReleaseCause::NotHeld);
+                    setbacks.lost_at = Some(line.at);
                     true
                 }
                 HistoryEvent::Done | HistoryEvent::LateResultRefused(_) | HistoryEvent::Cancelled => continue,
@@ -94,6 +97,7 @@ mod tests {
             failed_on: vec![NodeId(3)],
             lost_on: vec![NodeId(1), NodeId(2)],
             longest: Duration::from_millis(60),
+            lost_at: Some(ClusterTime(90)),
         };
         assert_eq!(setbacks, Some(expected));
     }

@@ -325,7 +325,8 @@ fn a_newer_run_of_a_node_ends_the_session_of_the_older_one() {
     assert!(matches!(world.view(once).state, TaskState::Lost { .. }));
     let node = NodeId(1);
     let attempt = |task| crate::types::Attempt { task, number: 1 };
-    let setbacks = Some(Box::new(Setbacks { deaths: 1, lost_on: vec![node], ..Setbacks::default() }));
+    let setbacks =
+        Some(Box::new(Setbacks { deaths: 1, lost_on: vec![node], lost_at: Some(world.now), ..Setbacks::default() }));
     assert_eq!(
         world.changes[..3],
         [
