@@ -9,7 +9,7 @@
 //! # Invariants
 //!
 //! * The version rises only while every voter and learner is connected and speaks the next version, and no other node
-//!   with a session speaks less (V1 in `docs/internals/rules.md`).
+//!   with a session or an outside worker speaks less (V1 in `docs/internals/rules.md`).
 //! * A node never applies an entry of a version that it does not speak. It stops, and names both versions (V4).
 
 use super::Replica;
@@ -96,6 +96,7 @@ impl Replica {
         holders.all(has_announced)
             && self.known_nodes.links().filter(is_worker).all(has_announced)
             && (speaking == all || (is_on(Bug::RaisesWithMost) && speaking * 2 > all))
+            && self.state.outside_workers_speak(version)
     }
 }
 

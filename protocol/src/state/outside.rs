@@ -125,6 +125,14 @@ impl State {
         }
     }
 
+    /// Returns true if every outside worker can get grants in this version. Its session may outlast that of its node,
+    /// and its offer names the build that the node had. A worker of a lost cluster gets no grants.
+    pub(crate) fn outside_workers_speak(&self, version: Version) -> bool {
+        let runs = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
+        runs.filter(|run| run.outside.is_some() && run.incarnation != LAST_MOVE)
+            .all(|run| run.offer.speaks() >= version || self.does_speak(run.location(), version))
+    }
+
     /// Returns true if an operator has drained this worker, or the node through which it works.
     pub(super) fn is_drained(&self, run: &Run) -> bool {
         self.pauses.is_drained(run.node) || self.pauses.is_drained(run.location())

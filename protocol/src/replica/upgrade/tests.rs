@@ -11,7 +11,7 @@ use crate::effects::{Event, Local, Outgoing};
 use crate::message::Body;
 use crate::profile::Profile;
 use crate::replica::{Compaction, Config, Input, REPLACE_AFTER};
-use crate::state::{Answer, MasterCommand, Offer, Operation, Refused, RosterChange, TaskSpec};
+use crate::state::{Answer, MasterCommand, Offer, Operation, Outside, Program, Refused, RosterChange, TaskSpec};
 use crate::types::{ClusterId, Incarnation, Seq, SessionId};
 use crate::version::Build;
 use crate::{master, wire};
@@ -334,6 +334,28 @@ fn v1_one_node_that_may_not_speak_the_next_version_blocks_it() {
         fleet.pass(5_000);
         assert_eq!((fleet.version(), fleet.stopped), (Version(2), BTreeMap::new()), "{blocker}");
     }
+}
+
+#[test]
+fn v1_an_old_node_without_a_session_blocks_the_rise_while_it_has_an_outside_worker() {
+    let (mut fleet, voters) = Fleet::new();
+    let upgrade = |fleet: &mut Fleet, nodes: &[u64], speaks: u16| {
+        for &node in nodes {
+            fleet.start(node, speaks);
+            fleet.pass(3_000);
+            fleet.open(node);
+        }
+        fleet.pass(5_000);
+        fleet.version()
+    };
+    assert_eq!(upgrade(&mut fleet, &voters, 7), Version::V7);
+    let outside = Box::new(Outside { via: NodeId(4), program: Program::default() });
+    let (worker, moves, leader) = (NodeId(77), Incarnation(0), fleet.leader());
+    let open = MasterCommand::OpenOutside { worker, moves, offer: Box::default(), ttl: HOUR, outside };
+    let epoch = fleet.nodes[&leader].consensus.epoch();
+    fleet.step(leader, Input::Propose { epoch, commands: vec![Command::Master(open)] });
+    assert_eq!(upgrade(&mut fleet, &voters, 8), Version::V7);
+    assert_eq!(upgrade(&mut fleet, &[4], 8), Version::V8);
 }
 
 #[test]
