@@ -4,7 +4,7 @@
 //!    the limit is heavy. So a long row of ordinary entries is interrupted, too.
 //! 2. Consensus counts that entry and all later ones as not applied. It still replicates, commits and votes.
 //! 3. A [`Job`] applies the entry to a copy of the state. Meanwhile the leader proposes only urgent commands, and
-//!    confirms the renewals of workers as soon as they are committed.
+//!    confirms the renewals of workers and clients as soon as they are committed.
 //! 4. The replica adopts the copy in one step, and continues with the next entry. Another job frees the old state.
 //!
 //! # Invariants
@@ -24,7 +24,7 @@ use crate::consensus::{self, Message, ReadMode};
 use crate::durable::{Entry, Payload};
 use crate::effects::{Effects, Local, Role};
 use crate::master;
-use crate::state::{ClusterChange, Command, Renewals, State};
+use crate::state::{Answer, ClusterChange, Command, Renewals, State};
 use crate::types::{Index, Nanos};
 
 use job::Work;
@@ -93,7 +93,9 @@ impl Replica {
     /// Gives an entry to a job, and applies nothing until it returns.
     pub(super) fn apply_aside(&mut self, entry: &Entry, commands: Vec<Command>, effects: &mut Effects) {
         self.consensus.pause_applying(entry.id.index);
-        self.heavy.confirmed.take_if(|(last, _)| *last < entry.id.index);
+        self.heavy
+            .confirmed
+            .take_if(|(last, ahead)| *last < entry.id.index || ahead.clients.lacks_session_of(&self.state));
         if self.heavy.confirmed.is_none() {
             self.confirm_renewals_in(entry, &commands, effects);
         }
@@ -137,8 +139,8 @@ impl Replica {
         self.heavy.jobs.push(Job(Work::FreeEntry(applied)));
     }
 
-    /// Tells the master of the committed renewals that wait behind a heavy entry. Otherwise its workers would get no
-    /// answer, and would stop their attempts by their own clocks.
+    /// Confirms the committed renewals that wait behind a heavy entry. Otherwise workers and clients would get no
+    /// answer, and would give up their attempts and locks by their own clocks.
     pub(super) fn confirm_renewals(&mut self, effects: &mut Effects) {
         if self.mastering.is_none() || !self.consensus.is_applying_paused() {
             self.heavy.confirmed = None;
@@ -160,10 +162,27 @@ impl Replica {
         let Some(epoch) = self.mastering else { return };
         let mut renewals = self.heavy.confirmed.take().map_or_else(|| Renewals::after(&self.state), |(_, ahead)| ahead);
         let renewed: Vec<_> = commands.iter().flat_map(|command| renewals.follow(entry.time, command)).collect();
+        let answers: Vec<_> = commands.iter().map(|command| renewals.clients.follow(entry.time, command)).collect();
+        self.answer_early(entry, &answers, effects);
         self.heavy.confirmed = Some((entry.id.index, renewals));
         if !renewed.is_empty() {
             let (waiting, changes) = (self.state.waiting_tasks(), vec![ClusterChange::Renewed(renewed)]);
             effects.local.push(Local::Master(master::Input::Applied { epoch, time: entry.time, waiting, changes }));
+        }
+    }
+
+    /// Answers the requests of a committed entry whose answers are known. `answers` has one item for each command.
+    fn answer_early(&mut self, entry: &Entry, answers: &[Option<Answer>], effects: &mut Effects) {
+        let ours = self.placed.get_mut(&entry.id.index).filter(|(epoch, _)| *epoch == entry.id.epoch);
+        let Some((_, waiters)) = ours else { return };
+        let mut known = Vec::new();
+        waiters.retain(|placed| {
+            let Some(Some(answer)) = answers.get(placed.place) else { return true };
+            known.push((placed.waiter, answer.clone()));
+            false
+        });
+        for (waiter, answer) in known {
+            self.respond(waiter, Ok(answer), effects);
         }
     }
 

@@ -54,6 +54,44 @@ fn the_end_of_a_large_session_shows_at_once_and_as_without_a_job() {
 }
 
 #[test]
+fn a_renewal_is_answered_once_and_early_even_if_the_heavy_entry_ends_one_of_its_sessions() {
+    let (mut alone, owner) = with_owner();
+    let other = alone.open_session();
+    let end = write(other, 1, Operation::EndSession { session: owner, cause: ClientEnd::Killed });
+    assert_eq!(alone.ask(3, end), None);
+    let renew = RequestBody::Renew { sessions: vec![owner, other], heard: None };
+    assert_eq!(alone.ask(4, renew), Some(Answer::Renewed { ended: vec![owner] }));
+    let applied = run_job(&mut alone);
+    assert_eq!(alone.step(applied).iter().map(|response| response.origin.number).collect::<Vec<_>>(), [3]);
+}
+
+#[test]
+fn an_early_answer_to_a_client_is_that_of_the_state() {
+    let mut alone = Alone::new();
+    let (own, other) = (alone.open_session(), alone.open_session());
+    let request = |session, operation| Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation };
+    let kill = Operation::EndSession { session: own, cause: ClientEnd::Killed };
+    let (renew, expire) = (Command::Renew { sessions: vec![own] }, Command::Expire { before: ClusterTime::NEVER });
+    for (earlier, is_known) in [
+        (vec![], true),
+        (vec![expire.clone()], true),
+        (vec![renew.clone(), expire], true),
+        (vec![request(own, Operation::Close)], true),
+        (vec![request(other, kill.clone())], true),
+        (vec![request(other, Operation::Close), request(other, kill)], false),
+    ] {
+        let mut state = alone.replica.state.clone();
+        let (mut ahead, time) = (Renewals::after(&state).clients, state.time() + Duration::from_secs(601));
+        for command in &earlier {
+            ahead.follow(time, command);
+            state.apply(time, command, &mut Vec::new());
+        }
+        let answer = state.apply(time, &renew, &mut Vec::new());
+        assert_eq!(ahead.follow(time, &renew), is_known.then_some(answer), "{earlier:?}");
+    }
+}
+
+#[test]
 fn an_expiry_costs_as_much_as_its_sessions_own() {
     let (alone, _) = with_owner();
     let cost = |before| alone.replica.state.cost(&Command::Expire { before });

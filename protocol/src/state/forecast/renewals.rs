@@ -8,6 +8,7 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use super::client_renewals::ClientRenewals;
 use crate::state::nodes::Nodes;
 use crate::state::{Command, MasterCommand, Operation, RosterChange, State};
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
@@ -16,12 +17,14 @@ use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Renewals {
     nodes: Nodes,
+    /// The same for clients. The caller lets it follow each command, too.
+    pub(crate) clients: ClientRenewals,
 }
 
 impl Renewals {
     /// Begins with the sessions of this state.
     pub(crate) fn after(state: &State) -> Self {
-        Self { nodes: state.nodes.clone() }
+        Self { nodes: state.nodes.clone(), clients: ClientRenewals::after(state) }
     }
 
     /// Follows the next command, of an entry written at `time`. Returns the renewed sessions with their deadlines.
@@ -61,6 +64,6 @@ impl Renewals {
 
 impl Hash for Renewals {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.nodes.digest().hash(state);
+        (self.nodes.digest(), &self.clients).hash(state);
     }
 }

@@ -42,12 +42,12 @@ impl Passwords {
     }
 
     /// Returns the current connection of a session, if this is its password.
-    pub(super) fn admit(&self, session: SessionId, hash: &TokenHash) -> Option<Connection> {
+    pub(in crate::state) fn admit(&self, session: SessionId, hash: &TokenHash) -> Option<Connection> {
         self.sessions.get(&session).filter(|password| password.hash == *hash).and(self.connection(session))
     }
 
     /// Returns the current connection of a session.
-    pub(super) fn connection(&self, session: SessionId) -> Option<Connection> {
+    pub(in crate::state) fn connection(&self, session: SessionId) -> Option<Connection> {
         self.sessions.get(&session).map(|password| Connection { session, since: password.since })
     }
 
