@@ -26,7 +26,7 @@ def member(number: int) -> dict[str, Any]:
 
 
 def worker(number: int) -> dict[str, Any]:
-    load = {"kinds": ["resize"], "slots": 1, "assigned": 0, "is_drained": number == 1400}
+    load = {"kinds": ["resize"], "slots": int(number != 1450), "assigned": 0, "is_drained": number == 1400}
     return {"id": f"{number:016x}", "name": f"p{number}", "label": "w0001", **load}
 
 
@@ -64,7 +64,8 @@ def workers(browser: Browser) -> None:
     browser.go("workers")
     browser.expect("1,000 in all", "1,500 in all")
     assert browser.count("main .chart") == browser.count(ROWS) == 32
-    assert "p1400" in browser.text(ROWS), "the drained worker is first"
+    assert {"p1450", "closed"} <= set(browser.text(ROWS).split()), "the closed worker is first"
+    assert "p1400" in browser.text(f"{ROWS}:nth-child(2)"), "the drained worker follows"
     browser.run("scrollTo(0, 0)")
     browser.look("a-thousand-workers")
     browser.submit(text="w0500")

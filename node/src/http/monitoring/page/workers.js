@@ -77,7 +77,7 @@ async function readOutside() {
 /** @param {any} one an outside worker @param {import("./app.js").Context["act"]} act */
 function row(one, act) {
   const kinds = one.kinds.slice(0, KINDS_MAX).join(", ") + (one.kinds.length > KINDS_MAX ? ", …" : "");
-  const state = badge(one.is_drained ? "drained" : "alive");
+  const state = badge(workerRow(one).states[0]);
   return [one.name, one.label, state, `${one.assigned} of ${one.slots}`, kinds, order(one.id, one.name, one.is_drained, act) || "–"];
 }
 
