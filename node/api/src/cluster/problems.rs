@@ -84,7 +84,7 @@ words! {
         Capacity = "capacity",
         /// Tasks wait, and no worker can run them. The subject is their kind.
         NoWorker = "no-worker",
-        /// Tasks wait for each other, or for permits that they hold. The subject is the kind of one that runs.
+        /// Tasks wait for each other, or for permits that they hold. The subject is the kind of a stuck task.
         Deadlock = "deadlock",
         /// Tasks wait, because their kind is paused. The subject is the kind.
         Paused = "paused",

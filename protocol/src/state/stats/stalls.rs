@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::bounds::MAX_PAGE;
 use crate::state::{Deadlock, State, StuckShards};
+use crate::types::TaskId;
 
 /// The answer to [`Query::Stalls`](crate::state::Query::Stalls).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -15,14 +16,17 @@ pub struct Stalls {
     pub shards: Vec<StuckShards>,
     /// True if there were too many waits or revocations to look at all.
     pub is_cut: bool,
+    /// One task that a deadlock outside the prefix has stopped, with its kind. Only if `deadlocks` is empty.
+    pub blocked: Option<(TaskId, String)>,
 }
 
 impl State {
     /// Returns the stalls of the kinds and sets whose names begin with the prefix.
     pub(in crate::state) fn stalls(&self, prefix: &str) -> Stalls {
-        let (deadlocks, is_cut) = self.tasks.deadlocks(prefix);
+        let found = self.tasks.deadlocks(prefix);
         let mut sets = self.rights.shards.stuck(prefix, self.time);
         let shards = sets.by_ref().take(MAX_PAGE).flatten().collect();
-        Stalls { deadlocks, shards, is_cut: is_cut || sets.next().is_some() }
+        let is_cut = found.is_cut || sets.next().is_some();
+        Stalls { deadlocks: found.cycles, shards, is_cut, blocked: found.blocked }
     }
 }

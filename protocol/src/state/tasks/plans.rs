@@ -127,6 +127,11 @@ impl Moment {
 }
 
 impl Plans {
+    /// Returns each task once for every task that it waits for.
+    pub(super) fn dependents(&self) -> impl Iterator<Item = TaskId> {
+        self.needs.iter().map(|(task, _)| *task)
+    }
+
     /// Returns the size of all plans, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         PLAN_BYTES * self.conditions.len() as u64 + NEED_BYTES * self.needs.len() as u64

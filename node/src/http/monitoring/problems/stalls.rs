@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::parse::duration_text;
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
+use protocol::TaskId;
 use protocol::state::{Deadlock, DeadlockCause, Query, Stalls, StuckShards};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -22,7 +23,8 @@ pub(super) async fn all(client: &Client, report: &Report) -> Result<(), Error> {
     if stalls.is_cut {
         report.unchecked(NAME, "there are too many to look at all");
     }
-    let problems = stalls.deadlocks.iter().map(deadlock).chain(stalls.shards.iter().map(stuck));
+    let deadlocks = stalls.deadlocks.iter().map(deadlock).chain(stalls.blocked.iter().map(blocked));
+    let problems = deadlocks.chain(stalls.shards.iter().map(stuck));
     problems.for_each(|problem| report.add(critical_if(true, problem)));
     Ok(())
 }
@@ -41,6 +43,12 @@ fn deadlock(Deadlock { task, kind, awaited, cause, .. }: &Deadlock) -> ClusterPr
         _ => (format!("it needs the end of {task}"), cancel),
     };
     let message = format!("deadlock: {task} of the kind `{}` waits for {awaited}, but {why}", kind.escape_debug());
+    ClusterProblem { task: Some(task.to_string()), ..warning(ProblemCode::Deadlock, kind, message, hint) }
+}
+
+fn blocked((task, kind): &(TaskId, String)) -> ClusterProblem {
+    let message = format!("{task} of the kind `{}` waits behind a deadlock outside your prefix", kind.escape_debug());
+    let hint = "ask an operator: `tenure status` shows the cause to a token without a prefix";
     ClusterProblem { task: Some(task.to_string()), ..warning(ProblemCode::Deadlock, kind, message, hint) }
 }
 

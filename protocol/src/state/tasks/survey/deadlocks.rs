@@ -8,6 +8,7 @@
 //!
 //! * The tasks of a reported cycle go on only if one of them gives up or is ended, or if a limit or a line changes (D23 in
 //!   `docs/internals/rules.md`). A vertex that was not visited counts as one that can go on.
+//! * A prefix whose tasks are stuck only behind the cycles of others gets one of its own tasks, and nothing about the others.
 //! * One search follows a limited number of edges. It says if it has left something out.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,13 @@ pub enum DeadlockCause {
     OnePer(String),
 }
 
+/// The result of a search for one prefix.
+pub(in crate::state) struct Deadlocks {
+    pub(in crate::state) cycles: Vec<Deadlock>,
+    pub(in crate::state) blocked: Option<(TaskId, String)>,
+    pub(in crate::state) is_cut: bool,
+}
+
 /// A thing for which a task can wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::state::tasks) enum Vertex<'a> {
@@ -66,17 +74,37 @@ struct Graph<'a> {
 }
 
 impl Tasks {
-    /// Returns the deadlocks of running tasks whose kinds begin with the prefix, and true if there may be more.
-    pub(in crate::state) fn deadlocks(&self, prefix: &str) -> (Vec<Deadlock>, bool) {
-        let mut graph = self.wait_graph();
-        graph.reduce();
+    /// Returns the deadlocks that stop tasks whose kinds begin with the prefix.
+    pub(in crate::state) fn deadlocks(&self, prefix: &str) -> Deadlocks {
+        let graph = self.stuck_graph(Vec::new());
         let mut all = graph.cycles().filter_map(|cycle| self.deadlock_of(&cycle, prefix));
-        (all.by_ref().take(DEADLOCKS_MAX).collect(), graph.is_cut || all.next().is_some())
+        let cycles: Vec<_> = all.by_ref().take(DEADLOCKS_MAX).collect();
+        if cycles.is_empty() && !graph.edges.is_empty() {
+            return self.behind_hidden_cycles(prefix);
+        }
+        Deadlocks { cycles, blocked: None, is_cut: graph.is_cut || all.next().is_some() }
     }
 
-    fn wait_graph(&self) -> Graph<'_> {
+    /// Looks for a task of the prefix that leads to a cycle of other tasks. It need not have started.
+    fn behind_hidden_cycles(&self, prefix: &str) -> Deadlocks {
+        let mut starts = self.permits.limited_tasks().chain(self.plans.dependents()).map(Vertex::Task);
+        let graph = self.stuck_graph(starts.by_ref().take(EDGES_MAX).collect());
+        let mut stuck = graph.edges.keys();
+        let blocked = stuck.by_ref().take(DECODED_MAX).find_map(|vertex| self.task_within(*vertex, prefix));
+        let has_more = graph.is_cut || starts.next().is_some() || stuck.next().is_some();
+        Deadlocks { cycles: Vec::new(), is_cut: blocked.is_none() && has_more, blocked }
+    }
+
+    /// Returns the task of a vertex and its kind, if that begins with the prefix.
+    fn task_within(&self, vertex: Vertex<'_>, prefix: &str) -> Option<(TaskId, String)> {
+        let Vertex::Task(task) = vertex else { return None };
+        Some((task, self.kind_of(task).filter(|kind| kind.starts_with(prefix))?))
+    }
+
+    /// Returns the reduced graph of the waiting attempts, and of the vertices in `open`.
+    fn stuck_graph<'a>(&'a self, mut open: Vec<Vertex<'a>>) -> Graph<'a> {
         // Only a holder that waits can be stuck.
-        let (mut holders, mut open) = (BTreeMap::<&str, Vec<Vertex<'_>>>::new(), Vec::new());
+        let mut holders = BTreeMap::<&str, Vec<Vertex<'_>>>::new();
         for task in self.reports.waiters().take(EDGES_MAX) {
             self.permits.names_of(task).for_each(|name| holders.entry(name).or_default().push(Vertex::Task(task)));
             open.push(Vertex::Task(task));
@@ -102,6 +130,7 @@ impl Tasks {
                 graph.is_cut = followed >= EDGES_MAX;
             }
         }
+        graph.reduce();
         graph
     }
 
@@ -119,8 +148,8 @@ impl Tasks {
             Vertex::Key(key) => Some(DeadlockCause::OnePer(key.into())),
         });
         let (task, awaited, kind) = cycle.iter().find_map(|vertex| {
-            let &Vertex::Task(task) = vertex else { return None };
-            Some((task, self.reports.awaited_by(task)?, self.kind_of(task).filter(|kind| kind.starts_with(prefix))?))
+            let (task, kind) = self.task_within(*vertex, prefix)?;
+            Some((task, self.reports.awaited_by(task)?, kind))
         })?;
         Some(Deadlock { task, kind, awaited, cause: cause.unwrap_or(DeadlockCause::Ends) })
     }
@@ -165,6 +194,9 @@ impl<'a> Graph<'a> {
 
 /// The number of edges that one search follows. A parent and its child under one limit have up to four.
 const EDGES_MAX: usize = 65_536;
+
+/// The number of stuck tasks whose records one search decodes, to find one of a prefix.
+const DECODED_MAX: usize = 4_096;
 
 /// The number of deadlocks in one answer.
 const DEADLOCKS_MAX: usize = 256;

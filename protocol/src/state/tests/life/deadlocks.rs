@@ -83,6 +83,28 @@ fn a_child_is_stuck_behind_a_task_that_needs_the_permit_of_its_parent() {
 }
 
 #[test]
+fn a_prefix_learns_of_its_own_task_behind_the_deadlock_of_another() {
+    let mut world = limited();
+    world.worker = world.offer(2, &["a", "line", "plan", "runs", "free"]);
+    let parent = world.begin(under(&["one"]));
+    world.wait_for_child(parent, under(&["one"]));
+    let after = TaskPlan { after: [parent.0].into(), ..TaskPlan::default() };
+    let stuck = [("runs", TaskPlan::default()), ("line", under(&["one"])), ("plan", after)]
+        .map(|(kind, plan)| (world.submit_with(TaskSpec::new(kind, ""), plan), kind));
+    let fence = world.assign(stuck[0].0, 1);
+    world.wait_for((stuck[0].0, fence), Some(parent.0));
+    world.submit_with(TaskSpec::new("free", ""), under(&["two"]));
+
+    for (task, kind) in stuck {
+        assert_eq!(world.state.stalls(kind), Stalls { blocked: Some((task, kind.into())), ..Stalls::default() });
+    }
+    assert_eq!(world.state.stalls("free"), Stalls::default());
+    assert_eq!((world.causes().len(), world.state.stalls("").blocked), (1, None));
+    world.wait_for(parent, None);
+    assert!(stuck.iter().all(|(_, kind)| world.state.stalls(kind) == Stalls::default()));
+}
+
+#[test]
 fn a_reported_deadlock_lasts_and_work_that_has_stopped_is_reported() {
     let mut stopped = 0;
     for seed in 0..300 {

@@ -14,6 +14,11 @@ impl Permits {
         key.map(Vertex::Key).into_iter().chain(self.names_of(id).map(Vertex::Limit)).chain(ahead).collect()
     }
 
+    /// Returns the tasks that have a limit or a key.
+    pub(in crate::state::tasks) fn limited_tasks(&self) -> impl Iterator<Item = TaskId> {
+        self.tasks.keys().copied()
+    }
+
     /// Returns the task that has a key, or else the one that gets it next.
     pub(in crate::state::tasks) fn turn_of_key(&self, key: &str) -> Option<TaskId> {
         self.busy.get(key).copied().or_else(|| Some(first_of_key(&self.keyed, &key.into())?.1))
