@@ -12,13 +12,10 @@ impl Founding {
 
     /// Returns the node, if it is known, at each position whose node votes in a new cluster.
     ///
-    /// Only the founder moves up for an excluded address. The other nodes do not know of the exclusion, so they could
-    /// not decline. The first leader fills the open seats.
+    /// The next addresses move up for excluded ones. Only the founder knows of the exclusion, so another node that moves
+    /// up cannot decline. The first leader replaces it if it must not vote.
     pub(super) fn initial_voters(&self) -> impl Iterator<Item = Option<&NodeId>> {
-        let (founder, seats) = (self.remaining().next(), usize::from(self.config.voters));
-        self.remaining()
-            .filter(move |place| *place < seats || Some(*place) == founder)
-            .map(|place| self.resolved.get(&place))
+        self.remaining().take(usize::from(self.config.voters)).map(|place| self.resolved.get(&place))
     }
 
     /// Returns true if a new cluster might give this node a vote that it must not have. Stops the node if that is
@@ -75,10 +72,8 @@ mod tests {
     }
 
     #[test]
-    fn f35_only_a_founder_that_may_vote_moves_up_for_an_excluded_address() {
+    fn f35_a_node_that_never_votes_does_not_found_in_place_of_excluded_addresses() {
         let (mut founding, mut effects) = (node(4, 3, Some(3)), Vec::new());
-        founding.found_without(Nanos(1), &[1].into(), &mut effects);
-        assert_eq!(founding.initial_voters().collect::<Vec<_>>(), [None, None]);
         founding.found_without(Nanos(1), &[0, 1, 2].into(), &mut effects);
         founding.tick(Nanos(2), false, &mut effects);
         assert!(matches!(effects.last(), Some(Effect::Fatal(_))) && founding.genesis().is_none(), "{effects:?}");

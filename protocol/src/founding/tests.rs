@@ -278,6 +278,22 @@ fn an_operator_founds_without_an_address_that_cannot_answer() {
 }
 
 #[test]
+fn the_next_address_votes_in_place_of_an_excluded_one() {
+    let (mut founder, mut effects) = (founding(1, 4), Vec::new());
+    for (place, node) in [(0, 1), (2, 3), (3, 4)] {
+        founder.resolved(Nanos(1), place, NodeId(node));
+    }
+    founder.found_without(Nanos(2), &BTreeSet::from([1]), &mut effects);
+    founder.tick(Nanos(2), false, &mut effects);
+    let Effect::Promise(ballot) = effects[0] else { panic!("{effects:?}") };
+    for node in [3, 4].map(NodeId) {
+        founder.message(Nanos(3), node, Message::FoundReply { ballot, answer: FoundAnswer::Clean(node) }, &mut effects);
+    }
+    let Some((_, Message::Genesis(genesis))) = sent(&effects).pop() else { panic!("it proposes: {effects:?}") };
+    assert_eq!(genesis.voters, [1, 3, 4].map(NodeId));
+}
+
+#[test]
 fn a_founder_whose_disk_was_wiped_hands_on_what_it_founded_before_and_waits_to_join_it() {
     let mut founder = founding(4, 3);
     let mut effects = Vec::new();
