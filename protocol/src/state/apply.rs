@@ -451,7 +451,7 @@ impl State {
 
     fn open_node(&mut self, run: Run, ttl: Duration, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         let Run { node, incarnation, .. } = run;
-        self.nodes.check(&run, ttl, self.most_offered())?;
+        self.check_node(&run, ttl)?;
         self.check_build(&run.offer)?;
         // The link to a removed worker may still be open for a moment.
         if self.joins.is_removed(node) {

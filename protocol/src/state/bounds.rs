@@ -34,7 +34,7 @@ pub const MAX_SESSIONS: usize = 16_384;
 pub const MAX_HOSTED: usize = 4_096;
 /// The greatest number of sessions that one request can renew.
 pub const MAX_RENEWED: usize = 1_024;
-/// The greatest number of live node sessions.
+/// The greatest number of live node sessions, apart from a small reserve for voters.
 pub const MAX_NODES: usize = 4_096;
 /// The greatest number of join tokens that are valid at the same time.
 pub const MAX_JOIN_TOKENS: usize = 16_384;

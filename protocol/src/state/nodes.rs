@@ -14,6 +14,7 @@ use imbl::OrdMap;
 use super::bounds::{MAX_NODES, MAX_OFFERED_OUTSIDE, MAX_OUTSIDE, check_offer, check_ttl};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
+use super::roster::reserve::MAX_NODE_SESSIONS;
 use super::sessions::{Session, Sessions};
 use crate::state::{Capacity, NodeSession, Outside, Refused, Resource, WorkerOffer, WorkerView};
 use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};
@@ -52,6 +53,17 @@ impl Nodes {
     /// Refuses a process or time to live that is invalid, or for which there is no room. The offers of all nodes may
     /// take `most_offered` bytes.
     pub(super) fn check(&self, run: &Run, ttl: Duration, most_offered: usize) -> Result<(), Refused> {
+        self.check_within(run, ttl, MAX_NODES, most_offered)
+    }
+
+    /// Checks like [`Self::check`], with room for `most_nodes` nodes.
+    pub(super) fn check_within(
+        &self,
+        run: &Run,
+        ttl: Duration,
+        most_nodes: usize,
+        most_offered: usize,
+    ) -> Result<(), Refused> {
         check_offer(&run.offer)?;
         check_ttl(ttl)?;
         let known = self.by_node.get(&run.node).and_then(|id| self.sessions.get(*id)).map(|known| &known.holder);
@@ -59,7 +71,7 @@ impl Nodes {
             return Err(Refused::Invalid(format!("the id {} is in use", run.node)));
         }
         let (totals, most, most_offered, what) = match &run.outside {
-            None => (self.of_nodes, MAX_NODES, most_offered, "nodes"),
+            None => (self.of_nodes, most_nodes, most_offered, "nodes"),
             Some(outside) => {
                 outside.program.check()?;
                 (self.of_outside, MAX_OUTSIDE, MAX_OFFERED_OUTSIDE, "outside workers")
@@ -73,6 +85,11 @@ impl Nodes {
             return Err(Refused::Quota(format!("the cluster is full: {words} {} KiB together", most_offered >> 10)));
         }
         Ok(())
+    }
+
+    /// Returns the total size of the offers of all nodes, in bytes.
+    pub(super) fn offered(&self) -> usize {
+        self.of_nodes.offered
     }
 
     /// Returns the bounds of [`Self::check`].
@@ -135,7 +152,7 @@ impl Nodes {
         let is_sound = check_offer(&run.offer).is_ok() && run.outside.iter().all(|it| it.program.check().is_ok());
         self.count(id, &run);
         let is_first = self.by_node.insert(run.node, id).is_none();
-        let has_room = self.of_nodes.count <= MAX_NODES
+        let has_room = self.of_nodes.count <= MAX_NODE_SESSIONS
             && self.of_outside.count <= MAX_OUTSIDE
             && self.of_outside.offered <= MAX_OFFERED_OUTSIDE;
         self.sessions.restore(id, Session { ttl, deadline, holder: run }) && is_sound && is_first && has_room

@@ -15,6 +15,7 @@
 //!   can be replaced while promotions are pending.
 
 pub(super) mod former_voters;
+pub(super) mod reserve;
 pub(super) mod zones;
 
 use std::collections::BTreeSet;

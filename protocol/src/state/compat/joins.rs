@@ -1,4 +1,4 @@
-//! The rules for join tokens and their workers before [`Version::V8`].
+//! The rules for join tokens and the admission of nodes before [`Version::V8`].
 
 use crate::state::bounds::{MAX_JOIN_TOKENS, MAX_WORKERS};
 use crate::version::Version;
@@ -16,4 +16,9 @@ pub(in crate::state) fn max_tokens(version: Version) -> usize {
 /// Returns the greatest number of records of workers.
 pub(in crate::state) fn max_workers(version: Version) -> usize {
     if version >= Version::V8 { MAX_WORKERS } else { 4_096 }
+}
+
+/// Returns true if voters and their successors may exceed the limits of nodes and offers.
+pub(in crate::state) fn has_voter_reserve(version: Version) -> bool {
+    version >= Version::V8
 }

@@ -21,6 +21,7 @@ use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_KIND, MAX_NODES, MAX_OUTSIDE, MAX_PAUSED, check_size};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
+use crate::state::roster::reserve::MAX_NODE_SESSIONS;
 use crate::state::{Answer, Refused, TaskSpec};
 use crate::types::{NodeId, Revision, TaskId};
 
@@ -130,7 +131,7 @@ impl Pauses {
             PauseOperation::ResumeKind(kind) => self.set_kind(kind, None)?,
             PauseOperation::DrainWorker(node) => {
                 if self.workers.len() >= MAX_NODES {
-                    // A cluster has no more nodes than this, so some of them may be gone.
+                    // A cluster has hardly more nodes than this, so some of them may be gone.
                     self.retain_workers(has_session);
                 }
                 self.insert_worker(*node);
@@ -192,7 +193,7 @@ impl Pauses {
     /// Adds a drained worker from a snapshot image. Returns false if it is a duplicate, or if there are too many.
     pub(in crate::state) fn restore_worker(&mut self, node: NodeId) -> bool {
         // Every worker with a session can be drained, and one more.
-        self.insert_worker(node) && self.workers.len() <= MAX_NODES + MAX_OUTSIDE + 1
+        self.insert_worker(node) && self.workers.len() <= MAX_NODE_SESSIONS + MAX_OUTSIDE + 1
     }
 
     fn set_kind(&mut self, kind: &str, pause: Option<KindPause>) -> Result<(), Refused> {

@@ -6,8 +6,9 @@ use bytes::Bytes;
 
 use super::world::{World, done};
 use crate::access::{Access, ClientRole};
-use crate::state::bounds::{MAX_KIND, MAX_NODES, MAX_SESSIONS, WINDOW};
+use crate::state::bounds::{MAX_KIND, MAX_SESSIONS, WINDOW};
 use crate::state::image::Item;
+use crate::state::roster::reserve::MAX_NODE_SESSIONS;
 use crate::state::*;
 use crate::types::{ClaimId, ClusterTime, Incarnation, NodeId, Seq, SessionId, UnixTime};
 use crate::version::Version;
@@ -247,7 +248,7 @@ fn endless_records_of_any_kind_are_refused() {
         Item::Node { id: SessionId(id), ttl, deadline, node: NodeId(id), incarnation, offer: Box::new(offer) }
     };
     assert_eq!(taken(|id| client(id, String::new())), MAX_SESSIONS as u64);
-    assert_eq!(taken(|id| node(id, String::new())), MAX_NODES as u64);
+    assert_eq!(taken(|id| node(id, String::new())), MAX_NODE_SESSIONS as u64);
     assert_eq!(taken(|id| client(id, "x".repeat(MAX_KIND + 1))), 0, "what no session may say of itself");
     assert_eq!(taken(|id| node(id, "x".repeat(MAX_KIND + 1))), 0, "what no node may offer");
     assert_eq!(taken(|_| Item::Reply { seq: Seq(1), answer: Answer::Ok }), 0, "an answer without its client");

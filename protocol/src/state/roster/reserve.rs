@@ -1,0 +1,100 @@
+//! The reserve of node sessions. A node needs a session to get a vote, and workers take every place that becomes free
+//! in a full cluster. So voters and their successors may exceed the limits of nodes and offers.
+//!
+//! # Invariants
+//!
+//! * The first half of the reserve is for any node that may vote, while a seat has no node with a session.
+//! * The second half is for voters and promoted nodes. So an operator can help if unfit nodes have filled the first.
+//! * A node with a session can always restart with an offer of the same size.
+
+use std::time::Duration;
+
+use crate::state::bounds::MAX_NODES;
+use crate::state::compat::joins::has_voter_reserve;
+use crate::state::nodes::Run;
+use crate::state::{MAX_VOTERS, Refused, State};
+use crate::types::NodeId;
+
+impl State {
+    /// Refuses the process of a node that is invalid, or for which there is no room.
+    pub(in crate::state) fn check_node(&self, run: &Run, ttl: Duration) -> Result<(), Refused> {
+        match self.nodes.check(run, ttl, self.most_offered()) {
+            Err(full @ Refused::Quota(_)) if has_voter_reserve(self.version) => {
+                let halves = self.reserve_halves(run);
+                let most_offered = (self.most_offered() + halves * HALF_BYTES).max(self.nodes.offered());
+                self.nodes.check_within(run, ttl, MAX_NODES + halves * HALF_NODES, most_offered).or(Err(full))
+            }
+            checked => checked,
+        }
+    }
+
+    /// Returns the number of halves of the reserve that this process may use.
+    fn reserve_halves(&self, run: &Run) -> usize {
+        let wished = self.roster.wished();
+        if wished.contains(&run.node) {
+            return 2;
+        }
+        let is_willing = |node: &NodeId| self.announced_by(*node).is_some_and(|offer| !offer.never_votes);
+        let is_seat_open = wished.into_iter().filter(is_willing).count() < usize::from(self.roster.target);
+        let is_barred = run.offer.never_votes || self.is_worker(run.node) || self.roster.excluded.contains(&run.node);
+        usize::from(is_seat_open && !is_barred)
+    }
+}
+
+/// The greatest number of node sessions, including the reserve.
+pub(in crate::state) const MAX_NODE_SESSIONS: usize = MAX_NODES + 2 * HALF_NODES;
+
+/// The number of sessions in each half of the reserve.
+const HALF_NODES: usize = MAX_VOTERS;
+
+/// The size of the offers in each half, in bytes. The largest offer fits.
+const HALF_BYTES: usize = 512 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{Answer, Command, MasterCommand, Restore, RosterChange, WorkerOffer};
+    use crate::types::{ClusterTime, Incarnation};
+    use crate::version::{Build, Version};
+
+    fn open(state: &mut State, node: u64, kinds: usize, never_votes: bool) -> bool {
+        let build = Some(Build { speaks: Version::NEWEST, release: "1".into() });
+        let kinds = (0..kinds).map(|kind| format!("{kind:0>256}")).collect();
+        let offer = Box::new(WorkerOffer { kinds, build, never_votes, ..WorkerOffer::default() });
+        let (node, incarnation, ttl) = (NodeId(node), Incarnation(1), Duration::from_secs(3));
+        let command = Command::Master(MasterCommand::OpenNode { node, incarnation, offer, ttl });
+        matches!(state.apply(ClusterTime(1), &command, &mut Vec::new()), Answer::Registered(_))
+    }
+
+    /// Returns a state in which workers from 100 on have taken all room, and the voter 1 has no session.
+    fn full(version: Version, kinds: usize) -> State {
+        let mut state = State::default();
+        state.found(&[NodeId(1)], 1);
+        for version in (2..=version.0).map(Version) {
+            state.apply(ClusterTime(1), &Command::Raise { version }, &mut Vec::new());
+        }
+        assert!((100..5_000).any(|node| !open(&mut state, node, kinds, true)));
+        state
+    }
+
+    #[test]
+    fn a_full_cluster_admits_voters_and_their_successors() {
+        // The limit of nodes, and that of offers.
+        for kinds in [0, 500] {
+            assert!(!open(&mut full(Version::V7, kinds), 1, kinds, false));
+            let mut state = full(Version::V8, kinds);
+            assert!(open(&mut state, 2, kinds, false), "a seat is open");
+            assert!(open(&mut state, 100, kinds, true), "a worker keeps its place");
+
+            let mut healed = state.clone();
+            assert!(open(&mut healed, 1, kinds, false) && !open(&mut healed, 3, kinds, false));
+
+            let refused = (3..20).find(|&node| !open(&mut state, node, kinds, false)).unwrap();
+            state.change_seats(RosterChange::Promote(NodeId(refused))).unwrap();
+            assert!(open(&mut state, refused, kinds, false) && open(&mut state, 1, kinds, false));
+            let mut restore = Restore::default();
+            state.image().for_each(|chunk| restore.take(&chunk).unwrap());
+            assert!(restore.finish().is_ok());
+        }
+    }
+}
