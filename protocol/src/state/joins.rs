@@ -18,6 +18,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use imbl::ordset::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +84,15 @@ pub struct WorkerList {
     pub removed: OrdSet<NodeId>,
     /// The join tokens that were not used and have not expired.
     pub tokens: OrdSet<TokenHash>,
+}
+
+impl WorkerList {
+    /// Returns true if a worker may have lost its admission since the `earlier` list. Skips the parts that both share.
+    #[must_use]
+    pub fn has_losses_since(&self, earlier: &Self) -> bool {
+        self.removed != earlier.removed
+            || earlier.admitted.diff(&self.admitted).any(|item| matches!(item, DiffItem::Remove(_)))
+    }
 }
 
 /// All join tokens and joined workers.

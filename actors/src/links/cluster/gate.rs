@@ -35,11 +35,14 @@ impl ClusterLinks {
         let shared = self.shared.clone();
         self.shared.spawn(async move {
             while workers.changed().await.is_ok() {
-                let checked = workers.borrow().as_ref().map(|list| list.removed.clone());
+                let checked = workers.borrow().clone();
                 shared.end_removed(&shared.table.links());
                 // A second receiver waits, so that the first one still reports the changes of the pause.
                 let mut ahead = workers.clone();
-                let removal = ahead.wait_for(|list| list.as_ref().map(|list| &list.removed) != checked.as_ref());
+                let removal = ahead.wait_for(|list| match (list, &checked) {
+                    (Some(list), Some(checked)) => list.has_losses_since(checked),
+                    _ => list.is_some() != checked.is_some(),
+                });
                 let _ = tokio::time::timeout(CHECK_PAUSE, removal).await;
             }
         });
@@ -85,5 +88,6 @@ impl Shared {
     }
 }
 
-/// The pause between two checks of all links, unless a worker is removed. Each join and each token changes the list.
+/// The pause between two checks of all links, unless a worker is removed or forgotten.
+/// Each join and each token changes the list.
 const CHECK_PAUSE: Duration = Duration::from_secs(5);

@@ -226,3 +226,14 @@ fn a_worker_that_has_just_joined_does_not_give_way_to_the_next_one() {
     admit_numbered(&mut joins, most + 2, evening);
     assert!(joins.has(NodeId(most + 1)) && !joins.has(NodeId(2)));
 }
+
+#[test]
+fn a_forgotten_worker_is_a_loss_for_the_links_and_a_new_one_is_not() {
+    let mut joins = Joins::default();
+    admit_numbered(&mut joins, 1, ClusterTime(0));
+    let before = joins.list().clone();
+    admit_numbered(&mut joins, 2, ClusterTime(0));
+    assert!(!joins.list().has_losses_since(&before));
+    while joins.forget_one(ClusterTime(0) + Duration::from_secs(31 * 24 * 3600)) {}
+    assert!(joins.list().has_losses_since(&before));
+}
