@@ -468,6 +468,7 @@ impl State {
                     self.end_node(session, |_| ReleaseCause::SessionEnded, changes);
                 }
                 self.end_hosted(Host { node, incarnation }, changes);
+                self.joins.note_return(node, self.time, self.version);
                 self.revision = self.revision.next();
                 self.nodes.open(self.revision, self.time, run, ttl)
             }
@@ -507,12 +508,16 @@ impl State {
         cause: impl Fn(Fence) -> ReleaseCause,
         changes: &mut Vec<ClusterChange>,
     ) {
-        let Some(Run { node, outside, .. }) = self.nodes.close(session) else { return };
+        let Some(Run { node, offer, outside, .. }) = self.nodes.close(session) else { return };
         changes.push(ClusterChange::NodeEnded { session, node, via: outside.as_ref().map(|outside| outside.via) });
         if outside.is_some() {
             self.pauses.forget_worker(node);
         }
-        self.joins.note_absence(node, self.time, self.version);
+        if offer.never_votes {
+            self.joins.note_departure(node, self.time, self.version);
+        } else {
+            self.joins.note_absence(node, self.time, self.version);
+        }
         self.review_offer(node);
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.end_session(session, cause, step);

@@ -14,6 +14,8 @@
 //!   worker is not in the list, so it needs a new token, as a removed one does.
 //! * Short-lived workers give way before those that have served for hours. The way in which a session ended does not
 //!   count: a machine that is switched off for the night leaves gracefully, and a spot machine may not.
+//! * A transient worker is forgotten an hour after the end of its session. Its operator has declared with
+//!   `--never-vote` that the machine may disappear.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,7 +198,7 @@ impl Joins {
         match self.workers.get(&join.node).filter(|worker| worker.key == join.key) {
             Some(worker) if worker.is_removed => Err(Refused::Invalid("an operator has removed this worker".into())),
             Some(worker) => Ok(worker.since),
-            None => Err(Refused::Invalid("this worker has not joined, or was away for more than 30 days".into())),
+            None => Err(Refused::Invalid("this worker has not joined, or was away for too long".into())),
         }
     }
 
@@ -240,28 +242,42 @@ impl Joins {
     /// Returns the worker without a session whose record would expire first. Spares those that were just removed.
     /// Those that have just joined or stopped come last, because they may be about to open a session.
     fn first_absent(&self, now: ClusterTime, has_session: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        // The tokens expire before this time, so the search skips them, and only workers that expire soon anyway.
-        let after_tokens = (now + TOKEN_TTL_MAX, RecordId::Worker(NodeId(0)));
         let mut absent = self
             .deadlines
-            .range(after_tokens..)
+            .iter()
             .filter_map(|&(until, id)| {
                 let RecordId::Worker(node) = id else { return None };
                 let is_just_removed = self.is_removed(node) && until + REMOVED_KEEP_MIN > now + REMOVED_KEEP;
                 (!is_just_removed && !has_session(node)).then_some((until, node))
             })
             .peekable();
-        let (first, plain) = (absent.peek().copied(), now + WORKER_KEEP);
-        let settled = absent.find(|&(until, _)| until > plain || until + START_TIME <= plain);
+        let first = absent.peek().copied();
+        let is_recent = |until: ClusterTime, kept: Duration| until <= now + kept && until + START_TIME > now + kept;
+        let settled = absent.find(|&(until, _)| !is_recent(until, WORKER_KEEP) && !is_recent(until, TRANSIENT_KEEP));
         settled.or(first).map(|(_, node)| node)
     }
 
     /// Notes that the session of a node has ended. The absence of a worker counts from this time, so a worker that only
     /// restarts is the last one to give way.
     pub(super) fn note_absence(&mut self, node: NodeId, now: ClusterTime, version: Version) {
+        self.keep_until(node, self.next_deadline(node, now, version), version);
+    }
+
+    /// Notes that the session of a transient node has ended.
+    pub(super) fn note_departure(&mut self, node: NodeId, now: ClusterTime, version: Version) {
+        self.keep_until(node, now + TRANSIENT_KEEP, version);
+    }
+
+    /// Notes that a node has opened a session. A worker that was about to be forgotten stays.
+    pub(super) fn note_return(&mut self, node: NodeId, now: ClusterTime, version: Version) {
+        if self.workers.get(&node).is_some_and(|worker| worker.until <= now + TRANSIENT_KEEP) {
+            self.keep_until(node, now + WORKER_KEEP, version);
+        }
+    }
+
+    fn keep_until(&mut self, node: NodeId, until: ClusterTime, version: Version) {
         let worker = self.workers.get(&node).filter(|worker| !worker.is_removed && forgets_absent_workers(version));
         if let Some(worker) = worker.cloned() {
-            let until = self.next_deadline(node, now, version);
             self.set_worker(node, WorkerRecord { until, ..worker });
         }
     }
@@ -409,6 +425,9 @@ pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
 
 /// The time for which a worker may be away. After that, it needs another token.
 const WORKER_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The same time for a transient worker. Gossip lists a dead worker for as long.
+const TRANSIENT_KEEP: Duration = Duration::from_secs(3600);
 
 /// The time after which a worker does not count as short-lived: half a working day.
 const LONG_SERVICE: Duration = Duration::from_secs(4 * 3600);
