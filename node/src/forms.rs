@@ -27,7 +27,7 @@ fn forms_never_change() {
             forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());
         }
     }
-    for (tag, value) in (Alarms { disk_percent: Some(95), certificate_days: Some(3) }).tags() {
+    for (tag, value) in (Alarms { disk_percent: Some(95), certificate_days: Some(3), nodes_down: Some(333) }).tags() {
         forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());
     }
     for kind in 0..=u8::MAX {

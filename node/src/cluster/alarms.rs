@@ -1,4 +1,4 @@
-//! Alarms: the troubles that only a node itself can see, a disk that fills and a certificate that expires.
+//! Alarms: the troubles that other nodes may not see: a disk that fills, a certificate that expires, and many lost nodes.
 //!
 //! A node sends its alarms to the others as gossip tags, so every node can report them. A healthy node sends none.
 
@@ -18,18 +18,26 @@ pub(crate) struct Alarms {
     pub(crate) disk_percent: Option<u8>,
     /// The number of days within which the certificate expires, if there are few. Zero if it is not valid.
     pub(crate) certificate_days: Option<u8>,
+    /// The number of nodes that a voter lists as unreachable, if they are many. A node that has started since does not
+    /// list them.
+    pub(crate) nodes_down: Option<u16>,
 }
 
 impl Alarms {
     /// Reads the alarms in the tags of a node.
     pub(crate) fn of(tags: &BTreeMap<String, String>) -> Self {
         let number = |tag| tags.get(tag)?.parse().ok();
-        Self { disk_percent: number(DISK), certificate_days: number(CERTIFICATE) }
+        let nodes_down = tags.get(DOWN).and_then(|count| count.parse().ok());
+        Self { disk_percent: number(DISK), certificate_days: number(CERTIFICATE), nodes_down }
     }
 
     /// Returns the tags that carry the alarms.
     pub(crate) fn tags(self) -> impl Iterator<Item = (String, String)> {
-        let all = [(DISK, self.disk_percent), (CERTIFICATE, self.certificate_days)];
+        let all = [
+            (DISK, self.disk_percent.map(u16::from)),
+            (CERTIFICATE, self.certificate_days.map(u16::from)),
+            (DOWN, self.nodes_down),
+        ];
         all.into_iter().filter_map(|(tag, number)| Some((tag.to_owned(), number?.to_string())))
     }
 }
@@ -41,12 +49,18 @@ pub(crate) async fn watch(folder: Option<PathBuf>, keyring: Option<Arc<Keyring>>
     let check = move || Alarms {
         disk_percent: folder.as_deref().and_then(disk_percent),
         certificate_days: keyring.as_deref().and_then(certificate_days),
+        nodes_down: None,
     };
     // A stalled disk must not stall the other services of the node.
     while let Ok(found) = tokio::task::spawn_blocking(check.clone()).await {
         alarms.send_if_modified(|known| std::mem::replace(known, found) != found);
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// Returns true if so many of all nodes are unreachable that it is a problem. A few are normal in a large cluster.
+pub(crate) fn is_mass_loss(down: usize, all: usize) -> bool {
+    down >= DOWN_MIN && down * 100 >= all * DOWN_PERCENT
 }
 
 fn disk_percent(folder: &Path) -> Option<u8> {
@@ -75,8 +89,10 @@ fn days_until_refusal(now: u64, is_refused_at: impl Fn(u64) -> bool) -> Option<u
 
 const DISK: &str = "disk";
 const CERTIFICATE: &str = "cert";
+const DOWN: &str = "down";
 
-const INTERVAL: Duration = Duration::from_secs(5);
+/// The pause between two checks.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
 /// The used part from which on a disk is nearly full, unless it has [`AMPLE_BYTES`] free.
 const FULL_PERCENT: u8 = 90;
@@ -86,6 +102,12 @@ const AMPLE_BYTES: u64 = 5 << 30;
 
 /// The number of days before its end from which on a certificate is reported.
 const NOTICE_DAYS: u8 = 14;
+
+/// The smallest number of unreachable nodes that is a problem.
+const DOWN_MIN: usize = 10;
+
+/// The smallest share of unreachable nodes that is a problem.
+const DOWN_PERCENT: usize = 10;
 
 #[cfg(test)]
 mod tests {

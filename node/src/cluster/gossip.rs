@@ -20,7 +20,7 @@ use sdk::error::StartError;
 use security::{Keyring, Keys, audit};
 use tokio::sync::watch;
 
-use crate::cluster::alarms::Alarms;
+use crate::cluster::alarms::{Alarms, INTERVAL, is_mass_loss};
 use crate::cluster::member_file::Known;
 use crate::cluster::member_tags::{
     CLUSTER, EPHEMERAL, HTTP, NAME, OBSERVER, PART, foreign_cluster, part, part_word, row, rows,
@@ -244,7 +244,9 @@ pub(crate) async fn show(
     loop {
         let now = *mastership.borrow_and_update();
         let mut tags = tags(&identity, now.cluster, now.part, secrets::tag(keys.as_mut()));
-        tags.extend(alarms.borrow_and_update().tags());
+        let is_voter = now.part == Part::Voter;
+        let nodes_down = if is_voter { mass_loss(&membership.members(), now.cluster) } else { None };
+        tags.extend(Alarms { nodes_down, ..*alarms.borrow_and_update() }.tags());
         if tags != shown {
             shown.clone_from(&tags);
             if let Err(error) = membership.set_tags(tags) {
@@ -265,9 +267,18 @@ pub(crate) async fn show(
                 }
             }
             Ok(()) = alarms.changed() => {}
+            () = tokio::time::sleep(INTERVAL), if is_voter => {}
             () = secrets::changed(keys.as_mut()) => {}
         }
     }
+}
+
+/// Returns the number of unreachable members of this cluster, if they are many.
+fn mass_loss(view: &View, ours: ClusterId) -> Option<u16> {
+    let others =
+        view.members.values().filter(|it| it.state != MemberState::Left && foreign_cluster(it, ours).is_none());
+    let down = others.clone().filter(|member| member.state == MemberState::Unreachable).count();
+    u16::try_from(down).ok().filter(|_| is_mass_loss(down, others.count() + 1))
 }
 
 /// Returns the visible members, this node first.

@@ -3,6 +3,7 @@
 use api::types::{ClusterProblem, ProblemCode};
 
 use super::report::{Report, warning};
+use crate::cluster::alarms::{Alarms, is_mass_loss};
 use crate::cluster::node_access::{NodeAccess, Presence};
 
 pub(super) fn losses(node: &dyn NodeAccess, report: &Report) {
@@ -10,27 +11,39 @@ pub(super) fn losses(node: &dyn NodeAccess, report: &Report) {
     let mut members = node.members();
     members.retain(|member| member.presence != Presence::Left && !foreigners.contains_key(&member.node));
     let down = members.iter().filter(|member| member.presence == Presence::Unreachable).count();
-    if let Some(problem) = problem(down, members.len()) {
+    if let Some(problem) = problem(down, members.len()).or_else(|| reported(&node.alarms())) {
         report.add(problem);
     }
 }
 
-/// Returns one problem for all unreachable nodes. A few of them are normal in a large cluster.
+/// Returns one problem for all unreachable nodes.
 fn problem(down: usize, all: usize) -> Option<ClusterProblem> {
     let hint = "`tenure members --state unreachable` lists them; look for a zone or a network that they share";
-    (down >= DOWN_MIN && down * 100 >= all * DOWN_PERCENT)
+    is_mass_loss(down, all)
         .then(|| warning(ProblemCode::NodesDown, "", format!("{down} of {all} nodes do not answer"), hint))
 }
 
-/// The smallest number of unreachable nodes that is a problem.
-const DOWN_MIN: usize = 10;
-
-/// The smallest share of unreachable nodes that is a problem.
-const DOWN_PERCENT: usize = 10;
+/// Returns the greatest loss that a voter reports. This node lists no workers that died before it started.
+fn reported(alarms: &[(String, Alarms)]) -> Option<ClusterProblem> {
+    let (down, name) = alarms.iter().filter_map(|(name, alarms)| Some((alarms.nodes_down?, name))).max()?;
+    let message = format!("{} reports that {down} nodes do not answer", name.escape_debug());
+    let hint = "`tenure members --state unreachable` at that node lists them";
+    Some(warning(ProblemCode::NodesDown, "", message, hint))
+}
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restarted_node_shows_the_loss_that_a_voter_reports() {
+        let heard = |nodes_down| {
+            let tags = Alarms { nodes_down, ..Alarms::default() }.tags().collect();
+            reported(&[("n2".to_owned(), Alarms::of(&tags))])
+        };
+        assert_eq!(heard(Some(333)).unwrap().message, "n2 reports that 333 nodes do not answer");
+        assert_eq!(heard(None), None);
+    }
 
     #[test]
     fn a_third_of_a_thousand_nodes_is_one_problem_and_a_few_are_none() {
