@@ -32,7 +32,7 @@ pub struct Fleet {
 impl Fleet {
     pub fn new(seed: u64) -> Self {
         let threads = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        Self { now: Nanos(1_000_000_000), nodes: Vec::new(), pool: Pool::default(), seed, threads }
+        Self { now: START, nodes: Vec::new(), pool: Pool::default(), seed, threads }
     }
 
     pub fn start(&mut self, count: usize) {
@@ -76,6 +76,8 @@ impl Fleet {
             assert!(self.now < end, "not within {WAIT_MAX:?}: {goal}");
             self.run_for(ROUND * 25);
         }
+        // A phase of a large run takes minutes.
+        eprintln!("at {:.1?}: {goal}", self.now.since(START));
     }
 
     /// Waits until the master and the gossip of every node count exactly the running nodes.
@@ -179,11 +181,14 @@ impl Fleet {
     }
 }
 
+const START: Nanos = Nanos(1_000_000_000);
+
 const ROUND: Duration = Duration::from_millis(10);
 
 const WAIT_MAX: Duration = Duration::from_secs(180);
 
-/// The most bytes of gossip that a node at rest sends per second: five probes and five answers.
+/// The most bytes of gossip that a node at rest sends per second: five probes and five answers. Large clusters probe
+/// less often, so their last news counts against the next phase.
 const QUIET_BYTES: u64 = 1_000;
 
 /// Fewer nodes are not worth a thread.
