@@ -27,11 +27,27 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Returns the bytes that [`hex`] has encoded, or `None` if the text is not pairs of hexadecimal digits.
+#[must_use]
+pub fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    let value = |digit: &u8| char::from(*digit).to_digit(16);
+    digits.as_bytes().chunks(2).map(|pair| u8::try_from(value(&pair[0])? * 16 + value(pair.get(1)?)?).ok()).collect()
+}
+
 const MARK: &str = "…";
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_pairs_of_hexadecimal_digits_are_decoded() {
+        let bytes: Vec<u8> = (0..=u8::MAX).collect();
+        assert_eq!(from_hex(&hex(&bytes)), Some(bytes));
+        for invalid in ["a", "+a", "0g", "é"] {
+            assert_eq!(from_hex(invalid), None, "{invalid}");
+        }
+    }
 
     #[test]
     fn a_long_text_loses_its_middle() {

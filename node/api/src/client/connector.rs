@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
-use protocol::text::hex;
+use protocol::text::{from_hex, hex};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 use tower_service::Service;
@@ -157,8 +157,7 @@ pub(super) fn check(node: &str) -> Result<(), String> {
 
 /// Returns the path that [`origin`] has encoded.
 fn decoded(digits: &str) -> Result<String, BoxError> {
-    let byte = |place| u8::from_str_radix(digits.get(place..place + 2).unwrap_or_default(), 16);
-    let bytes = (0..digits.len()).step_by(2).map(byte).collect::<Result<Vec<u8>, _>>()?;
+    let bytes = from_hex(digits).ok_or("the path of the socket is not hexadecimal")?;
     Ok(String::from_utf8(bytes)?)
 }
 

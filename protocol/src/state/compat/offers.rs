@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::bounds::{MAX_KIND, MAX_LABELS, MAX_OFFERED, cut};
 use crate::state::digest::{Tag, fingerprint};
 use crate::state::{Answer, Failing, Query, State, UnexpectedAnswer, WorkerOffer, WorkerView};
-use crate::text::hex;
+use crate::text::{from_hex, hex};
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 use crate::version::{Build, Version};
 use crate::worker::Share;
@@ -281,8 +281,7 @@ fn field_label(number: u16, bytes: &[u8]) -> (String, String) {
 
 fn parse_field(name: &str, value: &str) -> Option<(u16, Vec<u8>)> {
     let number: u16 = name.strip_prefix(FIELD).filter(|_| value.len() <= MAX_KIND)?.parse().ok()?;
-    let byte = |index: usize| u8::from_str_radix(value.get(index..index + 2)?, 16).ok();
-    let bytes = (0..value.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?;
+    let bytes = from_hex(value)?;
     let (same_name, same_value) = field_label(number, &bytes);
     (same_name == name && same_value == value).then_some((number, bytes))
 }
