@@ -93,9 +93,7 @@ impl Replica {
     /// Gives an entry to a job, and applies nothing until it returns.
     pub(super) fn apply_aside(&mut self, entry: &Entry, commands: Vec<Command>, effects: &mut Effects) {
         self.consensus.pause_applying(entry.id.index);
-        self.heavy
-            .confirmed
-            .take_if(|(last, ahead)| *last < entry.id.index || ahead.clients.lacks_session_of(&self.state));
+        self.heavy.confirmed.take_if(|(last, ahead)| *last < entry.id.index || ahead.lacks_session_of(&self.state));
         if self.heavy.confirmed.is_none() {
             self.confirm_renewals_in(entry, &commands, effects);
         }
@@ -161,12 +159,11 @@ impl Replica {
     fn confirm_renewals_in(&mut self, entry: &Entry, commands: &[Command], effects: &mut Effects) {
         let Some(epoch) = self.mastering else { return };
         let mut renewals = self.heavy.confirmed.take().map_or_else(|| Renewals::after(&self.state), |(_, ahead)| ahead);
-        let renewed: Vec<_> = commands.iter().flat_map(|command| renewals.follow(entry.time, command)).collect();
-        let answers: Vec<_> = commands.iter().map(|command| renewals.clients.follow(entry.time, command)).collect();
-        self.answer_early(entry, &answers, effects);
+        let confirmed = renewals.follow(entry.time, commands);
+        self.answer_early(entry, &confirmed.answers, effects);
         self.heavy.confirmed = Some((entry.id.index, renewals));
-        if !renewed.is_empty() {
-            let (waiting, changes) = (self.state.waiting_tasks(), vec![ClusterChange::Renewed(renewed)]);
+        if !confirmed.workers.is_empty() {
+            let (waiting, changes) = (self.state.waiting_tasks(), vec![ClusterChange::Renewed(confirmed.workers)]);
             effects.local.push(Local::Master(master::Input::Applied { epoch, time: entry.time, waiting, changes }));
         }
     }

@@ -81,13 +81,14 @@ fn an_early_answer_to_a_client_is_that_of_the_state() {
         (vec![request(other, Operation::Close), request(other, kill)], false),
     ] {
         let mut state = alone.replica.state.clone();
-        let (mut ahead, time) = (Renewals::after(&state).clients, state.time() + Duration::from_secs(601));
+        let (mut ahead, time) = (Renewals::after(&state), state.time() + Duration::from_secs(601));
+        ahead.follow(time, &earlier);
         for command in &earlier {
-            ahead.follow(time, command);
             state.apply(time, command, &mut Vec::new());
         }
         let answer = state.apply(time, &renew, &mut Vec::new());
-        assert_eq!(ahead.follow(time, &renew), is_known.then_some(answer), "{earlier:?}");
+        let confirmed = ahead.follow(time, std::slice::from_ref(&renew));
+        assert_eq!(confirmed.answers, [is_known.then_some(answer)], "{earlier:?}");
     }
 }
 
@@ -105,9 +106,8 @@ fn no_renewal_is_confirmed_early_if_its_session_may_have_ended() {
     let state = &alone.replica.state;
     let own = state.master_view(Epoch(1)).nodes.remove(0);
     let is_confirmed = |time, earlier: MasterCommand| {
-        let mut renewals = Renewals::after(state);
-        renewals.follow(time, &Command::Master(earlier));
-        !renewals.follow(time, &Command::Renew { sessions: vec![own.session] }).is_empty()
+        let commands = [Command::Master(earlier), Command::Renew { sessions: vec![own.session] }];
+        !Renewals::after(state).follow(time, &commands).workers.is_empty()
     };
     let open = |run, ttl| MasterCommand::OpenNode {
         node: own.node,

@@ -10,15 +10,24 @@ use std::time::Duration;
 
 use super::client_renewals::ClientRenewals;
 use crate::state::nodes::Nodes;
-use crate::state::{Command, MasterCommand, Operation, RosterChange, State};
+use crate::state::{Answer, Command, MasterCommand, Operation, RosterChange, State};
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 
 /// A copy of the workers' sessions that runs ahead of the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Renewals {
     nodes: Nodes,
-    /// The same for clients. The caller lets it follow each command, too.
-    pub(crate) clients: ClientRenewals,
+    /// The same for clients.
+    clients: ClientRenewals,
+}
+
+/// The certain results of the renewals in one entry.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmed {
+    /// The renewed sessions of workers, with their deadlines.
+    pub(crate) workers: Vec<(SessionId, ClusterTime)>,
+    /// For each command, the answer to its client if that is known.
+    pub(crate) answers: Vec<Option<Answer>>,
 }
 
 impl Renewals {
@@ -27,8 +36,23 @@ impl Renewals {
         Self { nodes: state.nodes.clone(), clients: ClientRenewals::after(state) }
     }
 
-    /// Follows the next command, of an entry written at `time`. Returns the renewed sessions with their deadlines.
-    pub(crate) fn follow(&mut self, time: ClusterTime, command: &Command) -> Vec<(SessionId, ClusterTime)> {
+    /// Returns true if the state has a client's session that this copy lacks.
+    pub(crate) fn lacks_session_of(&self, state: &State) -> bool {
+        self.clients.lacks_session_of(state)
+    }
+
+    /// Follows the commands of the next entry, which was written at `time`.
+    pub(crate) fn follow(&mut self, time: ClusterTime, commands: &[Command]) -> Confirmed {
+        let mut confirmed = Confirmed::default();
+        for command in commands {
+            confirmed.workers.extend(self.follow_workers(time, command));
+            confirmed.answers.push(self.clients.follow(time, command));
+        }
+        confirmed
+    }
+
+    /// Returns the sessions of workers that a command renews, with their deadlines.
+    fn follow_workers(&mut self, time: ClusterTime, command: &Command) -> Vec<(SessionId, ClusterTime)> {
         let doubtful = match command {
             Command::Renew { sessions } => {
                 return sessions.iter().filter_map(|&session| Some((session, self.renew(session, time)?))).collect();
