@@ -58,11 +58,6 @@ pub(crate) async fn watch(folder: Option<PathBuf>, keyring: Option<Arc<Keyring>>
     }
 }
 
-/// Returns true if so many of all nodes are unreachable that it is a problem. A few are normal in a large cluster.
-pub(crate) fn is_mass_loss(down: usize, all: usize) -> bool {
-    down >= DOWN_MIN && down * 100 >= all * DOWN_PERCENT
-}
-
 fn disk_percent(folder: &Path) -> Option<u8> {
     let disk = rustix::fs::statvfs(folder).ok()?;
     let used =
@@ -102,12 +97,6 @@ const AMPLE_BYTES: u64 = 5 << 30;
 
 /// The number of days before its end from which on a certificate is reported.
 const NOTICE_DAYS: u8 = 14;
-
-/// The smallest number of unreachable nodes that is a problem.
-const DOWN_MIN: usize = 10;
-
-/// The smallest share of unreachable nodes that is a problem.
-const DOWN_PERCENT: usize = 10;
 
 #[cfg(test)]
 mod tests {

@@ -20,7 +20,8 @@ use sdk::error::StartError;
 use security::{Keyring, Keys, audit};
 use tokio::sync::watch;
 
-use crate::cluster::alarms::{Alarms, INTERVAL, is_mass_loss};
+use crate::cluster::alarms::{Alarms, INTERVAL};
+use crate::cluster::mass_loss::MassLoss;
 use crate::cluster::member_file::Known;
 use crate::cluster::member_tags::{
     CLUSTER, EPHEMERAL, HTTP, NAME, OBSERVER, PART, foreign_cluster, part, part_word, row, rows,
@@ -241,6 +242,7 @@ pub(crate) async fn show(
     membership: Membership,
 ) {
     let mut shown = tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
+    let mut announced = None;
     loop {
         let now = *mastership.borrow_and_update();
         let mut tags = tags(&identity, now.cluster, now.part, secrets::tag(keys.as_mut()));
@@ -257,7 +259,7 @@ pub(crate) async fn show(
         if now.is_removed {
             membership.remove(identity.node);
         }
-        if now.is_master(identity.node) {
+        if now.is_master(identity.node) && announced.replace(now.epoch) != Some(now.epoch) {
             membership.announce_master(now.epoch, identity.node);
         }
         tokio::select! {
@@ -275,10 +277,7 @@ pub(crate) async fn show(
 
 /// Returns the number of unreachable members of this cluster, if they are many.
 fn mass_loss(view: &View, ours: ClusterId) -> Option<u16> {
-    let others =
-        view.members.values().filter(|it| it.state != MemberState::Left && foreign_cluster(it, ours).is_none());
-    let down = others.clone().filter(|member| member.state == MemberState::Unreachable).count();
-    u16::try_from(down).ok().filter(|_| is_mass_loss(down, others.count() + 1))
+    MassLoss::among(&rows(view), &foreigners(view, ours))?.down.try_into().ok()
 }
 
 /// Returns the visible members, this node first.

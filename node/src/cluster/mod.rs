@@ -5,6 +5,7 @@ pub mod folder;
 pub(crate) mod gossip;
 pub(crate) mod join_list;
 pub mod joining;
+pub(crate) mod mass_loss;
 pub mod member_file;
 pub(crate) mod member_tags;
 pub(crate) mod members;

@@ -3,24 +3,21 @@
 use api::types::{ClusterProblem, ProblemCode};
 
 use super::report::{Report, warning};
-use crate::cluster::alarms::{Alarms, is_mass_loss};
-use crate::cluster::node_access::{NodeAccess, Presence};
+use crate::cluster::alarms::Alarms;
+use crate::cluster::mass_loss::MassLoss;
+use crate::cluster::node_access::NodeAccess;
 
 pub(super) fn losses(node: &dyn NodeAccess, report: &Report) {
-    let foreigners = node.foreigners();
-    let mut members = node.members();
-    members.retain(|member| member.presence != Presence::Left && !foreigners.contains_key(&member.node));
-    let down = members.iter().filter(|member| member.presence == Presence::Unreachable).count();
-    if let Some(problem) = problem(down, members.len()).or_else(|| reported(&node.alarms())) {
+    let seen = MassLoss::among(&node.members(), &node.foreigners());
+    if let Some(problem) = seen.map(problem).or_else(|| reported(&node.alarms())) {
         report.add(problem);
     }
 }
 
 /// Returns one problem for all unreachable nodes.
-fn problem(down: usize, all: usize) -> Option<ClusterProblem> {
+fn problem(MassLoss { down, all }: MassLoss) -> ClusterProblem {
     let hint = "`tenure members --state unreachable` lists them; look for a zone or a network that they share";
-    is_mass_loss(down, all)
-        .then(|| warning(ProblemCode::NodesDown, "", format!("{down} of {all} nodes do not answer"), hint))
+    warning(ProblemCode::NodesDown, "", format!("{down} of {all} nodes do not answer"), hint)
 }
 
 /// Returns the greatest loss that a voter reports. This node lists no workers that died before it started.
@@ -47,6 +44,7 @@ mod tests {
 
     #[test]
     fn a_third_of_a_thousand_nodes_is_one_problem_and_a_few_are_none() {
+        let problem = |down, all| MassLoss::new(down, all).map(problem);
         assert_eq!(problem(333, 1000).unwrap().message, "333 of 1000 nodes do not answer");
         assert!(problem(10, 100).is_some());
         assert_eq!([problem(99, 1000), problem(9, 12)], [None, None]);
