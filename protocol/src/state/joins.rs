@@ -14,7 +14,7 @@
 //!   worker is not in the list, so it needs a new token, as a removed one does.
 //! * Short-lived workers give way before those that have served for hours. The way in which a session ended does not
 //!   count: a machine that is switched off for the night leaves gracefully, and a spot machine may not.
-//! * A transient worker is forgotten an hour after the end of its session. Its operator has declared with
+//! * A transient worker is forgotten an hour after the end of its session (F40). Its operator has declared with
 //!   `--never-vote` that the machine may disappear.
 
 use std::sync::Arc;

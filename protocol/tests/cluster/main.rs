@@ -12,6 +12,7 @@
 #![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
 #![allow(dead_code)] // Other tests use the rest of the shared module `dice`.
 
+mod bare_state;
 mod beginning;
 mod calls;
 mod checks;

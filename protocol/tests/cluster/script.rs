@@ -4,6 +4,8 @@
 //! hosts are named after their roles when the script begins: `m` is the master, `x`, `y`, ... are the other nodes, and
 //! `c` is the client outside the cluster. `TENURE_BLESS=1` replaces the expected output by the actual one. Check every
 //! change by hand.
+//!
+//! The command `state` begins with a new [`BareState`] instead of a cluster.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -23,6 +25,7 @@ use protocol::types::{Attempt, NodeId, TaskId, UnixTime};
 use protocol::version::Version;
 use protocol::{Incarnation, Profile, founding, replica, worker};
 
+use crate::bare_state::BareState;
 use crate::calls::work::value;
 use crate::checks::oracle::Decided;
 use crate::host::Part;
@@ -55,14 +58,17 @@ fn every_script_says_what_is_so() {
 
 /// Runs a script and returns its text with the actual output.
 pub fn play(text: &str) -> String {
-    let mut stage: Option<Stage> = None;
+    let mut stage: Option<Box<dyn Player>> = None;
     let mut found = String::new();
     for block in text.split("\n\n") {
         let commands = block.split("\n---").next().expect("split gives at least one part").trim_end();
         for line in commands.lines().filter(|line| !line.starts_with('#')) {
             match (&mut stage, line.strip_prefix("cluster ")) {
-                (None, Some(rest)) => stage = Some(Stage::new(&Words::of(rest))),
-                (Some(stage), None) => stage.command(line),
+                _ if line.split(' ').next() == Some("state") => {
+                    stage = Some(Box::new(BareState::new(&Words::of(line))));
+                }
+                (None, Some(rest)) => stage = Some(Box::new(Stage::new(&Words::of(rest)))),
+                (Some(stage), None) => stage.run(line),
                 _ => panic!("a script begins with a cluster, and only once: {line}"),
             }
         }
@@ -71,7 +77,7 @@ pub fn play(text: &str) -> String {
         }
         found.push_str(commands);
         found.push('\n');
-        let seen = stage.as_mut().map(Stage::seen).unwrap_or_default();
+        let seen = stage.as_mut().map(|stage| stage.output()).unwrap_or_default();
         if block.contains("\n---") {
             found.push_str("---\n");
             seen.iter().for_each(|line| found.push_str(&format!("{line}\n")));
@@ -80,20 +86,39 @@ pub fn play(text: &str) -> String {
     found
 }
 
+/// The subject of a script.
+pub trait Player {
+    /// Runs one command.
+    fn run(&mut self, line: &str);
+
+    /// Returns the output since the last call.
+    fn output(&mut self) -> Vec<String>;
+}
+
+impl Player for Stage {
+    fn run(&mut self, line: &str) {
+        self.command(line);
+    }
+
+    fn output(&mut self) -> Vec<String> {
+        self.seen()
+    }
+}
+
 /// The words of a command: plain words, and values by name.
-struct Words<'a> {
-    plain: Vec<&'a str>,
-    named: BTreeMap<&'a str, &'a str>,
+pub struct Words<'a> {
+    pub plain: Vec<&'a str>,
+    pub named: BTreeMap<&'a str, &'a str>,
 }
 
 impl<'a> Words<'a> {
-    fn of(line: &'a str) -> Self {
+    pub fn of(line: &'a str) -> Self {
         let words = line.split_whitespace();
         let (named, plain): (Vec<&str>, Vec<&str>) = words.partition(|word| word.contains('='));
         Self { plain, named: named.into_iter().filter_map(|word| word.split_once('=')).collect() }
     }
 
-    fn number(&self, name: &str, otherwise: u64) -> u64 {
+    pub fn number(&self, name: &str, otherwise: u64) -> u64 {
         self.named.get(name).map_or(otherwise, |text| text.parse().expect("a number"))
     }
 }
@@ -616,7 +641,7 @@ fn result_in_words(result: &Result<Answer, CallError>) -> String {
     }
 }
 
-fn span(text: &str) -> u64 {
+pub fn span(text: &str) -> u64 {
     let (number, unit) = text.split_at(text.find(|letter: char| letter.is_alphabetic()).expect("a time has a unit"));
     let number: u64 = number.parse().expect("a number");
     match unit {

@@ -1,5 +1,5 @@
 //! The reserve of node sessions. A node needs a session to get a vote, and workers take every place that becomes free
-//! in a full cluster. So voters and their successors may exceed the limits of nodes and offers.
+//! in a full cluster. So voters and their successors may exceed the limits of nodes and offers (F39).
 //!
 //! # Invariants
 //!
@@ -49,52 +49,3 @@ const HALF_NODES: usize = MAX_VOTERS;
 
 /// The size of the offers in each half, in bytes. The largest offer fits.
 const HALF_BYTES: usize = 512 * 1024;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::state::{Answer, Command, MasterCommand, Restore, RosterChange, WorkerOffer};
-    use crate::types::{ClusterTime, Incarnation};
-    use crate::version::{Build, Version};
-
-    fn open(state: &mut State, node: u64, kinds: usize, never_votes: bool) -> bool {
-        let build = Some(Build { speaks: Version::NEWEST, release: "1".into() });
-        let kinds = (0..kinds).map(|kind| format!("{kind:0>256}")).collect();
-        let offer = Box::new(WorkerOffer { kinds, build, never_votes, ..WorkerOffer::default() });
-        let (node, incarnation, ttl) = (NodeId(node), Incarnation(1), Duration::from_secs(3));
-        let command = Command::Master(MasterCommand::OpenNode { node, incarnation, offer, ttl });
-        matches!(state.apply(ClusterTime(1), &command, &mut Vec::new()), Answer::Registered(_))
-    }
-
-    /// Returns a state in which workers from 100 on have taken all room, and the voter 1 has no session.
-    fn full(version: Version, kinds: usize) -> State {
-        let mut state = State::default();
-        state.found(&[NodeId(1)], 1);
-        for version in (2..=version.0).map(Version) {
-            state.apply(ClusterTime(1), &Command::Raise { version }, &mut Vec::new());
-        }
-        assert!((100..5_000).any(|node| !open(&mut state, node, kinds, true)));
-        state
-    }
-
-    #[test]
-    fn a_full_cluster_admits_voters_and_their_successors() {
-        // The limit of nodes, and that of offers.
-        for kinds in [0, 500] {
-            assert!(!open(&mut full(Version::V7, kinds), 1, kinds, false));
-            let mut state = full(Version::V8, kinds);
-            assert!(open(&mut state, 2, kinds, false), "a seat is open");
-            assert!(open(&mut state, 100, kinds, true), "a worker keeps its place");
-
-            let mut healed = state.clone();
-            assert!(open(&mut healed, 1, kinds, false) && !open(&mut healed, 3, kinds, false));
-
-            let refused = (3..20).find(|&node| !open(&mut state, node, kinds, false)).unwrap();
-            state.change_seats(RosterChange::Promote(NodeId(refused))).unwrap();
-            assert!(open(&mut state, refused, kinds, false) && open(&mut state, 1, kinds, false));
-            let mut restore = Restore::default();
-            state.image().for_each(|chunk| restore.take(&chunk).unwrap());
-            assert!(restore.finish().is_ok());
-        }
-    }
-}

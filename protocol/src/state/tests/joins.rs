@@ -1,7 +1,7 @@
 //! Tests of join tokens: each admits one worker, which can be removed and never votes.
 
 use super::*;
-use crate::version::{Build, Version};
+use crate::version::Version;
 
 const TTL: Duration = Duration::from_secs(600);
 
@@ -236,33 +236,4 @@ fn a_forgotten_worker_is_a_loss_for_the_links_and_a_new_one_is_not() {
     assert!(!joins.list().has_losses_since(&before));
     while joins.forget_one(ClusterTime(0) + Duration::from_secs(31 * 24 * 3600)) {}
     assert!(joins.list().has_losses_since(&before));
-}
-
-#[test]
-fn a_transient_worker_is_forgotten_after_an_hour_unless_it_returns() {
-    let hour = Duration::from_secs(3600);
-    for (version, expected) in [(Version::V7, vec![1, 2, 3]), (Version::V8, vec![2, 3])] {
-        let mut world = World::new();
-        for version in (2..=version.0).map(Version) {
-            world.apply(Command::Raise { version });
-        }
-        for node in 1..=3 {
-            create(&mut world, node);
-            join(&mut world, node, Some(node), 5);
-        }
-        // Worker 2 is not transient, and worker 3 restarts.
-        for (node, incarnation, ttl) in [(1, 1, TTL), (2, 1, TTL), (3, 1, TTL), (3, 2, 2 * hour)] {
-            let build = Some(Build { speaks: Version::NEWEST, release: "1".into() });
-            let offer = Box::new(WorkerOffer { never_votes: node != 2, build, ..WorkerOffer::default() });
-            let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
-            world.master(MasterCommand::OpenNode { node, incarnation, offer, ttl });
-        }
-        for pause in [TTL, hour] {
-            world.advance(pause);
-            while world.state.next_expiry() <= world.now {
-                world.expire();
-            }
-        }
-        assert_eq!(list(&world).0, expected);
-    }
 }

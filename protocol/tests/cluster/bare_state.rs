@@ -1,0 +1,112 @@
+//! The commands of scripts that begin with `state`. They show rules about thousands of sessions or workers with join
+//! tokens, which the simulator cannot hold. Nodes are named by number, and node 1 is the only voter.
+
+use std::time::Duration;
+
+use protocol::state::{
+    Answer, Command, Join, MasterCommand, NewJoinToken, Operation, Refused, Restore, RosterChange, State, TokenHash,
+    WorkerKey, WorkerOffer,
+};
+use protocol::types::{Incarnation, NodeId, Seq};
+use protocol::version::{Build, Version};
+
+use crate::script::{Player, Words, span};
+
+/// A replicated state without nodes around it. No session is renewed.
+#[derive(Default)]
+pub struct BareState {
+    state: State,
+    lines: Vec<String>,
+}
+
+impl Player for BareState {
+    fn run(&mut self, line: &str) {
+        let words = Words::of(line);
+        let mut nodes = words.plain[1..].iter().map(|word| word.parse::<u8>().expect("the number of a node"));
+        match words.plain[0] {
+            "join" => nodes.for_each(|node| self.join(node)),
+            "promote" => {
+                nodes.for_each(|node| self.request(Operation::Roster(RosterChange::Promote(NodeId(node.into())))));
+            }
+            "open" => {
+                for node in nodes {
+                    let verdict = self.open(node.into(), &words).err().unwrap_or_else(|| "opened".into());
+                    self.lines.push(format!("{node}: {verdict}"));
+                }
+            }
+            // Opens sessions from this node on, until one is refused.
+            "fill" => {
+                let first = u64::from(nodes.next().expect("a first node"));
+                let refusal = (first..5_000).find_map(|node| self.open(node, &words).err());
+                self.lines.extend(refusal);
+            }
+            "advance" => {
+                let before = self.state.time() + Duration::from_nanos(span(words.plain[1]));
+                self.state.apply(before, &Command::Expire { before }, &mut Vec::new());
+            }
+            "workers" => {
+                let admitted = Vec::from_iter(self.state.workers().admitted.iter().map(|node| node.0));
+                self.lines.push(format!("admitted: {admitted:?}"));
+            }
+            "restore" => {
+                let mut restore = Restore::default();
+                self.state.image().for_each(|chunk| restore.take(&chunk).expect("a valid chunk"));
+                self.state = restore.finish().expect("a valid image");
+            }
+            _ => panic!("unknown command: {line}"),
+        }
+    }
+
+    fn output(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.lines)
+    }
+}
+
+impl BareState {
+    pub fn new(words: &Words) -> Self {
+        let mut bare = Self::default();
+        bare.state.found(&[NodeId(1)], 1);
+        let last = words.named.get("version").map_or(Version::NEWEST.0, |text| text.parse().expect("a version"));
+        for version in (2..=last).map(Version) {
+            assert_eq!(bare.apply(&Command::Raise { version }), Answer::Ok);
+        }
+        bare
+    }
+
+    /// Opens the session of a node. The error names the limit that it exceeds.
+    fn open(&mut self, node: u64, words: &Words) -> Result<(), String> {
+        let offer = Box::new(WorkerOffer {
+            kinds: (0..words.number("kinds", 0)).map(|kind| format!("{kind:0>256}")).collect(),
+            build: Some(Build { speaks: Version::NEWEST, release: "1".into() }),
+            never_votes: words.named.get("vote") == Some(&"never"),
+            ..WorkerOffer::default()
+        });
+        let (node, incarnation) = (NodeId(node), Incarnation(words.number("run", 1)));
+        let ttl = words.named.get("ttl").map_or(TTL, |text| Duration::from_nanos(span(text)));
+        match self.apply(&Command::Master(MasterCommand::OpenNode { node, incarnation, offer, ttl })) {
+            Answer::Registered(_) => Ok(()),
+            Answer::Refused(Refused::Quota(why)) => Err(why),
+            other => panic!("{node} got {other:?}"),
+        }
+    }
+
+    /// Admits a worker with a new join token.
+    fn join(&mut self, node: u8) {
+        let (hash, key, node) = (TokenHash([node; 32]), WorkerKey([node; 32]), NodeId(node.into()));
+        self.request(Operation::CreateJoinToken(NewJoinToken { hash, ttl: TTL }));
+        self.request(Operation::Join(Join { node, key, name: node.to_string(), token: Some(hash), at: 0 }));
+    }
+
+    /// Executes an operation that must succeed, under a new client session.
+    fn request(&mut self, operation: Operation) {
+        let Answer::Registered(session) = self.apply(&Command::Register { ttl: TTL }) else { panic!("no session") };
+        let answer = self.apply(&Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation });
+        assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
+    }
+
+    fn apply(&mut self, command: &Command) -> Answer {
+        self.state.apply(self.state.time(), command, &mut Vec::new())
+    }
+}
+
+const TTL: Duration = Duration::from_secs(10);
