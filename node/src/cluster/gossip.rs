@@ -24,7 +24,7 @@ use crate::cluster::alarms::{Alarms, INTERVAL};
 use crate::cluster::mass_loss::MassLoss;
 use crate::cluster::member_file::Known;
 use crate::cluster::member_tags::{
-    CLUSTER, EPHEMERAL, HTTP, NAME, OBSERVER, PART, foreign_cluster, part, part_word, row, rows,
+    CLUSTER, EPHEMERAL, HTTP, NAME, OBSERVER, PART, foreign_cluster, part, part_word, presences, row, rows,
 };
 use crate::cluster::members::Sightings;
 use crate::cluster::node_access::{Identity, Member};
@@ -277,7 +277,7 @@ pub(crate) async fn show(
 
 /// Returns the number of unreachable members of this cluster, if they are many.
 fn mass_loss(view: &View, ours: ClusterId) -> Option<u16> {
-    MassLoss::among(&rows(view), &foreigners(view, ours))?.down.try_into().ok()
+    MassLoss::among(presences(view), &foreigners(view, ours))?.down.try_into().ok()
 }
 
 /// Returns the visible members, this node first.

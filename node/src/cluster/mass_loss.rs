@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::NodeId;
 
-use crate::cluster::node_access::{Member, Presence};
+use crate::cluster::node_access::Presence;
 
 /// A share of unreachable members that is a problem.
 pub(crate) struct MassLoss {
@@ -14,9 +14,12 @@ pub(crate) struct MassLoss {
 
 impl MassLoss {
     /// Counts the members of this cluster that have not left.
-    pub(crate) fn among(members: &[Member], foreigners: &BTreeMap<NodeId, String>) -> Option<Self> {
-        let ours = members.iter().filter(|it| it.presence != Presence::Left && !foreigners.contains_key(&it.node));
-        Self::new(ours.clone().filter(|member| member.presence == Presence::Unreachable).count(), ours.count())
+    pub(crate) fn among(
+        members: impl Iterator<Item = (NodeId, Presence)> + Clone,
+        foreigners: &BTreeMap<NodeId, String>,
+    ) -> Option<Self> {
+        let ours = members.filter(|(node, presence)| *presence != Presence::Left && !foreigners.contains_key(node));
+        Self::new(ours.clone().filter(|(_, presence)| *presence == Presence::Unreachable).count(), ours.count())
     }
 
     /// Returns `None` if only a few are down.

@@ -12,6 +12,11 @@ pub(crate) fn rows(view: &View) -> Vec<Member> {
     std::iter::once(&view.me).chain(view.members.values()).map(row).collect()
 }
 
+/// Returns the presence of each member, without a copy of its name and addresses.
+pub(crate) fn presences(view: &View) -> impl Iterator<Item = (NodeId, Presence)> + Clone {
+    std::iter::once(&view.me).chain(view.members.values()).map(|member| (member.node, presence(member)))
+}
+
 /// Returns the name of a node for display, without a copy of all members.
 pub(crate) fn name_in(view: &View, node: NodeId) -> String {
     let member = if node == view.me.node { Some(&view.me) } else { view.members.get(&node) };
@@ -25,16 +30,20 @@ pub(crate) fn row(member: &membership::Member) -> Member {
         node: member.node,
         incarnation: member.incarnation,
         name: member.tags.get(NAME).cloned().unwrap_or_else(|| short(member.node)),
-        presence: match member.state {
-            MemberState::Alive => Presence::Alive,
-            MemberState::Suspect => Presence::Suspect,
-            MemberState::Unreachable => Presence::Unreachable,
-            MemberState::Left => Presence::Left,
-        },
+        presence: presence(member),
         link: member.link,
         http: member.tags.get(HTTP).cloned(),
         part: part(member),
         rtt: member.rtt,
+    }
+}
+
+fn presence(member: &membership::Member) -> Presence {
+    match member.state {
+        MemberState::Alive => Presence::Alive,
+        MemberState::Suspect => Presence::Suspect,
+        MemberState::Unreachable => Presence::Unreachable,
+        MemberState::Left => Presence::Left,
     }
 }
 
