@@ -184,14 +184,14 @@ pub fn started_schedule(operation: &Operation) -> Option<&str> {
     }
 }
 
-/// Decides if a client may submit the task of a stored schedule.
+/// Decides if a client may submit the task and the hook of a stored schedule.
 ///
 /// # Errors
 ///
-/// [`Forbidden`] if the client may not use the kind or the limits of the task.
+/// [`Forbidden`] if the client may not use their kinds or limits.
 pub fn judge_schedule(access: &Access, schedule: &ScheduleDefinition) -> Result<(), Forbidden> {
     // A stored schedule has no once key, so it names no session.
-    Judge { access, unnamed: Vec::new() }.stored_task(&schedule.task)
+    Judge { access, unnamed: Vec::new() }.schedule(schedule)
 }
 
 impl Unnamed {
@@ -312,7 +312,7 @@ impl Judge<'_> {
                     ScheduleOperation::Set { schedule, .. } => {
                         self.stored_task(&ScheduleDefinition::verbatim(schedule).task)
                     }
-                    ScheduleOperation::Define { schedule, .. } => self.stored_task(&schedule.task),
+                    ScheduleOperation::Define { schedule, .. } => self.schedule(schedule),
                     ScheduleOperation::Remove(_)
                     | ScheduleOperation::Pause(_)
                     | ScheduleOperation::Resume { .. }
@@ -387,6 +387,7 @@ impl Judge<'_> {
                 self.need(Observer, Scope::Name(query.name()))
             }
             Query::Counters { prefix, .. }
+            | Query::ScheduleRuns { prefix }
             | Query::Survey { prefix }
             | Query::Stalls { prefix }
             | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
@@ -455,7 +456,12 @@ impl Judge<'_> {
         }
     }
 
-    /// Judges the task of a schedule or an undo record, which waits for no other task.
+    fn schedule(&mut self, schedule: &ScheduleDefinition) -> Result<(), Forbidden> {
+        self.stored_task(&schedule.task)?;
+        schedule.on_failure.iter().try_for_each(|hook| self.stored_task(&hook.task))
+    }
+
+    /// Judges the task of a schedule, a hook or an undo record, which waits for no other task.
     fn stored_task(&mut self, task: &TaskDefinition) -> Result<(), Forbidden> {
         self.task_spec(&task.spec)?;
         self.task_limits(&task.plan.limits)?;
@@ -463,7 +469,13 @@ impl Judge<'_> {
     }
 
     fn task_options(&mut self, options: &Options) -> Result<(), Forbidden> {
-        options.schedule.iter().try_for_each(|name| self.need(ClientRole::Submitter, Scope::Name(name)))?;
+        // The failure of a run starts the hook of its schedule, which may be any task.
+        if options.schedule.is_some() {
+            self.need(ClientRole::Operator, Scope::Everything)?;
+        }
+        for name in options.hook_for.iter().flat_map(|notice| notice.names()) {
+            self.need(ClientRole::Submitter, Scope::Name(name))?;
+        }
         options.attached_to.map_or(Ok(()), |session| self.session(session))
     }
 

@@ -181,6 +181,10 @@ deliberate_bugs! {
     ChangeLosesTicks,
     /// Lets a task of a schedule start beside an earlier one that is not the last (D11).
     ScheduleOverlaps,
+    /// Skips a hook as soon as the quota is full (N2).
+    HookNeedsRoom,
+    /// Takes the failure of a hook for that of a run (N3).
+    HookStartsHook,
     /// Releases a task that needs the result of another one when that one has failed (D10).
     FailureReleases,
     /// Takes no permit back when an attempt or a task ends (D13).

@@ -160,6 +160,7 @@ impl Query {
             | Self::BareNodes
             | Self::VoterNodes
             | Self::Offering(_)
+            | Self::ScheduleRuns { .. }
             | Self::Stalls { .. }
             | Self::Details(..)
             | Self::ScheduleDetails(_) => Version::V8,

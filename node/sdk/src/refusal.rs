@@ -8,6 +8,9 @@ pub(crate) fn in_words(Refusal { code, field, .. }: &Refusal) -> String {
             format!("the cluster does not know field {field} of the request; upgrade its nodes")
         }
         RefusalCode::PLANNED_SCHEDULE => "the task of a schedule cannot have a start, a deadline or `after`".into(),
+        RefusalCode::PLANNED_HOOK => {
+            "a hook cannot have a once key, a start, a deadline, `after` or `attached_to`".into()
+        }
         RefusalCode::PLANNED_UNDO => "an undo task cannot have a start, a deadline, `after` or limits".into(),
         RefusalCode::EXCLUSIVE_SURVIVOR => {
             "a task with `survive_outage` may run twice at a time, so it cannot have limits, `one_per` or at-most-once"

@@ -116,6 +116,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
             range.prefix = prefix.into();
         }
         Query::Counters { prefix: asked, .. }
+        | Query::ScheduleRuns { prefix: asked }
         | Query::Survey { prefix: asked }
         | Query::Stalls { prefix: asked }
         | Query::ScheduleDetails(ScheduleRange::Page { prefix: asked, .. })

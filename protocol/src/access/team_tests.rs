@@ -117,6 +117,13 @@ fn a_schedule_is_started_only_by_a_client_that_may_submit_its_task() {
 }
 
 #[test]
+fn a_team_cannot_pass_a_task_off_as_a_run_of_a_schedule() {
+    let mut task = TaskDefinition::from(TaskSpec::new("a/x", ""));
+    task.options.schedule = Some("a/nightly".into());
+    assert!(judge(&team("a/"), Request::Write(&Operation::submit(vec![task]))).is_err());
+}
+
+#[test]
 fn no_prefix_allows_commands_by_chance() {
     let command = Operation::Submit(vec![TaskSpec::new(EXEC, "")]);
     let allowed = ["", "e", "exe", EXEC, "a/"].map(|prefix| judge(&team(prefix), Request::Write(&command)).is_ok());

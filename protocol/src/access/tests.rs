@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 110] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 111] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -81,6 +81,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 110] = [
     ("RequestBody::Read::Counters", Observer, Refused),
     ("RequestBody::Read::Survey", Observer, Refused),
     ("RequestBody::Read::Stalls", Observer, Refused),
+    ("RequestBody::Read::ScheduleRuns", Observer, Refused),
     ("RequestBody::Read::Details", Observer, LookedUp),
     ("RequestBody::Read::Held", Observer, Refused),
     ("RequestBody::Read::Held::Find", Observer, Allowed),

@@ -26,7 +26,12 @@ impl Access {
                 *tenants = tasks.iter().filter_map(|task| tenants.remove_entry(&task.id)).collect();
             }
             Answer::Details(found) => found.iter_mut().for_each(|found| self.hide_in_details(found)),
-            Answer::ScheduleDetails(found) => found.iter_mut().for_each(|it| self.hide_in_task(&mut it.schedule.task)),
+            Answer::ScheduleDetails(found) => {
+                for details in found {
+                    self.hide_in_task(&mut details.schedule.task);
+                    details.schedule.on_failure.iter_mut().for_each(|hook| self.hide_in_task(&mut hook.task));
+                }
+            }
             Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
             Answer::LimitWait(wait) => wait.iter_mut().for_each(|wait| self.hide_in_wait(wait)),
             Answer::Stalls(stalls) => stalls.deadlocks.iter_mut().for_each(|found| self.hide_in_deadlock(found)),
@@ -62,6 +67,7 @@ impl Access {
             | Answer::Shards(_)
             | Answer::Actors(_)
             | Answer::Counters(_)
+            | Answer::ScheduleRuns(_)
             | Answer::Survey(_)
             | Answer::Refused(_)
             // These have only ids, numbers and nodes.
@@ -121,6 +127,9 @@ impl Access {
         self.hide_once_key(&mut task.spec.once_key);
         self.hide_in_limits(&mut task.plan.limits);
         task.options.schedule.iter_mut().for_each(|name| self.hide(name));
+        if let Some(notice) = task.options.hook_for.as_deref_mut() {
+            notice.schedule.iter_mut().chain(&mut notice.job).for_each(|name| self.hide(name));
+        }
     }
 
     fn hide_in_description(&self, found: &mut Option<Description>) {

@@ -68,11 +68,7 @@ impl State {
             }
             Command::Ticks(due) => Ok(Answer::Count(self.tick(due, changes))),
         };
-        for change in &changes[known..] {
-            if let ClusterChange::Ended { task, .. } = change {
-                self.schedules.on_end(*task);
-            }
-        }
+        self.follow_runs(known, changes);
         // The command may have ended a task that had permits, or submitted one that needs them. An entry has many
         // commands, so each does only as much of this work as it has caused, and `Expire` does the rest.
         let rest = if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };

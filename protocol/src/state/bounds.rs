@@ -529,7 +529,9 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Counter(name) => check_size(name.len(), MAX_KEY),
         Query::ScheduleDetails(range) => range.check(),
         Query::Held(query) => query.check(),
-        Query::Survey { prefix } | Query::Stalls { prefix } => check_size(prefix.len(), MAX_KEY),
+        Query::Survey { prefix } | Query::Stalls { prefix } | Query::ScheduleRuns { prefix } => {
+            check_size(prefix.len(), MAX_KEY)
+        }
         Query::Schedule(name) | Query::Limit(name) | Query::Offering(name) => check_size(name.len(), MAX_KIND),
         Query::Schedules { after, .. } | Query::Limits { after, .. } | Query::Kinds { after, .. } => {
             check_size(after.as_ref().map_or(0, String::len), MAX_KIND)

@@ -89,8 +89,9 @@ pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
 pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use tasks::schedules::{
-    DueDates, MAX_TICKS, Missed, NextDate, Overlap, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation,
-    ScheduleRange, ScheduleView, SkipReason, SkippingSchedule, Skips, Timing,
+    DueDates, FailureNotice, Hook, MAX_TICKS, Missed, NextDate, Overlap, RunSummary, RunSurvey, Schedule,
+    ScheduleDefinition, ScheduleDetails, ScheduleOperation, ScheduleRange, ScheduleRuns, ScheduleView, SkipReason,
+    SkippingSchedule, Skips, Timing,
 };
 pub use tasks::survey::deadlocks::{Deadlock, DeadlockCause};
 pub use tasks::survey::{Demand, Survey};
@@ -271,6 +272,7 @@ impl State {
             Query::Shards(query) => Answer::Shards(self.rights.shards.query(query)),
             Query::Actors(query) => Answer::Actors(self.query_actors(query)),
             Query::Counters { prefix, after, limit } => Answer::Counters(self.counters.page(prefix, after, *limit)),
+            Query::ScheduleRuns { prefix } => Answer::ScheduleRuns(self.survey_runs(prefix)),
             Query::Survey { prefix } => Answer::Survey(self.survey(prefix)),
             Query::Stalls { prefix } => Answer::Stalls(self.stalls(prefix)),
             Query::Details(tasks, part) => Answer::Details(self.tasks.details(tasks, *part, self.time)),

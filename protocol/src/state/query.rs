@@ -263,6 +263,11 @@ pub enum Query {
     /// One node or outside worker that offers this kind. If there is none, a few with different other kinds. Answered
     /// with [`Answer::Nodes`], without attempts. Since [`Version::V8`].
     Offering(String),
+    /// The last successes and failures of schedules. Answered with [`Answer::ScheduleRuns`]. Since [`Version::V8`].
+    ScheduleRuns {
+        /// Only schedules whose names begin with this.
+        prefix: String,
+    },
 }
 
 impl Query {

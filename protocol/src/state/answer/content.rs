@@ -8,7 +8,7 @@ use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
     Counted, DeadLetter, Description, FrozenState, Holding, JoinedWorker, KeyPage, KindView, LimitView, LimitWait,
     Mail, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress, ReplyState, RightLine, RightView,
-    Runner, ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls,
+    RunSurvey, Runner, ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls,
     StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
@@ -52,6 +52,7 @@ contents! {
     Vec<Option<Description>>: Answer::Descriptions(descriptions) => descriptions,
     Option<PlanView>: Answer::Plan(plan) => plan,
     Vec<ScheduleView>: Answer::Schedules(schedules) => schedules,
+    RunSurvey: Answer::ScheduleRuns(survey) => survey,
     Agenda: Answer::Agenda(agenda) => agenda,
     Vec<LimitView>: Answer::Limits(limits) => limits,
     Option<LimitWait>: Answer::LimitWait(wait) => wait,

@@ -17,9 +17,9 @@ use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
     FrozenState, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView,
-    PauseView, PlanView, Progress, RightLine, RightView, Roster, Runner, ScheduleDetails, ScheduleView, SessionView,
-    ShardAnswer, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted,
-    TreeResults, Value,
+    PauseView, PlanView, Progress, RightLine, RightView, Roster, RunSurvey, Runner, ScheduleDetails, ScheduleView,
+    SessionView, ShardAnswer, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView,
+    Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
@@ -179,6 +179,8 @@ pub enum Answer {
     Details(Vec<Option<TaskDetails>>),
     /// Some schedules, in the order of their names.
     ScheduleDetails(Vec<ScheduleDetails>),
+    /// The last successes and failures of schedules.
+    ScheduleRuns(RunSurvey),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -36,6 +36,8 @@ impl RefusalCode {
     pub const LONG_OUTAGE: Self = Self(6);
     /// The task of a schedule survives outages, but must not overlap with the next one.
     pub const SERIAL_SURVIVOR: Self = Self(7);
+    /// A hook has a once key, a start, a deadline, dependencies or a session.
+    pub const PLANNED_HOOK: Self = Self(8);
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::schedules::FailureNotice;
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::bounds::{MAX_KIND, check_size, check_spec};
 use crate::state::compat::PackedOptions;
@@ -47,6 +48,8 @@ numbered! {
         7, V8 => pub schedule: Option<String>,
         /// The time for which an attempt goes on after its worker could not renew its session. At most a day.
         8, V8 => pub survive_outage: Duration,
+        /// The failure for which it runs, if it is the task of a hook.
+        12, V8 => pub hook_for: Option<Box<FailureNotice>>,
     }
 }
 
@@ -106,6 +109,7 @@ impl Options {
     /// Refuses invalid values. [`PackedOptions::check`] has the rules for the first five fields, and calls this.
     pub(in crate::state) fn check(&self) -> Result<(), Refused> {
         self.check_known()?;
+        self.hook_for.as_deref().map_or(Ok(()), FailureNotice::check)?;
         if self.survive_outage > MAX_OUTAGE {
             return Err(Refusal::new(RefusalCode::LONG_OUTAGE).into());
         }

@@ -11,8 +11,10 @@
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
 
 mod details;
+mod hooks;
 mod inherited;
 mod last_skip;
+mod runs;
 mod ticks;
 
 use std::collections::BTreeMap;
@@ -23,8 +25,10 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::details::{ScheduleDetails, ScheduleRange};
+pub use self::hooks::{FailureNotice, Hook};
 pub(in crate::state) use self::last_skip::LastSkip;
 pub use self::last_skip::{SkipReason, SkippingSchedule};
+pub use self::runs::{RunSummary, RunSurvey, ScheduleRuns};
 use self::ticks::Hold;
 pub(in crate::state) use self::ticks::Tally;
 pub use self::ticks::{DueDates, NextDate, Skips};
@@ -73,6 +77,8 @@ numbered! {
         1, V3 => pub overlap: Overlap,
         /// The effect of ticks that come late.
         2, V3 => pub missed: Missed,
+        /// The task that each failed or lost run submits.
+        3, V8 => pub on_failure: Option<Box<Hook>>,
     }
 }
 
@@ -210,6 +216,7 @@ numbered! {
         6, V7 => pub(in crate::state) last_skip: Option<LastSkip>,
         /// The time at which it was taken over from a lost cluster, while its dates are in doubt.
         7, V8 => pub(in crate::state) inherited: Option<ClusterTime>,
+        8, V8 => pub(in crate::state) runs: RunSummary,
     }
 }
 
@@ -301,6 +308,7 @@ impl ScheduleDefinition {
         self.check_known()?;
         self.timing.check()?;
         self.task.check()?;
+        self.on_failure.as_deref().map_or(Ok(()), Hook::check)?;
         // A tick adds to the task, and must not be refused for that.
         let TaskDefinition { spec, plan, options } = self.task(name, None, None);
         if check_survival(options.survive_outage, &spec, Some(&plan)).is_err() {
@@ -315,7 +323,8 @@ impl ScheduleDefinition {
             Timing::Cron { expression, zone } => expression.len() + zone.len(),
             Timing::Every(_) => 0,
         };
-        40 + timing + self.task.spec.size() + self.task.plan.limits.size() + self.task.options.size()
+        let hook = self.on_failure.as_deref().map_or(0, Hook::size);
+        40 + timing + hook + self.task.spec.size() + self.task.plan.limits.size() + self.task.options.size()
     }
 }
 
@@ -423,10 +432,12 @@ impl Schedules {
                 let is_same = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
                 let next = if is_same { old.next.min(next) } else { next };
                 let returned_from = old.tally.returned_from.filter(|date| is_same && *date > next);
+                let failed_hook = old.runs.failed_hook.filter(|_| old.schedule.on_failure == schedule.on_failure);
                 ScheduleRecord {
                     schedule,
                     next,
                     tally: Tally { hold: None, returned_from, ..old.tally },
+                    runs: RunSummary { failed_hook, ..old.runs.clone() },
                     ..(**old).clone()
                 }
             }
@@ -457,8 +468,12 @@ impl Schedules {
 
     /// Adds a schedule from a snapshot image. Returns false if it is a duplicate or invalid.
     pub(in crate::state) fn restore(&mut self, name: Arc<str>, record: Arc<ScheduleRecord>) -> bool {
-        let known =
-            record.check_known().and(record.schedule.check_known()).and(record.schedule.task.options.check_known());
+        let known = record
+            .check_known()
+            .and(record.schedule.check_known())
+            .and(record.schedule.task.options.check_known())
+            .and(record.runs.check_known())
+            .and(record.schedule.on_failure.as_deref().map_or(Ok(()), Hook::check));
         let is_sound = !self.records.contains_key(&name) && name.len() <= MAX_KIND && known.is_ok();
         self.insert(name, Arc::unwrap_or_clone(record));
         is_sound

@@ -105,7 +105,7 @@ impl Demands {
 }
 
 /// The number of queues, of tasks under limits, and of schedules, that one survey visits.
-const VISITED_MAX: usize = 16_384;
+pub(super) const VISITED_MAX: usize = 16_384;
 
 /// The number of tasks between two attempts that one survey visits. Each record has to be decoded.
 const RETURNED_MAX: usize = 4_096;

@@ -4,7 +4,7 @@ use crate::forms::Forms;
 use crate::message::Body;
 use crate::state::image::Item;
 use crate::state::tasks::reports::Notes;
-use crate::state::tasks::schedules::ScheduleRecord;
+use crate::state::tasks::schedules::{FailureNotice, RunSummary, ScheduleRecord};
 use crate::state::{Command, Failing, Options, Refusal, ScheduleDefinition, ScheduleDetails, TaskDetails, WorkerOffer};
 use crate::types::ClusterTime;
 use crate::version::{Build, Version};
@@ -20,6 +20,8 @@ fn forms_never_change() {
     Notes::check_fields(&mut forms);
     TaskDetails::check_fields(&mut forms);
     ScheduleDefinition::check_fields(&mut forms);
+    FailureNotice::check_fields(&mut forms);
+    RunSummary::check_fields(&mut forms);
     ScheduleRecord::check_fields(&mut forms);
     ScheduleDetails::check_fields(&mut forms);
     Refusal::check_fields(&mut forms);

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ScheduleDefinition, ScheduleRecord, Schedules, Skips};
+use super::{RunSummary, ScheduleDefinition, ScheduleRecord, Schedules, Skips};
 use crate::numbered::numbered;
 use crate::state::Refused;
 use crate::state::bounds::{MAX_KEY, MAX_KIND, check_size, fitting_page, page_len};
@@ -31,6 +31,8 @@ numbered! {
         4, V8 => pub skipped: u64,
         /// These ticks by reason, if there are any.
         5, V8 => pub skips: Option<Skips>,
+        /// Its ended runs.
+        6, V8 => pub runs: RunSummary,
     }
 }
 
@@ -85,10 +87,10 @@ impl Schedules {
 
 impl ScheduleRecord {
     fn details(&self, name: &str) -> ScheduleDetails {
-        let Self { mut schedule, next, is_paused, last_tick, last_task, skipped, tally, .. } = self.clone();
+        let Self { mut schedule, next, is_paused, last_tick, last_task, skipped, tally, runs, .. } = self.clone();
         schedule.task = schedule.task.lifted();
         let (skips, rest) =
             ((skipped > 0).then_some(tally.skips), ScheduleDetails::new(name.to_owned(), schedule, next));
-        ScheduleDetails { is_paused, last_tick, last_task, skipped, skips, ..rest }
+        ScheduleDetails { is_paused, last_tick, last_task, skipped, skips, runs, ..rest }
     }
 }
