@@ -1,6 +1,8 @@
 //! The commands of scripts that begin with `state`. They show rules about thousands of sessions or workers with join
 //! tokens, which the simulator cannot hold. Nodes are named by number, and node 1 is the only voter.
 
+mod schedules;
+
 use std::time::Duration;
 
 use protocol::state::{
@@ -44,6 +46,7 @@ impl Player for BareState {
                 let before = self.state.time() + Duration::from_nanos(span(words.plain[1]));
                 self.state.apply(before, &Command::Expire { before }, &mut Vec::new());
             }
+            "schedule" => self.play_schedule(&words),
             "workers" => {
                 let admitted = Vec::from_iter(self.state.workers().admitted.iter().map(|node| node.0));
                 self.lines.push(format!("admitted: {admitted:?}"));

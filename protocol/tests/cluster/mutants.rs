@@ -64,7 +64,9 @@ fn every_deliberate_bug_of_a_rare_order_is_found() {
 }
 
 /// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
-const SCRIPTED: [(Bug, &str, &str); 3] = [
+const SCRIPTED: [(Bug, &str, &str); 5] = [
+    (Bug::HookNeedsRoom, "N1", include_str!("scripts/hooks/n2_a_hook_needs_no_room.txt")),
+    (Bug::HookStartsHook, "N1", include_str!("scripts/hooks/n3_a_failed_hook_starts_no_hook.txt")),
     (Bug::EvidenceFreesPermits, "D14", include_str!("scripts/tasks/d14_a_key_waits_for_the_session.txt")),
     (
         Bug::LeaseOutlivesSession,

@@ -22,6 +22,7 @@ use crate::calls::orders::LIMITS;
 use crate::calls::work::{History, Kind, value};
 use crate::checks::check::Verdict;
 use crate::checks::dates::schedules;
+use crate::checks::hooks;
 use crate::checks::oracle::{Oracle, Task, token};
 use crate::dice::Dice;
 use crate::host::KINDS;
@@ -194,6 +195,10 @@ impl History {
             let (task, missed) = (TaskSpec::new(KINDS[0], ""), dice.pick(&[Missed::Once, Missed::Skip, Missed::All]));
             let mut schedule = Box::new(ScheduleDefinition::new(timing, task.into()));
             (schedule.overlap, schedule.missed) = (overlap_of(&name), missed);
+            if oracle.version() >= Version::V8 && overlap_of(&name) != Overlap::Skip {
+                schedule.task.spec = TaskSpec { retries: 0, ..TaskSpec::new(hooks::KIND, "") };
+                schedule.on_failure = Some(Box::new(schedule.task.clone().into()));
+            }
             let next = UnixTime(date.0 + first_ms);
             return Some(self.order(who, Operation::Schedule(ScheduleOperation::Define { name, schedule, next })));
         }

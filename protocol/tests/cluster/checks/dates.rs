@@ -109,7 +109,8 @@ pub fn schedules(state: &State) -> Schedules {
     views.into_iter().zip(skips).map(|(view, skips)| (view.name.clone(), (view, skips))).collect()
 }
 
-fn content<T: TryFrom<Answer, Error: std::fmt::Debug>>(answer: Answer) -> T {
+/// Returns the content of an answer.
+pub fn content<T: TryFrom<Answer, Error: std::fmt::Debug>>(answer: Answer) -> T {
     answer.try_into().expect("the answer fits the query")
 }
 

@@ -28,6 +28,7 @@ use crate::calls::plans::{Planned, Ticks};
 use crate::calls::undo::UndoRecords;
 use crate::checks::book::{Book, Moment, Version};
 use crate::checks::dates::{Dates, schedules};
+use crate::checks::hooks::{each_dead_run_has_one_hook, hook_or_run};
 use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
 use crate::gateway::TreeRecord;
@@ -195,6 +196,7 @@ impl Oracle {
                         self.stops_since.get_or_insert(Fence(before.0));
                     }
                     self.follow_date(command)?;
+                    each_dead_run_has_one_hook(&self.state, &changes)?;
                     self.every_date_is_accounted_for(command, &due, &changes)?;
                     self.follow_checkpoint(command, &answer, is_repeated)?;
                     self.tell(command, &answer, &changes);
@@ -339,7 +341,8 @@ impl Oracle {
             match change {
                 ClusterChange::Shards(_) | ClusterChange::Mail { .. } | ClusterChange::Replied(_) => {}
                 &ClusterChange::Submitted(id) => {
-                    let (place, spec) = match submitted(command, answer, id) {
+                    let unasked = hook_or_run(&self.state, id).map(|spec| (0, spec));
+                    let (place, spec) = match unasked.or_else(|| submitted(command, answer, id)) {
                         Some(submitted) => submitted,
                         None => (0, Cow::Owned(self.undone_by(id)?)),
                     };

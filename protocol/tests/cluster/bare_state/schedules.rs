@@ -1,0 +1,128 @@
+//! The commands of scripts that begin with `schedule`. They are about one schedule, whose runs may overlap.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::access::{Access, ClientRole, Request, judge};
+use protocol::state::bounds::{QUOTAS, Quota};
+use protocol::state::{
+    Answer, ClusterChange, Command, Delivery, MasterCommand, Operation, Outcome, Overlap, PauseOperation, Refused,
+    ReleaseCause, RunSummary, ScheduleDefinition, ScheduleOperation, TaskDefinition, TaskSpec, TaskState, Timing,
+    WorkerOffer,
+};
+use protocol::types::{Attempt, Incarnation, NodeId, Seq, TaskId, UnixTime};
+use protocol::version::{Build, Version};
+
+use super::{BareState, TTL};
+use crate::checks::hooks::{self, KIND};
+use crate::script::Words;
+
+impl BareState {
+    pub(super) fn play_schedule(&mut self, words: &Words) {
+        let task = || TaskId(words.plain[2][1..].parse().expect("a task"));
+        match words.plain[1] {
+            "add" => self.add_schedule(words),
+            "run" => self.ask_aloud(Operation::Schedule(ScheduleOperation::Run(NAME.into()))),
+            "cancel" => self.ask_aloud(Operation::Cancel { task: task(), reason: String::new() }),
+            "drain" => self.request(Operation::Pause(PauseOperation::DrainKind(words.plain[2].into()))),
+            "finish" => self.play_attempt(task(), Some(Outcome::done(""))),
+            "lose" => self.play_attempt(task(), None),
+            "fail" => {
+                let message = "x".repeat(words.number("error", 5) as usize);
+                let retry = words.plain.contains(&"retry");
+                self.play_attempt(task(), Some(Outcome::Failed { message, retry, output: Bytes::new() }));
+            }
+            // Submits tasks of 1 MB, and then sets the smallest quota.
+            "crowd" => {
+                let large = TaskSpec::new("large", vec![0_u8; 1_000_000]);
+                (0..words.number("tasks", 0)).for_each(|_| self.request(Operation::Submit(vec![large.clone()])));
+                self.request(Operation::SetQuota(Quota(*QUOTAS.start())));
+            }
+            "show" => {
+                let RunSummary { failures_in_a_row, failed_hook, skipped_hooks, .. } =
+                    hooks::schedule(&self.state, NAME.into()).expect("a schedule").runs;
+                self.lines.push(format!("failures in a row: {failures_in_a_row}"));
+                self.lines.extend(failed_hook.map(|task| format!("failed hook: {task}")));
+                self.lines.extend((skipped_hooks > 0).then(|| format!("skipped hooks: {skipped_hooks}")));
+            }
+            other => panic!("unknown command: schedule {other}"),
+        }
+    }
+
+    fn add_schedule(&mut self, words: &Words) {
+        let mut run =
+            TaskSpec { backoff: Duration::ZERO, ..TaskSpec::new(*words.named.get("kind").unwrap_or(&KIND), "") };
+        if words.plain.contains(&"at-most-once") {
+            (run.delivery, run.retries) = (Delivery::AtMostOnce, 0);
+        }
+        let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(TTL), run.into()));
+        schedule.overlap = Overlap::Parallel;
+        if let Some(&kind) = words.named.get("hook") {
+            let mut hook = TaskDefinition::from(TaskSpec::new(kind, vec![0_u8; words.number("input", 0) as usize]));
+            hook.spec.once_key = words.named.get("once").map(|&key| key.to_owned());
+            schedule.on_failure = Some(Box::new(hook.into()));
+        }
+        let define = Operation::Schedule(ScheduleOperation::Define { name: NAME.into(), schedule, next: UnixTime(1) });
+        let prefix = words.named.get("prefix").copied().unwrap_or_default().to_owned();
+        if let Err(why) = judge(&Access { role: ClientRole::Operator, prefix }, Request::Write(&define)) {
+            self.lines.push(why.to_string());
+        } else if self.state.version() >= Version::V8 {
+            self.ask_aloud(define);
+        } else if let Some(old) = define.downgraded(self.state.version()) {
+            self.ask_aloud(old);
+        } else {
+            self.lines.push("the cluster is too old".into());
+        }
+    }
+
+    /// Grants the next attempt and ends it. Without an outcome, it is lost. Its end comes twice, as after an election.
+    fn play_attempt(&mut self, task: TaskId, outcome: Option<Outcome>) {
+        let build = Some(Build { speaks: Version::NEWEST, release: "1".into() });
+        let offer = Box::new(WorkerOffer { build, ..WorkerOffer::default() });
+        let open = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer, ttl: TTL };
+        let Answer::Registered(session) = self.apply(&Command::Master(open)) else { panic!("no session") };
+        let number = hooks::details(&self.state, task).expect("a task").failures + 1;
+        self.apply(&Command::Master(MasterCommand::Assign { attempt: Attempt { task, number }, session }));
+        let Some(TaskState::Assigned { fence, .. }) = self.state.task_state(task) else {
+            panic!("{task} has no grant")
+        };
+        let end = Command::Master(match outcome {
+            Some(outcome) => MasterCommand::Finish { task, fence, outcome },
+            None => MasterCommand::Release { task, fence, cause: ReleaseCause::NotHeld },
+        });
+        self.apply_aloud(&end);
+        self.apply_aloud(&end);
+    }
+
+    /// Executes an operation, and prints its new tasks or its refusal.
+    fn ask_aloud(&mut self, operation: Operation) {
+        let Answer::Registered(session) = self.apply(&Command::Register { ttl: TTL }) else { panic!("no session") };
+        let command = Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation };
+        let Answer::Refused(why) = self.apply_aloud(&command) else { return };
+        self.lines.push(match why {
+            Refused::TooLarge { limit, .. } => format!("refused: more than {limit} bytes"),
+            Refused::Coded(refusal) => format!("refused: code {}", refusal.code),
+            Refused::Quota(_) | Refused::Busy => "refused: no room".into(),
+            other => format!("refused: {other:?}"),
+        });
+    }
+
+    /// Applies a command, checks its hooks, and prints its new tasks.
+    fn apply_aloud(&mut self, command: &Command) -> Answer {
+        let mut changes = Vec::new();
+        let answer = self.state.apply(self.state.time(), command, &mut changes);
+        assert_eq!(hooks::each_dead_run_has_one_hook(&self.state, &changes), Ok(()));
+        for change in changes {
+            let ClusterChange::Submitted(task) = change else { continue };
+            let notice = hooks::details(&self.state, task).and_then(|it| it.definition.options.hook_for);
+            self.lines.push(match notice.map(|it| (it.task.expect("a run"), it)) {
+                None => format!("{task}: run"),
+                Some((run, notice)) if notice.is_lost => format!("{task}: hook for {run}, which is lost"),
+                Some((run, notice)) => format!("{task}: hook for {run}, with {} bytes of error", notice.error.len()),
+            });
+        }
+        answer
+    }
+}
+
+const NAME: &str = "a/nightly";
