@@ -172,6 +172,7 @@ pub use sdk::keys::kv::Kv;
 pub use sdk::keys::{kv, tree};
 pub use sdk::remote::ClientSettings;
 pub use sdk::tasks::dead_tasks::DeadTasks;
+pub use sdk::tasks::hooks::{Failure, Hook};
 pub use sdk::tasks::search::Purge;
 pub use sdk::tasks::submit::{Handle, Submit};
 pub use security::Token;

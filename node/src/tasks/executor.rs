@@ -39,6 +39,7 @@ use sdk::handler::task_logs::TaskLogs;
 use sdk::handler::traces::AttemptSpan;
 use sdk::handler::waits;
 use sdk::tasks::attached::Attachments;
+use sdk::tasks::hooks;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
@@ -146,7 +147,10 @@ impl Handlers {
         self.spawn(run, Work { handler, slot, pace: None, is_brought: false }, finish);
     }
 
-    fn spawn(&self, run: Run, work: Work, finish: impl FnOnce(Outcome) + Send + 'static) {
+    fn spawn(&self, mut run: Run, work: Work, finish: impl FnOnce(Outcome) + Send + 'static) {
+        if let Some(notice) = &run.options.hook_for {
+            run.grant.payload = hooks::input(&run.grant.kind, run.grant.payload.clone(), notice);
+        }
         let fence = run.grant.fence;
         let cancel = self.cancel.child_token();
         let ending = Ending::from(cancel.clone());

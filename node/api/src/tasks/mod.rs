@@ -7,6 +7,7 @@ pub mod definition;
 pub mod description;
 pub mod explanation;
 pub mod held_tasks;
+pub mod hooks;
 pub mod kinds;
 pub mod limits;
 pub mod progress;

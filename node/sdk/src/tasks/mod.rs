@@ -6,6 +6,7 @@ pub mod dead_tasks;
 pub mod details;
 pub mod explanation;
 pub mod held_tasks;
+pub mod hooks;
 pub mod limits;
 pub mod outside;
 pub mod pauses;

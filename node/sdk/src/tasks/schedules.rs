@@ -13,10 +13,11 @@ use protocol::{TaskId, UnixTime};
 use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::compat;
 use crate::error::Error;
+use crate::tasks::hooks::Hook;
 
 impl Client {
     /// Adds a schedule, or replaces the one with this name. Each date of it submits the task once, also across changes of
-    /// the master. A paused schedule stays paused.
+    /// the master. A paused schedule stays paused. A [hook](Self::set_schedule_with_hook) is removed.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -37,6 +38,23 @@ impl Client {
     /// release is in the cluster; see [`Error`].
     pub async fn set_schedule(&self, name: impl Into<String>, schedule: Schedule) -> Result<(), Error> {
         define(self, name.into(), schedule.into()).await
+    }
+
+    /// Adds or replaces a schedule like [`set_schedule`](Self::set_schedule). Each run that fails for good or is lost
+    /// submits the hook once.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`set_schedule`](Self::set_schedule). A hook of more than 8 KiB is refused.
+    pub async fn set_schedule_with_hook(
+        &self,
+        name: impl Into<String>,
+        schedule: Schedule,
+        hook: Hook,
+    ) -> Result<(), Error> {
+        let mut schedule = ScheduleDefinition::from(schedule);
+        schedule.on_failure = Some(Box::new(hook.into()));
+        define(self, name.into(), schedule).await
     }
 
     /// Lists schedules in the order of their names, at most `limit`. If `after` is given, the list begins after this name.

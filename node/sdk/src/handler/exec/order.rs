@@ -48,6 +48,12 @@ pub struct Order {
 }
 
 impl Order {
+    /// Returns the command of a task, if it is a valid `exec` task.
+    #[must_use]
+    pub fn of_task(kind: &str, payload: &[u8]) -> Option<Self> {
+        (kind == super::KIND).then(|| serde_json::from_slice(payload).ok()).flatten()
+    }
+
     pub(super) fn stdin(&self) -> Result<Vec<u8>, TaskError> {
         match (&self.stdin, &self.stdin_base64) {
             (Some(_), Some(_)) => Err(TaskError::fatal("give `stdin` or `stdin_base64`, not both")),

@@ -1,0 +1,29 @@
+//! Failure hooks in answers. A request describes a hook like any new task.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+
+use serde::{Deserialize, Serialize};
+
+/// The task that the cluster submits after a failure.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Hook {
+    /// The kind of the task.
+    pub kind: String,
+    /// The command of an `exec` task as a line for a shell, cut with `...` after 1,000 bytes. An observer does not get it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// The labels that a node must have to run the task.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub needs: BTreeMap<String, String>,
+}
+
+impl Display for Hook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.command.as_ref().unwrap_or(&self.kind))?;
+        self.needs.iter().try_for_each(|(label, value)| write!(f, " (needs {label}={value})"))
+    }
+}
