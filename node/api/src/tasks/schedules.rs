@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use protocol::state::Skips;
 use serde::{Deserialize, Serialize};
 
+use super::hooks::Hook;
 use super::task::NewTask;
 use crate::endpoint::{Body, Name};
 use crate::pages::PageQuery;
@@ -70,6 +71,9 @@ pub struct NewSchedule {
     pub missed: Option<Missed>,
     /// The task.
     pub task: NewTask,
+    /// The task that each failed or lost run submits. Without a payload, it gets the failure as its input.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<NewTask>,
 }
 
 words! {
@@ -140,6 +144,27 @@ pub struct Schedule {
     /// The state of the last task while its record is kept, in a list and for one schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_task_state: Option<TaskState>,
+    /// The date at which a run was last done.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_success: Option<String>,
+    /// The date at which a run last failed for good or was lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<String>,
+    /// The task of that run. Its record may have expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_failed_task: Option<String>,
+    /// The number of runs that failed or were lost since the last success.
+    pub failures_in_a_row: u64,
+    /// The task that each such run submits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<Hook>,
+    /// The last task of the hook. Its record may have expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_hook: Option<String>,
+    /// True if the hook has failed, and has neither succeeded nor changed since.
+    pub has_hook_failed: bool,
+    /// The number of failures that submitted no hook, because tasks took more than twice the quota.
+    pub skipped_hooks: u64,
     /// The number of dates on which no task was submitted.
     pub skipped: u64,
     /// The same dates by reason, in a list and for one schedule. Their sum may be less than `skipped`.

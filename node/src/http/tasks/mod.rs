@@ -7,6 +7,7 @@ pub(crate) mod drains;
 pub(crate) mod ended;
 mod error_pattern;
 mod held_tasks;
+mod hooks;
 pub(crate) mod kinds;
 pub(crate) mod limits;
 pub(crate) mod pauses;

@@ -13,12 +13,12 @@ use axum::http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::UnixTime;
-use protocol::access::ClientRole;
-use protocol::state::{self, ScheduleDefinition, ScheduleDetails, ScheduleRange, TaskPlan, TaskSpec, Timing};
+use protocol::state::{self, ScheduleDefinition, ScheduleDetails, ScheduleRange, TaskPlan, Timing};
 use sdk::client::ClientInternals as _;
-use sdk::handler::exec::{self, Order};
+use sdk::handler::exec::Order;
 use sdk::tasks::schedules::{define, named, next_ticks, read};
 
+use super::hooks::{self, sees_inputs};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
@@ -49,6 +49,9 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
     let (timing, overlap, missed) = (timing(&new)?, overlap(new.overlap)?, missed(new.missed)?);
     let mut schedule = ScheduleDefinition::new(timing, state.definition(&new.task).await?);
     (schedule.overlap, schedule.missed) = (overlap, missed);
+    if let Some(task) = &new.on_failure {
+        schedule.on_failure = Some(Box::new(state.hook(task).await?));
+    }
     let TaskPlan { start, deadline, after, .. } = &schedule.task.plan;
     let is_planned = start.is_some() || deadline.is_some() || !after.is_empty();
     if is_planned || new.task.once_key.is_some() || new.task.attached_to.is_some() {
@@ -172,9 +175,8 @@ fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
     let time_zone = zone.as_deref().and_then(api::zones::find).unwrap_or(TimeZone::UTC);
     let date = |date: UnixTime| in_words(date, &time_zone);
     let task = Some(&view.schedule.task).filter(|task| admission::covers(&task.spec.kind));
-    let order = task.and_then(|task| order_of(&task.spec));
-    let sees_inputs = admission::own().is_ok_and(|access| access.role >= ClientRole::Submitter);
-    let words = order.as_ref().filter(|_| sees_inputs).map(|order| order.command.iter().map(|word| &word.0));
+    let order = task.and_then(|task| Order::of_task(&task.spec.kind, &task.spec.payload));
+    let words = order.as_ref().filter(|_| sees_inputs()).map(|order| order.command.iter().map(|word| &word.0));
     Schedule {
         schema: Schema,
         name: view.name.clone(),
@@ -200,16 +202,20 @@ fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
         last: view.last_tick.map(date),
         last_task: view.last_task.map(|task| task.to_string()),
         last_task_state: None,
+        last_success: view.runs.last_success.map(date),
+        last_failure: view.runs.last_failure.map(date),
+        last_failed_task: view.runs.last_failed_task.map(|task| task.to_string()),
+        failures_in_a_row: view.runs.failures_in_a_row,
+        on_failure: view.schedule.on_failure.as_deref().map(hooks::shown),
+        last_hook: view.runs.last_hook.map(|task| task.to_string()),
+        has_hook_failed: view.runs.failed_hook.is_some(),
+        skipped_hooks: view.runs.skipped_hooks,
         skipped: view.skipped,
         skipped_by: view.skips.map(Into::into),
         waiting_tasks: None,
         more_may_wait: None,
         crontab: order.and_then(|order| order.crontab),
     }
-}
-
-fn order_of(task: &TaskSpec) -> Option<Order> {
-    (task.kind == exec::KIND).then(|| serde_json::from_slice(&task.payload).ok()).flatten()
 }
 
 fn in_words(date: UnixTime, zone: &TimeZone) -> String {

@@ -22,7 +22,7 @@ pub(crate) const BATCH: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "t
 
 pub(crate) const TASK_IDS: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "tasks", Usage), &Plain))]);
 
-pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK)]);
+pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK), ("on_failure", TASK)]);
 
 pub(crate) const TRANSACTION: Shape = Object(&[
     ("when", List(Count::new(MAX_STEPS, "conditions", TooLarge), &Plain)),

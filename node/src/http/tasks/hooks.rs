@@ -1,0 +1,31 @@
+//! Failure hooks in requests and answers.
+
+use api::diagnostic::Diagnostic;
+use api::types::{Hook, NewTask};
+use protocol::access::ClientRole;
+use protocol::state;
+use sdk::tasks::hooks::described;
+
+use crate::http::HttpState;
+use crate::http::access::admission;
+
+impl HttpState {
+    /// Returns the hook of a request. A misspelt kind is refused at once, and not noticed at the first failure.
+    pub(crate) async fn hook(&self, task: &NewTask) -> Result<state::Hook, Diagnostic> {
+        self.definition(task).await.map(state::Hook::from).map_err(|why| why.cause("in the hook for failures"))
+    }
+}
+
+/// Returns the part of a hook that the client may see. A command may contain the secret address of a webhook.
+pub(crate) fn shown(hook: &state::Hook) -> Hook {
+    let mut shown = described(&hook.task.spec);
+    let is_own = admission::covers(&shown.kind);
+    shown.command.take_if(|_| !(is_own && sees_inputs()));
+    shown.needs.retain(|_, _| is_own);
+    shown
+}
+
+/// Returns true if the role of the client allows it to read the inputs of tasks.
+pub(super) fn sees_inputs() -> bool {
+    admission::own().is_ok_and(|access| access.role >= ClientRole::Submitter)
+}
