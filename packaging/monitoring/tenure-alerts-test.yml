@@ -52,6 +52,55 @@ tests:
           - labels: "{}"
             value: 0
 
+  - name: schedules, hooks and lasting warnings raise their alerts
+    interval: 1m
+    input_series:
+      - series: 'tenure_has_master{cluster="photos", instance="a"}'
+        values: "1x480"
+      - series: 'tenure_schedule_failures{cluster="photos", instance="a", schedule="nightly"}'
+        values: "1x60 0x420"
+      # This node is cut off, and misses the success.
+      - series: 'tenure_has_master{cluster="photos", instance="b"}'
+        values: "0x480"
+      - series: 'tenure_schedule_failures{cluster="photos", instance="b", schedule="nightly"}'
+        values: "1x480"
+      - series: 'tenure_schedule_last_success_seconds{cluster="photos", instance="a", schedule="hangs"}'
+        values: "0x480"
+      - series: 'tenure_schedule_last_due_seconds{cluster="photos", instance="a", schedule="hangs"}'
+        values: "60x480"
+      - series: 'tenure_schedule_last_success_seconds{cluster="photos", instance="a", schedule="weekly"}'
+        values: "60x480"
+      - series: 'tenure_schedule_last_due_seconds{cluster="photos", instance="a", schedule="weekly"}'
+        values: "0x480"
+      - series: 'tenure_schedule_last_success_seconds{cluster="photos", instance="a", schedule="frequent"}'
+        values: "0+60x480"
+      - series: 'tenure_schedule_last_due_seconds{cluster="photos", instance="a", schedule="frequent"}'
+        values: "1+60x480"
+      - series: 'tenure_problems{cluster="photos", instance="a", code="failed-hook", severity="warning"}'
+        values: "1x200"
+      - series: 'tenure_problems{cluster="photos", instance="a", code="paused", severity="warning"}'
+        values: "1x200"
+    promql_expr_test:
+      - expr: count by (alertname, schedule, code) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - labels: '{alertname="TenureScheduleFails", schedule="nightly"}'
+            value: 1
+          - labels: '{alertname="TenureHookFailed"}'
+            value: 1
+      - expr: count by (alertname, schedule, code) (ALERTS{alertstate="firing"})
+        eval_time: 3h
+        exp_samples:
+          - labels: '{alertname="TenureHookFailed"}'
+            value: 1
+          - labels: '{alertname="TenureNeedsAttention", code="paused"}'
+            value: 1
+      - expr: count by (alertname, schedule, code) (ALERTS{alertstate="firing"})
+        eval_time: 8h
+        exp_samples:
+          - labels: '{alertname="TenureScheduleOverdue", schedule="hangs"}'
+            value: 1
+
   - name: every problem raises its alert
     interval: 1m
     input_series:

@@ -102,6 +102,50 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the tasks of {{ $labels.cluster }} fail"
           description: "`tenure task dead` lists them with their errors."
 
+      - alert: TenureScheduleFails
+        expr: max by (cluster, schedule) (tenure_schedule_failures and on (cluster, instance) tenure_has_master == 1) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "the last run of the schedule {{ $labels.schedule }} in {{ $labels.cluster }} has failed"
+          description: "`tenure schedule get NAME` names the task. The alert ends with the next success."
+
+      # A frequent schedule may have a run in flight at each scrape, so its last success must be old, too.
+      - alert: TenureScheduleOverdue
+        expr: |
+          max by (cluster, schedule) (tenure_schedule_last_success_seconds) < (time() - 3600)
+            < max by (cluster, schedule) (tenure_schedule_last_due_seconds)
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: "the schedule {{ $labels.schedule }} in {{ $labels.cluster }} has been due for six hours without a success"
+          description: "Its runs wait, hang, fail or are skipped. `tenure schedule get NAME` shows the last one."
+
+      - alert: TenureHookFailed
+        expr: max by (cluster) (tenure_problems{code="failed-hook"} and on (cluster, instance) tenure_has_master == 1)
+        labels:
+          severity: warning
+        annotations:
+          summary: "a hook in {{ $labels.cluster }} has failed, so a failure may be unreported"
+          description: "`tenure status` names the schedule and the task."
+
+      # All warnings without an alert of their own, also those of later releases.
+      - alert: TenureNeedsAttention
+        expr: |
+          max by (cluster, code) (
+            tenure_problems{
+              severity="warning",
+              code!~"master-changes|disk|certificate|capacity|backlog|quota|dead-letters|failing-schedule|failed-hook"
+            } and on (cluster, instance) tenure_has_master == 1
+          )
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.cluster }} has had a problem for two hours: {{ $labels.code }}"
+          description: "`tenure status` shows the problem and its remedy."
+
       - alert: TenureDeadLetters
         expr: max by (cluster, kind) (tenure_actor_dead_letters) > 0
         labels:

@@ -92,6 +92,10 @@ words! {
         Draining = "draining",
         /// A schedule has skipped its last run, or a run within the last hour. The subject is the schedule.
         ScheduleSkips = "schedule-skips",
+        /// The last run of a schedule has failed or was lost. The subject is the schedule.
+        FailingSchedule = "failing-schedule",
+        /// The hook of a schedule has failed, so a failure may be unreported. The subject is the schedule.
+        FailedHook = "failed-hook",
         /// Tasks have failed for good or were lost, and were not replayed.
         DeadTasks = "dead-tasks",
         /// Tasks wait for an operator, because they may have run before a restore or a recovery.

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 use api::cron;
 use api::cron::Cron;
 use protocol::state::{
-    Answer, Operation, Query, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation, ScheduleRange,
-    ScheduleView, Timing,
+    Answer, Operation, Query, RunSurvey, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation,
+    ScheduleRange, ScheduleView, Timing,
 };
 use protocol::{TaskId, UnixTime};
 
@@ -138,6 +138,11 @@ pub async fn read(client: &Client, range: ScheduleRange) -> Result<Vec<ScheduleD
 /// Returns the schedule with this name.
 pub async fn named(client: &Client, name: &str) -> Result<ScheduleDetails, Error> {
     read(client, ScheduleRange::Named(name.to_owned())).await?.pop().ok_or(Error::NotFound)
+}
+
+/// Returns the last successes and failures of the schedules. A cluster before version 8 records none.
+pub async fn runs(client: &Client) -> Result<RunSurvey, Error> {
+    Ok(client.read_if_known::<RunSurvey>(Query::ScheduleRuns { prefix: String::new() }).await?.unwrap_or_default())
 }
 
 /// Returns the next dates of a schedule, at most `count`, as milliseconds since 1970.

@@ -81,6 +81,12 @@ const TASKS: &[Metric] = &[
          another task or a limit holds back. The kind `other` sums up further kinds.",
     )
     .by(&["kind", "state"]),
+    gauge("tenure_schedule_last_success_seconds", "Unix time at which a run of a schedule was last done.")
+        .by(&["schedule"]),
+    gauge("tenure_schedule_last_due_seconds", "Unix time at which a schedule was last due, unless it is paused.")
+        .by(&["schedule"]),
+    gauge("tenure_schedule_failures", "Failed or lost runs since the last success, unless the schedule is paused.")
+        .by(&["schedule"]),
     gauge("tenure_ended_tasks", "Ended tasks whose records still exist: `done`, `failed` or `cancelled`.")
         .by(&["state"]),
     counter(

@@ -16,11 +16,12 @@ use protocol::effects::Part;
 use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::{LimitView, Room, StateStats};
 use sdk::error::Error;
+use sdk::tasks::schedules;
 
 use super::catalog::Metric;
 use super::exposition::Page;
 use super::recorder::Recorder;
-use super::{actor_metrics, problems};
+use super::{actor_metrics, problems, schedule_metrics};
 use crate::cluster::node_access::{Member, Presence};
 use crate::http::HttpState;
 use crate::http::access::admission;
@@ -55,7 +56,13 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     // Thousands of nodes without the log would all ask the few that have it.
     if let Some(status) = status.filter(|status| status.part != Part::Outside) {
         let client = state.client(&headers).stale();
-        add_problems(&mut page, problems::for_metrics(&state, &status, &client).await);
+        let runs = tokio::time::timeout(TIMEOUT, schedules::runs(&client));
+        let (found, runs) = tokio::join!(problems::for_metrics(&state, &status, &client), runs);
+        add_problems(&mut page, found);
+        // The check of the same runs counts a failed read in `tenure_unchecked`.
+        if let Ok(Ok(runs)) = runs {
+            schedule_metrics::add(&mut page, &runs.schedules);
+        }
     }
     Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response())
 }

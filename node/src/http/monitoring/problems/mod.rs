@@ -13,6 +13,7 @@ mod fleet;
 mod held;
 mod nodes;
 mod report;
+mod runs;
 mod seats;
 mod stalls;
 mod tasks;
@@ -67,6 +68,7 @@ async fn check_work(state: &HttpState, status: &Status, client: &Client, report:
         report.check("voters", nodes::voters(&*state.node, status, client, report)),
         report.check("quota", data::room(client, report)),
         report.check("waiting tasks and schedules", tasks::stuck(client, report)),
+        report.check(runs::NAME, runs::failures(client, report)),
         report.check("held tasks", held::tasks(client, report)),
         report.check(stalls::NAME, stalls::all(client, report)),
         report.check("actors", actors::all(client, report)),
