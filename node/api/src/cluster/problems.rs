@@ -27,6 +27,11 @@ pub struct ClusterProblems {
     pub unchecked: Vec<String>,
 }
 
+impl ClusterProblems {
+    /// The name of the check for dead tasks. It finds no critical problem, and may run out of time among many tasks.
+    pub const DEAD_TASKS_CHECK: &str = "dead tasks";
+}
+
 /// One problem.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -8,6 +8,7 @@ use api::diagnostic::Code;
 use api::types::{ClusterProblem, ClusterProblems, Document, ProblemCode, Severity};
 use serde_json::json;
 
+use crate::shell::exit::Exit;
 use crate::shell::output::{Output, Paint};
 
 /// Asks a node for the problems. If it does not tell them, they count as unchecked, so that silence never reads as health.
@@ -43,6 +44,19 @@ pub(super) fn summary(found: &ClusterProblems, max: usize, output: &Output) -> V
     lines
 }
 
+/// Returns the exit code of `status --check`, and prints its reason on stderr.
+pub(super) fn verdict(found: &ClusterProblems, output: &Output) -> Exit {
+    if let Some(problem) = found.problems.iter().find(|problem| problem.severity == Severity::Critical) {
+        output.note(format!("the check failed: {}", problem.message));
+        return Exit::FAILED;
+    }
+    if let Some(check) = found.unchecked.iter().find(|check| !check.starts_with(ClusterProblems::DEAD_TASKS_CHECK)) {
+        output.note(format!("the check is incomplete: {check}"));
+        return Exit::from(Code::NoQuorum);
+    }
+    Exit::OK
+}
+
 /// Leaves out a missing master, which both views report with its causes.
 fn shown(found: &ClusterProblems) -> impl Iterator<Item = &ClusterProblem> {
     found.problems.iter().filter(|problem| problem.code != ProblemCode::NoMaster)
@@ -60,6 +74,18 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 mod tests {
     use super::*;
     use crate::shell::output::{Color, Format};
+
+    #[test]
+    fn a_check_passes_only_if_no_critical_problem_can_exist() {
+        let exit = |severity, unchecked: &str| {
+            let problems = vec![ClusterProblem { severity, ..ClusterProblem::default() }];
+            let found = ClusterProblems { problems, unchecked: vec![unchecked.into()], ..ClusterProblems::default() };
+            verdict(&found, &Output::new(Format::Table, Color::Never, true, true)).0
+        };
+        assert_eq!(exit(Severity::Critical, "quota: late"), 1);
+        assert_eq!(exit(Severity::Warning, "quota: late"), 4);
+        assert_eq!(exit(Severity::Warning, "dead tasks: late"), 0);
+    }
 
     #[test]
     fn a_summary_counts_the_problems_that_it_leaves_out() {

@@ -27,6 +27,9 @@ pub struct Args {
     /// Print the status again when it changes: in place on a terminal, and otherwise one line for each change
     #[arg(long, conflicts_with = "exit_when_ready")]
     watch: bool,
+    /// Exit with 1 while the cluster has a critical problem, and with 4 if the node could not check that
+    #[arg(long, conflicts_with = "watch")]
+    check: bool,
 }
 
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
@@ -35,8 +38,8 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     let status = if args.exit_when_ready { ready(frame).await? } else { status(frame).await? };
     let (found, members) = match frame.output.format() {
-        Format::Name => (None, Vec::new()),
-        Format::Json | Format::Jsonl => (Some(problems::read(&frame.cluster()?).await), Vec::new()),
+        Format::Name if !args.check => (None, Vec::new()),
+        Format::Name | Format::Json | Format::Jsonl => (Some(problems::read(&frame.cluster()?).await), Vec::new()),
         Format::Table | Format::Wide => {
             let cluster = frame.cluster()?;
             let (found, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
@@ -46,6 +49,9 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     show(&status, &members, found.as_ref(), &frame.output);
     if let Some(why) = unled(&status) {
         return Err(why);
+    }
+    if let Some(found) = found.filter(|_| args.check) {
+        return Ok(problems::verdict(&found, &frame.output));
     }
     if let [voter] = &status.voters[..] {
         hint_at_growth(&status.cluster, voter, &members, frame).await;

@@ -45,7 +45,7 @@ pub const EXIT_CODES: &str = "\
 Exit codes of tenure
 
     0  success
-    1  the job, task, actor or node failed, or `tenure doctor` found a fault
+    1  the job, task, actor or node failed, or `tenure doctor` or `tenure status --check` found a fault
     2  usage: the command line, or a value in it, is invalid
     3  no node was reached
     4  no quorum, no master at the moment, or no answer in time: try again later

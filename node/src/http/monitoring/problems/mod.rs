@@ -45,7 +45,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
     let report = Report::new(TIMEOUT.min(client.call_timeout() / 2));
     tokio::join!(
         check_work(&state, &status, &client, &report),
-        report.check("dead tasks", tasks::dead(&client, &report))
+        report.check(ClusterProblems::DEAD_TASKS_CHECK, tasks::dead(&client, &report))
     );
     Ok(report.finish())
 }
