@@ -13,6 +13,7 @@ use crate::Cli;
 /// The commands that print the texts of a file or a folder. The first entry that fits counts, and each of its commands
 /// must have the flag. Other files may name only the flags of all commands.
 const PRINTERS: &[(&str, &[&str])] = &[
+    ("node/cli/src/tasks/hooks.rs", &["schedule add", "schedule import"]),
     ("node/cli/src/tasks/schedule/mod.rs", &["schedule add", "schedule import"]),
     ("node/cli/src/tasks/schedule", &["schedule import"]),
     ("node/cli/src/tasks/options.rs", &["submit", "map", "schedule add", "schedule import"]),

@@ -10,6 +10,7 @@ pub mod drain;
 pub mod explain;
 pub mod held_tasks;
 mod history;
+mod hooks;
 pub mod kind;
 pub mod limit;
 pub mod map;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
 use api::types::{NewSchedule, Schedule, TaskOptions};
+use sdk::tasks::hooks::described;
 use serde::Serialize;
 
 use super::jobs::Planned;
@@ -48,10 +49,12 @@ pub(super) fn earlier<'a>(
 
 /// Returns the changes. A node of an earlier release does not show the options of the task, so these are left out.
 pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<Change> {
+    let hook = new.on_failure.as_ref().and_then(|task| task.definition().ok());
     let mut all = vec![
         Change::of("--tz", old.zone.as_ref(), new.zone.as_ref()),
         Change::of("--overlap", Some(&old.overlap), new.overlap.as_ref()),
         Change::of("--missed", Some(&old.missed), new.missed.as_ref()),
+        Change::of("--on-failure", old.on_failure.as_ref(), hook.map(|task| described(&task.spec))),
     ];
     if let (Some(options), Ok(task)) = (&old.options, new.task.definition()) {
         let flags = as_flags(options).into_iter().zip(as_flags(&TaskOptions::from(&task)));

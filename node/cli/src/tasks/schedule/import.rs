@@ -111,7 +111,7 @@ impl Args {
             all.iter_mut().for_each(|found| found.name.clone_from(name));
         }
         self.check(&all, output)?;
-        if let Some(note) = jobs::mail_note(&all) {
+        if let (Some(note), None) = (jobs::mail_note(&all), self.choices.hook.task()?) {
             output.note(note);
         }
         Ok(jobs::plan(&all, &json!([self.name, self.choices.options.task()?.needs])))
@@ -154,7 +154,7 @@ impl Args {
         let delivery = (retries == 0).then_some(Delivery::AtMostOnce);
         let order = if is_old { for_older_nodes(&job.order) } else { job.order.clone() };
         let chosen =
-            self.choices.schedule(command_task(&order, &NewTask { retries: Some(retries), delivery, ..settings }));
+            self.choices.schedule(command_task(&order, &NewTask { retries: Some(retries), delivery, ..settings }))?;
         Ok(NewSchedule {
             cron: Some(job.cron.clone()),
             zone: Some(job.zone.clone().map_or_else(|| own_zone(self.tz.as_deref()), Ok)?),

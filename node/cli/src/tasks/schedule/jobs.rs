@@ -44,7 +44,9 @@ pub(super) fn mail_note(all: &[Found]) -> Option<String> {
     let values = all.iter().flat_map(|found| &found.crontab.jobs).filter_map(|job| job.variable("MAILTO"));
     let recipients: BTreeSet<_> = values.map(|to| to.display().to_string()).collect();
     let to = recipients.into_iter().reduce(|all, to| format!("{all}, {to}"))?;
-    Some(format!("no mail goes to {to}; `tenure task logs` has the output, for as long as --keep says"))
+    Some(format!(
+        "no mail goes to {to} without --on-failure; `tenure task logs` has the output, for as long as --keep says"
+    ))
 }
 
 /// Numbers the names of equal jobs. A job keeps the schedule that an earlier import of its crontab has made.

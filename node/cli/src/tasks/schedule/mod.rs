@@ -22,6 +22,7 @@ use self::view::{list, show, show_details};
 use crate::compat::knows_places;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
+use crate::tasks::hooks::HookArgs;
 use crate::tasks::options::{TaskOptions, command_task, folder};
 
 /// The verbs under `schedule`.
@@ -119,6 +120,8 @@ pub struct Choices {
     missed: Option<String>,
     #[command(flatten)]
     options: TaskOptions,
+    #[command(flatten)]
+    hook: HookArgs,
 }
 
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
@@ -127,9 +130,14 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Add(add) => {
             // Wrong flags are reported also if no node answers.
             add.choices.options.task()?;
+            add.choices.hook.task()?;
             let (name, schedule) = add.schedule(knows_places(&cluster).await?)?;
+            let earlier = cluster.fetch(schedules::GET.at(&name)).await.ok().and_then(|it| it.on_failure);
             let added = cluster.call(schedules::SET.document(), &name, &schedule).await?;
             show(&added, frame);
+            if let Some(hook) = earlier.filter(|_| schedule.on_failure.is_none()) {
+                output.warning(&format!("the hook of {name} is removed, because --on-failure is missing: {hook}"));
+            }
         }
         Verb::Ls => list(&cluster, frame).await?,
         Verb::Get { name } => show_details(&cluster.fetch(schedules::GET.document().at(&name)).await?, output),
@@ -176,7 +184,7 @@ impl Add {
             None => command_task(&order(command, folder.as_deref(), knows_places)?, &settings),
         };
         let zone = cron.is_some().then(|| own_zone(tz.as_deref())).transpose()?;
-        Ok((name, NewSchedule { cron, zone, every_ms: every.map(millis), ..choices.schedule(task) }))
+        Ok((name, NewSchedule { cron, zone, every_ms: every.map(millis), ..choices.schedule(task)? }))
     }
 }
 
@@ -193,10 +201,11 @@ fn order(command: Vec<OsString>, given: Option<&Path>, knows_places: bool) -> Re
 }
 
 impl Choices {
-    fn schedule(&self, task: NewTask) -> NewSchedule {
+    fn schedule(&self, task: NewTask) -> Result<NewSchedule, Diagnostic> {
         let overlap = self.overlap.as_deref().map(Overlap::from);
         let missed = self.missed.as_deref().map(Missed::from);
-        NewSchedule { overlap, missed, task, ..NewSchedule::default() }
+        let on_failure = self.hook.task()?.map(|hook| NewTask { queue: task.queue, ..hook });
+        Ok(NewSchedule { overlap, missed, task, on_failure, ..NewSchedule::default() })
     }
 }
 

@@ -72,10 +72,14 @@ fn details(schedule: &Schedule, output: &Output) -> Vec<(&'static str, String)> 
         ("options", schedule.options.as_ref().map(|options| options_in_words(&task, options))),
         ("overlap", Some(schedule.overlap.to_string())),
         ("missed", Some(schedule.missed.to_string())),
+        ("on failure", schedule.on_failure.as_ref().map(ToString::to_string)),
         ("crontab", schedule.crontab.clone().filter(|name| !name.is_empty())),
         ("next", next(schedule)),
         ("last date", schedule.last.clone()),
         ("last task", last_task(schedule, output)),
+        ("succeeded", schedule.last_success.clone()),
+        ("failed", last_failure(schedule)),
+        ("last hook", last_hook(schedule)),
         ("skipped", Some(skipped(schedule))),
     ];
     all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
@@ -110,6 +114,22 @@ fn next(schedule: &Schedule) -> Option<String> {
 fn last_task(schedule: &Schedule, output: &Output) -> Option<String> {
     let state = schedule.last_task_state.as_ref().map(|state| format!(" {}", states::painted(state, output)));
     Some(format!("{}{}", schedule.last_task.as_ref()?, state.unwrap_or_default()))
+}
+
+/// Returns the date and the task of the last failure.
+fn last_failure(schedule: &Schedule) -> Option<String> {
+    let (date, task) = schedule.last_failure.as_ref().zip(schedule.last_failed_task.as_ref())?;
+    Some(match schedule.failures_in_a_row {
+        0 | 1 => format!("{date} ({task})"),
+        count => format!("{date} ({task}), {count} in a row"),
+    })
+}
+
+fn last_hook(schedule: &Schedule) -> Option<String> {
+    let mut parts = vec![schedule.last_hook.clone()?];
+    parts.extend(schedule.has_hook_failed.then(|| "the hook fails".to_owned()));
+    parts.extend((schedule.skipped_hooks > 0).then(|| format!("{} skipped for lack of room", schedule.skipped_hooks)));
+    Some(parts.join(", "))
 }
 
 /// Returns the number of skipped dates with their reasons, such as `3 (2 overlap, 1 missed)`.

@@ -1,0 +1,47 @@
+//! The flags for the hook of a schedule or a job.
+
+use std::collections::BTreeMap;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::NewTask;
+use clap::builder::NonEmptyStringValueParser;
+use sdk::handler::exec::{self, Order};
+use sdk::handler::word::Word;
+
+use crate::tasks::options::{command_task, folder};
+
+/// The task that a failure submits.
+#[derive(Debug, clap::Args)]
+pub(crate) struct HookArgs {
+    /// Run this shell command once after a failure; it gets the failure as JSON on stdin, and in TENURE_FAILED_TEXT
+    #[arg(long, group = "hook", value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    on_failure: Option<String>,
+    /// Submit one task of this kind after a failure, with the failure as its input
+    #[arg(long, group = "hook", value_name = "KIND")]
+    on_failure_kind: Option<String>,
+    /// Run that command or task only on nodes with this label; repeat the flag for further labels
+    #[arg(long, requires = "hook", value_parser = parse::label, value_name = "KEY=VALUE")]
+    on_failure_needs: Vec<(String, String)>,
+}
+
+impl HookArgs {
+    /// Returns the task of the hook, if the user has named one.
+    pub(crate) fn task(&self) -> Result<Option<NewTask>, Diagnostic> {
+        let needs: BTreeMap<_, _> = self.on_failure_needs.iter().cloned().collect();
+        if let Some((label, _)) = self.on_failure_needs.iter().find(|(label, value)| needs[label] != *value) {
+            return Err(Diagnostic::new(Code::Usage, format!("--on-failure-needs has two values for `{label}`")));
+        }
+        if self.on_failure_kind.as_deref() == Some(exec::KIND) {
+            let why = "a hook of the kind `exec` needs a command";
+            return Err(Diagnostic::new(Code::Usage, why).hint("use --on-failure COMMAND"));
+        }
+        let settings = NewTask { needs, ..NewTask::default() };
+        let Some(script) = &self.on_failure else {
+            return Ok(self.on_failure_kind.clone().map(|kind| NewTask { kind, ..settings }));
+        };
+        let command = ["sh", "-c", script.as_str()].map(|word| Word(word.into())).into();
+        let order = Order { command, preferred_folder: Some(Word(folder(None)?.into())), ..Order::default() };
+        Ok(Some(command_task(&order, &settings)))
+    }
+}

@@ -1,0 +1,47 @@
+//! A test of failure hooks, and of the problems and metrics of schedules, with real processes.
+
+use api::types::{ProblemCode, Schedule};
+
+use crate::command_line::{ask, err, out};
+use crate::support::TestCluster;
+
+#[test]
+fn a_failed_run_is_told_by_its_hook_and_by_the_monitoring() {
+    let cluster = TestCluster::of_any_size();
+    let get = || -> Schedule { cluster.wait(cluster.client.get("/v1/schedules/nightly")).expect("it exists") };
+    let wait = |task: &str| ask(&cluster, &["task", "wait", task]);
+    // Replaces the schedule, and runs it to its end. Returns the stderr of the replacement.
+    let run = |flags: &[&str], script: &str| {
+        let add = ["schedule", "add", "nightly", "--every", "24h", "--retries", "0"];
+        let added = ask(&cluster, &[&add[..], flags, &["--", "sh", "-c", script]].concat());
+        assert!(added.status.success(), "{}", err(&added));
+        wait(&out(&ask(&cluster, &["schedule", "run", "nightly"])));
+        err(&added)
+    };
+    let hook_output = || out(&wait(&get().last_hook.expect("the end of the run has submitted it")));
+    let metric = |name: &str| cluster.metric(0, &format!("{name}{{schedule=\"nightly\"}}"));
+
+    run(&["--on-failure", r#"echo "$TENURE_FAILED_TEXT"; cat"#], "echo '$(date)' >&2; exit 3");
+    let told = hook_output();
+    assert!(told.starts_with("schedule nightly failed: exit code 3: $(date)\n{\"text\":"), "{told}");
+    run(&["--on-failure-kind", "tenure.echo"], "exit 4");
+    assert!(hook_output().contains("schedule nightly failed: exit code 4"));
+
+    // This kind cannot read a failure.
+    run(&["--on-failure-kind", "tenure.sleep"], "exit 5");
+    cluster.until("the failed hook is a problem", || cluster.problems(&ProblemCode::FailedHook).len() == 1);
+    assert_eq!(cluster.problems(&ProblemCode::FailingSchedule).len(), 1);
+    cluster.until("only the runs count", || metric("tenure_schedule_failures") == Some(3));
+    assert_eq!(metric("tenure_schedule_last_success_seconds"), None);
+    let check = || ask(&cluster, &["status", "--check", "-o", "name"]);
+    cluster.until("warnings pass the check", || check().status.success());
+
+    assert!(run(&[], "true").contains("the hook of nightly is removed"));
+    let Schedule { on_failure, has_hook_failed, failures_in_a_row, .. } = get();
+    assert_eq!((on_failure, has_hook_failed, failures_in_a_row), (None, false, 0));
+    cluster.until("the success is a metric", || metric("tenure_schedule_last_success_seconds").is_some());
+
+    ask(&cluster, &["submit", "unknown", "1", "--queue"]);
+    cluster.until("a critical problem fails the check", || check().status.code() == Some(1));
+    assert_eq!(out(&check()).lines().count(), 1, "stdout has only the master");
+}
