@@ -26,9 +26,10 @@ use crate::state::compat::schedule_of;
 pub use crate::state::compat::{ATTACHED, attached_to};
 use crate::state::{
     ActorAction, ActorOperation, ActorQuery, Add, Caller, ClientEnd, Condition, CounterOperation, HeldQuery,
-    HostReport, KeyOperation, Life, OpenSession, Operation, Options, PauseOperation, Put, Query, RightOperation,
-    RosterChange, ScheduleDefinition, ScheduleOperation, ScheduleRange, Submission, TaskDefinition, TaskEffect,
-    TaskLimits, TaskPart, TaskSpec, TokenOperation, Transaction, TreeOperation, TreeStep, TurnEffect,
+    HostReport, JobAction, JobRef, JobSetting, KeyOperation, Life, OpenSession, Operation, Options, PauseOperation,
+    Put, Query, RightOperation, RosterChange, ScheduleDefinition, ScheduleOperation, ScheduleRange, Submission,
+    TaskDefinition, TaskEffect, TaskLimits, TaskPart, TaskSpec, TokenOperation, Transaction, TreeOperation, TreeStep,
+    TurnEffect,
 };
 use crate::types::{SessionId, TaskId};
 
@@ -65,7 +66,7 @@ pub struct Access {
     /// The role.
     pub role: ClientRole,
     /// The beginning of all names that the client may use: of keys, kinds of task, once keys, limits, rights, sets of
-    /// shards, kinds of actor and counters. If it is empty, the client may use all names.
+    /// shards, jobs, kinds of actor and counters. If it is empty, the client may use all names.
     pub prefix: String,
 }
 
@@ -284,6 +285,7 @@ impl Judge<'_> {
                 self.need(Submitter, Scope::Name(&operation.set.name))?;
                 self.session(operation.session)
             }
+            Operation::Job(job, action) => self.job(job, action),
             Operation::Actors(operation) => self.actors(operation),
             Operation::Counter(CounterOperation::Add(Add { counter, .. }) | CounterOperation::Remove(counter)) => {
                 self.need(Submitter, Scope::Name(counter))
@@ -378,6 +380,7 @@ impl Judge<'_> {
             | Query::Claim { right, .. }
             | Query::AwaitClaim { right, .. } => self.need(Observer, Scope::Name(&right.name)),
             Query::Rights { .. } => self.need(Observer, Scope::Everything),
+            Query::Jobs(query) => self.need(Observer, Scope::Name(query.name())),
             Query::Shards(query) => self.need(Observer, Scope::Name(query.name())),
             // Like the inputs of tasks, the messages are for clients that may send them.
             Query::Actors(query @ (ActorQuery::Mail(_) | ActorQuery::Reply(..) | ActorQuery::DeadLetters { .. })) => {
@@ -436,6 +439,22 @@ impl Judge<'_> {
                 self.need(ClientRole::Operator, Scope::Name(&kind.name))
             }
         }
+    }
+
+    fn job(&mut self, job: &JobRef, action: &JobAction) -> Result<(), Forbidden> {
+        self.need(ClientRole::Submitter, Scope::Name(&job.name))?;
+        match action {
+            JobAction::Open(new) => self.job_settings(&new.settings),
+            JobAction::Configure(settings) => self.job_settings(settings),
+            JobAction::Add { tasks, .. } => tasks.iter().try_for_each(|task| self.stored_task(&task.definition)),
+            // Another client may have added the members. The state checks that they have no other kinds.
+            JobAction::Retry(retry) => retry.kinds.iter().try_for_each(|kind| self.task_spec(&TaskSpec::new(kind, ""))),
+            JobAction::Close { .. } | JobAction::Cancel | JobAction::Remove => Ok(()),
+        }
+    }
+
+    fn job_settings(&mut self, settings: &[JobSetting]) -> Result<(), Forbidden> {
+        settings.iter().filter_map(JobSetting::hook).try_for_each(|hook| self.stored_task(&hook.task))
     }
 
     fn task_spec(&mut self, task: &TaskSpec) -> Result<(), Forbidden> {
@@ -630,6 +649,8 @@ impl<'a> From<&'a RequestBody> for Request<'a> {
 /// The kind of tasks that run any command with the rights of the node.
 pub const EXEC: &str = "exec";
 
+#[cfg(test)]
+mod job_tests;
 #[cfg(test)]
 mod team_tests;
 #[cfg(test)]

@@ -273,4 +273,10 @@ deliberate_bugs! {
     IgnoresOnceOfCalls,
     /// Passes messages to a singleton before the log has taken them out of the mailbox (H10).
     PassesBeforeTaking,
+    /// Grants members of a job beyond its limit, and after its stop (J4, J5).
+    IgnoresJobRoom,
+    /// Counts a member as ended while its attempt is stopping (J3).
+    JobOverlooksStops,
+    /// Submits the hook of a job that a client has cancelled (J9).
+    CancelFiresJobHook,
 }

@@ -115,6 +115,12 @@ newtype! {
 display!(MessageId, "m{}");
 
 newtype! {
+    /// The identity of a job: the revision of its creation. Shown as `j42`.
+    JobId
+}
+display!(JobId, "j{}");
+
+newtype! {
     /// The number of a request within one client session, counted from one without gaps.
     Seq
 }

@@ -107,6 +107,7 @@ impl Operation {
         match self {
             Self::DecideHeld(..)
             | Self::Acknowledge(_)
+            | Self::Job(..)
             | Self::Report {
                 report: AttemptReport::Awaits(_) | AttemptReport::Warning(_) | AttemptReport::Output(_),
                 ..
@@ -157,6 +158,7 @@ impl Query {
         match self {
             Self::Held(_)
             | Self::Capacities
+            | Self::Jobs(_)
             | Self::BareNodes
             | Self::VoterNodes
             | Self::Offering(_)

@@ -2,7 +2,7 @@
 //!
 //! A replica knows no tokens, so the node that has the client's token asks for it, perhaps several times:
 //!
-//! * Keys, counters, schedules, surveys, sets of shards and kinds of actor are asked for with the client's prefix.
+//! * Keys, counters, schedules, jobs, surveys, sets of shards and kinds of actor are asked for with the client's prefix.
 //! * Lists in the order of names begin at the prefix, and end behind it.
 //! * Tasks and sessions are in the order of their ids, so those of others are read and left out.
 //!
@@ -13,7 +13,9 @@
 //! * A wait for a change of the nodes does not end with a change that the client cannot see.
 
 use super::{Access, ClientRole, Forbidden, Request, Unnamed, judge};
-use crate::state::{ActorQuery, Answer, HeldQuery, Query, RightId, RightKind, ScheduleRange, ShardQuery, WorkerView};
+use crate::state::{
+    ActorQuery, Answer, HeldQuery, JobQuery, Query, RightId, RightKind, ScheduleRange, ShardQuery, WorkerView,
+};
 
 /// One read of a client. The caller sends [`Reading::query`] to the cluster, and passes the answer to
 /// [`Reading::take`], until that returns the answer for the client.
@@ -118,6 +120,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
         Query::Counters { prefix: asked, .. }
         | Query::ScheduleRuns { prefix: asked }
         | Query::Survey { prefix: asked }
+        | Query::Jobs(JobQuery::Jobs { prefix: asked, .. })
         | Query::Stalls { prefix: asked }
         | Query::ScheduleDetails(ScheduleRange::Page { prefix: asked, .. })
         | Query::Held(HeldQuery::Count(asked))

@@ -12,12 +12,12 @@ use crate::types::{ClusterTime, Incarnation, NodeId, Seq};
 use crate::version::Version;
 use crate::worker::Share;
 
-fn team(prefix: &str) -> Access {
+pub(super) fn team(prefix: &str) -> Access {
     Access { role: ClientRole::Operator, prefix: prefix.into() }
 }
 
 /// Returns the state of the newest version after these operations.
-fn state_after(operations: impl IntoIterator<Item = Operation>) -> State {
+pub(super) fn state_after(operations: impl IntoIterator<Item = Operation>) -> State {
     let mut state = State::default();
     let mut apply = |command: Command| state.apply(ClusterTime(1), &command, &mut Vec::new());
     // Tasks of this kind line up for their permits, because a worker runs them.
@@ -42,7 +42,7 @@ fn state_after(operations: impl IntoIterator<Item = Operation>) -> State {
 }
 
 /// Returns the answer for a client, and the number of queries that it took.
-fn read(state: &State, access: &Access, query: Query) -> (Answer, usize) {
+pub(super) fn read(state: &State, access: &Access, query: Query) -> (Answer, usize) {
     let (mut reading, _) = Reading::begin(access, query).unwrap();
     (1..=20).find_map(|count| Some((reading.take(state.query(reading.query()))?, count))).expect("it ends")
 }

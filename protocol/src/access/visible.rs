@@ -4,18 +4,21 @@
 //!
 //! * Every answer is matched without a wildcard. So a new answer does not compile before its names are considered.
 //! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
+//! * An observer sees no inputs in jobs, with or without a prefix.
 
-use super::Access;
+use std::collections::BTreeSet;
+
+use super::{Access, ClientRole};
 use crate::state::{
-    Answer, Deadlock, DeadlockCause, Description, LimitWait, ScheduleView, TaskDefinition, TaskDetails, TaskLimits,
-    TaskView, WorkerOffer,
+    Answer, Deadlock, DeadlockCause, Description, JobAnswer, JobView, LimitWait, ScheduleView, TaskDefinition,
+    TaskDetails, TaskLimits, TaskView, WorkerOffer,
 };
 
 impl Access {
     /// Returns the answer to an allowed request, without the names that the client may not use.
     #[must_use]
     pub fn visible(&self, mut answer: Answer) -> Answer {
-        if self.prefix.is_empty() {
+        if self.prefix.is_empty() && !matches!(answer, Answer::Jobs(_)) {
             return answer;
         }
         match &mut answer {
@@ -39,6 +42,7 @@ impl Access {
                 schedules.retain(|view| self.covers(&view.name));
                 schedules.iter_mut().for_each(|view| self.hide_in_schedule(view));
             }
+            Answer::Jobs(found) => self.hide_in_jobs(found),
             Answer::Agenda(agenda) => agenda.ticks.retain(|tick| self.covers(&tick.name)),
             Answer::Limits(limits) => limits.retain(|view| self.covers(&view.name)),
             Answer::Kinds(kinds) => kinds.retain(|view| self.covers(&view.kind)),
@@ -126,9 +130,41 @@ impl Access {
         self.hide(&mut task.spec.kind);
         self.hide_once_key(&mut task.spec.once_key);
         self.hide_in_limits(&mut task.plan.limits);
+        if let Some(job) = task.options.job.as_mut().filter(|job| !self.covers(&job.name)) {
+            task.options.tenant.take_if(|tenant| *tenant == job.name);
+            self.hide(&mut job.name);
+        }
         task.options.schedule.iter_mut().for_each(|name| self.hide(name));
         if let Some(notice) = task.options.hook_for.as_deref_mut() {
             notice.schedule.iter_mut().chain(&mut notice.job).for_each(|name| self.hide(name));
+        }
+    }
+
+    fn hide_in_jobs(&self, answer: &mut JobAnswer) {
+        match answer {
+            JobAnswer::Job(job) => self.hide_in_job(job),
+            JobAnswer::Jobs(jobs) => jobs.iter_mut().for_each(|job| self.hide_in_job(job)),
+            JobAnswer::Members(job, members) => {
+                self.hide_in_job(job);
+                members.iter_mut().filter(|it| !self.covers(&it.task.kind)).for_each(|it| it.redact(HIDDEN));
+                if self.role == ClientRole::Observer {
+                    members.iter_mut().for_each(|member| member.summary.clear());
+                }
+            }
+            JobAnswer::Retried(_) => {}
+        }
+    }
+
+    fn hide_in_job(&self, job: &mut JobView) {
+        self.hide_among(&mut job.kinds);
+        if self.role == ClientRole::Observer {
+            job.description.clear();
+        }
+        if let Some(hook) = &mut job.settings.on_failure {
+            if self.role == ClientRole::Observer || !self.covers(&hook.task.spec.kind) {
+                hook.task.spec.payload.clear();
+            }
+            self.hide_in_task(&mut hook.task);
         }
     }
 
@@ -156,11 +192,15 @@ impl Access {
     }
 
     fn hide_in_limits(&self, TaskLimits { names, one_per }: &mut TaskLimits) {
+        self.hide_among(names);
+        one_per.iter_mut().for_each(|name| self.hide(name));
+    }
+
+    fn hide_among(&self, names: &mut BTreeSet<String>) {
         if !names.iter().all(|name| self.covers(name)) {
             names.retain(|name| self.covers(name));
             names.insert(HIDDEN.to_owned());
         }
-        one_per.iter_mut().for_each(|name| self.hide(name));
     }
 
     /// Removes the other kinds of task from the offer of a worker.

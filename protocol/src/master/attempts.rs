@@ -328,6 +328,7 @@ impl Master {
 
     /// Cancels the reservation of a task. Returns true if there was one.
     fn unreserve(&mut self, task: TaskId) -> bool {
+        self.live_tasks.members.starting.remove(&task);
         let Some(node) = self.live_tasks.reserved_for(task) else { return false };
         self.workers.get_mut(&node).is_some_and(|worker| worker.reserved.remove(&task).is_some())
     }

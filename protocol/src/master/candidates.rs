@@ -11,12 +11,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 
 use super::faults::{Fault, Faults, Trust};
+use super::jobs::JobRoom;
 use super::live_tasks::{LiveTasks, SETTLED, Wish};
 use super::offer_index::Standing;
 use super::worker_table::WorkerTable;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Need, WorkerOffer};
-use crate::types::{ClusterTime, NodeId, SessionId};
+use crate::types::{ClusterTime, JobId, NodeId, SessionId};
 use crate::worker::Room;
 
 /// The facts on which a placement is based.
@@ -47,6 +48,7 @@ pub(super) struct Candidates<'a> {
     free: usize,
     /// True if workers with shares get nothing.
     pub(super) skips_shared: bool,
+    pub(super) jobs: JobRoom<'a>,
 }
 
 /// A worker that is present, with or without room.
@@ -91,7 +93,8 @@ struct Ranking<'a> {
 
 impl<'a> Candidates<'a> {
     pub(super) fn new(ground: Ground<'a>) -> Self {
-        Self { ground, met: BTreeMap::new(), free: ground.workers.offers().all().free.len(), skips_shared: false }
+        let (free, jobs) = (ground.workers.offers().all().free.len(), ground.live_tasks.job_room());
+        Self { ground, met: BTreeMap::new(), free, skips_shared: false, jobs }
     }
 
     /// Returns true if any worker has room.
@@ -213,14 +216,22 @@ impl<'a> Choice<'a> {
         &self.ranking.wish.need.kind
     }
 
+    /// Returns the job of these tasks.
+    pub(super) fn job(&self) -> Option<JobId> {
+        self.ranking.wish.need.job
+    }
+
     /// Returns true if one of the workers has a free slot.
     pub(super) fn has_room(&mut self, candidates: &mut Candidates<'_>) -> bool {
         self.probes.iter().any(|&node| candidates.meet(node).has_room())
             || self.least_loaded(candidates, &BTreeSet::new()).is_some()
     }
 
-    /// Returns the worker for the next task of this demand, if one has room.
+    /// Returns the worker for the next task of this demand, if one has room and their job has, too.
     pub(super) fn pick(&mut self, candidates: &mut Candidates<'_>) -> Option<NodeId> {
+        if !candidates.jobs.has(self.job()) {
+            return None;
+        }
         while let Some(node) = self.probes.pop_first() {
             if candidates.standing(node, self.kind()).is_some() && !candidates.meet(node).is_probed {
                 candidates.meet(node).is_probed = true;

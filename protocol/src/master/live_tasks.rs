@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::jobs::{JobRoom, MembersInFlight};
 use super::order::ReadyTasks;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_DEATHS;
@@ -45,6 +46,7 @@ pub(super) struct LiveTasks {
     unread: ReturnedTasks,
     /// The time for which a task waits after the loss of an attempt.
     pub(super) loss_pause: Duration,
+    pub(super) members: MembersInFlight,
 }
 
 /// The reason why a task without an attempt must not be placed now.
@@ -129,9 +131,10 @@ pub(super) struct Wish<'a> {
 }
 
 impl Wish<'_> {
-    /// Returns true if both have the same choice of workers. Their needs differ only in the tenant, if at all.
+    /// Returns true if both have the same job and the same choice of workers. Their needs are [alike](Need::is_like).
     pub(super) fn has_choice_of(&self, other: Wish<'_>) -> bool {
-        (self.avoids, self.is_choosy, self.is_isolated) == (other.avoids, other.is_choosy, other.is_isolated)
+        self.need.job == other.need.job
+            && (self.avoids, self.is_choosy, self.is_isolated) == (other.avoids, other.is_choosy, other.is_isolated)
     }
 }
 
@@ -152,6 +155,11 @@ impl LiveTasks {
     /// Returns the orders to start no attempts.
     pub(super) fn pauses(&self) -> &Pauses {
         self.fresh.pauses()
+    }
+
+    /// Returns the room that jobs have after the decisions in flight.
+    pub(super) fn job_room(&self) -> JobRoom<'_> {
+        JobRoom::new(&self.fresh, &self.members)
     }
 
     /// Takes over the pending tasks that have had an attempt. [`LiveTasks::read`] adds them.
@@ -370,7 +378,7 @@ impl LiveTasks {
         let demands = move |need: Need| {
             let begin = Demand { is_isolated: false, need, avoids: Vec::new(), is_choosy: false };
             let others = self.ready.range(begin..).take_while(|(demand, _)| !demand.is_isolated);
-            others.map(|entry| (&entry.0.need, entry))
+            others.map(|entry| (&entry.0.need, entry)).filter(move |(need, _)| self.fresh.may_start(need))
         };
         beginnings.flat_map(|beginning| Need::visit(beginning, tenant, demands)).collect()
     }
@@ -481,7 +489,7 @@ impl Demand {
         let is_last_try = setbacks.map_or(0, |setbacks| setbacks.failures) >= spec.retries;
         Self {
             is_isolated: care.is_patient() && known.is_some_and(is_suspect),
-            need: Need { is_last_try, ..Need::of(spec).for_tenant(task.options.tenant()) },
+            need: Need { is_last_try, ..Need::of(spec).with_options(&task.options) },
             avoids,
             is_choosy: matches!(care, Care::Choosy(_)),
         }

@@ -238,6 +238,7 @@ impl Master {
         self.releasing.forget_proposals();
         self.expire_after = now;
         self.tickets.clear();
+        self.live_tasks.members.starting.clear();
         let time = self.clock.time(now);
         let in_flight = self.workers.iter().filter(|(_, it)| it.load() > it.grants.len() || it.proposed.is_some());
         let in_flight: Vec<NodeId> = in_flight.map(|(&node, _)| node).collect();
@@ -296,7 +297,7 @@ impl Master {
 
     fn on_change(&mut self, now: Nanos, change: ClusterChange, effects: &mut Effects) {
         match change {
-            ClusterChange::Submitted(_) | ClusterChange::Due(_) => self.has_news = true,
+            ClusterChange::Submitted(_) | ClusterChange::Due(_) | ClusterChange::Job(_) => self.has_news = true,
             ClusterChange::Assigned(task) => {
                 self.on_assigned(*task, effects);
                 self.has_news |= self.had_no_room;
@@ -478,6 +479,7 @@ impl Master {
             self.faults.on_placed(&placement.kind, self.location(placement.node), time);
             let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
             self.live_tasks.reserve(placement.task, placement.node);
+            self.live_tasks.members.starting.extend(placement.job.map(|job| (placement.task, job)));
             self.workers.entry(placement.node).or_default().reserved.insert(placement.task, placement.kind);
             commands.push(Command::Master(MasterCommand::Assign { attempt, session: placement.session }));
         }

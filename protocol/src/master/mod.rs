@@ -22,6 +22,7 @@ mod candidates;
 mod clock;
 mod decisions;
 mod faults;
+mod jobs;
 mod live_tasks;
 mod machine;
 mod message;

@@ -11,6 +11,7 @@
 //! * If very many tenants have tasks with equal needs, both rules hold among the next [`Need::TENANTS_VISITED`] of
 //!   them.
 //! * No task of a paused kind is placed, and none on a drained worker. The log refuses both, too.
+//! * No member of a job is placed beyond the limit of the job, or after its stop. The log refuses these, too.
 //! * A retry goes to a node on which the task has not failed, if there is one; see [`Choice`].
 //! * A task under which several workers have died begins where nothing else does, so that the cause is found; see
 //!   [`isolate`].
@@ -25,21 +26,24 @@ use super::message::IncomingTask;
 use super::order::{Next, Order, ReadyTasks};
 use super::turns::Turns;
 use crate::state::{Need, Ticket};
-use crate::types::{NodeId, SessionId, TaskId};
+use crate::types::{JobId, NodeId, SessionId, TaskId};
 
 /// A task and the worker that gets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Placement {
     pub(super) task: TaskId,
     pub(super) kind: String,
+    pub(super) job: Option<JobId>,
     pub(super) node: NodeId,
     pub(super) session: SessionId,
 }
 
 impl Placement {
     /// Takes a slot of a worker for a task.
-    fn take(candidates: &mut Candidates<'_>, node: NodeId, task: TaskId, kind: &str) -> Self {
-        Self { task, kind: kind.to_owned(), node, session: candidates.take(node, kind) }
+    fn take(candidates: &mut Candidates<'_>, node: NodeId, task: TaskId, choice: &Choice<'_>) -> Self {
+        let (kind, job) = (choice.kind(), choice.job());
+        candidates.jobs.take(job);
+        Self { task, kind: kind.to_owned(), job, node, session: candidates.take(node, kind) }
     }
 }
 
@@ -90,7 +94,7 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Vec<
             order.close(number);
             continue;
         };
-        placements.push(Placement::take(&mut candidates, node, task, choice.kind()));
+        placements.push(Placement::take(&mut candidates, node, task, choice));
         if order.has_choice() {
             turns.count();
         }
@@ -163,13 +167,14 @@ fn isolate<'a>(ground: Ground<'a>, candidates: &mut Candidates<'a>, limit: usize
     for (demand, ranks) in ground.live_tasks.isolated() {
         let Some(mut choice) = Choice::new(demand.wish(), candidates) else { continue };
         for &(.., task) in ranks {
-            let Some(node) = choice.least_loaded(candidates, &on_trial).filter(|_| left > 0) else { break };
+            let may_start = left > 0 && candidates.jobs.has(choice.job());
+            let Some(node) = choice.least_loaded(candidates, &on_trial).filter(|_| may_start) else { break };
             candidates.close(node);
             left -= 1;
             if placements.len() >= limit || ground.count_new(node) > 0 {
                 return placements;
             }
-            placements.push(Placement::take(candidates, node, task, choice.kind()));
+            placements.push(Placement::take(candidates, node, task, &choice));
         }
     }
     placements

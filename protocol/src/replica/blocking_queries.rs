@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::batch::Waiter;
 use crate::client::Origin;
 use crate::state::{Query, RightId, SetId};
-use crate::types::{ClaimId, MessageId, Nanos, NodeId, SessionId, TaskId};
+use crate::types::{ClaimId, JobId, MessageId, Nanos, NodeId, SessionId, TaskId};
 
 /// All waiting queries, by subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -47,6 +47,8 @@ pub(super) enum Subject {
     Member(SessionId),
     /// The reply to a call of an actor.
     Reply(MessageId),
+    /// A change of a job or of its members.
+    Job(JobId),
 }
 
 /// A waiting query.
@@ -132,7 +134,7 @@ impl BlockingQueries {
         subjects.filter(|subject| matches!(subject, Subject::Keys(prefix) if has_key(prefix))).cloned().collect()
     }
 
-    /// Returns true if a query waits for the end of a task, or for a change of a key, claim, right, shard or actor.
+    /// Returns true if a query waits for the end of a task, or for a change of a key, claim, right, shard, actor or job.
     /// Such a query should learn of commits at once.
     pub(super) fn wants_commits(&self) -> bool {
         let first_of = |least| self.queries.range(least..).next().map(|(subject, _)| subject);

@@ -237,6 +237,7 @@ impl Replica {
                         self.answer_waiting(&Subject::Member(host), effects);
                     }
                 }
+                ClusterChange::Job(job) => self.answer_waiting(&Subject::Job(*job), effects),
                 ClusterChange::Replied(id) => self.answer_waiting(&Subject::Reply(*id), effects),
                 _ => {}
             }

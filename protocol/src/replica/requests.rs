@@ -20,8 +20,8 @@ use crate::master;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_RENEWED, check_parts, check_query};
 use crate::state::{
-    ActorAnswer, ActorQuery, Answer, ClaimState, ClientEnd, Command, Operation, Query, Refused, ReplyState,
-    ShardAnswer, ShardQuery, WorkerView,
+    ActorAnswer, ActorQuery, Answer, ClaimState, ClientEnd, Command, JobAnswer, JobQuery, Operation, Query, Refused,
+    ReplyState, ShardAnswer, ShardQuery, WorkerView,
 };
 use crate::types::{Nanos, NodeId, SessionId};
 
@@ -309,6 +309,12 @@ fn is_to_come(query: &Query, answer: &Answer) -> Option<Subject> {
         ) => (held.revision == *known).then_some(Subject::Member(*session)),
         (Query::Actors(ActorQuery::Mail(fetch)), Answer::Actors(ActorAnswer::Mail(Some(mail)))) => {
             (mail.holding.revision == fetch.known && mail.batches.is_empty()).then_some(Subject::Member(fetch.session))
+        }
+        (Query::Jobs(JobQuery::Await(_)), Answer::Jobs(JobAnswer::Job(job))) => {
+            job.ended.is_none().then_some(Subject::Job(job.id))
+        }
+        (Query::Jobs(JobQuery::AwaitMembers(..)), Answer::Jobs(JobAnswer::Members(job, members))) => {
+            (job.ended.is_none() && members.is_empty()).then_some(Subject::Job(job.id))
         }
         (Query::Actors(ActorQuery::Reply(_, id)), Answer::Actors(ActorAnswer::Reply(ReplyState::Pending))) => {
             Some(Subject::Reply(*id))

@@ -8,6 +8,7 @@ use super::clients::Admission;
 use super::keys::WriteContext;
 use super::nodes::Run;
 use super::tasks::effects::Metadata;
+use super::tasks::jobs::Allowance;
 use super::tasks::schedules::{Schedules, Submitter};
 use super::{
     About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, OpenSession, Operation, Outcome,
@@ -69,6 +70,7 @@ impl State {
             Command::Ticks(due) => Ok(Answer::Count(self.tick(due, changes))),
         };
         self.follow_runs(known, changes);
+        self.tasks.settle_jobs(&mut Step { time: self.time, revision: &mut self.revision, changes });
         // The command may have ended a task that had permits, or submitted one that needs them. An entry has many
         // commands, so each does only as much of this work as it has caused, and `Expire` does the rest.
         let rest = if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };
@@ -158,7 +160,8 @@ impl State {
     }
 
     fn execute(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        let (room, now) = (self.quota.left(self.bytes()), self.now());
+        let taken = self.bytes();
+        let (room, now) = (self.quota.left(taken), self.now());
         let share = self.share_of_tasks();
         let room_beside_tasks = self.room_beside_tasks();
         let marks = self.share_of_marks();
@@ -183,6 +186,10 @@ impl State {
             Operation::SetDate(date) => {
                 self.tasks.set_date(*date, self.time);
                 Ok(Answer::Ok)
+            }
+            Operation::Job(job, action) => {
+                let allowance = Allowance { quota: self.quota, taken, share, pauses: &self.pauses };
+                self.tasks.change_job(job, action, allowance, step)
             }
             Operation::Limit(operation) => self.tasks.change_limit(operation, room).map(|()| Answer::Ok),
             Operation::Cancel { task, reason } => self.tasks.cancel(*task, reason, step),
@@ -337,6 +344,7 @@ impl State {
         let time = if is_on(Bug::ExpiresEarly) { before + Duration::from_secs(2) } else { before.min(self.time) };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.follow_plans(time, step);
+        self.tasks.tend_jobs(time, step);
         // Old records are removed first. A task that ends with its session below is therefore visible after this step.
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);

@@ -347,6 +347,11 @@ impl Share {
         Self { taken: self.taken.saturating_add(bytes), ..self }
     }
 
+    /// Returns the smallest quota whose [part for tasks](Quota::for_backlog) holds what is taken, in bytes.
+    pub(super) fn quota_for_tasks(self) -> u64 {
+        self.taken.div_ceil(7).saturating_mul(8)
+    }
+
     /// Returns the present and the greatest size for a refusal: `56 of 56 MiB`.
     pub(super) fn in_words(self) -> String {
         let mib = |bytes: u64| bytes.div_ceil(1024 * 1024);
@@ -528,6 +533,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Counters { prefix, after, .. } => check_size(prefix.len().max(after.len()), MAX_KEY),
         Query::Counter(name) => check_size(name.len(), MAX_KEY),
         Query::ScheduleDetails(range) => range.check(),
+        Query::Jobs(query) => query.check(),
         Query::Held(query) => query.check(),
         Query::Survey { prefix } | Query::Stalls { prefix } | Query::ScheduleRuns { prefix } => {
             check_size(prefix.len(), MAX_KEY)

@@ -8,7 +8,7 @@ use crate::state::{
     ClientEnd, Host, KeyChange, Outside, Refused, ReturnedTasks, RightChange, SetId, Setbacks, ShardChange,
     StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks, WorkerOffer,
 };
-use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, MessageId, NodeId, SessionId, TaskId};
+use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, JobId, MessageId, NodeId, SessionId, TaskId};
 
 /// The part of the state that the master works on. It is copied when the master's epoch begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -201,4 +201,6 @@ pub enum ClusterChange {
     },
     /// The reply to a message was stored. This is for its caller, not for the master.
     Replied(MessageId),
+    /// A job or one of its members changed.
+    Job(JobId),
 }

@@ -22,7 +22,8 @@ use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::sessions::{Session, Sessions};
 use crate::mutants::{Bug, is_on};
-use crate::state::{About, ActorAnswer, Answer, Host, OpenSession, Refused, Sent, SessionView};
+use crate::numbered::Numbered as _;
+use crate::state::{About, ActorAnswer, Answer, Host, JobAnswer, OpenSession, Refused, Sent, SessionView};
 use crate::types::{ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId};
 
 /// The live client sessions.
@@ -298,6 +299,7 @@ fn weight(answer: &Answer) -> u64 {
         Answer::TreeChanged(results) => REPLY_BYTES + results.bytes(),
         Answer::Actors(ActorAnswer::Sent(Sent::Accepted(ids))) => REPLY_BYTES + 8 * ids.len() as u64,
         Answer::Actors(ActorAnswer::Judged(verdicts)) => REPLY_BYTES + verdicts.len() as u64,
+        Answer::Jobs(JobAnswer::Job(job)) => REPLY_BYTES + TASK_BYTES + job.fields().size() as u64,
         Answer::Task(view) => REPLY_BYTES + TASK_BYTES + LINE_BYTES * view.history.len() as u64,
         _ => REPLY_BYTES,
     }

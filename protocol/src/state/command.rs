@@ -18,10 +18,10 @@ use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
 use crate::numbered::numbered_in_old_form;
 use crate::state::{
-    ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, Join, LimitOperation,
-    NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation,
-    ScheduleOperation, ShardOperation, Submission, TaskDefinition, TaskPlan, TaskSpec, Ticket, TokenOperation,
-    Transaction, TreeOperation,
+    ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, JobAction, JobRef, Join,
+    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause,
+    RightOperation, ScheduleOperation, ShardOperation, Submission, TaskDefinition, TaskPlan, TaskSpec, Ticket,
+    TokenOperation, Transaction, TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::{Build, Version};
@@ -208,6 +208,8 @@ pub enum Operation {
         /// The task that undoes it.
         by: Box<TaskDefinition>,
     },
+    /// Creates or changes a job. Since [`Version::V8`].
+    Job(JobRef, JobAction),
 }
 
 impl Operation {
@@ -221,6 +223,7 @@ impl Operation {
                 parts.chain(options.values().map(|options| 5 + options.size())).sum()
             }
             Self::Cancel { reason, .. } => reason.len(),
+            Self::Job(job, action) => 20 + job.name.len() + action.size(),
             Self::Put(put) => put.size(),
             Self::Delete(delete) => 20 + delete.key.len(),
             Self::Transact(transaction) => transaction.size(),

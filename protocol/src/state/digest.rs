@@ -163,6 +163,12 @@ pub(super) enum Tag {
     Notes,
     /// The times at which the shards of a set were revoked.
     Revocations,
+    /// A job with its settings.
+    Job,
+    /// The status of a job.
+    JobStatus,
+    /// A member of a job.
+    JobMember,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -87,6 +87,10 @@ pub use stats::stalls::Stalls;
 pub use succession::InDoubt;
 pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
+pub use tasks::jobs::{
+    JobAction, JobAnswer, JobCounts, JobMembership, JobPace, JobQuery, JobRef, JobRetry, JobSetting, JobSettings,
+    JobStop, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewJob, Retried,
+};
 pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use tasks::schedules::{
     DueDates, FailureNotice, Hook, MAX_TICKS, Missed, NextDate, Overlap, RunSummary, RunSurvey, Schedule,
@@ -277,6 +281,7 @@ impl State {
             Query::Stalls { prefix } => Answer::Stalls(self.stalls(prefix)),
             Query::Details(tasks, part) => Answer::Details(self.tasks.details(tasks, *part, self.time)),
             Query::ScheduleDetails(range) => Answer::ScheduleDetails(self.schedules.details(range)),
+            Query::Jobs(query) => self.tasks.query_jobs(query).map_or_else(Answer::Refused, Answer::Jobs),
             Query::Held(query) => self.tasks.query_held(query),
             Query::Version => Answer::Version(self.version),
         }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, Refused, WorkerView};
 use crate::events::EventsAfter;
 use crate::state::{
-    ActorQuery, FrozenId, HeldQuery, List, ReadPath, RightId, ScheduleRange, ShardQuery, TaskFilter, TaskPart,
-    TaskRange, TokenHash, Watch,
+    ActorQuery, FrozenId, HeldQuery, JobQuery, List, ReadPath, RightId, ScheduleRange, ShardQuery, TaskFilter,
+    TaskPart, TaskRange, TokenHash, Watch,
 };
 use crate::types::{ClaimId, Fence, NodeId, Revision, SessionId, TaskId};
 #[cfg(doc)]
@@ -268,6 +268,8 @@ pub enum Query {
         /// Only schedules whose names begin with this.
         prefix: String,
     },
+    /// Jobs and their members. Answered with [`Answer::Jobs`]. Since [`Version::V8`].
+    Jobs(JobQuery),
 }
 
 impl Query {
@@ -279,6 +281,7 @@ impl Query {
         matches!(self, Await(_) | AwaitRight { .. } | AwaitClaim { .. } | AwaitEnd { .. })
             || (matches!(self, AwaitNodes { .. }) && *self != Self::OLDEST_NODE)
             || matches!(self, Self::Shards(ShardQuery::Set { known: Some(_), .. } | ShardQuery::Holding { .. }))
+            || matches!(self, Self::Jobs(JobQuery::Await(_) | JobQuery::AwaitMembers(..)))
             || matches!(self, Self::Actors(ActorQuery::Reply(..) | ActorQuery::Mail(_)))
     }
 }

@@ -6,10 +6,11 @@ use super::{Answer, Room, RosterView, Summary, WorkerView};
 use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
-    Counted, DeadLetter, Description, FrozenState, Holding, JoinedWorker, KeyPage, KindView, LimitView, LimitWait,
-    Mail, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress, ReplyState, RightLine, RightView,
-    RunSurvey, Runner, ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls,
-    StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
+    Counted, DeadLetter, Description, FrozenState, Holding, JobAnswer, JobView, JoinedWorker, KeyPage, KindView,
+    LimitView, LimitWait, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress,
+    ReplyState, Retried, RightLine, RightView, RunSurvey, Runner, ScheduleDetails, ScheduleView, Sent, SessionView,
+    SetLine, ShardAnswer, ShardSet, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView,
+    TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
 use crate::version::Version;
@@ -53,6 +54,10 @@ contents! {
     Option<PlanView>: Answer::Plan(plan) => plan,
     Vec<ScheduleView>: Answer::Schedules(schedules) => schedules,
     RunSurvey: Answer::ScheduleRuns(survey) => survey,
+    JobView: Answer::Jobs(JobAnswer::Job(job)) => *job,
+    Vec<JobView>: Answer::Jobs(JobAnswer::Jobs(jobs)) => jobs,
+    (JobView, Vec<MemberView>): Answer::Jobs(JobAnswer::Members(job, members)) => (*job, members),
+    Retried: Answer::Jobs(JobAnswer::Retried(retried)) => retried,
     Agenda: Answer::Agenda(agenda) => agenda,
     Vec<LimitView>: Answer::Limits(limits) => limits,
     Option<LimitWait>: Answer::LimitWait(wait) => wait,

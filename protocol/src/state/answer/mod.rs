@@ -16,10 +16,10 @@ use super::bounds::Quota;
 use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
-    FrozenState, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView,
-    PauseView, PlanView, Progress, RightLine, RightView, Roster, RunSurvey, Runner, ScheduleDetails, ScheduleView,
-    SessionView, ShardAnswer, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView,
-    Transacted, TreeResults, Value,
+    FrozenState, JobAnswer, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage,
+    PathView, PauseView, PlanView, Progress, RightLine, RightView, Roster, RunSurvey, Runner, ScheduleDetails,
+    ScheduleView, SessionView, ShardAnswer, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView,
+    TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
@@ -181,6 +181,8 @@ pub enum Answer {
     ScheduleDetails(Vec<ScheduleDetails>),
     /// The last successes and failures of schedules.
     ScheduleRuns(RunSurvey),
+    /// An answer about jobs.
+    Jobs(JobAnswer),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -14,6 +14,10 @@ numbered! {
     } and {
         /// The number of a field.
         1, V8 => pub field: u16,
+        /// The number of a member of a job, or a count of members.
+        4, V8 => pub number: u64,
+        /// The quota that the request needs, in bytes.
+        5, V8 => pub quota: u64,
     }
 }
 
@@ -38,6 +42,33 @@ impl RefusalCode {
     pub const SERIAL_SURVIVOR: Self = Self(7);
     /// A hook has a once key, a start, a deadline, dependencies or a session.
     pub const PLANNED_HOOK: Self = Self(8);
+    /// The job was removed, and another one has its name.
+    pub const JOB_REPLACED: Self = Self(20);
+    /// The job exists with another signature.
+    pub const JOB_SIGNATURE: Self = Self(21);
+    /// The member with this [`Refusal::number`] exists with another kind or input.
+    pub const JOB_MEMBER_DIFFERS: Self = Self(22);
+    /// The job has or expects another [`Refusal::number`] of members.
+    pub const JOB_TOTAL: Self = Self(23);
+    /// New members would leave a gap. The next one must have this [`Refusal::number`].
+    pub const JOB_GAP: Self = Self(24);
+    /// The job was cancelled or abandoned, and accepts no new members until it is retried.
+    pub const JOB_CANCELLED: Self = Self(25);
+    /// The job needs this [`Refusal::quota`].
+    pub const JOB_QUOTA: Self = Self(26);
+    /// The cluster is still cancelling or removing members. The client can send a new request after a pause.
+    pub const JOB_BUSY: Self = Self(27);
+    /// A limit of a job is zero, or the job shall be kept for more than 30 days.
+    pub const JOB_SETTING: Self = Self(28);
+    /// The name of a job is empty, or has a control character.
+    pub const JOB_NAME: Self = Self(29);
+    /// The member with this [`Refusal::number`] has a once key, dependencies, a session or a schedule, or is a replay.
+    /// With the number zero, the options of a task name a job.
+    pub const JOB_TASK: Self = Self(30);
+    /// A job would have more than 16 task kinds, or a retry does not name all of them.
+    pub const JOB_KINDS: Self = Self(31);
+    /// The member with this [`Refusal::number`] does not exist, or is lost and the retry excludes lost members.
+    pub const JOB_RETRY: Self = Self(32);
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::labels::{attached_to, replayed_task, schedule_of};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
-use crate::state::{Options, Refused};
+use crate::state::{JobMembership, Options, Refused};
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 
@@ -81,6 +81,11 @@ impl PackedOptions {
     /// Returns the tenant without unpacking the list.
     pub(crate) fn tenant(&self) -> Option<&str> {
         self.0.iter().find_map(|entry| if let Entry::Tenant(tenant) = entry { Some(&**tenant) } else { None })
+    }
+
+    /// Returns [`Options::job`] without unpacking the list.
+    pub(crate) fn job(&self) -> Option<&JobMembership> {
+        self.numbered()?.job.as_ref()
     }
 
     /// Returns [`Options::survive_outage`] without unpacking the list.

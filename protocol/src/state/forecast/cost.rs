@@ -3,7 +3,9 @@
 //! The cost decides only which thread applies an entry. So it may be wrong, and may differ between releases.
 
 use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
-use crate::state::{ActorAction, Command, MasterCommand, Operation, Outcome, RosterChange, State, TreeOperation};
+use crate::state::{
+    ActorAction, Command, JobAction, MasterCommand, Operation, Outcome, RosterChange, State, TreeOperation,
+};
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 
 impl State {
@@ -38,6 +40,8 @@ impl State {
             Operation::Transact(transaction) => transaction.then.len().max(transaction.or_else.len()),
             Operation::ForgetTasks(tasks) | Operation::Acknowledge(tasks) => tasks.len(),
             Operation::Purge(_) | Operation::RemoveEnded(_) | Operation::DecideHeld(..) => PAGE,
+            Operation::Job(_, JobAction::Add { tasks, .. }) => 2 * tasks.len(),
+            Operation::Job(_, JobAction::Retry(_)) => 4 * PAGE,
             Operation::Right(operation) => self.rights.cost(operation),
             Operation::Shards(operation) => {
                 SEVERAL + self.rights.shards.sets().get(&operation.set).map_or(0, |set| set.members.len()) / MEMBERS

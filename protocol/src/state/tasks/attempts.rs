@@ -67,6 +67,7 @@ impl Tasks {
         }
         let is_held_back = self.plans.holds_back(attempt.task)
             || self.permits.holds_back(attempt.task)
+            || self.jobs.holds_back(attempt.task)
             || self.doubts.holds_back(attempt.task);
         if is_held_back || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline)) {
             return Err(elsewhere(&record));
@@ -180,7 +181,12 @@ impl Tasks {
         }
         record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Cancelled);
         let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
+        let is_in_doubt = self.doubts.holds_back(id) || self.doubts.has(Doubt::Attempt, id);
         self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
+        // A retry of its job would run the task again.
+        if is_in_doubt && self.jobs.has(id) {
+            self.add_doubt(id, Doubt::Replay);
+        }
         self.view(id).map(|view| Answer::Task(Box::new(view))).ok_or(Refused::NotFound)
     }
 

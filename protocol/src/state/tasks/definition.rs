@@ -13,7 +13,9 @@ use super::schedules::FailureNotice;
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::bounds::{MAX_KIND, check_size, check_spec};
 use crate::state::compat::PackedOptions;
-use crate::state::{Delivery, Refusal, RefusalCode, Refused, TaskLimits, TaskPlan, TaskSpec, replay_key};
+use crate::state::{
+    Delivery, JobMembership, Refusal, RefusalCode, Refused, TaskLimits, TaskPlan, TaskSpec, replay_key,
+};
 use crate::types::{SessionId, TaskId};
 
 /// A task as its submitter defines it.
@@ -50,6 +52,8 @@ numbered! {
         8, V8 => pub survive_outage: Duration,
         /// The failure for which it runs, if it is the task of a hook.
         12, V8 => pub hook_for: Option<Box<FailureNotice>>,
+        /// Its job and its number there. Only the state sets it.
+        13, V8 => pub job: Option<JobMembership>,
     }
 }
 
@@ -70,6 +74,7 @@ impl TaskDefinition {
             attached_to: None,
             is_detached: false,
             schedule: None,
+            job: None,
             ..self.options
         };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
@@ -89,6 +94,7 @@ impl TaskDefinition {
     pub fn check(&self) -> Result<(), Refused> {
         check_spec(&self.spec)?;
         self.plan.limits.check()?;
+        check_no_job(self.options.job.as_ref())?;
         check_survival(self.options.survive_outage, &self.spec, Some(&self.plan))?;
         PackedOptions::from(self.options.clone()).check()
     }
@@ -124,6 +130,11 @@ pub(super) fn check_survival(outage: Duration, spec: &TaskSpec, plan: Option<&Ta
         return Err(Refusal::new(RefusalCode::EXCLUSIVE_SURVIVOR).into());
     }
     Ok(())
+}
+
+/// Refuses a task of a client that claims to be a member of a job.
+pub(super) fn check_no_job(job: Option<&JobMembership>) -> Result<(), Refused> {
+    if job.is_some() { Err(Refusal::new(RefusalCode::JOB_TASK).into()) } else { Ok(()) }
 }
 
 /// The longest outage that a task may ask to survive.

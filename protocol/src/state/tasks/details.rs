@@ -48,6 +48,8 @@ numbered! {
         13, V8 => pub is_held: bool,
         /// Its output until it was cancelled. Only with [`TaskPart::View`].
         14, V8 => pub cancelled_output: Option<Bytes>,
+        /// The limit of its job, if it waits and so many members run.
+        20, V8 => pub job_limit: Option<u32>,
     }
 }
 
@@ -57,7 +59,7 @@ numbered! {
 pub enum TaskPart {
     /// None.
     Brief,
-    /// The input, and what else a replay needs. A task that is done has no input.
+    /// The input, and what else a replay needs. A task that is done has no input, except in a job.
     Input,
     /// The output, the history and the reasons for a wait.
     View,
@@ -97,6 +99,7 @@ impl Tasks {
             progress,
             warning: notes.warning.filter(|_| stage == TaskStage::Done),
             awaits: notes.awaits,
+            job_limit: self.jobs.reached_limit(task),
             is_held,
             ..TaskDetails::new(task, stage, definition)
         };

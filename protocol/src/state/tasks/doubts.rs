@@ -63,7 +63,7 @@ pub(in crate::state) enum Doubt {
     Attempt,
     /// Its undo records. Those that run at most once become held tasks.
     Undo,
-    /// The replay of a dead task. It is held when it is submitted.
+    /// The replay of a dead task, or the retry of a member of a job. It is held when it is submitted.
     Replay,
 }
 
@@ -153,6 +153,7 @@ impl Tasks {
             TaskStage::Pending => Doubt::Start,
             TaskStage::Assigned => Doubt::Attempt,
             TaskStage::Failed | TaskStage::Lost => Doubt::Replay,
+            TaskStage::Cancelled if self.jobs.has(id) => Doubt::Replay,
             TaskStage::Done | TaskStage::Cancelled => return None,
         };
         let record = stored.record();
@@ -168,7 +169,7 @@ impl Tasks {
             Doubt::Start => self.stage(id) == Some(TaskStage::Pending) && !self.stopping.has(id),
             Doubt::Attempt => self.stage(id) == Some(TaskStage::Assigned),
             Doubt::Undo => self.undo.has_records(id),
-            Doubt::Replay => self.stage(id).is_some_and(TaskStage::is_dead),
+            Doubt::Replay => self.is_repeatable(id),
         };
         if !fits || self.doubts.all.insert((doubt, id)).is_some() {
             return false;

@@ -15,7 +15,7 @@
 //! `reports` their checkpoints and progress, `runners` their outside workers, `unmet` what dead tasks waited for, `kinds`
 //! the numbers of each kind, `definition` what a submitter decides, `details` a task as a whole, and `types` the types of
 //! requests and answers. `doubts` has the tasks that wait for an operator after a restoration or a recovery.
-//! `acknowledged` has the records that give way when room is short.
+//! `acknowledged` has the records that give way when room is short. `jobs` has the numbered sets of tasks.
 //!
 //! # Invariants
 //!
@@ -29,6 +29,7 @@ pub(super) mod definition;
 mod details;
 mod doubts;
 pub(super) mod effects;
+pub(super) mod jobs;
 mod kinds;
 mod limits;
 pub(super) mod pauses;
@@ -64,6 +65,7 @@ pub use self::details::{TaskDetails, TaskPart};
 pub(super) use self::doubts::Doubt;
 use self::doubts::Doubts;
 pub use self::doubts::{HeldQuery, HeldVerdict};
+use self::jobs::Jobs;
 use self::kinds::KindCounts;
 pub use self::kinds::KindView;
 use self::limits::permits::Permits;
@@ -118,7 +120,8 @@ pub(super) struct Tasks {
     returned: OrdSet<TaskId>,
     /// Assigned tasks, by the worker's session.
     held: OrdMap<SessionId, OrdSet<TaskId>>,
-    /// Ended tasks, by the time at which their records expire. Those with a stopping attempt are left out.
+    /// Ended tasks, by the time at which their records expire. Members of jobs, and tasks with a stopping attempt,
+    /// are left out.
     ended: OrdSet<(ClusterTime, TaskId)>,
     plans: Plans,
     undo: Undo,
@@ -129,6 +132,7 @@ pub(super) struct Tasks {
     doubts: Doubts,
     acknowledged: Acknowledged,
     permits: Permits,
+    jobs: Jobs,
     counts: Counts,
     kinds: KindCounts,
     /// The cluster version, on which some rules depend.
@@ -197,6 +201,7 @@ impl Tasks {
             return Err(Refused::Invalid(format!("the submission has options for task {place}, and no such task")));
         }
         for (place, options) in options {
+            definition::check_no_job(options.job())?;
             definition::check_survival(options.survive_outage(), &specs[*place as usize], plans.get(place))?;
         }
         let fresh = self.weight_of(submission);
@@ -278,7 +283,7 @@ impl Tasks {
             };
             payload.map(|payload| Entry::Item(Item::Payload(payload))).into_iter().chain([task])
         });
-        let plans = self.stopping.into_items().chain(self.plans.into_items());
+        let plans = self.stopping.into_items().chain(self.jobs.into_items()).chain(self.plans.into_items());
         let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
         let plans = plans
             .chain(self.reports.into_items())
@@ -325,7 +330,7 @@ impl Tasks {
 
     /// Returns the tasks that wait for their first attempt. The copy is cheap.
     pub(super) fn waiting(&self) -> WaitingTasks {
-        self.waiting.clone()
+        self.waiting.clone().with_jobs(self.jobs.room())
     }
 
     /// Returns the pending tasks that have had an attempt. The copy is cheap.
@@ -353,6 +358,7 @@ impl Tasks {
             .into_iter()
             .chain(self.plans.next_time())
             .chain(self.permits.next_time())
+            .chain(self.jobs.next_time())
             .chain(self.acknowledged.next_time())
             .min()
     }
@@ -419,7 +425,7 @@ impl Tasks {
     pub(super) fn bytes(&self) -> u64 {
         let plans =
             self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
-        self.bytes + self.master_bytes() + plans + self.permits.bytes() + self.acknowledged.bytes()
+        self.bytes + self.master_bytes() + plans + self.permits.bytes() + self.acknowledged.bytes() + self.jobs.bytes()
     }
 
     /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
@@ -453,6 +459,7 @@ impl Tasks {
             self.reports.digest(),
             self.doubts.digest(),
             self.acknowledged.digest(),
+            self.jobs.digest(),
         ];
         parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
     }
@@ -479,7 +486,8 @@ impl Tasks {
         }
         self.last_id = self.last_id.next();
         let id = self.last_id;
-        let (spec, options) = compat::recorded(spec, options, self.version);
+        let (spec, mut options) = compat::recorded(spec, options, self.version);
+        let replayed_member = self.inherit_member(&spec, &mut options);
         let is_in_doubt = options.unpack().replay_of.is_some_and(|dead| self.doubts.has(Doubt::Replay, dead));
         let mut record = Record::new(id, &spec, options, step.grant(), step.time);
         record.seal(&mut self.digest);
@@ -497,6 +505,9 @@ impl Tasks {
         }
         if is_in_doubt {
             self.add_doubt(id, Doubt::Start);
+        }
+        if let Some(member) = replayed_member {
+            self.adopt_replay(&member, id);
         }
         Submitted { task: id, fresh: true }
     }
@@ -565,16 +576,20 @@ impl Tasks {
         stored.settle();
         self.bytes += stored.weight(self.weights);
         self.backlog += if is_backlog { stored.weight(self.weights) } else { 0 };
+        self.follow_member(id);
         if let Some(end) = end.filter(|_| !is_stopping) {
             self.close(id, end, is_dead);
         }
     }
 
-    /// Frees what a task has held, after it has ended and stopped. Its record expires at `end`.
+    /// Frees what a task has held, after it has ended and stopped. Its record expires at `end`, or with its job.
     fn close(&mut self, id: TaskId, end: ClusterTime, is_dead: bool) {
-        self.ended.insert((end, id));
+        let is_member = self.jobs.has(id);
+        if !is_member {
+            self.ended.insert((end, id));
+        }
         self.plans.on_end(id);
-        self.permits.on_end(id, is_dead);
+        self.permits.on_end(id, is_dead || is_member);
     }
 
     /// Adds a sealed record for a task that has none.
@@ -714,11 +729,17 @@ impl Tasks {
             }
             fresh.index(id, &record);
         }
-        let plans = self.stopping.clone().into_items().chain(self.plans.clone().into_items());
+        let plans = self
+            .stopping
+            .clone()
+            .into_items()
+            .chain(self.jobs.clone().into_items())
+            .chain(self.plans.clone().into_items());
         let plans = plans.chain(self.runners.clone().into_items()).chain(self.reports.clone().into_items());
         let plans = plans.chain(self.undo.clone().into_items()).chain(self.unmet.clone().into_items());
         for item in plans.chain(self.doubts.clone().into_items()).chain(self.acknowledged.clone().into_items()) {
             let is_sound = match item {
+                Item::Job(item) => fresh.restore_job(item),
                 Item::Stopping(stopping) => fresh.restore_stopping(stopping),
                 Item::Checkpoint(task, revision, value) => fresh.restore_checkpoint(task, revision, value),
                 Item::Progress(task, progress) => fresh.restore_progress(task, progress),

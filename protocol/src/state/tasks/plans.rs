@@ -112,7 +112,7 @@ impl TaskPlan {
         60 + 10 * self.after.len() + self.limits.size()
     }
 
-    fn weight(&self) -> u64 {
+    pub(super) fn weight(&self) -> u64 {
         PLAN_BYTES + NEED_BYTES * self.after.len() as u64 + self.limits.weight()
     }
 }

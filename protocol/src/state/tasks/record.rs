@@ -109,9 +109,9 @@ impl Record {
 
     /// Sets the state of the task and returns the previous one.
     pub(super) fn set_state(&mut self, state: TaskState) -> TaskState {
-        if let TaskState::Done { .. } = state {
+        if matches!(state, TaskState::Done { .. }) && self.options.job().is_none() {
             // The input of a successful task is never needed again. The input of a failed task is kept, because a later
-            // version may run the task again.
+            // version may run the task again. So is that of a member of a job, for a retry and a resumed upload.
             Arc::make_mut(&mut self.spec).payload = Bytes::new();
             self.spec_digest = fingerprint(Tag::Spec, &*self.spec);
         }
@@ -203,6 +203,11 @@ impl Record {
         &self.spec
     }
 
+    /// Returns true if the task has the kind and the input of another one.
+    pub(super) fn has_work_of(&self, other: &TaskSpec) -> bool {
+        self.spec.kind == other.kind && self.spec.payload == other.payload
+    }
+
     /// Returns the options of the task.
     pub(super) fn options(&self) -> Options {
         self.options.unpack_for(&self.spec.kind, self.spec.once_key.as_deref())
@@ -215,7 +220,7 @@ impl Record {
 
     /// Returns what the task needs for its first attempt.
     pub(super) fn need(&self) -> Need {
-        Need::of(&self.spec).for_tenant(self.options.tenant())
+        Need::of(&self.spec).with_options(&self.options)
     }
 
     /// Returns its place in the queue of its need.

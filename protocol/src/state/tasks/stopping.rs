@@ -177,6 +177,7 @@ impl Tasks {
         let record = self.records.get(&id).expect("the record stays until the stop").record();
         if let Some(end) = record.end() {
             let is_dead = record.state().stage().is_dead();
+            self.follow_member(id);
             self.close(id, end, is_dead);
             self.undo_next(id, ClusterTime::NEVER, std::time::Duration::ZERO, step);
             return self.follow_undo(id, step);

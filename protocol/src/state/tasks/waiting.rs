@@ -22,9 +22,9 @@ use imbl::{OrdMap, OrdSet};
 use super::record::Record;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::compat::split_labels;
-use crate::state::compat::{OWN_LABELS, label_group};
+use crate::state::compat::{OWN_LABELS, PackedOptions, label_group};
 use crate::state::{Pauses, TaskSpec, WorkerOffer};
-use crate::types::TaskId;
+use crate::types::{JobId, TaskId};
 
 /// The needs of a task: a worker with the handler of its kind, and labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,9 +35,11 @@ pub struct Need {
     pub labels: BTreeMap<String, String>,
     /// True if the next failure is the last one. Such a task does not go to a worker that may be faulty.
     pub is_last_try: bool,
-    /// The tenant of the task, or an empty text. No worker needs it. It is the last field, so that the queues of all
+    /// The tenant of the task, or an empty text. No worker needs it. It is a late field, so that the queues of all
     /// tenants are side by side.
     pub tenant: String,
+    /// The job of the task. Each job has its own queues, so that the master can pass over one that is at its limit.
+    pub job: Option<JobId>,
 }
 
 /// The first part of a need: the kind and the first label, if there is one.
@@ -57,6 +59,8 @@ pub struct WaitingTasks {
     bytes: u64,
     /// The orders to start no attempts. Only the master's copy has them.
     pauses: Pauses,
+    /// The room of the jobs that have a limit or a stop. Only the master's copy has it.
+    jobs: OrdMap<JobId, i64>,
 }
 
 impl Need {
@@ -76,7 +80,7 @@ impl Need {
     #[must_use]
     pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
         let (labels, tenant) = split_labels(needs);
-        Self { kind, labels, is_last_try, tenant }
+        Self { kind, labels, is_last_try, tenant, job: None }
     }
 
     /// Returns the same need for this tenant, if there is one.
@@ -88,7 +92,13 @@ impl Need {
         }
     }
 
-    /// Returns true if the needs differ only in the tenant, if at all.
+    /// Returns the same need for the tenant and the job in these options.
+    #[must_use]
+    pub fn with_options(self, options: &PackedOptions) -> Self {
+        Self { job: options.job().map(|job| job.id), ..self.for_tenant(options.tenant()) }
+    }
+
+    /// Returns true if the needs differ only in the tenant and the job, if at all.
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {
         (&self.kind, &self.labels, self.is_last_try) == (&other.kind, &other.labels, other.is_last_try)
@@ -143,7 +153,7 @@ impl Need {
     #[must_use]
     pub fn first_with((kind, label): Beginning<'_>) -> Self {
         let labels = label.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        Self { kind: kind.to_owned(), labels, is_last_try: false, tenant: String::new() }
+        Self { kind: kind.to_owned(), labels, ..Self::default() }
     }
 
     /// Returns true if this need has this beginning.
@@ -164,13 +174,13 @@ impl Need {
     ) -> Vec<T> {
         let (mut visited, mut first) = (Vec::new(), Self::first_with(beginning));
         while let Some((need, _)) = list(first).next().filter(|(need, _)| need.begins_with(beginning)) {
-            let all = Self { tenant: String::new(), ..need.clone() };
+            let all = Self { tenant: String::new(), job: None, ..need.clone() };
             let begin = Self { tenant: tenant.to_owned(), ..all.clone() };
             let later = list(begin.clone()).take_while(|(need, _)| need.is_like(&all));
             let earlier = list(all.clone()).take_while(|(need, _)| **need < begin);
             let (mut tenants, mut last) = (0, None);
-            let is_near = |(need, _): &(&'a Self, T)| {
-                tenants += usize::from(last.replace(*need) != Some(*need));
+            let is_near = |&(need, _): &(&'a Self, T)| {
+                tenants += usize::from(last.replace(&need.tenant) != Some(&need.tenant));
                 tenants <= Self::TENANTS_VISITED
             };
             visited.extend(later.chain(earlier).take_while(is_near).map(|(_, entry)| entry));
@@ -283,6 +293,22 @@ impl WaitingTasks {
         Self { pauses, ..self }
     }
 
+    /// Adds the room of jobs, for the master.
+    pub(super) fn with_jobs(self, jobs: OrdMap<JobId, i64>) -> Self {
+        Self { jobs, ..self }
+    }
+
+    /// Returns the number of further members of a job that may start. Below zero, so many must end first.
+    pub(crate) fn room_of(&self, job: JobId) -> i64 {
+        self.jobs.get(&job).copied().unwrap_or(i64::MAX)
+    }
+
+    /// Returns true unless tasks with this need belong to a job that lets no further member start.
+    #[must_use]
+    pub fn may_start(&self, need: &Need) -> bool {
+        need.job.is_none_or(|job| self.room_of(job) > 0)
+    }
+
     /// Returns the orders to start no attempts.
     #[must_use]
     pub fn pauses(&self) -> &Pauses {
@@ -313,6 +339,8 @@ impl WaitingTasks {
         let beginnings = Need::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
         let queues =
             move |need: Need| self.queues.range::<_, Need>(need..).map(|(need, queue)| (&**need, (&**need, queue)));
+        // Jobs at their limits must not use up the visits.
+        let queues = move |need: Need| queues(need).filter(move |(need, _)| self.may_start(need));
         beginnings.flat_map(|beginning| Need::visit(beginning, tenant, queues)).collect()
     }
 }
@@ -320,7 +348,6 @@ impl WaitingTasks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::compat::PackedOptions;
     use crate::types::{ClusterTime, Revision};
 
     fn record(spec: &TaskSpec, id: TaskId) -> Record {

@@ -3,9 +3,13 @@
 use crate::forms::Forms;
 use crate::message::Body;
 use crate::state::image::Item;
+use crate::state::tasks::jobs::Job;
 use crate::state::tasks::reports::Notes;
 use crate::state::tasks::schedules::{FailureNotice, RunSummary, ScheduleRecord};
-use crate::state::{Command, Failing, Options, Refusal, ScheduleDefinition, ScheduleDetails, TaskDetails, WorkerOffer};
+use crate::state::{
+    Command, Failing, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, Refusal, ScheduleDefinition,
+    ScheduleDetails, TaskDetails, WorkerOffer,
+};
 use crate::types::ClusterTime;
 use crate::version::{Build, Version};
 
@@ -24,6 +28,12 @@ fn forms_never_change() {
     RunSummary::check_fields(&mut forms);
     ScheduleRecord::check_fields(&mut forms);
     ScheduleDetails::check_fields(&mut forms);
+    Job::check_fields(&mut forms);
+    NewJob::check_fields(&mut forms);
+    JobSettings::check_fields(&mut forms);
+    JobRetry::check_fields(&mut forms);
+    JobView::check_fields(&mut forms);
+    MemberView::check_fields(&mut forms);
     Refusal::check_fields(&mut forms);
     let build = Build { speaks: Version(2), release: "0.2.0".into() };
     forms.add(Build::LABEL, build.to_label().as_bytes());

@@ -233,6 +233,7 @@ impl Naive {
             | Operation::Undo { .. }
             | Operation::DecideHeld(..)
             | Operation::Acknowledge(_)
+            | Operation::Job(..)
             | Operation::Limit(_)
             | Operation::Pause(_)
             | Operation::Report { .. }

@@ -206,7 +206,10 @@ impl Run {
     fn follow(&mut self, command: &Option<Command>, changes: &[ClusterChange], place: &str) {
         for change in changes {
             match change.clone() {
-                ClusterChange::Shards(_) | ClusterChange::Mail { .. } | ClusterChange::Replied(_) => {}
+                ClusterChange::Shards(_)
+                | ClusterChange::Mail { .. }
+                | ClusterChange::Replied(_)
+                | ClusterChange::Job(_) => {}
                 ClusterChange::Submitted(task) => drop(self.fresh.insert(task)),
                 ClusterChange::Assigned(task) => {
                     let fence = task.assigned.expect("it is granted").fence;

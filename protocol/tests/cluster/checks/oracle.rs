@@ -339,7 +339,10 @@ impl Oracle {
     fn follow_tasks(&mut self, command: &Command, answer: &Answer, changes: &[ClusterChange]) -> Result<(), String> {
         for change in changes {
             match change {
-                ClusterChange::Shards(_) | ClusterChange::Mail { .. } | ClusterChange::Replied(_) => {}
+                ClusterChange::Shards(_)
+                | ClusterChange::Mail { .. }
+                | ClusterChange::Replied(_)
+                | ClusterChange::Job(_) => {}
                 &ClusterChange::Submitted(id) => {
                     let unasked = hook_or_run(&self.state, id).map(|spec| (0, spec));
                     let (place, spec) = match unasked.or_else(|| submitted(command, answer, id)) {

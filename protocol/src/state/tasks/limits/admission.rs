@@ -119,7 +119,7 @@ impl Tasks {
                 !is_planned
             }
             (Some(TaskStage::Assigned), Stage::Running) => true,
-            (Some(stage), Stage::Dead) => stage.is_dead(),
+            (_, Stage::Dead) => self.is_repeatable(id),
             _ => false,
         };
         let is_sound = fits && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);

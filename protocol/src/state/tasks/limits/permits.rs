@@ -75,7 +75,7 @@ pub(in crate::state) enum Stage {
     Admitted,
     /// A worker has it, or its attempt is stopping.
     Running,
-    /// It is dead. Its limits are kept for a replay.
+    /// It is dead, or an ended member of a job. Its limits are kept for a replay or a retry.
     Dead,
     /// It would have its permits, but its need is blocked. It is in no line.
     Paused,
@@ -344,15 +344,15 @@ impl Permits {
         true
     }
 
-    /// Takes the permits of a task back that has ended. A dead task keeps the names of its limits.
-    pub(in crate::state::tasks) fn on_end(&mut self, id: TaskId, is_dead: bool) {
+    /// Takes the permits of a task back that has ended. A repeatable task keeps the names of its limits.
+    pub(in crate::state::tasks) fn on_end(&mut self, id: TaskId, is_repeatable: bool) {
         let Some((before, task)) = self.set_stage(id, Stage::Dead) else { return };
         self.leave(id, &task, before);
         task.names.iter().for_each(|name| self.change(name, |account| account.named -= 1));
         self.needs.remove(&task.need);
         self.backlog -= task.weight();
         self.others += task.weight();
-        if !is_dead {
+        if !is_repeatable {
             self.forget(id);
         }
     }

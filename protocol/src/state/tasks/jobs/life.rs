@@ -1,0 +1,93 @@
+//! The stop, the end and the removal of jobs.
+//!
+//! A stop is one change of the job's status, after which no member is granted. `Expire` then cancels the members in
+//! portions. A removal is a stop that also frees the name; `Expire` removes the members when the job has ended.
+
+use super::records::{Chore, Phase};
+use super::{JobStop, Jobs, PORTION};
+use crate::mutants::{Bug, is_on};
+use crate::state::tasks::Tasks;
+use crate::state::{ClusterChange, FailureNotice, Step};
+use crate::types::{ClusterTime, JobId, TaskId};
+
+impl Tasks {
+    /// Stops or ends the jobs that a command has changed, if their counts demand it, and reports the changes.
+    pub(in crate::state) fn settle_jobs(&mut self, step: &mut Step<'_>) {
+        while let Some(&id) = self.jobs.changed.first() {
+            self.settle_job(id, step);
+            self.jobs.changed.remove(&id);
+            step.changes.push(ClusterChange::Job(id));
+        }
+    }
+
+    /// Does a portion of the chores that are due at `time`.
+    pub(in crate::state) fn tend_jobs(&mut self, time: ClusterTime, step: &mut Step<'_>) {
+        // A member that has just ended must count as a change, or its job would seem idle.
+        self.settle_jobs(step);
+        for _ in 0..PORTION {
+            let Some(&(_, id)) = self.jobs.due.get_min().filter(|(due, _)| *due <= time) else { break };
+            let status = self.jobs.statuses[&id];
+            let (_, chore) = status.next_chore(&self.jobs.records[&id].settings).expect("it is in the index");
+            match chore {
+                Chore::Cancel(phase) => {
+                    let task = self.jobs.first_task(id, &[phase]).expect("the counts agree with the index");
+                    let reason = if status.is_cancelled() { CANCELLED } else { TOO_MANY_FAILURES };
+                    self.cancel(task, reason, step).expect("the member has not ended");
+                }
+                Chore::Abandon => self.jobs.stop(id, JobStop::Abandoned),
+                Chore::Expire => self.jobs.begin_removal(id),
+                Chore::Remove if status.counts.total() > 0 => drop(self.discard_member((id, status.counts.total()))),
+                Chore::Remove => self.jobs.remove(id),
+            }
+        }
+    }
+
+    fn settle_job(&mut self, id: JobId, step: &mut Step<'_>) {
+        let mut status = self.jobs.statuses[&id];
+        status.advance(step.time);
+        let is_over = (status.is_closed || status.is_cancelled()) && status.counts.unfinished() == 0;
+        if !is_over && self.jobs.records[&id].settings.max_failures.is_some_and(|most| status.failures >= most) {
+            status.stop.get_or_insert(JobStop::Failures);
+        }
+        if is_over && status.ended.is_none() {
+            status.ended = Some(step.time);
+            status.hook_task = self.report_failure(id, step).or(status.hook_task);
+            status.has_new_failure = false;
+        }
+        self.jobs.edit(id, |stored| *stored = status);
+    }
+
+    /// Submits the hook of a job that is ending, if the job has failed (J9).
+    fn report_failure(&mut self, id: JobId, step: &mut Step<'_>) -> Option<TaskId> {
+        let (job, status) = (self.jobs.records[&id].clone(), self.jobs.statuses[&id]);
+        let hook = job.settings.on_failure.as_deref()?;
+        let cause = match status.stop {
+            Some(JobStop::Cancelled) if !is_on(Bug::CancelFiresJobHook) => return None,
+            Some(JobStop::Abandoned) => FailureNotice { error: ABANDONED.into(), ..FailureNotice::new() },
+            _ if status.has_new_failure => self.notice_of(self.jobs.first_task(id, &Phase::DEAD)?),
+            _ => return None,
+        };
+        let (failed, total) = (status.counts.dead(), status.counts.total());
+        Some(self.fire(hook, FailureNotice { job: Some(job.name.clone()), failed, total, ..cause }, step))
+    }
+}
+
+impl Jobs {
+    /// Cancels a job, unless it has ended.
+    pub(super) fn stop(&mut self, id: JobId, why: JobStop) {
+        if self.statuses[&id].ended.is_none() {
+            self.edit(id, |status| (status.stop, status.reserve) = (Some(why), 0));
+        }
+    }
+
+    pub(super) fn begin_removal(&mut self, id: JobId) {
+        self.stop(id, JobStop::Cancelled);
+        self.names.remove(self.records[&id].name.as_str());
+        self.edit(id, |status| status.is_removed = true);
+    }
+}
+
+// The state stores these texts, so they never change.
+const CANCELLED: &str = "its job was cancelled";
+const TOO_MANY_FAILURES: &str = "its job has stopped after too many failures";
+const ABANDONED: &str = "the job was never closed, and has had no work for a day";

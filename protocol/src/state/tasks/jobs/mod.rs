@@ -1,0 +1,224 @@
+//! Jobs: numbered sets of ordinary tasks, each with a name, settings and counts.
+//!
+//! A client opens a job, adds its **members** in parts, and closes it. The job ends when all members have ended and
+//! stopped. A retry gives a member a new task under the same number.
+//!
+//! This file has the tables and their indexes, and `records` their rows. `upload` and `retry` execute the `requests` of
+//! clients, and `queries` answers with `views`. `members` ties tasks to jobs, and `life` stops, ends and removes jobs.
+//!
+//! # Invariants
+//!
+//! * The members of a job have the numbers from 1 to their count. Each has one task, whose record has the input and
+//!   does not expire (J3 in `docs/internals/rules.md`).
+//! * Counts and indexes follow from the rows and the tasks, so a snapshot does not store them.
+//! * No step visits more than a fixed number of members.
+
+mod life;
+mod members;
+mod queries;
+mod records;
+mod requests;
+mod retry;
+mod upload;
+mod views;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+pub(in crate::state) use self::records::{Job, JobItem};
+use self::records::{Member, MemberKey, Phase, Status};
+pub use self::requests::{
+    JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, MemberFilter, MemberRange, NewJob,
+};
+pub(in crate::state) use self::upload::Allowance;
+pub use self::views::{
+    JobAnswer, JobCounts, JobMembership, JobPace, JobSettings, JobStop, JobView, MemberView, Retried,
+};
+use super::Tasks;
+use crate::mutants::{Bug, is_on};
+use crate::state::image::Item;
+use crate::state::table::Table;
+use crate::state::{Answer, Refusal, RefusalCode, Refused, Step};
+use crate::types::{ClusterTime, JobId, TaskId};
+
+/// All jobs and their members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Jobs {
+    records: Table<Arc<Job>>,
+    statuses: Table<Status>,
+    members: Table<Member>,
+    /// The jobs that are not being removed.
+    names: OrdMap<Arc<str>, JobId>,
+    by_task: OrdMap<TaskId, (MemberKey, Phase)>,
+    by_phase: OrdSet<(JobId, Phase, u64)>,
+    /// The jobs by the time of their next chore.
+    due: OrdSet<(ClusterTime, JobId)>,
+    /// The [room](Status::room) of the jobs that have a limit or a stop.
+    room: OrdMap<JobId, i64>,
+    /// The jobs that the present command has changed. It is empty between commands.
+    changed: BTreeSet<JobId>,
+}
+
+impl Tasks {
+    /// Executes a client's operation on a job.
+    pub(in crate::state) fn change_job(
+        &mut self,
+        job: &JobRef,
+        action: &JobAction,
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<Answer, Refused> {
+        let id = match (self.jobs.find(job), action) {
+            (Err(Refused::NotFound), JobAction::Open(new)) if job.id.is_none() => {
+                self.jobs.create(&job.name, new, allowance, step)?
+            }
+            (found, _) => found?,
+        };
+        match action {
+            JobAction::Open(new) => self.jobs.compare(id, new)?,
+            JobAction::Configure(settings) => self.jobs.configure(id, settings, allowance)?,
+            JobAction::Add { first, tasks } => self.add_members((id, *first), tasks, allowance, step)?,
+            JobAction::Close { total } => self.jobs.close(id, *total)?,
+            JobAction::Cancel => self.jobs.stop(id, JobStop::Cancelled),
+            JobAction::Retry(retry) => {
+                return self.retry_members(id, retry, allowance.pauses, step).map(JobAnswer::Retried).map(Answer::Jobs);
+            }
+            JobAction::Remove => {
+                self.jobs.begin_removal(id);
+                return Ok(Answer::Ok);
+            }
+        }
+        self.settle_jobs(step);
+        Ok(Answer::Jobs(JobAnswer::Job(Box::new(self.jobs.view(id)))))
+    }
+}
+
+impl Jobs {
+    /// Returns true if this is the present task of a member.
+    pub(super) fn has(&self, task: TaskId) -> bool {
+        self.by_task.contains_key(&task)
+    }
+
+    /// Returns true if the task's job lets no further member start (J4, J5).
+    pub(super) fn holds_back(&self, task: TaskId) -> bool {
+        self.by_task.get(&task).and_then(|((id, _), _)| self.room.get(id)).is_some_and(|room| *room <= 0)
+    }
+
+    /// Returns the limit of the task's job, if the task waits and the job has reached it.
+    pub(super) fn reached_limit(&self, task: TaskId) -> Option<u32> {
+        let ((id, _), phase) = self.by_task.get(&task)?;
+        self.records[id].settings.max_running.filter(|_| *phase == Phase::Pending && self.holds_back(task))
+    }
+
+    /// Returns the room of the jobs that have a limit or a stop. The copy is cheap.
+    pub(super) fn room(&self) -> OrdMap<JobId, i64> {
+        self.room.clone()
+    }
+
+    /// Returns the time of the first chore.
+    pub(super) fn next_time(&self) -> Option<ClusterTime> {
+        self.due.get_min().map(|(time, _)| *time)
+    }
+
+    /// Returns the size of all rows and reserves, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.records.bytes() + self.statuses.bytes() + self.members.bytes()
+    }
+
+    /// Returns the hash of all rows. It is zero if there are none, as in builds without jobs.
+    pub(super) fn digest(&self) -> u64 {
+        self.records.digest().wrapping_add(self.statuses.digest()).wrapping_add(self.members.digest())
+    }
+
+    /// Returns the records of a snapshot image. They come after the stopping attempts.
+    pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
+        let jobs = self.records.into_rows().zip(self.statuses.into_rows());
+        let jobs = jobs.map(|((id, job), (_, status))| JobItem::Job(id, job, Box::new(status)));
+        jobs.chain(self.members.into_rows().map(|(key, member)| JobItem::Member(key, member))).map(Item::Job)
+    }
+
+    fn find(&self, job: &JobRef) -> Result<JobId, Refused> {
+        let id = *self.names.get(job.name.as_str()).ok_or(Refused::NotFound)?;
+        require(job.id.is_none_or(|known| known == id), RefusalCode::JOB_REPLACED, 0).map(|()| id)
+    }
+
+    /// Returns the lowest numbers of the members in these phases, from `first` on.
+    fn numbers(&self, (id, first): MemberKey, phases: &[Phase], limit: usize) -> Vec<u64> {
+        let of = |&phase: &Phase| self.by_phase.range((id, phase, first)..=(id, phase, u64::MAX)).take(limit);
+        let mut numbers: Vec<u64> = phases.iter().flat_map(of).map(|&(.., number)| number).collect();
+        numbers.sort_unstable();
+        numbers.truncate(limit);
+        numbers
+    }
+
+    /// Returns the task of the first member in one of these phases.
+    fn first_task(&self, id: JobId, phases: &[Phase]) -> Option<TaskId> {
+        self.numbers((id, 1), phases, 1).pop().map(|number| self.members[&(id, number)].task)
+    }
+
+    fn phase(&self, key: MemberKey) -> Option<Phase> {
+        self.members.get(&key).map(|member| self.by_task[&member.task].1)
+    }
+
+    /// Adds a job without members.
+    fn insert(&mut self, id: JobId, job: Arc<Job>, status: Status) {
+        if !status.is_removed {
+            self.names.insert(job.name.as_str().into(), id);
+        }
+        self.records.insert(&id, job);
+        self.put(id, status);
+    }
+
+    /// Removes a job that has neither a name nor members.
+    fn remove(&mut self, id: JobId) {
+        self.unindex(id);
+        self.records.remove(&id);
+        self.statuses.remove(&id);
+        self.changed.remove(&id);
+    }
+
+    /// Replaces the record of a job.
+    fn redefine(&mut self, id: JobId, job: Job) {
+        let status = self.unindex(id);
+        self.records.insert(&id, Arc::new(job));
+        self.put(id, status);
+    }
+
+    /// Changes the status of a job.
+    fn edit(&mut self, id: JobId, change: impl FnOnce(&mut Status)) {
+        let mut status = self.unindex(id);
+        change(&mut status);
+        self.put(id, status);
+    }
+
+    fn unindex(&mut self, id: JobId) -> Status {
+        let status = self.statuses[&id];
+        if let Some((time, _)) = status.next_chore(&self.records[&id].settings) {
+            self.due.remove(&(time, id));
+        }
+        self.room.remove(&id);
+        status
+    }
+
+    fn put(&mut self, id: JobId, status: Status) {
+        let settings = &self.records[&id].settings;
+        if let Some((time, _)) = status.next_chore(settings) {
+            self.due.insert((time, id));
+        }
+        if let Some(room) = status.room(settings).filter(|_| !is_on(Bug::IgnoresJobRoom)) {
+            self.room.insert(id, room);
+        }
+        self.statuses.insert(&id, status);
+        self.changed.insert(id);
+    }
+}
+
+/// Refuses a request with this code and [`Refusal::number`], unless the condition is met.
+fn require(is_met: bool, code: RefusalCode, number: u64) -> Result<(), Refused> {
+    if is_met { Ok(()) } else { Err(Refusal { number, ..Refusal::new(code) }.into()) }
+}
+
+/// The number of members that one step cancels, retries or removes. A longer step would delay heartbeats (F28).
+const PORTION: usize = 1_024;

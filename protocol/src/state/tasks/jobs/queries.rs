@@ -1,0 +1,83 @@
+//! Answers to queries about jobs. The cost of none grows with the size of a job.
+
+use std::ops::Bound;
+
+use super::records::{Job, MemberKey, Phase};
+use super::{JobAnswer, JobQuery, JobView, Jobs, MemberFilter, MemberRange, MemberView};
+use crate::numbered::Numbered as _;
+use crate::state::bounds::{fitting_page, page_len};
+use crate::state::tasks::Tasks;
+use crate::state::{Refused, TaskStage, TaskState};
+use crate::types::JobId;
+
+impl Tasks {
+    pub(in crate::state) fn query_jobs(&self, query: &JobQuery) -> Result<JobAnswer, Refused> {
+        let view = |id| Box::new(self.jobs.view(id));
+        match query {
+            JobQuery::Jobs { prefix, after, limit } => Ok(JobAnswer::Jobs(self.jobs.page(prefix, after, *limit))),
+            JobQuery::Job(job) | JobQuery::Await(job) => self.jobs.find(job).map(|id| JobAnswer::Job(view(id))),
+            JobQuery::Members(job, range) | JobQuery::AwaitMembers(job, range) => {
+                self.jobs.find(job).map(|id| JobAnswer::Members(view(id), self.page_of_members(id, *range)))
+            }
+        }
+    }
+
+    fn page_of_members(&self, id: JobId, range: MemberRange) -> Vec<MemberView> {
+        let (first, limit) = (range.from.max(1), page_len(range.limit));
+        let all = (first..=self.jobs.statuses[&id].counts.total()).take(limit);
+        let has_ended = |number: &u64| self.jobs.phase((id, *number)).is_some_and(Phase::is_final);
+        let numbers: Vec<u64> = match range.filter {
+            MemberFilter::All => all.collect(),
+            MemberFilter::Ended => all.take_while(has_ended).collect(),
+            MemberFilter::Dead => self.jobs.numbers((id, first), &Phase::DEAD, limit),
+        };
+        let members = numbers.into_iter().map(|number| self.member_view((id, number), range.with_outputs));
+        fitting_page(members, |(_, bytes)| *bytes).map(|(member, _)| member).collect()
+    }
+
+    /// Returns a member, and an upper bound of its size in an answer.
+    fn member_view(&self, key: MemberKey, with_output: bool) -> (MemberView, usize) {
+        let record = self.record_of_member(key);
+        let mut member = MemberView {
+            summary: self.jobs.members[&key].summary.to_string(),
+            warning: self.reports.notes_of(record.id()).warning.filter(|_| record.state().stage() == TaskStage::Done),
+            ..MemberView::new(key.1, record.view())
+        };
+        let mut bytes = record.shown_bytes() + member.fields().size();
+        if !with_output
+            && let TaskState::Done { output, .. } | TaskState::Failed { output, .. } = &mut member.task.state
+        {
+            bytes -= std::mem::take(output).len();
+        }
+        (member, bytes)
+    }
+}
+
+impl Jobs {
+    pub(super) fn view(&self, id: JobId) -> JobView {
+        let Job { name, created, signature, description, settings, kinds, expected, .. } =
+            Job::clone(&self.records[&id]);
+        let status = &self.statuses[&id];
+        JobView {
+            signature,
+            description,
+            expires: status.expires(&settings),
+            settings,
+            kinds,
+            expected,
+            is_closed: status.is_closed,
+            stop: status.stop,
+            ended: status.ended,
+            pace: status.pace,
+            hook_task: status.hook_task,
+            ..JobView::new(id, name, status.counts, created)
+        }
+    }
+
+    fn page(&self, prefix: &str, after: &str, limit: u32) -> Vec<JobView> {
+        let begin = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
+        let names = self.names.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
+        let ids = names.take_while(|(name, _)| name.starts_with(prefix)).take(page_len(limit)).map(|(_, id)| *id);
+        fitting_page(ids, |id| self.records[id].bytes() as usize).map(|id| self.view(id)).collect()
+    }
+}

@@ -1,0 +1,121 @@
+//! New tasks for ended members, by a retry of the job or by the replay of one dead task (J7).
+//!
+//! # Invariants
+//!
+//! * A member gets a new task only after the old one has ended and stopped.
+//! * The new task of a retry takes the place of the old record, so the quota never refuses it.
+//! * The new task is held if a lost cluster may have run it already (F34).
+
+use std::collections::BTreeSet;
+
+use super::records::{Member, MemberKey, Phase, Status};
+use super::{JobMembership, JobRetry, Jobs, PORTION, Retried, require};
+use crate::numbered::Numbered as _;
+use crate::state::bounds::{check_size, fitting_page};
+use crate::state::compat::PackedOptions;
+use crate::state::tasks::{Doubt, Tasks};
+use crate::state::{Options, Pauses, RefusalCode, Refused, Step, TaskDefinition, TaskSpec, replay_key};
+use crate::types::{JobId, TaskId};
+
+impl Tasks {
+    /// Gives a portion of the chosen members new tasks, and lets the job go on.
+    pub(super) fn retry_members(
+        &mut self,
+        id: JobId,
+        retry: &JobRetry,
+        pauses: &Pauses,
+        step: &mut Step<'_>,
+    ) -> Result<Retried, Refused> {
+        retry.check_known()?;
+        require(self.jobs.records[&id].kinds.is_subset(&retry.kinds), RefusalCode::JOB_KINDS, 0)?;
+        let status = self.jobs.statuses[&id];
+        // A stop between two portions is newer than the retry.
+        if retry.after > 0 && status.stop.is_some() {
+            return Ok(Retried { count: 0, next: None });
+        }
+        require(!status.is_cancelling(), RefusalCode::JOB_BUSY, 0)?;
+        let numbers = self.jobs.chosen(id, retry)?;
+        let tasks = numbers.iter().take(PORTION).map(|&number| self.repetition_of((id, number)));
+        let tasks: Vec<TaskDefinition> = fitting_page(tasks, TaskDefinition::size).collect();
+        self.check_drains(&tasks, pauses)?;
+
+        let (portion, rest) = numbers.split_at(tasks.len());
+        let goes_on = !portion.is_empty() || !status.is_closed;
+        if goes_on && (retry.after == 0 || status.ended.is_some()) {
+            self.jobs.edit(id, Status::resume);
+        }
+        for (&number, task) in portion.iter().zip(tasks) {
+            self.replace_task((id, number), task, step);
+        }
+        Ok(Retried { count: portion.len() as u64, next: portion.last().copied().filter(|_| !rest.is_empty()) })
+    }
+
+    /// Returns the member that a new task replays, if there is one, and adds it to the task's options.
+    pub(in crate::state::tasks) fn inherit_member(
+        &self,
+        spec: &TaskSpec,
+        options: &mut PackedOptions,
+    ) -> Option<JobMembership> {
+        let once_key = spec.once_key.as_ref()?;
+        let dead = options.unpack().replay_of?;
+        let &(key, phase) = self.jobs.by_task.get(&dead)?;
+        let record = self.record_of_member(key);
+        // Any client can name a task in `replay_of`, but only one that may use its kind can repeat its work.
+        let is_replay = record.has_work_of(spec) && *once_key == replay_key(&spec.kind, dead);
+        if !is_replay || !Phase::DEAD.contains(&phase) || self.jobs.statuses[&key.0].is_removed {
+            return None;
+        }
+        let member = record.options.job().cloned();
+        *options = Options { job: member.clone(), ..options.unpack() }.into();
+        member
+    }
+
+    /// Makes a replay that was just recorded the task of its member.
+    pub(in crate::state::tasks) fn adopt_replay(&mut self, member: &JobMembership, task: TaskId) {
+        if !self.jobs.statuses[&member.id].is_cancelling() {
+            self.jobs.edit(member.id, Status::resume);
+        }
+        let old = self.release_member(member.key());
+        self.jobs.insert_member(member.key(), Member { task, ..old }, Phase::Pending);
+    }
+
+    /// Returns the next task of a member. Like a replay, it keeps the limits and has no start time or deadline.
+    fn repetition_of(&self, key: MemberKey) -> TaskDefinition {
+        let record = self.record_of_member(key);
+        let spec = TaskSpec { once_key: None, ..record.spec().clone() };
+        let task = TaskDefinition::of_record(spec, self.permits.named_by(record.id()), &record.options);
+        TaskDefinition { options: Options { replay_of: None, schedule: None, ..task.options }, ..task }
+    }
+
+    fn replace_task(&mut self, key: MemberKey, task: TaskDefinition, step: &mut Step<'_>) {
+        let is_in_doubt = self.doubts.has(Doubt::Replay, self.jobs.members[&key].task);
+        let old = self.discard_member(key);
+        let task = self.record_member(key, task, old.summary, step);
+        if is_in_doubt {
+            self.add_doubt(task, Doubt::Start);
+        }
+    }
+}
+
+impl Jobs {
+    /// Returns the numbers of the next members of a retry: one more than a portion, if there are so many.
+    fn chosen(&self, id: JobId, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
+        if let Some(numbers) = &retry.numbers {
+            return self.ended_among(id, numbers, retry);
+        }
+        let mut phases = vec![Phase::Failed, Phase::Cancelled];
+        phases.extend(retry.with_lost.then_some(Phase::Lost));
+        Ok(self.numbers((id, retry.after.saturating_add(1)), &phases, PORTION + 1))
+    }
+
+    fn ended_among(&self, id: JobId, numbers: &BTreeSet<u64>, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
+        check_size(numbers.len(), PORTION)?;
+        let mut ended = Vec::new();
+        for &number in numbers.iter().filter(|&&number| retry.after == 0 || number > retry.after) {
+            let phase = self.phase((id, number)).filter(|phase| *phase != Phase::Lost || retry.with_lost);
+            require(phase.is_some(), RefusalCode::JOB_RETRY, number)?;
+            ended.extend(phase.is_some_and(Phase::is_final).then_some(number));
+        }
+        Ok(ended)
+    }
+}

@@ -1,0 +1,230 @@
+//! The creation of jobs, their settings, and the upload of their members.
+//!
+//! # Invariants
+//!
+//! * A refused or repeated request changes nothing. So a client resumes an upload by repeating it (J1, J2).
+//! * Members need no free quota as far as the reserve of their job covers them (J10).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::records::{Job, MEMBER_BYTES, Member, MemberKey, Phase, RESULT_BYTES, Status};
+use super::{JobMembership, JobSetting, JobSettings, JobTask, Jobs, NewJob, require};
+use crate::numbered::Numbered as _;
+use crate::state::bounds::{
+    MAX_BATCH, MAX_KEEP, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut,
+};
+use crate::state::tasks::Tasks;
+use crate::state::{Need, Pauses, Refusal, RefusalCode, Refused, Step, TaskDefinition};
+use crate::types::{JobId, TaskId};
+
+/// The facts outside of the tasks that decide what a job may add.
+#[derive(Clone, Copy)]
+pub(in crate::state) struct Allowance<'a> {
+    pub(in crate::state) quota: Quota,
+    /// The size of all data, in bytes.
+    pub(in crate::state) taken: u64,
+    /// The share of all tasks.
+    pub(in crate::state) share: Share,
+    pub(in crate::state) pauses: &'a Pauses,
+}
+
+impl Jobs {
+    /// Creates a job, with a reserve for the members that it expects.
+    pub(super) fn create(
+        &mut self,
+        name: &str,
+        new: &NewJob,
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<JobId, Refused> {
+        new.check_known()?;
+        check_size(name.len().max(new.signature.len()), MAX_KIND)?;
+        require(!name.is_empty() && !name.contains(char::is_control), RefusalCode::JOB_NAME, 0)?;
+        let job = Job {
+            signature: new.signature.clone(),
+            description: cut(&new.description, MAX_LINE).to_owned(),
+            settings: JobSettings::new().with(&new.settings)?,
+            expected: new.tasks,
+            ..Job::new(name.to_owned(), step.time)
+        };
+        let reserve = new.tasks.map_or(0, |tasks| job.charge(tasks, new.bytes).saturating_add(QUEUES_BYTES));
+        self.check_room(reserve.saturating_add(job.bytes()), allowance)?;
+        let id = JobId(step.grant().0);
+        self.insert(id, Arc::new(job), Status { reserve, ..Status::default() });
+        Ok(id)
+    }
+
+    /// Refuses to resume a job with another signature or another number of members.
+    pub(super) fn compare(&self, id: JobId, new: &NewJob) -> Result<(), Refused> {
+        let (job, total) = (&self.records[&id], self.statuses[&id].counts.total());
+        require(job.signature == new.signature, RefusalCode::JOB_SIGNATURE, 0)?;
+        let Some(tasks) = new.tasks else { return Ok(()) };
+        let expected = job.expected.unwrap_or(tasks.max(total));
+        require(tasks == expected, RefusalCode::JOB_TOTAL, expected)
+    }
+
+    pub(super) fn configure(
+        &mut self,
+        id: JobId,
+        changes: &[JobSetting],
+        allowance: Allowance<'_>,
+    ) -> Result<(), Refused> {
+        let old = &self.records[&id];
+        let job = Job { settings: old.settings.clone().with(changes)?, ..Job::clone(old) };
+        // A full cluster must still let a user slow a job down.
+        if job.settings.on_failure != old.settings.on_failure {
+            self.check_room(job.bytes().saturating_sub(old.bytes()), allowance)?;
+        }
+        self.redefine(id, job);
+        Ok(())
+    }
+
+    pub(super) fn close(&mut self, id: JobId, total: u64) -> Result<(), Refused> {
+        let (job, status) = (Job::clone(&self.records[&id]), self.statuses[&id]);
+        for known in job.expected.into_iter().chain([status.counts.total()]) {
+            require(total == known, RefusalCode::JOB_TOTAL, known)?;
+        }
+        if !status.is_closed {
+            self.redefine(id, Job { expected: Some(total), ..job });
+            self.edit(id, |status| (status.is_closed, status.reserve) = (true, 0));
+        }
+        Ok(())
+    }
+
+    /// Refuses to add so many bytes if they do not fit, and names the quota with which they would.
+    fn check_room(&self, bytes: u64, Allowance { quota, taken, share, .. }: Allowance<'_>) -> Result<(), Refused> {
+        if share.has_room(bytes) && bytes <= quota.left(taken) {
+            return Ok(());
+        }
+        let is_removing = self.names.len() < self.records.len();
+        require(!is_removing, RefusalCode::JOB_BUSY, 0)?;
+        let needed = share.with(bytes).quota_for_tasks().max(taken.saturating_add(bytes));
+        let quota = needed.checked_next_multiple_of(1 << 20).unwrap_or(u64::MAX);
+        Err(Refusal { quota, ..Refusal::new(RefusalCode::JOB_QUOTA) }.into())
+    }
+}
+
+impl Tasks {
+    /// Adds those of these members that the job lacks, all or none.
+    pub(super) fn add_members(
+        &mut self,
+        (id, first): MemberKey,
+        tasks: &[JobTask],
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let fresh = self.skip_known((id, first), tasks)?;
+        if fresh.is_empty() {
+            return Ok(());
+        }
+        let (mut job, status) = (Job::clone(&self.jobs.records[&id]), self.jobs.statuses[&id]);
+        let (total, count, most) = (status.counts.total(), fresh.len() as u64, job.expected.unwrap_or(u64::MAX));
+        require(total + count <= most, RefusalCode::JOB_TOTAL, most)?;
+        require(!status.is_cancelled(), RefusalCode::JOB_CANCELLED, 0)?;
+
+        let members = (total + 1..).zip(fresh).map(|(number, task)| job.member((id, number), &task.definition));
+        let members = members.collect::<Result<Vec<_>, _>>()?;
+        self.check_drains(&members, allowance.pauses)?;
+        job.kinds.extend(members.iter().map(|task| task.spec.kind.clone()));
+        require(job.kinds.len() <= KINDS_MAX, RefusalCode::JOB_KINDS, 0)?;
+        let charge = job.charge(count, fresh.iter().map(JobTask::weight).sum()) + self.bytes_of_queues(id, &members);
+        self.jobs.check_room(charge.saturating_sub(status.reserve), allowance)?;
+
+        let before = self.bytes();
+        self.jobs.redefine(id, job);
+        for ((number, task), JobTask { summary, .. }) in (total + 1..).zip(members).zip(fresh) {
+            self.record_member((id, number), task, cut(summary, MAX_LINE).into(), step);
+        }
+        let used = self.bytes().saturating_sub(before);
+        self.jobs.edit(id, |status| status.reserve = status.reserve.saturating_sub(used));
+        Ok(())
+    }
+
+    /// Records a task as the member with a free number.
+    pub(super) fn record_member(
+        &mut self,
+        key: MemberKey,
+        TaskDefinition { spec, plan, options }: TaskDefinition,
+        summary: Arc<str>,
+        step: &mut Step<'_>,
+    ) -> TaskId {
+        let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
+        self.jobs.insert_member(key, Member { task, summary }, Phase::Pending);
+        task
+    }
+
+    /// Refuses tasks of a draining kind.
+    pub(super) fn check_drains(&self, tasks: &[TaskDefinition], pauses: &Pauses) -> Result<(), Refused> {
+        tasks.iter().try_for_each(|task| pauses.check_submission(std::slice::from_ref(&task.spec), self))
+    }
+
+    /// Compares the first tasks with the members that exist, and returns the others.
+    fn skip_known<'a>(&self, (id, first): MemberKey, tasks: &'a [JobTask]) -> Result<&'a [JobTask], Refused> {
+        check_size(tasks.len(), MAX_BATCH)?;
+        let next = self.jobs.statuses[&id].counts.total() + 1;
+        require((1..=next).contains(&first), RefusalCode::JOB_GAP, next)?;
+        let (known, fresh) = tasks.split_at(tasks.len().min((next - first) as usize));
+        for (number, task) in (first..).zip(known) {
+            let is_same = self.record_of_member((id, number)).has_work_of(&task.definition.spec);
+            require(is_same, RefusalCode::JOB_MEMBER_DIFFERS, number)?;
+        }
+        Ok(fresh)
+    }
+
+    /// Returns the memory of the queues that these members add, in bytes.
+    fn bytes_of_queues(&self, id: JobId, members: &[TaskDefinition]) -> u64 {
+        let needs = members.iter().map(|task| Need::of(&task.spec).for_tenant(task.options.tenant.as_deref()));
+        let needs: BTreeSet<Need> = needs.map(|need| Need { job: Some(id), ..need }).collect();
+        needs.iter().filter(|need| self.waiting.queue(need).is_none()).map(Need::bytes).sum()
+    }
+}
+
+impl Job {
+    /// Returns a task as a member of this job, or refuses one that a retry could not repeat.
+    fn member(&self, (id, number): MemberKey, task: &TaskDefinition) -> Result<TaskDefinition, Refused> {
+        task.check()?;
+        let TaskDefinition { spec, plan, mut options } = task.clone().lifted();
+        let has_owner = options.attached_to.is_some() || options.schedule.is_some() || options.replay_of.is_some();
+        require(!has_owner && spec.once_key.is_none() && plan.after.is_empty(), RefusalCode::JOB_TASK, number)?;
+        // Tenants take turns, so a large job blocks no other work (J11).
+        options.tenant.get_or_insert_with(|| self.name.clone());
+        options.job = Some(JobMembership { id, name: self.name.clone(), number });
+        Ok(TaskDefinition { spec, plan, options })
+    }
+
+    /// Returns the quota that so many members need, if their [weights](JobTask::weight) have this sum.
+    fn charge(&self, members: u64, weights: u64) -> u64 {
+        // Each record has the name twice: as its job and as its tenant.
+        members.saturating_mul(MEMBER_CHARGE + 2 * self.name.len() as u64).saturating_add(weights)
+    }
+}
+
+impl JobSettings {
+    /// Returns these settings after some changes, or refuses an invalid value.
+    fn with(mut self, changes: &[JobSetting]) -> Result<Self, Refused> {
+        for change in changes {
+            match change.clone() {
+                JobSetting::MaxRunning(most) => self.max_running = most,
+                JobSetting::Keep(keep) => self.keep = keep,
+                JobSetting::MaxFailures(most) => self.max_failures = most,
+                JobSetting::OnFailure(hook) => self.on_failure = hook,
+            }
+        }
+        self.on_failure.iter().try_for_each(|hook| hook.check())?;
+        let is_valid = self.max_running != Some(0) && self.max_failures != Some(0) && self.keep <= Some(MAX_KEEP);
+        require(is_valid, RefusalCode::JOB_SETTING, 0).map(|()| self)
+    }
+}
+
+/// The greatest number of task kinds in one job.
+const KINDS_MAX: usize = 16;
+
+/// An upper bound of the encoded record of a new member without its texts, in bytes.
+const ENCODED_BYTES: u64 = 224;
+
+/// The quota that every member needs, in bytes.
+const MEMBER_CHARGE: u64 = QUEUED_BYTES + ENCODED_BYTES + MEMBER_BYTES + RESULT_BYTES;
+
+/// The part of a reserve that is for the queues of the members, in bytes.
+const QUEUES_BYTES: u64 = KINDS_MAX as u64 * QUEUE_BYTES;
