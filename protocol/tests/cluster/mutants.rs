@@ -126,6 +126,7 @@ fn options(bug: Bug, seed: u64) -> Options {
         | Bug::ForgetsActorReplies
         | Bug::IgnoresOnceOfCalls
         | Bug::PassesBeforeTaking => Options::draw_with_actors(seed),
+        Bug::IgnoresJobRoom | Bug::JobOverlooksStops | Bug::CancelFiresJobHook => Options::draw_with_jobs(seed),
         Bug::OverlooksPendingOffer | Bug::TrustsOldWelcome => Options::draw_with_offers(seed),
         Bug::HearsFormerNode => {
             Options { programs: 4, cut: 40, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn }

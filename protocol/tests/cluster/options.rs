@@ -150,6 +150,8 @@ pub struct Options {
     pub offers: u64,
     /// True if crowds of further nodes come and go.
     pub has_crowds: bool,
+    /// True if clients use named jobs.
+    pub has_jobs: bool,
     /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.
     pub zookeeper: Option<usize>,
     /// The load on shards, a singleton and durable actors. Without it, the run has none of them.
@@ -224,6 +226,7 @@ impl Options {
             programs: 0,
             offers: 0,
             has_crowds: false,
+            has_jobs: false,
             zookeeper: None,
             actors: None,
             heavy: None,

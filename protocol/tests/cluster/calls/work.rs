@@ -459,7 +459,7 @@ impl History {
                 self.sessions.push(*session);
                 Ok(())
             }
-            (Kind::Order, Answer::Purged { .. }) => Ok(()),
+            (Kind::Order, Answer::Purged { .. } | Answer::Jobs(_)) => Ok(()),
             (Kind::Roster | Kind::Quota | Kind::EndSession | Kind::Order, Answer::Ok) => Ok(()),
             (Kind::Order, Answer::Submitted(_) | Answer::Count(_) | Answer::Written(_)) => Ok(()),
             (Kind::Right(asked), answer) => self.claims.judge(asked, answer, oracle, is_read_safe),

@@ -35,11 +35,11 @@ pub fn each_dead_run_has_one_hook(state: &State, changes: &[ClusterChange]) -> V
     if dead == told { Ok(()) } else { Err(format!("N1 the runs {dead:?} died, and hooks tell of {told:?}")) }
 }
 
-/// Returns a new task, if it is a hook or a run of [`KIND`]. No command describes such a task.
-pub fn hook_or_run(state: &State, task: TaskId) -> Option<Cow<'static, TaskSpec>> {
+/// Returns a new task, if it is a hook, a member of a job or a run of [`KIND`]. No submission describes such a task.
+pub fn submitted_by_state(state: &State, task: TaskId) -> Option<Cow<'static, TaskSpec>> {
     let task = details(state, task)?.definition;
     let is_run = task.options.schedule.is_some() && task.spec.kind == KIND;
-    (is_run || task.options.hook_for.is_some()).then_some(Cow::Owned(task.spec))
+    (is_run || task.options.hook_for.is_some() || task.options.job.is_some()).then_some(Cow::Owned(task.spec))
 }
 
 /// Returns a task without its input.

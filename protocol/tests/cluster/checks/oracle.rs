@@ -28,12 +28,13 @@ use crate::calls::plans::{Planned, Ticks};
 use crate::calls::undo::UndoRecords;
 use crate::checks::book::{Book, Moment, Version};
 use crate::checks::dates::{Dates, schedules};
-use crate::checks::hooks::{each_dead_run_has_one_hook, hook_or_run};
+use crate::checks::hooks::{each_dead_run_has_one_hook, submitted_by_state};
 use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
 use crate::gateway::TreeRecord;
 use crate::host::KINDS;
 use crate::hosting::Ledger;
+use crate::jobs::laws::JobBook;
 use crate::naive_tree::Applied;
 
 /// The state and the records after the latest entry.
@@ -89,6 +90,8 @@ pub struct Oracle {
     pub orders: Orders,
     /// The undo records of attempts.
     pub undo: UndoRecords,
+    /// The jobs and their members.
+    pub jobs: JobBook,
     /// The value of a counter after each addition, by revision.
     pub additions: BTreeMap<Revision, i64>,
     quota: Quota,
@@ -214,6 +217,7 @@ impl Oracle {
                     self.book.follow(command, &answer, &changes, moment)?;
                     self.follow_purge(command, &answer, &changes)?;
                     self.follow_tasks(command, &answer, &changes)?;
+                    self.follow_jobs(&changes)?;
                     self.follow_orders(command, &answer, &changes, is_repeated)?;
                     self.follow_undo(command, &answer, is_repeated)?;
                     self.follow_ticks(command, &answer, &changes, is_repeated)?;
@@ -344,7 +348,7 @@ impl Oracle {
                 | ClusterChange::Replied(_)
                 | ClusterChange::Job(_) => {}
                 &ClusterChange::Submitted(id) => {
-                    let unasked = hook_or_run(&self.state, id).map(|spec| (0, spec));
+                    let unasked = submitted_by_state(&self.state, id).map(|spec| (0, spec));
                     let (place, spec) = match unasked.or_else(|| submitted(command, answer, id)) {
                         Some(submitted) => submitted,
                         None => (0, Cow::Owned(self.undone_by(id)?)),

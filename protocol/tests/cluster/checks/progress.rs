@@ -111,7 +111,7 @@ fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Need)> {
     let queues = view.waiting.for_workers(view.nodes.iter().map(|session| &session.offer), "");
     let fresh = queues.into_iter().filter_map(|(need, queue)| Some((queue.get_min()?.1, need.clone())));
     let due = view.returned.clone().filter(|task| task.not_before <= view.time);
-    fresh.chain(due.map(|task| (task.id, Need::of(&task.spec))))
+    fresh.chain(due.map(|task| (task.id, Need::of(&task.spec).with_options(&task.options))))
 }
 
 /// Returns true if the master has no reason to let a task wait. A kind that fails may wait for the best worker.
@@ -123,7 +123,10 @@ fn could_run(need: &Need, view: &MasterView, free: &[NodeId]) -> bool {
     let fit = view.nodes.iter().filter(|session| need.is_met_by(&session.offer) && !is_drained(session));
     let (with_room, busy): (Vec<_>, Vec<_>) = fit.partition(|session| free.contains(&session.node));
     let never_fails = need.kind == KINDS[0];
-    !pauses.is_paused(&need.kind) && !with_room.is_empty() && (never_fails || busy.is_empty())
+    !pauses.is_paused(&need.kind)
+        && view.waiting.may_start(need)
+        && !with_room.is_empty()
+        && (never_fails || busy.is_empty())
 }
 
 /// Returns true if the master may keep workers idle, to find out whether a task kills them.

@@ -1,0 +1,4 @@
+//! Jobs in the simulation: random calls, the laws that the oracle checks, and the commands of scripts.
+
+mod calls;
+pub mod laws;
