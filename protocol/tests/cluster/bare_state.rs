@@ -1,15 +1,19 @@
 //! The commands of scripts that begin with `state`. They show rules about thousands of sessions or workers with join
-//! tokens, which the simulator cannot hold. Nodes are named by number, and node 1 is the only voter.
+//! tokens, which the simulator cannot hold, and rules about jobs. Nodes are named by number, and node 1 is the only voter.
 
 mod schedules;
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use protocol::durable::{ConfState, SnapMeta};
+use protocol::replica::{SavedState, Successor};
+use protocol::state::bounds::Quota;
 use protocol::state::{
     Answer, Command, Join, MasterCommand, NewJoinToken, Operation, Refused, Restore, RosterChange, State, TokenHash,
     WorkerKey, WorkerOffer,
 };
-use protocol::types::{Incarnation, NodeId, Seq};
+use protocol::types::{ClusterId, Incarnation, LogId, NodeId, Seq};
 use protocol::version::{Build, Version};
 
 use crate::script::{Player, Words, span};
@@ -17,7 +21,7 @@ use crate::script::{Player, Words, span};
 /// A replicated state without nodes around it. No session is renewed.
 #[derive(Default)]
 pub struct BareState {
-    state: State,
+    pub state: State,
     lines: Vec<String>,
 }
 
@@ -51,10 +55,14 @@ impl Player for BareState {
                 let admitted = Vec::from_iter(self.state.workers().admitted.iter().map(|node| node.0));
                 self.lines.push(format!("admitted: {admitted:?}"));
             }
-            "restore" => {
-                let mut restore = Restore::default();
-                self.state.image().for_each(|chunk| restore.take(&chunk).expect("a valid chunk"));
-                self.state = restore.finish().expect("a valid image");
+            "restore" => self.state = restored(self.state.image()),
+            "succeed" => self.succeed(),
+            "quota" => self.request(Operation::SetQuota(Quota(words.number("mib", 64) << 20))),
+            "records" => self.lines.push(format!("{} records", self.state.contents().tasks())),
+            subject @ ("job" | "member") => {
+                let output = if subject == "job" { self.job(&words) } else { self.member(&words) };
+                self.lines.push(output);
+                assert!(restored(self.state.image()) == self.state, "a snapshot differs after `{line}`");
             }
             _ => panic!("unknown command: {line}"),
         }
@@ -79,8 +87,12 @@ impl BareState {
     /// Opens the session of a node. The error names the limit that it exceeds.
     fn open(&mut self, node: u64, words: &Words) -> Result<(), String> {
         let offer = Box::new(WorkerOffer {
-            kinds: (0..words.number("kinds", 0)).map(|kind| format!("{kind:0>256}")).collect(),
+            kinds: (0..words.number("kinds", 0))
+                .map(|kind| format!("{kind:0>256}"))
+                .chain(words.named.get("kind").map(|kind| (*kind).to_owned()))
+                .collect(),
             build: Some(Build { speaks: Version::NEWEST, release: "1".into() }),
+            slots: words.named.contains_key("kind").into(),
             never_votes: words.named.get("vote") == Some(&"never"),
             ..WorkerOffer::default()
         });
@@ -100,16 +112,35 @@ impl BareState {
         self.request(Operation::Join(Join { node, key, name: node.to_string(), token: Some(hash), at: 0 }));
     }
 
-    /// Executes an operation that must succeed, under a new client session.
+    /// Continues with the state of a cluster that is restored from a backup of this one.
+    fn succeed(&mut self) {
+        let meta = SnapMeta { last: LogId::default(), time: self.state.time(), conf: ConfState::default() };
+        let saved = SavedState::new(meta, 0, self.state.clone()).expect("a valid place in the log");
+        let data = saved.succeeded_by(Successor { cluster: ClusterId(2), node: NodeId(2) }, 0);
+        self.state = restored(data.snapshot.expect("a successor has a snapshot").chunks.into_iter());
+    }
+
+    /// Executes an operation that must succeed.
     fn request(&mut self, operation: Operation) {
-        let Answer::Registered(session) = self.apply(&Command::Register { ttl: TTL }) else { panic!("no session") };
-        let answer = self.apply(&Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation });
+        let answer = self.execute(operation);
         assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
     }
 
-    fn apply(&mut self, command: &Command) -> Answer {
+    /// Executes an operation under a new client session.
+    pub fn execute(&mut self, operation: Operation) -> Answer {
+        let Answer::Registered(session) = self.apply(&Command::Register { ttl: TTL }) else { panic!("no session") };
+        self.apply(&Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation })
+    }
+
+    pub fn apply(&mut self, command: &Command) -> Answer {
         self.state.apply(self.state.time(), command, &mut Vec::new())
     }
+}
+
+fn restored(image: impl Iterator<Item = Bytes>) -> State {
+    let mut restore = Restore::default();
+    image.for_each(|chunk| restore.take(&chunk).expect("a valid chunk"));
+    restore.finish().expect("a valid image")
 }
 
 const TTL: Duration = Duration::from_secs(10);

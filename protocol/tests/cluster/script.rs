@@ -30,6 +30,7 @@ use crate::calls::work::value;
 use crate::checks::oracle::Decided;
 use crate::host::Part;
 use crate::hosting::ActorLoad;
+use crate::jobs;
 use crate::options::{MS, Options, Replacement, SECOND};
 use crate::travel::place;
 use crate::world::{Seen, World};
@@ -302,6 +303,9 @@ impl Stage {
                 let task = self.named(words.plain[1]);
                 self.call(&words, |_| Work::Write(Operation::Cancel { task, reason: "no use".into() }));
             }
+            "job" => {
+                self.call(&words, |_| jobs::words::request(&words));
+            }
             "acknowledge" => {
                 let task = self.named(words.plain[1]);
                 self.call(&words, |_| Work::Write(Operation::Acknowledge(vec![task])));
@@ -492,6 +496,7 @@ impl Stage {
             Work::Write(Operation::Roster(RosterChange::Remove(_))) => format!("remove {}", words.plain[1]),
             Work::Write(Operation::Acknowledge(_)) => format!("acknowledge {}", words.plain[1]),
             Work::Write(Operation::SetQuota(_)) => "quota".to_owned(),
+            Work::Write(Operation::Job(..)) | Work::Read(Query::Jobs(_), _) => words.plain[1..3].join(" "),
             Work::Read(..) => format!("get {}", words.plain[1]),
             Work::HandOver { .. } => "hand over".to_owned(),
             Work::Write(Operation::EndSession { .. }) => format!("end {}", words.plain[1]),
@@ -630,6 +635,7 @@ fn result_in_words(result: &Result<Answer, CallError>) -> String {
         Ok(Answer::Submitted(_)) => "recorded before".into(),
         Ok(Answer::Written(_)) => "written".into(),
         Ok(Answer::Value { found, .. }) => found.as_ref().map_or("nothing", |_| "a value").into(),
+        Ok(answer @ Answer::Jobs(_)) => jobs::words::in_words(answer),
         Ok(Answer::Task(_)) => "done".into(),
         Ok(Answer::Purged { count, .. }) => format!("{count} changed"),
         Ok(Answer::Registered(_)) => "opened".into(),

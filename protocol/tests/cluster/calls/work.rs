@@ -287,6 +287,7 @@ impl History {
             }
             Work::Write(Operation::SetQuota(_)) => Kind::Quota,
             Work::Write(Operation::Acknowledge(_)) => Kind::Order,
+            Work::Write(Operation::Job(..)) | Work::Read(Query::Jobs(_), _) => Kind::Order,
             Work::Write(Operation::Roster(_)) => Kind::Roster,
             Work::Write(Operation::Report { .. } | Operation::DecideHeld(..)) => Kind::Order,
             Work::Keep(opening) => Kind::OpenSession { fast_release: opening.about.fast_release },
