@@ -219,11 +219,13 @@ impl Master {
 
     /// Ends the grant of a task. Its slot becomes free, and a worker that may still run the attempt is told to stop.
     pub(super) fn end_grant(&mut self, task: TaskId, effects: &mut Effects) {
+        self.live_tasks.members.finishing.remove(&task);
         self.unreserve(task);
         let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else { return };
         self.due.remove(&(self.due_time(&grant, record.spec.timeout), task, grant.fence));
         if let Some(worker) = self.workers.get_mut(&grant.node) {
             worker.grants.remove(&grant.fence);
+            worker.finishing.remove(&grant.fence);
         }
         let cause = self.releases.remove(&(task, grant.fence));
         let is_given_up = matches!(cause, Some(ReleaseCause::HandedBack | ReleaseCause::NotHeld));

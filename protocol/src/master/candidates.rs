@@ -167,14 +167,15 @@ impl<'a> Candidate<'a> {
         let session = worker.session.as_ref().expect("the index has only workers with a session");
         let mut room = Room::of(&session.offer);
         if room.is_shared() {
-            let granted = worker.grants.values().filter_map(|&task| ground.live_tasks.item(task));
+            let running = worker.grants.iter().filter(|&(fence, _)| !worker.finishing.contains(fence));
+            let granted = running.filter_map(|(_, &task)| ground.live_tasks.item(task));
             granted.for_each(|item| room.take(&item.task.spec.kind));
             worker.reserved.values().for_each(|kind| room.take(kind));
         }
         Self {
             location: worker.location(node),
             session: session.session,
-            load: worker.load(),
+            load: worker.busy_slots(),
             slots: session.offer.slots,
             room,
             is_open: !worker.is_full,

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::state::WaitingTasks;
+use super::machine::Master;
+use crate::state::{Command, MasterCommand, Outcome, WaitingTasks};
 use crate::types::{JobId, TaskId};
 
 /// The members of jobs about which a decision is in flight through the log.
@@ -13,12 +14,14 @@ use crate::types::{JobId, TaskId};
 pub(super) struct MembersInFlight {
     /// Those that get a grant.
     pub(super) starting: BTreeMap<TaskId, JobId>,
+    /// Those whose result is proposed.
+    pub(super) finishing: BTreeMap<TaskId, JobId>,
 }
 
 /// The room of jobs during one placement.
 pub(super) struct JobRoom<'a> {
     waiting: &'a WaitingTasks,
-    /// The part of each job's room that decisions have taken, and of which the log does not know yet.
+    /// The part of each job's room that decisions have taken or freed, and of which the log does not know yet.
     taken: BTreeMap<JobId, i64>,
 }
 
@@ -26,6 +29,7 @@ impl<'a> JobRoom<'a> {
     pub(super) fn new(waiting: &'a WaitingTasks, in_flight: &MembersInFlight) -> Self {
         let mut taken = BTreeMap::<JobId, i64>::new();
         in_flight.starting.values().for_each(|job| *taken.entry(*job).or_default() += 1);
+        in_flight.finishing.values().for_each(|job| *taken.entry(*job).or_default() -= 1);
         Self { waiting, taken }
     }
 
@@ -38,6 +42,28 @@ impl<'a> JobRoom<'a> {
     pub(super) fn take(&mut self, job: Option<JobId>) {
         if let Some(job) = job {
             *self.taken.entry(job).or_default() += 1;
+        }
+    }
+}
+
+impl Master {
+    /// Frees the slots of the members whose results are among these commands, so that the same proposal fills them
+    /// again (J12). That saves each member one commit. The handler has returned, so the slot is free even if the
+    /// proposal is dropped.
+    ///
+    /// A failure frees nothing here, because it may stop the job or change the trust in the worker.
+    pub(super) fn free_finished_slots(&mut self, commands: &[Command]) {
+        for command in commands {
+            if let Command::Master(MasterCommand::Finish { task, fence, outcome: Outcome::Done { .. } }) = command
+                && let Some((granted, grant, _)) = self.live_tasks.granted(*task)
+                && let Some(job) = granted.options.job().map(|job| job.id)
+                && grant.fence == *fence
+                && let Some(worker) = self.workers.get_mut(&grant.node)
+            {
+                worker.finishing.insert(*fence);
+                self.live_tasks.members.finishing.insert(*task, job);
+                self.has_news = true;
+            }
         }
     }
 }

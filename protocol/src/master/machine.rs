@@ -273,6 +273,7 @@ impl Master {
         self.note_failing(now, effects);
         self.propose_noted(now, &mut commands);
         self.propose_expiry(now, &mut commands);
+        self.free_finished_slots(&commands);
         self.propose_placements(now, &mut commands);
         if !commands.is_empty() {
             effects.local.push(Local::Replica(replica::Input::Propose { epoch: self.epoch, commands }));

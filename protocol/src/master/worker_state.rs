@@ -35,6 +35,8 @@ pub(super) struct WorkerState {
     pub(super) is_full: bool,
     /// The attempts that are granted to it.
     pub(super) grants: BTreeMap<Fence, TaskId>,
+    /// Grants whose slots are free again, because their results are proposed (J12).
+    pub(super) finishing: BTreeSet<Fence>,
     /// Grants whose dispatch found no room on the present link.
     pub(super) unsent: BTreeSet<Fence>,
     /// Tasks for which a grant to it is in flight, with their kinds.
@@ -122,6 +124,11 @@ impl WorkerState {
     /// Returns the number of attempts that it has or will have.
     pub(super) fn load(&self) -> usize {
         self.grants.len() + self.reserved.len() + self.expected
+    }
+
+    /// Returns the number of its slots that are taken.
+    pub(super) fn busy_slots(&self) -> usize {
+        self.load().saturating_sub(self.finishing.len())
     }
 
     /// Resets the facts about the link, because nothing that was sent on the earlier one is known to have arrived.

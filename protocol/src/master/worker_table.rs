@@ -158,7 +158,7 @@ impl WorkerTable {
     fn index_offer(&mut self, node: NodeId) {
         let listed = self.workers.get(&node).and_then(|worker| {
             let (offer, location) = (&worker.present(self.now)?.offer, worker.location(node));
-            let standing = Standing::new(node, worker.load(), offer.slots, location == self.own);
+            let standing = Standing::new(node, worker.busy_slots(), offer.slots, location == self.own);
             let listing = Listing { location, standing: standing.filter(|_| !worker.is_full) };
             let is_drained = self.pauses.is_drained(node) || self.pauses.is_drained(location);
             (offer.slots > 0 && !is_drained).then_some((offer, listing))

@@ -379,6 +379,9 @@ impl Stage {
                 let names: Vec<&str> = kept.map(|(_, name)| name.as_str()).collect();
                 format!("records of {}", names.join(", "))
             }
+            "refills" => {
+                format!("{} members were granted in the entry of a result", self.world.check.oracle.jobs.refills)
+            }
             "voters" => self.voters(),
             "promises" => self.promises(),
             "version" => self.version(),

@@ -19,6 +19,10 @@ pub struct JobBook {
     members: BTreeMap<(JobId, u64), TaskId>,
     /// The number of members that have died since the last end of each job.
     deaths: BTreeMap<JobId, u64>,
+    /// The number of the last entry with a result.
+    last_result: usize,
+    /// The number of members that were granted in such an entry (J12).
+    pub refills: usize,
 }
 
 impl Oracle {
@@ -38,8 +42,11 @@ impl Oracle {
                     task.options.job.map_or(Ok(()), |job| self.takes_a_free_place((job.id, job.number), id))?;
                 }
                 ClusterChange::Assigned(task) => {
-                    task.options.unpack().job.map_or(Ok(()), |job| self.starts_with_room(job.id, task.id))?;
+                    let Some(job) = task.options.unpack().job else { continue };
+                    self.starts_with_room(job.id, task.id)?;
+                    self.jobs.refills += usize::from(self.jobs.last_result == self.digests.len());
                 }
+                ClusterChange::Judged { .. } => self.jobs.last_result = self.digests.len(),
                 _ => {}
             }
         }
