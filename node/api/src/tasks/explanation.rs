@@ -69,7 +69,7 @@ words! {
         StartTime = "start-time",
         /// The task waits for the end of other tasks.
         After = "after",
-        /// The task waits for a limit that it names.
+        /// The task waits for a limit that it names, or for that of its job.
         Limit = "limit",
         /// No live node has a handler for this kind of task.
         NoHandler = "no-handler",

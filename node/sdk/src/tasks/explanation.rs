@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::text::counted;
 use api::types::{Budget, Explanation, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
@@ -147,7 +148,7 @@ impl Facts {
         if is_paused {
             reasons.push(reason(ReasonCode::Paused, format!("kind {} is paused", kind.escape_debug())));
         }
-        let planned = [self.planned(), self.limited()].concat();
+        let planned = [self.planned(), self.limited(), Vec::from_iter(self.held_by_job())].concat();
         let may_start = not_before <= self.now && planned.is_empty() && !is_paused && !is_held;
         // A task whose last attempt is being undone has no time yet. Its plan names the undo task.
         if not_before > self.now && not_before != ClusterTime::NEVER {
@@ -224,6 +225,15 @@ impl Facts {
             reasons.push(reason(ReasonCode::Limit, text));
         }
         reasons
+    }
+
+    /// Returns the reason why the job of the task holds it back.
+    fn held_by_job(&self) -> Option<Reason> {
+        let known = self.details.as_ref()?;
+        let most = counted(known.job_limit?, "task");
+        let name = known.definition.options.job.as_ref().map(|job| format!(" `{}`", job.name.escape_debug()));
+        let text = format!("its job{} has reached its limit of {most} at a time", name.unwrap_or_default());
+        Some(reason(ReasonCode::Limit, text))
     }
 
     /// Returns the reason why no node has the task.
