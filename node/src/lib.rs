@@ -30,6 +30,7 @@
 //! | primitive | call | purpose |
 //! |---|---|---|
 //! | [tasks](macro@task) | [`client.submit`](Client::submit) | work that nodes run and retry, until it has a result |
+//! | [jobs](Job) | [`client.job`](Client::job) | many tasks under one name, with progress and results that outlive the client |
 //! | [limits](Limit) | [`client.set_limit`](Client::set_limit) | how many tasks with the same name run at once, or start in a time |
 //! | [schedules](Schedule) | [`client.set_schedule`](Client::set_schedule) | tasks at certain times, or at an interval |
 //! | [locks](LockGuard) | [`client.lock`](Client::lock) | one writer or any number of readers |
@@ -146,11 +147,12 @@ pub use protocol::events::{ClusterEvent, EventId, EventPage};
 pub use protocol::profile::Profile;
 pub use protocol::state::bounds::Quota;
 pub use protocol::state::{
-    Delivery, Expect, Holding, KindPause, KindView, Limit, LimitView, Missed, NodeView, Offer, Overlap, PauseView,
-    Rate, ReleaseCause, RightId, RightKind, RightLine, Room, Schedule, ScheduleView, SessionView, SetLine, ShardGrant,
-    ShardMember, ShardSet, Submitted, TaskLimits, TaskPlan, TaskSpec, TaskState, TaskView, Timing, TokenView, When,
+    Delivery, Expect, Holding, JobCounts, JobPace, JobSettings, JobStop, JobView, KindPause, KindView, Limit,
+    LimitView, Missed, NodeView, Offer, Overlap, PauseView, Rate, ReleaseCause, RightId, RightKind, RightLine, Room,
+    Schedule, ScheduleView, SessionView, SetLine, ShardGrant, ShardMember, ShardSet, Submitted, TaskLimits, TaskPlan,
+    TaskSpec, TaskState, TaskView, Timing, TokenView, When,
 };
-pub use protocol::{Attempt, Epoch, Fence, Incarnation, NodeId, Revision, SessionId, TaskId, UnixTime};
+pub use protocol::{Attempt, Epoch, Fence, Incarnation, JobId, NodeId, Revision, SessionId, TaskId, UnixTime};
 pub use sdk::client::Client;
 pub use sdk::cluster::nodes::{NodeEvent, NodeSessions};
 #[doc(inline)]
@@ -167,12 +169,14 @@ pub use sdk::handler::lost_attempt::{AttemptEnd, LostAttempt};
 pub use sdk::handler::task::{RawHandler, Returned, TaskHandler};
 pub use sdk::handler::task_cx::TaskCx;
 pub use sdk::handler::task_error::TaskError;
+pub use sdk::job_refusal::JobRefusal;
 pub use sdk::keys::kv::Kv;
 #[doc(inline)]
 pub use sdk::keys::{kv, tree};
 pub use sdk::remote::ClientSettings;
 pub use sdk::tasks::dead_tasks::DeadTasks;
 pub use sdk::tasks::hooks::{Failure, Hook};
+pub use sdk::tasks::jobs::{Job, JobOptions, JobResult};
 pub use sdk::tasks::search::Purge;
 pub use sdk::tasks::submit::{Handle, Submit};
 pub use security::Token;

@@ -11,12 +11,14 @@ use api::diagnostic::{Code, Diagnostic, RETRY_AFTER};
 use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
 use protocol::replica::WAITING_MAX;
 use protocol::state::bounds::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_MAILBOX, MAX_REPLY_BYTES, unit_of};
-use protocol::state::{ActorFailure, Refused, Room, Submitted, UnexpectedAnswer};
+use protocol::state::{ActorFailure, RefusalCode, Refused, Room, Submitted, UnexpectedAnswer};
 use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
 use crate::compat::remedies::has_remedy;
 use crate::compat::wording::reworded;
+use crate::job_refusal::JobRefusal;
+use crate::refusal::in_words;
 
 /// The reason why a call to the cluster failed.
 ///
@@ -145,6 +147,17 @@ pub enum Error {
     /// The actor has handled the message, but this code cannot decode the reply.
     #[error("the actor has handled the message, but its reply cannot be read: {}", abridged(.0, MAX_REFUSAL))]
     UnreadableReply(String),
+    /// The request does not fit the job as it is.
+    #[error("{0}")]
+    Job(JobRefusal),
+    /// The retry of a job has failed midway. Another one takes the remaining tasks, and those that have failed again.
+    #[error("the retry was interrupted after {count} tasks: {why}")]
+    PartlyRetried {
+        /// The number of tasks that certainly run again.
+        count: u64,
+        /// The reason for the interruption.
+        why: Box<Error>,
+    },
 }
 
 /// The way in which a task ended without a result.
@@ -196,7 +209,7 @@ impl Error {
         match self {
             Self::NoQuorum { maybe_applied, .. } | Self::SessionExpired { maybe_applied } => *maybe_applied,
             Self::Partly { why, .. } => why.maybe_applied(),
-            Self::NoReply { .. } | Self::UnreadableReply(_) => true,
+            Self::NoReply { .. } | Self::UnreadableReply(_) | Self::PartlyRetried { .. } => true,
             _ => false,
         }
     }
@@ -210,6 +223,7 @@ impl Error {
                 | Self::SessionExpired { .. }
                 | Self::Busy
                 | Self::MailboxFull
+                | Self::Job(JobRefusal::Busy)
                 | Self::NoHost(_)
                 | Self::NoReply { .. }
         )
@@ -284,7 +298,11 @@ impl From<Refused> for Error {
             Refused::Ended => Self::Ended,
             Refused::Held { fence } => Self::Held { fence },
             Refused::NotHeld { current } => Self::NotHeld { current },
-            Refused::Coded(refusal) => Self::Invalid(crate::refusal::in_words(&refusal)),
+            Refused::Coded(refusal) => match JobRefusal::of(&refusal) {
+                Some(refusal) => Self::Job(refusal),
+                None if refusal.code == RefusalCode::JOB_QUOTA => Self::Quota(in_words(&refusal)),
+                None => Self::Invalid(in_words(&refusal)),
+            },
             Refused::Settled => Self::Settled,
             // The cluster refuses a call as stale only after the client has dropped its answer. So the caller does not
             // know the outcome.
@@ -313,14 +331,15 @@ impl From<Error> for Diagnostic {
             Error::Held { .. } => Code::Held,
             Error::NotHeld { .. } => Code::Fenced,
             Error::Settled => Code::Settled,
-            Error::Busy | Error::MailboxFull => Code::Busy,
+            Error::Busy | Error::MailboxFull | Error::Job(JobRefusal::Busy) => Code::Busy,
+            Error::Job(_) => Code::Conflict,
             Error::TooLarge { .. } => Code::TooLarge,
             Error::Invalid(_) | Error::Codec(_) | Error::UnreadableReply(_) => Code::Invalid,
             Error::Quota(_) => Code::Quota,
             Error::Task(_) | Error::Actor(_) => Code::TaskFailed,
             Error::NoHost(_) => Code::UnknownKind,
             Error::NoReply { .. } => Code::Deadline,
-            Error::Partly { why, .. } => Self::from((**why).clone()).code,
+            Error::Partly { why, .. } | Error::PartlyRetried { why, .. } => Self::from((**why).clone()).code,
             Error::Denied(_) => Code::Forbidden,
         };
         let diagnostic = Self::new(code, error.to_string()).maybe_applied(error.maybe_applied());
@@ -356,6 +375,8 @@ impl From<Error> for Diagnostic {
                 diagnostic.hint("revision 0 means that there is no such key")
             }
             Error::Conflict { .. } => diagnostic.hint("read the key again before you retry"),
+            Error::Job(refusal) => diagnostic.hint(refusal.hint()),
+            Error::PartlyRetried { .. } => diagnostic.hint("retry the job again for the remaining tasks"),
             _ => diagnostic,
         }
     }

@@ -12,6 +12,7 @@ pub mod compat;
 pub mod coordination;
 pub mod error;
 pub mod handler;
+pub mod job_refusal;
 pub mod keys;
 pub mod os;
 mod refusal;

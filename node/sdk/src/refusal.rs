@@ -2,7 +2,7 @@
 
 use protocol::state::{Refusal, RefusalCode};
 
-pub(crate) fn in_words(Refusal { code, field, .. }: &Refusal) -> String {
+pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> String {
     match *code {
         RefusalCode::UNKNOWN_FIELD => {
             format!("the cluster does not know field {field} of the request; upgrade its nodes")
@@ -23,6 +23,22 @@ pub(crate) fn in_words(Refusal { code, field, .. }: &Refusal) -> String {
             "a task with `survive_outage` may run twice at a time, so its schedule needs `--overlap parallel`".into()
         }
         RefusalCode::LONG_OUTAGE => "`survive_outage` must be at most 24h".into(),
+        RefusalCode::JOB_QUOTA => {
+            let mib = quota.div_ceil(1 << 20);
+            format!("the job needs a quota of at least {mib} MiB; use `tenure quota {mib}MiB`, or remove other jobs")
+        }
+        RefusalCode::JOB_SETTING => {
+            "a job's limits of running tasks and of failures must be at least 1, and its `keep` at most 30 days".into()
+        }
+        RefusalCode::JOB_NAME => "the name of a job cannot be empty or have control characters".into(),
+        RefusalCode::JOB_TASK if *number == 0 => "a submitted task cannot name a job; add it to the job".into(),
+        RefusalCode::JOB_TASK => format!("task {number} of the job cannot have a once key, `after` or `attached_to`"),
+        RefusalCode::JOB_KINDS => {
+            "a job can have at most 16 kinds of task, and its retry needs the permission to submit all of them".into()
+        }
+        RefusalCode::JOB_RETRY => {
+            format!("task {number} of the job does not exist, or is lost and the retry does not include lost tasks")
+        }
         code => format!("the cluster has refused with the code {code}, which needs a later release of this client"),
     }
 }

@@ -51,15 +51,15 @@ impl Slot {
         Some(Wait::begin(Lender::current()?, task))
     }
 
-    /// Waits for a task. Meanwhile this slot is lent, or else that of the calling handler, if there is one.
-    pub(crate) async fn lend_during<T>(&self, task: TaskId, wait: impl Future<Output = T>) -> T {
+    /// Waits for a task or a job. Meanwhile this slot is lent, or else that of the calling handler, if there is one.
+    pub(crate) async fn lend_during<T>(&self, task: Option<TaskId>, wait: impl Future<Output = T>) -> T {
         let lender = self.0.clone().or_else(Lender::current);
         let Some(lender) = lender else { return wait.await };
         let mut wait = pin!(wait);
         if let Ok(done) = tokio::time::timeout(SHORT_WAIT, &mut wait).await {
             return done;
         }
-        let _lent = Wait::begin(lender, Some(task));
+        let _lent = Wait::begin(lender, task);
         wait.await
     }
 }

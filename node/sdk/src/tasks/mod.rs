@@ -7,6 +7,7 @@ pub mod details;
 pub mod explanation;
 pub mod held_tasks;
 pub mod hooks;
+pub mod jobs;
 pub mod limits;
 pub mod outside;
 pub mod pauses;

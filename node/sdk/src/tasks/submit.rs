@@ -66,7 +66,7 @@ pub struct Handle<T> {
     decode: Decode<T>,
 }
 
-type Decode<T> = fn(Bytes) -> Result<T, Error>;
+pub(super) type Decode<T> = fn(Bytes) -> Result<T, Error>;
 
 impl Client {
     /// Prepares a task for a handler. Await the result to record the task.
@@ -312,6 +312,10 @@ impl<T> Submit<T> {
         self.with(|task| task.options.survive_outage = outage)
     }
 
+    pub(super) fn into_definition(self) -> Result<TaskDefinition, Error> {
+        self.task
+    }
+
     fn with(mut self, change: impl FnOnce(&mut TaskDefinition)) -> Self {
         if let Ok(task) = &mut self.task {
             change(task);
@@ -370,13 +374,13 @@ impl<T> Handle<T> {
     ///
     /// A handler that waits here lends its slot meanwhile, so the task can run even if all other slots are taken.
     pub async fn result(&self) -> Result<T, Error> {
-        self.client.slot.lend_during(self.task, self.end()).await
+        self.client.slot.lend_during(Some(self.task), self.end()).await
     }
 
     async fn end(&self) -> Result<T, Error> {
         loop {
             match self.client.wait(self.task, SLICE).await {
-                Ok(task) if task.state.is_final() => return self.outcome(task.state),
+                Ok(task) if task.state.is_final() => return outcome(task.state).and_then(self.decode),
                 Ok(_) => {}
                 Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
                 Err(error) => return Err(error),
@@ -391,7 +395,7 @@ impl<T> Handle<T> {
     /// See [`Error`].
     pub async fn wait(&self, timeout: Duration) -> Result<TaskView, Error> {
         let wait = self.client.wait(self.task, timeout);
-        if timeout.is_zero() { wait.await } else { self.client.slot.lend_during(self.task, wait).await }
+        if timeout.is_zero() { wait.await } else { self.client.slot.lend_during(Some(self.task), wait).await }
     }
 
     /// Returns the current state of the task.
@@ -421,30 +425,29 @@ impl<T> Handle<T> {
     pub async fn cancel(&self, reason: impl Into<String>) -> Result<(), Error> {
         self.client.write(Operation::Cancel { task: self.task, reason: reason.into() }).await.map(drop)
     }
+}
 
-    fn outcome(&self, state: TaskState) -> Result<T, Error> {
-        match state {
-            TaskState::Done { output, .. } => (self.decode)(output),
-            TaskState::Failed { message, .. } => Err(Error::Task(TaskEnd::Failed(message))),
-            TaskState::Cancelled { reason, .. } => Err(Error::Task(TaskEnd::Cancelled(reason))),
-            TaskState::Lost { .. } => Err(Error::Task(TaskEnd::Lost)),
-            TaskState::Pending { .. } | TaskState::Assigned { .. } => {
-                Err(Error::Codec("the task has not ended".into()))
-            }
-        }
+/// Returns the output of an ended task, or the reason why it has none.
+pub(super) fn outcome(state: TaskState) -> Result<Bytes, Error> {
+    match state {
+        TaskState::Done { output, .. } => Ok(output),
+        TaskState::Failed { message, .. } => Err(Error::Task(TaskEnd::Failed(message))),
+        TaskState::Cancelled { reason, .. } => Err(Error::Task(TaskEnd::Cancelled(reason))),
+        TaskState::Lost { .. } => Err(Error::Task(TaskEnd::Lost)),
+        TaskState::Pending { .. } | TaskState::Assigned { .. } => Err(Error::Codec("the task has not ended".into())),
     }
 }
 
-fn from_json<T: DeserializeOwned>(output: Bytes) -> Result<T, Error> {
+pub(super) fn from_json<T: DeserializeOwned>(output: Bytes) -> Result<T, Error> {
     task::decode(&output).map_err(|error| Error::Codec(format!("cannot decode the output: {error}")))
 }
 
 /// Time limit of one query. The next query continues the wait.
-const SLICE: Duration = Duration::from_secs(20);
+pub(super) const SLICE: Duration = Duration::from_secs(20);
 
 /// Pause between two queries while the cluster cannot answer.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
 /// Number of tasks in one part of a list that is too long for one log entry. Small parts leave the master time for
 /// other clients.
-const PART: usize = 512;
+pub(super) const PART: usize = 512;

@@ -1,0 +1,58 @@
+//! The refusals of requests that do not fit the present state of a job.
+
+use protocol::state::{Refusal, RefusalCode};
+
+/// The reason why a job has refused a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum JobRefusal {
+    /// The job with this name has another id.
+    #[error("the job was removed, and another one has its name")]
+    Replaced,
+    /// The job was created with another signature.
+    #[error("the job exists with another command or other options: its signature differs")]
+    OtherSignature,
+    /// The job has a task with this number, but with another kind or input.
+    #[error("the input has changed: task {0} differs from the one that the job has")]
+    OtherTask(u64),
+    /// The job has or expects this number of tasks, and the request has more or fewer.
+    #[error("the input is longer or shorter than that of the job, whose number of tasks is {0}")]
+    OtherTotal(u64),
+    /// The next task of the job has this number, and the request begins with another one.
+    #[error("the next task of the job must have the number {0}")]
+    Gap(u64),
+    /// The job was cancelled before it was closed.
+    #[error("the job was cancelled before it had all its tasks")]
+    Cancelled,
+    /// The request can succeed as soon as a cancellation or a removal is complete.
+    #[error("tasks of a job are still being cancelled or removed")]
+    Busy,
+}
+
+impl JobRefusal {
+    /// Returns the meaning of a refusal of the cluster, if it is one of these.
+    pub(crate) fn of(refusal: &Refusal) -> Option<Self> {
+        Some(match refusal.code {
+            RefusalCode::JOB_REPLACED => Self::Replaced,
+            RefusalCode::JOB_SIGNATURE => Self::OtherSignature,
+            RefusalCode::JOB_MEMBER_DIFFERS => Self::OtherTask(refusal.number),
+            RefusalCode::JOB_TOTAL => Self::OtherTotal(refusal.number),
+            RefusalCode::JOB_GAP => Self::Gap(refusal.number),
+            RefusalCode::JOB_CANCELLED => Self::Cancelled,
+            RefusalCode::JOB_BUSY => Self::Busy,
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn hint(self) -> &'static str {
+        match self {
+            Self::Replaced => "`tenure job get NAME` shows the new job",
+            Self::OtherSignature | Self::OtherTask(_) | Self::OtherTotal(_) => {
+                "to continue the job, repeat it unchanged; otherwise choose another name, or use `tenure job rm NAME`"
+            }
+            Self::Gap(_) => "add the tasks in their order, one request after the other",
+            Self::Cancelled => "`tenure job retry NAME` opens it again, and `tenure job rm NAME` frees its name",
+            Self::Busy => "try again in a few seconds",
+        }
+    }
+}

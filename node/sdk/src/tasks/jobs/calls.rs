@@ -1,0 +1,156 @@
+//! The requests about one job. The library and the HTTP routes both send them.
+//!
+//! # Invariants
+//!
+//! * After the first answer, each request carries the id of the job. So it never reaches a later job with that name.
+
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use protocol::JobId;
+use protocol::state::{
+    Answer, JobAction, JobQuery, JobRef, JobRetry, JobView, MemberFilter, MemberRange, MemberView, Operation, Query,
+    Retried,
+};
+use tokio::time::Instant;
+
+use crate::client::{Client, ClientInternals as _, polling};
+use crate::error::Error;
+use crate::job_refusal::JobRefusal;
+
+/// A client and the job that its requests are about.
+#[derive(Clone, Debug)]
+pub struct JobCalls {
+    pub(super) client: Client,
+    name: String,
+    id: OnceLock<JobId>,
+}
+
+/// Some members of a job.
+#[derive(Debug)]
+pub struct MemberPage {
+    /// The job, at the same revision.
+    pub job: JobView,
+    /// The members, in the order of their numbers.
+    pub members: Vec<MemberView>,
+    /// The number at which the next page begins, if there may be one.
+    pub next: Option<u64>,
+}
+
+impl JobCalls {
+    /// Names a job, without a request.
+    pub fn new(client: Client, name: String, id: Option<JobId>) -> Self {
+        Self { client, name, id: id.map(OnceLock::from).unwrap_or_default() }
+    }
+
+    /// Returns the name of the job.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn knows_id(&self) -> bool {
+        self.id.get().is_some()
+    }
+
+    /// Executes an action that is answered with the job.
+    pub async fn change(&self, action: JobAction) -> Result<JobView, Error> {
+        Ok(self.noted(self.write(action).await?.try_into()?))
+    }
+
+    /// Returns the job as it is.
+    pub async fn status(&self) -> Result<JobView, Error> {
+        self.wait(Duration::ZERO).await
+    }
+
+    /// Returns the job as soon as it has ended, or as it is after `wait`.
+    pub async fn wait(&self, wait: Duration) -> Result<JobView, Error> {
+        let answer = self.read(JobQuery::Await(self.job()), wait, JobQuery::Job(self.job())).await?;
+        Ok(self.noted(answer.try_into()?))
+    }
+
+    /// Returns a page as soon as it has a member or the job has ended, or an empty one after `wait`.
+    pub async fn members(&self, range: MemberRange, wait: Duration) -> Result<MemberPage, Error> {
+        let (waiting, plain) = (JobQuery::AwaitMembers(self.job(), range), JobQuery::Members(self.job(), range));
+        let (job, members): (JobView, Vec<MemberView>) = self.read(waiting, wait, plain).await?.try_into()?;
+        let page = MemberPage::new(self.noted(job), members, range);
+        let has_caught_up = page.job.counts.unfinished() > 0 && page.members.len() < range.limit as usize;
+        if has_caught_up && !wait.is_zero() {
+            tokio::time::sleep(GATHER).await;
+        }
+        Ok(page)
+    }
+
+    /// Runs ended members again, portion by portion, and returns their number.
+    pub async fn retry(&self, with_lost: bool, numbers: Option<BTreeSet<u64>>) -> Result<u64, Error> {
+        let mut retry = JobRetry::new(self.status().await?.kinds);
+        (retry.with_lost, retry.numbers) = (with_lost, numbers);
+        let mut count = 0;
+        loop {
+            let portion: Retried = match self.write(JobAction::Retry(Box::new(retry.clone()))).await {
+                Err(why) if count > 0 => return Err(Error::PartlyRetried { count, why: Box::new(why) }),
+                answer => answer?.try_into()?,
+            };
+            count += portion.count;
+            let Some(next) = portion.next else { return Ok(count) };
+            retry.after = next;
+        }
+    }
+
+    /// Removes the job.
+    pub async fn remove(&self) -> Result<(), Error> {
+        self.write(JobAction::Remove).await.map(drop)
+    }
+
+    /// Executes an action. While the job is busy, this repeats it for half of the client's timeout.
+    async fn write(&self, action: JobAction) -> Result<Answer, Error> {
+        let begin = Instant::now();
+        loop {
+            match self.client.write(Operation::Job(self.job(), action.clone())).await {
+                Err(Error::Job(JobRefusal::Busy)) if begin.elapsed() < self.client.call_timeout() / 2 => {}
+                answer => return answer,
+            }
+            polling::pause(begin.elapsed(), BUSY_PAUSE).await;
+        }
+    }
+
+    /// Returns the answer to `waiting` if it comes within `wait`, and otherwise that to `plain`.
+    async fn read(&self, waiting: JobQuery, wait: Duration, plain: JobQuery) -> Result<Answer, Error> {
+        if !wait.is_zero() {
+            match self.client.clone().timeout(wait).read(Query::Jobs(waiting)).await {
+                // The wait has expired. The query below reports any real problem.
+                Err(Error::NoQuorum { .. }) => {}
+                answer => return answer,
+            }
+        }
+        self.client.read(Query::Jobs(plain)).await
+    }
+
+    fn job(&self) -> JobRef {
+        JobRef::new(&self.name, self.id.get().copied())
+    }
+
+    fn noted(&self, job: JobView) -> JobView {
+        self.id.get_or_init(|| job.id);
+        job
+    }
+}
+
+impl MemberPage {
+    fn new(job: JobView, members: Vec<MemberView>, range: MemberRange) -> Self {
+        let next = members.last().map_or(range.from, |last| last.number + 1);
+        let exists = next <= job.counts.total();
+        let has_more = match range.filter {
+            MemberFilter::Ended => exists || (!job.is_closed && job.ended.is_none()),
+            _ => exists && !members.is_empty(),
+        };
+        Self { job, members, next: has_more.then_some(next) }
+    }
+}
+
+/// The delay of a reader that has caught up with the workers. Its next page has all members that end meanwhile, so it
+/// sends at most 50 queries in a second.
+const GATHER: Duration = Duration::from_millis(20);
+
+/// The shortest pause before an action is repeated. Each try is an entry of the log.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);

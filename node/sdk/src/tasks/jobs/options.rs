@@ -1,0 +1,52 @@
+//! The settings of a job, as an application gives them.
+
+use std::mem::discriminant;
+use std::time::Duration;
+
+use protocol::state::JobSetting;
+
+#[cfg(doc)]
+use super::Job;
+use crate::tasks::hooks::Hook;
+
+/// Settings for [`Job::options`] and [`Job::configure`]. A setting that is not named stays, and `None` returns it to
+/// its default.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let options = tenure::JobOptions::default().max_running(8).max_failures(None);
+/// client.job("frames").configure(options).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct JobOptions(pub(super) Vec<JobSetting>);
+
+impl JobOptions {
+    /// Sets the number of tasks that may run at the same time. By default, only the workers limit it.
+    pub fn max_running(self, tasks: impl Into<Option<u32>>) -> Self {
+        self.with(JobSetting::MaxRunning(tasks.into()))
+    }
+
+    /// Sets the number of failed or lost tasks at which the job cancels those that wait. By default, it goes on.
+    pub fn max_failures(self, tasks: impl Into<Option<u64>>) -> Self {
+        self.with(JobSetting::MaxFailures(tasks.into()))
+    }
+
+    /// Sets the time for which the job and its results are kept after its end: three days by default, at most 30.
+    pub fn keep(self, keep: impl Into<Option<Duration>>) -> Self {
+        self.with(JobSetting::Keep(keep.into()))
+    }
+
+    /// Sets the task that the cluster submits once if the job ends with failures.
+    pub fn on_failure(self, hook: impl Into<Option<Hook>>) -> Self {
+        self.with(JobSetting::OnFailure(hook.into().map(|hook| Box::new(hook.into()))))
+    }
+
+    fn with(mut self, setting: JobSetting) -> Self {
+        self.0.retain(|earlier| discriminant(earlier) != discriminant(&setting));
+        self.0.push(setting);
+        self
+    }
+}

@@ -1,0 +1,111 @@
+//! The waits for the end of a job, and for its results.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use protocol::TaskId;
+use protocol::state::{JobView, MemberFilter, MemberRange, MemberView};
+use serde::de::DeserializeOwned;
+
+use super::Job;
+use super::calls::{JobCalls, MemberPage};
+use crate::error::Error;
+use crate::handler::task::TaskHandler;
+use crate::job_refusal::JobRefusal;
+use crate::tasks::search::PAGE;
+use crate::tasks::submit::{Decode, PAUSE, SLICE, from_json, outcome};
+
+/// An ended task of a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobResult<T> {
+    /// The number of the task in its job, counted from 1.
+    pub number: u64,
+    /// The id of the task.
+    pub task: TaskId,
+    /// The output, or [`Error::Task`] if the task has none. [`Error::Codec`] if the output is no `T`.
+    pub output: Result<T, Error>,
+    /// The worker's warning about the output, for example that its end may be missing.
+    pub warning: Option<String>,
+}
+
+impl Job {
+    /// Waits until the job has ended, with or without failures. The wait has no time limit, and outlasts a missing
+    /// quorum. Dropping the future does not affect the job.
+    ///
+    /// A handler that waits here, or for [results](Self::results), lends its slot meanwhile.
+    pub async fn wait(&self) -> Result<JobView, Error> {
+        until(&self.calls, |wait| self.calls.wait(wait), |job: &JobView| job.ended.is_some()).await
+    }
+
+    /// Returns the results in the order of their numbers, and waits for each like [`Self::wait`]. The stream ends after
+    /// the last task of the closed job. It holds one page at a time.
+    ///
+    /// # Errors
+    ///
+    /// A task that has failed is no error of the stream: see [`JobResult::output`]. The last item is [`Error::Job`] if
+    /// the job was cancelled before it was closed.
+    pub fn results<H>(&self) -> BoxStream<'static, Result<JobResult<H::Output>, Error>>
+    where
+        H: TaskHandler<Output: DeserializeOwned + 'static>,
+    {
+        self.decoded(from_json)
+    }
+
+    /// Does the same as [`Self::results`] for tasks of any kinds, and returns their outputs as bytes.
+    pub fn results_raw(&self) -> BoxStream<'static, Result<JobResult<Bytes>, Error>> {
+        self.decoded(Ok)
+    }
+
+    fn decoded<T: 'static>(&self, decode: Decode<T>) -> BoxStream<'static, Result<JobResult<T>, Error>> {
+        let result = move |member: MemberView| {
+            let MemberView { number, task, warning, .. } = member;
+            JobResult { number, task: task.id, output: outcome(task.state).and_then(decode), warning }
+        };
+        let reader = Reader { calls: self.calls.clone(), next: Some(1), is_closed: false };
+        let pages = stream::try_unfold(reader, Reader::read);
+        pages.map_ok(|page| stream::iter(page.into_iter().map(Ok::<_, Error>))).try_flatten().map_ok(result).boxed()
+    }
+}
+
+/// The position of a stream of results.
+struct Reader {
+    calls: JobCalls,
+    next: Option<u64>,
+    is_closed: bool,
+}
+
+impl Reader {
+    /// Waits for the next page, and returns it with the position after it.
+    async fn read(self) -> Result<Option<(Vec<MemberView>, Self)>, Error> {
+        let Some(from) = self.next else {
+            return if self.is_closed { Ok(None) } else { Err(Error::Job(JobRefusal::Cancelled)) };
+        };
+        let range = MemberRange::new(from, PAGE, MemberFilter::Ended);
+        let has_moved = move |page: &MemberPage| page.next != Some(from);
+        let page = until(&self.calls, |wait| self.calls.members(range, wait), has_moved).await?;
+        Ok(Some((page.members, Self { calls: self.calls, next: page.next, is_closed: page.job.is_closed })))
+    }
+}
+
+/// Repeats a waiting read until its answer is the awaited one.
+async fn until<T, F: Future<Output = Result<T, Error>>>(
+    calls: &JobCalls,
+    read: impl Fn(Duration) -> F,
+    is_awaited: impl Fn(&T) -> bool,
+) -> Result<T, Error> {
+    let reading = async {
+        loop {
+            // The first answer has the id, which tells the job from one that takes its name during the wait.
+            let wait = if calls.knows_id() { SLICE } else { Duration::ZERO };
+            match read(wait).await {
+                Ok(answer) if is_awaited(&answer) => return Ok(answer),
+                Ok(_) => {}
+                Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
+                Err(error) => return Err(error),
+            }
+        }
+    };
+    calls.client.slot.lend_during(None, reading).await
+}

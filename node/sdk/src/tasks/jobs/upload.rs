@@ -1,0 +1,120 @@
+//! The upload of a job: a handle opens it, adds its tasks in parts, and closes it.
+//!
+//! Each handle counts its tasks from 1, and the cluster compares those that it has. So a program continues an upload by
+//! running again.
+
+use api::diagnostic::Diagnostic;
+use api::text::truncated;
+use api::types::{NewTask, Schedule};
+use protocol::state::{JobAction, JobTask, JobView, TaskDefinition};
+use protocol::wire::MAX_VALUE;
+
+use super::{Job, JobOptions};
+use crate::error::Error;
+use crate::handler::exec::Order;
+use crate::tasks::submit::{PART, Submit};
+
+impl Job {
+    /// Sets a hash or a version of all that must not change between two uploads, at most 256 bytes. The kinds and
+    /// inputs of the tasks are compared in any case.
+    #[must_use]
+    pub fn signature(mut self, signature: impl Into<String>) -> Self {
+        self.new.signature = signature.into();
+        self
+    }
+
+    /// Sets the text that lists show for a new job.
+    #[must_use]
+    pub fn description(mut self, description: impl Into<String>) -> Self {
+        self.new.description = description.into();
+        self
+    }
+
+    /// Announces the exact number of tasks, and about the size of their inputs together. If they do not fit into the
+    /// quota, the job is refused before any task runs.
+    #[must_use]
+    pub fn expecting(mut self, tasks: u64, bytes: u64) -> Self {
+        let summaries = bytes.min(tasks.saturating_mul(SUMMARY_MAX as u64));
+        (self.new.tasks, self.new.bytes) = (Some(tasks), bytes.saturating_add(summaries));
+        self
+    }
+
+    /// Sets the settings of a new job. An existing job gets them in [`Self::close`], after it has accepted all tasks.
+    #[must_use]
+    pub fn options(mut self, options: JobOptions) -> Self {
+        self.new.settings = options.0;
+        self
+    }
+
+    /// Adds any number of tasks after those that this handle has added, and creates the job if it is missing. The tasks
+    /// may start at once. They cannot have a [key](Submit::key), or wait for [others](Submit::after).
+    ///
+    /// A call that fails or is dropped may have added some tasks. Repeat it with the same ones: none is added twice.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Job`] if the job has other tasks under these numbers, or another signature. [`Error::Quota`] names the
+    /// quota that the job needs.
+    pub async fn add<T>(&mut self, tasks: impl IntoIterator<Item = Submit<T>>) -> Result<(), Error> {
+        let mut added = self.open().await?;
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        for task in tasks {
+            let task = member_of(task.into_definition()?);
+            let size = task.size();
+            if part.len() == PART || bytes + size > MAX_VALUE {
+                added = self.add_part(added, std::mem::take(&mut part)).await?;
+                bytes = 0;
+            }
+            bytes += size;
+            part.push(task);
+        }
+        self.added = Some(self.add_part(added, part).await?);
+        Ok(())
+    }
+
+    /// Declares that this handle has added all tasks, so that the job can end.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Job`] if the job has or expects another number of tasks.
+    pub async fn close(&mut self) -> Result<JobView, Error> {
+        let total = self.open().await?;
+        let job = self.calls.change(JobAction::Close { total }).await?;
+        if self.new.settings.is_empty() { Ok(job) } else { self.configure(JobOptions(self.new.settings.clone())).await }
+    }
+
+    /// Opens the job, unless this handle has done so. Returns the number of tasks that the handle has added.
+    async fn open(&mut self) -> Result<u64, Error> {
+        if self.added.is_none() {
+            self.calls.change(JobAction::Open(Box::new(self.new.clone()))).await?;
+        }
+        Ok(*self.added.get_or_insert(0))
+    }
+
+    /// Adds tasks after the one with this number, and returns the number of the last.
+    async fn add_part(&self, after: u64, tasks: Vec<JobTask>) -> Result<u64, Error> {
+        let last = after + tasks.len() as u64;
+        if !tasks.is_empty() {
+            self.calls.change(JobAction::Add { first: after + 1, tasks }).await?;
+        }
+        Ok(last)
+    }
+}
+
+/// Returns a task with its summary: the beginning of its command, or else of its input.
+pub fn member_of(task: TaskDefinition) -> JobTask {
+    let input = &task.spec.payload;
+    let text = match Order::of_task(&task.spec.kind, input) {
+        Some(order) => Schedule::command_line(order.command.iter().map(|word| &word.0)),
+        None => String::from_utf8_lossy(&input[..input.len().min(2 * SUMMARY_MAX)]).into_owned(),
+    };
+    JobTask::new(task, truncated(&text, SUMMARY_MAX))
+}
+
+/// Returns the share of a task in the `expected_bytes` of its job.
+pub fn weight_of(task: &NewTask) -> Result<u64, Diagnostic> {
+    Ok(member_of(task.definition()?).weight())
+}
+
+/// The longest summary, in bytes. With the mark of a cut, it is within the 256 bytes that the cluster stores.
+const SUMMARY_MAX: usize = 250;
