@@ -131,9 +131,15 @@ async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
         loop {
             let part = cluster.call(dead_tasks::DROP, (), &request).await?;
             dropped.dropped += part.dropped;
+            if let Some(more) = part.in_jobs {
+                *dropped.in_jobs.get_or_insert(0) += more;
+            }
             let Some(next) = part.next else { break };
             request.after = Some(next);
         }
+    }
+    if let Some(count) = dropped.in_jobs {
+        output.note(format!("tasks that stay with their jobs: {count}; `tenure job rm NAME` removes a job"));
     }
     match output.format() {
         Format::Json | Format::Jsonl => output.json(dropped),

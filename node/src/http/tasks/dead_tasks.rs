@@ -53,7 +53,9 @@ async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDea
     let client = state.client(&headers);
     let Chosen { tasks, next, .. } = chosen(&state, &client, body).await?;
     let dropped = state.answer(client.drop_tasks(&tasks)).await?;
-    Ok(DroppedTasks { schema: Schema, dropped, next })
+    let left = state.answer(client.describe(&tasks)).await.map_err(|why| why.maybe_applied(true))?;
+    let in_jobs = left.iter().flatten().filter(|task| task.definition.options.job.is_some()).count() as u64;
+    Ok(DroppedTasks { schema: Schema, dropped, in_jobs: (in_jobs > 0).then_some(in_jobs), next })
 }
 
 /// The tasks that one request is about.
