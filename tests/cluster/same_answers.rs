@@ -60,6 +60,10 @@ impl Objects {
         };
         let post = |path: &str, body| send(Method::POST, path, body);
         let id = |value: &Value| value.as_str().expect("an id").to_owned();
+        send(Method::PUT, "jobs/a", json!({}));
+        let tasks = ["tenure.echo", "tenure.sleep"].map(|kind| json!({ "kind": kind, "payload": 1, "retries": 0 }));
+        post("jobs/a/tasks", json!({ "first": 1, "tasks": tasks }));
+        post("jobs/a/close", json!({ "total": 2 }));
         post("counters/a", json!({ "by": 1 }));
         post("queues/a/items", json!({ "value": "1" }));
         post("tokens", json!({ "name": "a", "role": "observer" }));
@@ -126,4 +130,10 @@ const OWN_STATUS: [&str; 13] = [
 ];
 
 /// Reads whose parameters lead to other queries.
-const FILTERED: [&str; 3] = ["/v1/tasks?kind=later", "/v1/tasks?dead=true", "/v1/tasks?held=true"];
+const FILTERED: [&str; 5] = [
+    "/v1/jobs/a?wait=5s",
+    "/v1/jobs/a/tasks?ended&wait=5s",
+    "/v1/tasks?kind=later",
+    "/v1/tasks?dead=true",
+    "/v1/tasks?held=true",
+];

@@ -7,7 +7,7 @@ use crate::coordination::{counters, rights, sessions, shards};
 use crate::endpoint::Route;
 use crate::keys::{folders, kv, tree};
 use crate::tasks::{
-    acknowledgements, dead_groups, dead_tasks, description, held_tasks, kinds, limits, schedules, task, workers,
+    acknowledgements, dead_groups, dead_tasks, description, held_tasks, jobs, kinds, limits, schedules, task, workers,
 };
 
 /// Returns the routes of all endpoints.
@@ -25,6 +25,7 @@ const MODULES: &[&[Route]] = &[
     held_tasks::ROUTES,
     workers::ROUTES,
     schedules::ROUTES,
+    jobs::ROUTES,
     limits::ROUTES,
     kinds::ROUTES,
     kv::ROUTES,

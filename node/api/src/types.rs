@@ -41,6 +41,7 @@ pub use crate::tasks::description::*;
 pub use crate::tasks::explanation::*;
 pub use crate::tasks::held_tasks::*;
 pub use crate::tasks::hooks::Hook;
+pub use crate::tasks::jobs::*;
 pub use crate::tasks::kinds::*;
 pub use crate::tasks::limits::*;
 pub use crate::tasks::progress::*;

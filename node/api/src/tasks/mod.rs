@@ -8,6 +8,7 @@ pub mod description;
 pub mod explanation;
 pub mod held_tasks;
 pub mod hooks;
+pub mod jobs;
 pub mod kinds;
 pub mod limits;
 pub mod progress;

@@ -445,6 +445,15 @@ pub struct Task {
     /// The schedule that has submitted the task. Shown with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
+    /// The job of the task. Shown with `options`, and in the list of the job's tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
+    /// The number of the task in its job, counted from 1. Shown with `job`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub number: Option<u64>,
+    /// The beginning of the command or the input. Only in the list of a job's tasks, and not for observers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
     /// The output of the task. It may also exist if the task has failed or was cancelled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<String>,

@@ -100,8 +100,9 @@ fn message(title: &str, message: &Value) -> String {
 const PARAMETERS: [&str; 4] = ["parameter", "in", "type", "meaning"];
 
 /// The sections, each with the tags of its endpoints.
-const SUBJECTS: [(&str, &str); 13] = [
+const SUBJECTS: [(&str, &str); 14] = [
     ("Tasks", "tasks"),
+    ("Jobs", "jobs"),
     ("Kinds and limits", "kinds limits"),
     ("Schedules", "schedules"),
     ("Workers", "workers"),

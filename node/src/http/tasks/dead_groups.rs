@@ -79,7 +79,7 @@ impl Groups {
     }
 }
 
-fn shortened(error: &str) -> String {
+pub(super) fn shortened(error: &str) -> String {
     error.chars().take(ERROR_MAX).collect()
 }
 
@@ -87,7 +87,7 @@ fn shortened(error: &str) -> String {
 const PAGE: u32 = 1_000;
 
 /// The number of queries for one answer.
-const PAGES_MAX: usize = 10;
+pub(super) const PAGES_MAX: usize = 10;
 
 /// The longest error in an answer, in characters.
 const ERROR_MAX: usize = 300;

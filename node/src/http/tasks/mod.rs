@@ -8,6 +8,7 @@ pub(crate) mod ended;
 mod error_pattern;
 mod held_tasks;
 mod hooks;
+mod jobs;
 pub(crate) mod kinds;
 pub(crate) mod limits;
 pub(crate) mod pauses;
@@ -37,6 +38,7 @@ pub(super) fn routes(routes: &mut Routes) {
     worker_sessions::routes(routes);
     workers::routes(routes);
     schedules::routes(routes);
+    jobs::routes(routes);
     limits::routes(routes);
     pauses::routes(routes);
     drains::routes(routes);

@@ -68,23 +68,7 @@ async fn submit_batch(
     body: Body<NewTasks>,
 ) -> Answer<Reply<RecordedTasks>> {
     let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
-    if tasks.is_empty() {
-        let why = format!("a batch must have 1 to {} tasks, not 0", shapes::TASKS_MAX);
-        return Err(Diagnostic::new(Code::Invalid, why));
-    }
-    let mut definitions = Vec::with_capacity(tasks.len());
-    for (place, task) in (0..).zip(tasks) {
-        let named = |why: Diagnostic| match why.code {
-            // The message names the kind, which says more than an index.
-            Code::UnknownKind => why,
-            _ => Diagnostic { message: format!("task {place} of the batch: {}", why.message), ..why },
-        };
-        definitions.push(state.definition(&task).await.map_err(named)?);
-    }
-    let bytes: usize = definitions.iter().map(|task| task.spec.payload.len()).sum();
-    if bytes > protocol::wire::MAX_VALUE {
-        return Err(too_large("the payloads of the batch together", bytes).hint("send smaller batches"));
-    }
+    let definitions = state.definitions(tasks).await?;
     let submitted = state.record(&headers, definitions).await?;
     let tasks = submitted.iter().map(|one| RecordedTask { id: one.task.to_string(), fresh: one.fresh }).collect();
     let status = if submitted.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
@@ -249,6 +233,28 @@ impl HttpState {
         }
     }
 
+    /// Checks the size of a batch and each of its tasks, and adds the defaults.
+    pub(super) async fn definitions(&self, tasks: Vec<NewTask>) -> Result<Vec<TaskDefinition>, Diagnostic> {
+        if tasks.is_empty() {
+            let why = format!("a batch must have 1 to {} tasks, not 0", shapes::TASKS_MAX);
+            return Err(Diagnostic::new(Code::Invalid, why));
+        }
+        let mut definitions = Vec::with_capacity(tasks.len());
+        for (place, task) in (0..).zip(tasks) {
+            let named = |why: Diagnostic| match why.code {
+                // The message names the kind, which says more than an index.
+                Code::UnknownKind => why,
+                _ => Diagnostic { message: format!("task {place} of the batch: {}", why.message), ..why },
+            };
+            definitions.push(self.definition(&task).await.map_err(named)?);
+        }
+        let bytes: usize = definitions.iter().map(|task| task.spec.payload.len()).sum();
+        if bytes > protocol::wire::MAX_VALUE {
+            return Err(too_large("the payloads of the batch together", bytes).hint("send smaller batches"));
+        }
+        Ok(definitions)
+    }
+
     /// Checks a new task and its kind, and adds the defaults.
     pub(crate) async fn definition(&self, task: &NewTask) -> Result<TaskDefinition, Diagnostic> {
         let definition = task.definition()?;
@@ -307,7 +313,7 @@ pub(crate) fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
 /// A request that takes longer than this has waited for the end of its task.
 const AT_ONCE: Duration = Duration::from_millis(20);
 
-const LIST_MAX: u32 = 1000;
+pub(super) const LIST_MAX: u32 = 1000;
 
 /// Time limit for the search or the removal of one request. The field `next` of its answer is the start of the next
 /// one.

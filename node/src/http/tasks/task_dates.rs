@@ -22,10 +22,7 @@ impl HttpState {
 /// Adds the dates of all times in a task, and the durations of its attempts.
 pub(super) fn add_dates(task: &mut Task, calendar: &Calendar) {
     let date_ms = |time_ms: u64| calendar.date_of(ClusterTime(time_ms)).map(|date| date.0);
-    let date = |time_ms: u64| {
-        let date = Timestamp::from_millisecond(i64::try_from(date_ms(time_ms)?).ok()?).ok()?;
-        Some(format!("{date:.3}"))
-    };
+    let date = |time_ms: u64| date_of(ClusterTime(time_ms), calendar);
     task.submitted_at = date(task.submitted_ms);
     task.not_before_at = task.not_before_ms.and_then(date);
     task.deadline_at = task.deadline_ms.and_then(date);
@@ -48,6 +45,12 @@ pub(super) fn add_dates(task: &mut Task, calendar: &Calendar) {
             }
         }
     }
+}
+
+/// Returns the date of a time as answers have it, if the calendar knows it.
+pub(super) fn date_of(time: ClusterTime, calendar: &Calendar) -> Option<String> {
+    let date = Timestamp::from_millisecond(i64::try_from(calendar.date_of(time)?.0).ok()?).ok()?;
+    Some(format!("{date:.3}"))
 }
 
 /// Time limit for reading the calendar, on a node that does not hold the log.

@@ -37,6 +37,7 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails) {
     task.is_detached = details.definition.options.is_detached;
     task.tenant = details.definition.options.tenant;
     task.schedule = details.definition.options.schedule;
+    (task.job, task.number) = details.definition.options.job.map(|job| (job.name, job.number)).unzip();
     task.replay = details.replay.map(|replay| replay.to_string());
     task.awaits = details.awaits.map(|other| other.to_string());
     if let Some(PlanView { start, deadline, after, .. }) = details.plan {

@@ -7,6 +7,7 @@ mod bounds;
 mod cluster;
 mod dead_tasks;
 mod events;
+mod jobs;
 mod keys;
 mod limits;
 mod openapi;
@@ -42,8 +43,8 @@ use protocol::effects::Role;
 use protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
 use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::{
-    ActorAnswer, Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, MasterCommand, Offer, OpenSession,
-    Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State, WorkerView,
+    ActorAnswer, Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, JobAnswer, MasterCommand, Offer,
+    OpenSession, Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State, WorkerView,
 };
 use protocol::version::Version;
 use protocol::{Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
@@ -65,7 +66,7 @@ struct Toy {
     has_quorum: AtomicBool,
     /// True if every query takes half a second.
     is_slow: AtomicBool,
-    /// The number of pages of tasks that clients have read.
+    /// The number of pages of tasks or jobs that clients have read.
     pages: AtomicUsize,
     /// The number of chunks of a frozen state that can be read before an error.
     chunks: AtomicUsize,
@@ -162,7 +163,7 @@ impl Toy {
         EventPage { events, next, has_more: false, missing_up_to }
     }
 
-    /// Answers a query about shards or actors when the change that it waits for has come.
+    /// Answers a query about shards, actors or jobs when the change that it waits for has come.
     async fn awaited(&self, query: &Query) -> Answer {
         let known = match query {
             Query::Shards(ShardQuery::Set { known, .. }) => *known,
@@ -176,6 +177,9 @@ impl Toy {
                 Answer::Shards(ShardAnswer::Holding(Some(held))) if Some(held.revision) == known => {}
                 Answer::Actors(ActorAnswer::Mail(Some(mail))) if mail.batches.is_empty() => {}
                 Answer::Actors(ActorAnswer::Reply(ReplyState::Pending)) => {}
+                Answer::Jobs(JobAnswer::Job(job)) if query.waits() && job.ended.is_none() => {}
+                Answer::Jobs(JobAnswer::Members(job, page))
+                    if query.waits() && job.ended.is_none() && page.is_empty() => {}
                 _ => return answer,
             }
             tokio::task::yield_now().await;
@@ -201,7 +205,7 @@ impl Backend for Toy {
             if matches!(work, Work::Read(..)) && self.is_slow.load(Ordering::SeqCst) {
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
-            if matches!(work, Work::Read(Query::Tasks { .. } | Query::NewestTasks { .. }, _)) {
+            if matches!(work, Work::Read(Query::Tasks { .. } | Query::NewestTasks { .. } | Query::Jobs(_), _)) {
                 self.pages.fetch_add(1, Ordering::SeqCst);
             }
             match work {
@@ -238,7 +242,7 @@ impl Backend for Toy {
                     }
                     tokio::task::yield_now().await;
                 },
-                Work::Read(query @ (Query::Shards(_) | Query::Actors(_)), _) => {
+                Work::Read(query @ (Query::Shards(_) | Query::Actors(_) | Query::Jobs(_)), _) => {
                     let late = Error::NoQuorum { maybe_applied: false, waited: timeout, master: None };
                     tokio::time::timeout(timeout, self.awaited(&query)).await.map_err(|_| late)
                 }

@@ -88,6 +88,21 @@ const REQUESTS: &[(May, &str)] = &[
     (READ, "GET /v1/limits/$pdb"),
     (OPERATE, r#"PUT /v1/limits/$pdb {"at_once": 9}"#),
     (OPERATE, "DELETE /v1/limits/$pdb"),
+    (READ, "GET /v1/jobs"),
+    (READ, "GET /v1/jobs/$pframes?wait=1ms"),
+    (READ, "GET /v1/jobs/$pframes/tasks?ended&wait=1ms"),
+    (READ, "GET /v1/jobs/$pframes/failures"),
+    (WRITE, "PUT /v1/jobs/$pnew"),
+    (WRITE, r#"PUT /v1/jobs/@pnew {"settings": {"on_failure": {"kind": "$pjob"}}}"#),
+    (WRITE, r#"POST /v1/jobs/$pframes/settings {"set": {"max_running": 1}}"#),
+    (WRITE, r#"POST /v1/jobs/@pframes/settings {"set": {"on_failure": {"kind": "$pjob"}}}"#),
+    (WRITE, r#"POST /v1/jobs/$pframes/tasks {"first": 1, "tasks": [{"kind": "@pjob"}]}"#),
+    (WRITE, r#"POST /v1/jobs/@pframes/tasks {"first": 1, "tasks": [{"kind": "$pjob"}]}"#),
+    (WRITE, r#"POST /v1/jobs/@pframes/tasks {"first": 1, "tasks": [{"kind": "@pjob", "limits": ["$pdb"]}]}"#),
+    (WRITE, r#"POST /v1/jobs/$pframes/close {"total": 0}"#),
+    (WRITE, "POST /v1/jobs/$pframes/retry"),
+    (WRITE, "POST /v1/jobs/$pframes/cancel"),
+    (WRITE, "DELETE /v1/jobs/$pframes"),
     (READ, "GET /v1/kinds"),
     (READ, "GET /v1/workers"),
     (OPERATE, "POST /v1/kinds/$pjob/pause"),
@@ -285,6 +300,7 @@ async fn each_list_has_the_own_names_page_by_page() {
     for (list, field, count) in [
         ("tasks", "id", 3),
         ("schedules", "name", 1),
+        ("jobs", "name", 1),
         ("limits", "name", 1),
         ("kinds", "kind", 2),
         ("rights", "right", KINDS.len() + 1),
@@ -387,4 +403,27 @@ async fn a_team_does_not_start_another_kind_through_a_schedule_with_its_name() {
 async fn the_refusal_of_an_unknown_kind_lists_only_own_kinds() {
     let answer = TwoTeams::new().await.send(Submitter, r#"POST /v1/tasks {"kind": "alpha.jbo"}"#).await;
     assert!(answer.contains("known: alpha.job") && !answer.contains("bravo"), "{answer}");
+}
+
+#[tokio::test]
+async fn an_observer_sees_no_input_in_a_job() {
+    let teams = TwoTeams::new().await;
+    teams.ask(r#"POST /v1/jobs/@pframes/tasks {"first": 1, "tasks": [{"kind": "@pjob", "payload": "@secret"}]}"#).await;
+    for request in ["GET /v1/jobs", "GET /v1/jobs/alpha.frames/tasks"] {
+        for role in [Observer, Submitter] {
+            let answer = teams.send(role, request).await;
+            assert_eq!((status(&answer), answer.contains("secret of alpha")), (200, role == Submitter), "{answer}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_team_neither_sees_nor_starts_another_kind_through_a_job_with_its_name() {
+    let teams = TwoTeams::new().await;
+    let client = unlimited(&teams.fixture);
+    client.job("alpha.gift").add([client.submit_raw("bravo.job", "secret of bravo")]).await.unwrap();
+    let answer = teams.send(Admin, "GET /v1/jobs/alpha.gift/tasks").await;
+    assert!(!answer.contains("bravo"), "{answer}");
+    let answer = teams.send(Admin, "POST /v1/jobs/alpha.gift/retry").await;
+    assert!(status(&answer) >= 400 && !answer.contains("bravo"), "{answer}");
 }

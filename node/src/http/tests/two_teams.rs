@@ -6,7 +6,9 @@ use api::coordination::rights::KINDS;
 use protocol::MessageId;
 use protocol::access::{Access, ClientRole};
 use protocol::master::Grant;
-use protocol::state::{ActorId, ActorQuery, Delivery, List, RightId, SetId, SetPurpose, ShardQuery, TaskSpec};
+use protocol::state::{
+    ActorId, ActorQuery, Delivery, JobQuery, JobRef, List, RightId, SetId, SetPurpose, ShardQuery, TaskSpec,
+};
 use protocol::worker::Run;
 use sdk::handler::reports::Reports;
 use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
@@ -69,6 +71,7 @@ impl TwoTeams {
             Query::Counter("bravo.count".into()),
             Query::Schedule("bravo.nightly".into()),
             Query::Limit("bravo.db".into()),
+            Query::Jobs(JobQuery::Job(JobRef::new("bravo.frames", None))),
             Query::Kinds { after: Some("b".into()), limit: 100 },
             Query::Sessions { after: SessionId(id("session") - 1), limit: 1 },
             Query::Shards(ShardQuery::Set { set: SetId::new(SetPurpose::Application, "bravo.regions"), known: None }),
@@ -108,6 +111,7 @@ impl Team {
             r#"PUT /v1/limits/$pdb {"at_once": 1}"#,
             r#"PUT /v1/schedules/$pnightly {"every_ms": 3600000, "task": {"kind": "$pjob"}}"#,
             r#"PUT /v1/shards/$pregions/members/$session {"count": 2, "value": "$secret"}"#,
+            r#"PUT /v1/jobs/$pframes {"description": "$secret"}"#,
             "POST /v1/kinds/$ppaused/pause",
         ] {
             team.make(fixture, ClientRole::Operator, request).await;

@@ -1,6 +1,7 @@
 //! The limits on the lists and maps of each request. A test finds a list in the OpenAPI description that has none.
 
 use api::diagnostic::Code::{Invalid, TooLarge, Usage};
+use api::types::JobSetting;
 use protocol::state::bounds::{
     MAX_ACCESS_RULES, MAX_ACTOR_STEPS, MAX_AFTER, MAX_BATCH, MAX_KINDS, MAX_LABELS, MAX_SHARDS, MAX_STEPS,
     MAX_TASK_LIMITS, MAX_TREE_STEPS,
@@ -46,6 +47,13 @@ pub(crate) const HELD: Shape = Object(&[("held", ATTEMPTS), ("waiting", ATTEMPTS
 
 pub(crate) const RESULTS: Shape = Object(&[("results", List(Count::new(TASKS_MAX, "results", TooLarge), &Plain))]);
 
+pub(crate) const JOB: Shape = Object(&[("settings", JOB_SETTINGS)]);
+
+pub(crate) const JOB_CHANGE: Shape =
+    Object(&[("set", JOB_SETTINGS), ("clear", List(Count::new(JobSetting::WORDS.len(), "settings", Invalid), &Plain))]);
+
+pub(crate) const JOB_RETRY: Shape = Object(&[("numbers", List(Count::new(TASKS_MAX, "numbers", Invalid), &Plain))]);
+
 pub(crate) const FENCES: Shape =
     Object(&[("fences", List(Count::new(MAX_SHARDS as usize, "fences", Invalid), &Plain))]);
 
@@ -53,6 +61,8 @@ pub(crate) const DEAD_LETTERS: Shape = Object(&[("ids", List(Count::new(MAX_ACTO
 
 pub(crate) const FOUNDING: Shape =
     Object(&[("without", List(Count::new(ADDRESSES_MAX, "addresses", Invalid), &Plain))]);
+
+const JOB_SETTINGS: Shape = Object(&[("on_failure", TASK)]);
 
 const BRANCH: Shape = List(Count::new(MAX_STEPS, "steps in one branch", TooLarge), &Plain);
 

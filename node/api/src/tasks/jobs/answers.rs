@@ -1,0 +1,158 @@
+//! The answers about jobs.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::{Hook, Schema, Task, TaskState};
+
+/// A job and its progress. Fields that end with `_at` are dates (RFC 3339).
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Job {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The name of the job.
+    pub name: String,
+    /// The id of the job. A later job with the same name has another one.
+    pub id: u64,
+    /// The signature with which the job was created.
+    pub signature: String,
+    /// A short text for people, such as the command. Empty for observers.
+    pub description: String,
+    /// The state of the job.
+    pub state: JobState,
+    /// True if the job has all its tasks.
+    pub is_closed: bool,
+    /// True if the job has ended. Only a retry starts it again.
+    pub has_ended: bool,
+    /// The reason why the job was cancelled or has stopped.
+    pub message: Option<String>,
+    /// The number of tasks that were added.
+    pub total: u64,
+    /// The number of tasks that the job has when it is closed, if that is known.
+    pub expected_tasks: Option<u64>,
+    /// The number of tasks that wait.
+    pub waiting: u64,
+    /// The number of tasks that run.
+    pub running: u64,
+    /// The number of tasks that have a result.
+    pub done: u64,
+    /// The number of tasks that have failed for good.
+    pub failed: u64,
+    /// The number of cancelled tasks.
+    pub cancelled: u64,
+    /// The number of tasks that may or may not have run, and must not run twice.
+    pub lost: u64,
+    /// The number of tasks that end in a second, if it is known.
+    pub per_second: Option<f64>,
+    /// The time that the remaining tasks take at this rate.
+    pub left_ms: Option<u64>,
+    /// The date at which the job was created.
+    pub created_at: Option<String>,
+    /// The date at which the job ended.
+    pub ended_at: Option<String>,
+    /// The date at which the ended job will be removed.
+    pub expires_at: Option<String>,
+    /// The number of tasks that may run at the same time.
+    pub max_running: Option<u32>,
+    /// The number of failed or lost tasks at which the job cancels those that wait.
+    pub max_failures: Option<u64>,
+    /// The time for which the job and its results are kept after its end.
+    pub keep_ms: u64,
+    /// The task that is submitted if the job ends with failures.
+    pub on_failure: Option<Hook>,
+    /// The id of the task that `on_failure` has submitted last, such as `t42`.
+    pub last_hook: Option<String>,
+}
+
+words! {
+    /// The state of a job.
+    JobState {
+        /// More tasks may be added. Those that the job has are already being run.
+        Open = "open",
+        /// The job has all its tasks, and some have not ended.
+        Running = "running",
+        /// The job was cancelled or has too many failures, and some tasks have not stopped.
+        Stopping = "stopping",
+        /// All tasks are done.
+        Done = "done",
+        /// The job has ended, and some tasks have no result or were never added.
+        Failed = "failed",
+        /// The job has ended because it was cancelled.
+        Cancelled = "cancelled",
+    }
+}
+
+/// One page of the list of jobs, in the order of their names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
+#[serde(default)]
+pub struct Jobs<T = Job> {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The jobs.
+    pub jobs: Vec<T>,
+    /// The value of `after` for the next page, if there may be more jobs.
+    pub next: Option<String>,
+}
+
+/// A job after a retry.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RetriedJob {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The number of tasks that run again.
+    pub retried: u64,
+    /// The job.
+    pub job: Job,
+}
+
+/// One page of the tasks of a job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct JobTasks {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The job, at the same moment as its tasks.
+    pub job: Job,
+    /// The tasks, each with its `number` and its `summary`.
+    pub tasks: Vec<Task>,
+    /// The value of `from` for the next page, if there may be more tasks. With `ended`, this includes tasks that an
+    /// open job does not have yet.
+    pub next: Option<u64>,
+}
+
+/// The failed and lost tasks of a job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct JobFailures {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The groups, the largest first. At most 100.
+    pub groups: Vec<JobFailureGroup>,
+    /// The number of failed and lost tasks that are in none of these groups. At most 10,000 tasks are examined.
+    pub others: u64,
+}
+
+/// Tasks of a job whose errors differ only in numbers, paths and quoted texts. Exit codes do separate groups.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct JobFailureGroup {
+    /// `failed` or `lost`.
+    pub state: TaskState,
+    /// The error with `…` in the place of numbers, paths and quoted texts. Empty for lost tasks.
+    pub pattern: String,
+    /// The error of the first task, at most 300 characters.
+    pub example: String,
+    /// The id of the first task, such as `t42`.
+    pub task: String,
+    /// The number of tasks.
+    pub count: u64,
+    /// The numbers of the first tasks in the job, at most 10.
+    pub numbers: Vec<u64>,
+}

@@ -1,0 +1,72 @@
+//! Conversion of a job and its members from the form of the cluster into their answers.
+
+use api::types::{Job, JobState, Schema, Task, millis};
+use protocol::state::{Calendar, JobSettings, JobStop, JobView, MemberView};
+
+use crate::cluster::node_access::NodeAccess;
+use crate::http::tasks::task_dates::{add_dates, date_of};
+use crate::http::tasks::{hooks, task_answer};
+
+pub(super) fn job(view: JobView, calendar: &Calendar) -> Job {
+    let (counts, settings) = (view.counts, &view.settings);
+    Job {
+        schema: Schema,
+        id: view.id.0,
+        state: state(&view),
+        is_closed: view.is_closed,
+        has_ended: view.ended.is_some(),
+        message: view.stop.map(|stop| in_words(stop).to_owned()),
+        total: counts.total(),
+        expected_tasks: view.expected,
+        waiting: counts.pending,
+        running: counts.running,
+        done: counts.done,
+        failed: counts.failed,
+        cancelled: counts.cancelled,
+        lost: counts.lost,
+        per_second: view.rate(),
+        left_ms: view.time_left().map(millis),
+        created_at: date_of(view.created, calendar),
+        ended_at: view.ended.and_then(|time| date_of(time, calendar)),
+        expires_at: view.expires.and_then(|time| date_of(time, calendar)),
+        max_running: settings.max_running,
+        max_failures: settings.max_failures,
+        keep_ms: millis(settings.keep.unwrap_or(JobSettings::KEEP)),
+        on_failure: settings.on_failure.as_deref().map(hooks::shown),
+        last_hook: view.hook_task.map(|task| task.to_string()),
+        name: view.name,
+        signature: view.signature,
+        description: if hooks::sees_inputs() { view.description } else { String::new() },
+    }
+}
+
+pub(super) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar: &Calendar) -> Task {
+    let mut task = Task {
+        job: Some(job.to_owned()),
+        number: Some(view.number),
+        summary: hooks::sees_inputs().then_some(view.summary),
+        warning: view.warning,
+        ..task_answer::task(&view.task, own)
+    };
+    add_dates(&mut task, calendar);
+    task
+}
+
+fn state(job: &JobView) -> JobState {
+    match (job.ended, job.stop) {
+        (None, Some(_)) => JobState::Stopping,
+        (None, None) if job.is_closed => JobState::Running,
+        (None, None) => JobState::Open,
+        (Some(_), _) if job.is_closed && job.counts.done == job.counts.total() => JobState::Done,
+        (Some(_), Some(JobStop::Cancelled)) => JobState::Cancelled,
+        (Some(_), _) => JobState::Failed,
+    }
+}
+
+fn in_words(stop: JobStop) -> &'static str {
+    match stop {
+        JobStop::Failures => "it has reached its limit of failures",
+        JobStop::Abandoned => "it was never closed, and has had no work for a day",
+        _ => "a client has cancelled it",
+    }
+}

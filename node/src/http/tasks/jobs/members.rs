@@ -1,0 +1,97 @@
+//! The routes that list the tasks of a job, and group its failures.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Name;
+use api::types::{self, JobFailureGroup, JobFailures, JobTasks, JobTasksQuery, Schema, Task};
+use axum::http::HeaderMap;
+use protocol::state::{MemberFilter, MemberRange, MemberView, TaskState};
+
+use super::{NamedJob, answer};
+use crate::http::HttpState;
+use crate::http::server::routes::Answer;
+use crate::http::tasks::dead_groups::{PAGES_MAX, shortened};
+use crate::http::tasks::error_pattern::pattern_of;
+use crate::http::tasks::task::{LIST_MAX, WAIT_MAX};
+
+pub(super) async fn list(state: HttpState, headers: HeaderMap, name: Name, query: JobTasksQuery) -> Answer<JobTasks> {
+    let job = NamedJob::new(&state, &headers, name, query.id);
+    let (range, wait) = (range(&query)?, query.wait.unwrap_or_default().min(WAIT_MAX));
+    let page = job.waited(job.calls.members(range, wait), job.calls.members(range, Duration::ZERO)).await?;
+    let calendar = state.calendar().await;
+    let shown = |member| {
+        let task = answer::member(member, job.calls.name(), &*state.node, &calendar);
+        if query.brief { Task { output: None, output_encoding: None, ..task } } else { task }
+    };
+    let tasks = page.members.into_iter().map(shown).collect();
+    Ok(JobTasks { schema: Schema, job: answer::job(page.job, &calendar), tasks, next: page.next })
+}
+
+fn range(query: &JobTasksQuery) -> Answer<MemberRange> {
+    let filter = match (query.ended, query.failed) {
+        (true, true) => return Err(Diagnostic::new(Code::Usage, "`ended` cannot be combined with `failed`")),
+        (true, false) => MemberFilter::Ended,
+        (false, _) if query.wait.is_some() => return Err(Diagnostic::new(Code::Usage, "`wait` needs `ended`")),
+        (false, true) => MemberFilter::Dead,
+        (false, false) => MemberFilter::All,
+    };
+    let (from, limit) = (query.from.unwrap_or(1).max(1), query.limit.unwrap_or(100).clamp(1, LIST_MAX));
+    let mut range = MemberRange::new(from, limit, filter);
+    range.with_outputs = !query.brief;
+    Ok(range)
+}
+
+pub(super) async fn failures(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<JobFailures> {
+    let job = NamedJob::new(&state, &headers, name, None);
+    let mut range = MemberRange::new(1, LIST_MAX, MemberFilter::Dead);
+    range.with_outputs = false;
+    let (mut groups, mut dead) = (Groups::default(), 0_u64);
+    for _ in 0..PAGES_MAX {
+        let page = job.answer(job.calls.members(range, Duration::ZERO)).await?;
+        page.members.iter().for_each(|member| groups.add(member));
+        dead = page.job.counts.dead();
+        let Some(next) = page.next else { break };
+        range.from = next;
+    }
+    let groups = groups.largest();
+    let others = dead.saturating_sub(groups.iter().map(|group| group.count).sum());
+    Ok(JobFailures { schema: Schema, groups, others })
+}
+
+/// Groups of members by their state and the pattern of their error.
+#[derive(Default)]
+struct Groups(BTreeMap<(types::TaskState, String), JobFailureGroup>);
+
+impl Groups {
+    fn add(&mut self, MemberView { number, task, .. }: &MemberView) {
+        let error = if let TaskState::Failed { message, .. } = &task.state { message.as_str() } else { "" };
+        let key = ((&task.state).into(), shortened(&pattern_of(error)));
+        let group = self.0.entry(key).or_insert_with_key(|(state, pattern)| JobFailureGroup {
+            state: state.clone(),
+            pattern: pattern.clone(),
+            example: shortened(error),
+            task: task.id.to_string(),
+            ..JobFailureGroup::default()
+        });
+        group.count += 1;
+        if group.numbers.len() < NUMBERS_MAX {
+            group.numbers.push(*number);
+        }
+    }
+
+    fn largest(self) -> Vec<JobFailureGroup> {
+        let mut groups = Vec::from_iter(self.0.into_values());
+        groups.sort_by_key(|group| Reverse(group.count));
+        groups.truncate(GROUPS_MAX);
+        groups
+    }
+}
+
+/// The number of groups in an answer.
+const GROUPS_MAX: usize = 100;
+
+/// The number of members that a group names.
+const NUMBERS_MAX: usize = 10;

@@ -1,0 +1,112 @@
+//! The routes under `/v1/jobs`.
+
+mod answer;
+mod members;
+mod upload;
+
+use std::collections::BTreeSet;
+
+use api::endpoint::{Body, Name};
+use api::pages::PageQuery;
+use api::tasks::jobs::{self, JobIdQuery, JobQuery};
+use api::types::{CancelJob, Job, Jobs, RetriedJob, RetryJob, Schema};
+use axum::http::HeaderMap;
+use protocol::JobId;
+use protocol::state::{JobAction, JobView};
+use sdk::error::Error;
+use sdk::tasks::jobs::calls::JobCalls;
+
+use super::task::{LIST_MAX, WAIT_MAX, parsed_or_default};
+use crate::http::HttpState;
+use crate::http::server::body::{self, shapes};
+use crate::http::server::problem::naming;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(jobs::LIST, list);
+    routes.add(jobs::GET, show);
+    routes.add(jobs::OPEN, upload::open);
+    routes.add(jobs::REMOVE, remove);
+    routes.add(jobs::CONFIGURE, upload::configure);
+    routes.add(jobs::TASKS, members::list);
+    routes.add(jobs::ADD, upload::add);
+    routes.add(jobs::CLOSE, upload::close);
+    routes.add(jobs::RETRY, retry);
+    routes.add(jobs::CANCEL, cancel);
+    routes.add(jobs::FAILURES, members::failures);
+}
+
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Jobs> {
+    let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
+    let found = state.answer(state.client(&headers).jobs(query.after, limit)).await?;
+    let next = found.last().filter(|_| found.len() == limit as usize).map(|last| last.name.clone());
+    let calendar = state.calendar().await;
+    Ok(Jobs { schema: Schema, jobs: found.into_iter().map(|job| answer::job(job, &calendar)).collect(), next })
+}
+
+async fn show(state: HttpState, headers: HeaderMap, name: Name, query: JobQuery) -> Answer<Job> {
+    let job = NamedJob::new(&state, &headers, name, query.id);
+    let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
+    let view = job.waited(job.calls.wait(wait), job.calls.status()).await?;
+    Ok(job.shown(view).await)
+}
+
+async fn retry(state: HttpState, headers: HeaderMap, name: Name, body: Body<RetryJob>) -> Answer<RetriedJob> {
+    let RetryJob { id, lost, numbers } = parsed_or_default(body::counted(body, &shapes::JOB_RETRY)?)
+        .map_err(|why| why.hint(r#"send no body, or for example {"numbers": [7]}"#))?;
+    let job = NamedJob::new(&state, &headers, name, id);
+    let retried = job.answer(job.calls.retry(lost, numbers.map(BTreeSet::from_iter))).await?;
+    let view = job.answer(job.calls.status()).await.map_err(|why| why.maybe_applied(true))?;
+    Ok(RetriedJob { schema: Schema, retried, job: job.shown(view).await })
+}
+
+async fn cancel(state: HttpState, headers: HeaderMap, name: Name, body: Body<CancelJob>) -> Answer<Job> {
+    let CancelJob { id } =
+        parsed_or_default(body).map_err(|why| why.hint(r#"send no body, or for example {"id": 7}"#))?;
+    NamedJob::new(&state, &headers, name, id).change(JobAction::Cancel).await
+}
+
+/// Removes a job, and answers with its last state.
+async fn remove(state: HttpState, headers: HeaderMap, name: Name, query: JobIdQuery) -> Answer<Job> {
+    let job = NamedJob::new(&state, &headers, name, query.id);
+    let view = job.answer(job.calls.status()).await?;
+    job.answer(job.calls.remove()).await?;
+    Ok(job.shown(view).await)
+}
+
+/// The job that a request names.
+struct NamedJob {
+    state: HttpState,
+    calls: JobCalls,
+}
+
+impl NamedJob {
+    fn new(state: &HttpState, headers: &HeaderMap, name: Name, id: Option<u64>) -> Self {
+        Self { state: state.clone(), calls: JobCalls::new(state.client(headers), name, id.map(JobId)) }
+    }
+
+    async fn change(&self, action: JobAction) -> Answer<Job> {
+        let view = self.answer(self.calls.change(action)).await?;
+        Ok(self.shown(view).await)
+    }
+
+    /// Awaits `waiting`. A stopping node answers with `plain`, so that the client can continue at another node.
+    async fn waited<T>(
+        &self,
+        waiting: impl Future<Output = Result<T, Error>>,
+        plain: impl Future<Output = Result<T, Error>>,
+    ) -> Answer<T> {
+        match self.state.stopping.run_until_cancelled(self.answer(waiting)).await {
+            Some(answer) => answer,
+            None => self.answer(plain).await,
+        }
+    }
+
+    async fn answer<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Answer<T> {
+        self.state.answer(call).await.map_err(|why| naming("job", self.calls.name(), why))
+    }
+
+    async fn shown(&self, view: JobView) -> Job {
+        answer::job(view, &self.state.calendar().await)
+    }
+}

@@ -1,0 +1,72 @@
+//! The routes that create a job, and give it its settings and its tasks.
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name};
+use api::types::{self, CloseJob, ConfigureJob, Job, NewJob, NewJobSettings, NewJobTasks};
+use axum::http::HeaderMap;
+use protocol::state::{JobAction, JobSetting};
+use sdk::tasks::jobs::member_of;
+
+use super::NamedJob;
+use crate::http::HttpState;
+use crate::http::server::body::{self, shapes};
+use crate::http::server::routes::Answer;
+use crate::http::tasks::task::{parsed, parsed_or_default};
+
+pub(super) async fn open(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewJob>) -> Answer<Job> {
+    let sent = parsed_or_default(body::counted(body, &shapes::JOB)?)
+        .map_err(|why| why.hint(r#"send for example {"expected_tasks": 100, "settings": {"max_running": 4}}"#))?;
+    let mut new = protocol::state::NewJob::new();
+    new.settings = settings(&state, sent.settings, &[]).await?;
+    (new.signature, new.description) = (sent.signature, sent.description);
+    (new.tasks, new.bytes) = (sent.expected_tasks, sent.expected_bytes.unwrap_or_default());
+    NamedJob::new(&state, &headers, name, None).change(JobAction::Open(Box::new(new))).await
+}
+
+pub(super) async fn configure(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    body: Body<ConfigureJob>,
+) -> Answer<Job> {
+    let ConfigureJob { id, set, clear } = parsed(body::counted(body, &shapes::JOB_CHANGE)?)
+        .map_err(|why| why.hint(r#"send for example {"set": {"max_running": 4}, "clear": ["on_failure"]}"#))?;
+    if let Some(unknown) = clear.iter().find(|setting| matches!(setting, types::JobSetting::Other(_))) {
+        return Err(Diagnostic::new(Code::Invalid, format!("unknown setting `{}`", unknown.as_str().escape_debug()))
+            .hint(format!("the settings are {}", types::JobSetting::WORDS.join(", "))));
+    }
+    let settings = settings(&state, set, &clear).await?;
+    NamedJob::new(&state, &headers, name, id).change(JobAction::Configure(settings)).await
+}
+
+pub(super) async fn add(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewJobTasks>) -> Answer<Job> {
+    let NewJobTasks { id, first, tasks } = parsed(body::counted(body, &shapes::BATCH)?).map_err(|why| {
+        why.hint(r#"send for example {"first": 1, "tasks": [{"kind": "tenure.echo", "payload": 1}]}"#)
+    })?;
+    let tasks = state.definitions(tasks).await?.into_iter().map(member_of).collect();
+    NamedJob::new(&state, &headers, name, id).change(JobAction::Add { first, tasks }).await
+}
+
+pub(super) async fn close(state: HttpState, headers: HeaderMap, name: Name, body: Body<CloseJob>) -> Answer<Job> {
+    let CloseJob { id, total } = parsed(body).map_err(|why| why.hint(r#"send for example {"total": 100}"#))?;
+    NamedJob::new(&state, &headers, name, id).change(JobAction::Close { total }).await
+}
+
+/// Returns the settings that a request sets or clears.
+async fn settings(state: &HttpState, set: NewJobSettings, clear: &[types::JobSetting]) -> Answer<Vec<JobSetting>> {
+    use types::JobSetting::{Keep, MaxFailures, MaxRunning, OnFailure};
+
+    let hook = match &set.on_failure {
+        Some(task) => Some(Box::new(state.hook(task).await?)),
+        None => None,
+    };
+    let all = [
+        (MaxRunning, set.max_running.is_some(), JobSetting::MaxRunning(set.max_running)),
+        (MaxFailures, set.max_failures.is_some(), JobSetting::MaxFailures(set.max_failures)),
+        (Keep, set.keep_ms.is_some(), JobSetting::Keep(set.keep_ms.map(Duration::from_millis))),
+        (OnFailure, hook.is_some(), JobSetting::OnFailure(hook)),
+    ];
+    Ok(all.into_iter().filter_map(|(name, is_set, new)| (is_set || clear.contains(&name)).then_some(new)).collect())
+}

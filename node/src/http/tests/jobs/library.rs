@@ -1,0 +1,56 @@
+//! Tests of the library's handle to a job, on the same state machine.
+
+use futures_util::{StreamExt as _, TryStreamExt as _};
+
+use super::*;
+use crate::http::tests::two_teams::unlimited;
+use crate::{JobOptions, JobRefusal};
+
+#[tokio::test]
+async fn thousands_of_tasks_take_a_few_requests() {
+    let rig = Rig::new();
+    let (client, toy) = (unlimited(&rig.fixture), &rig.fixture.toy);
+    let mut job = client.job("large");
+    job.add((1..=2_500).map(|number| client.submit_raw("tenure.echo", format!("{number}")))).await.unwrap();
+    job.close().await.unwrap();
+    assert_eq!(toy.state.lock().unwrap().2, 1 + 5 + 1, "one write opens, five add, and one closes");
+
+    (1..=2_500).for_each(|task| rig.finish(task, Err("no")));
+    let numbers: Vec<u64> = job.results_raw().map_ok(|result| result.number).try_collect().await.unwrap();
+    assert_eq!(numbers, Vec::from_iter(1..=2_500_u64));
+    assert_eq!(toy.pages.load(Ordering::SeqCst), 3);
+    assert_eq!(job.retry().await, Ok(2_500));
+}
+
+#[tokio::test]
+async fn a_second_run_changes_the_settings_only_if_it_has_the_same_inputs() {
+    let rig = Rig::new();
+    let client = unlimited(&rig.fixture);
+    let task = |byte: u8| client.submit_raw("tenure.echo", vec![byte; protocol::wire::MAX_VALUE]);
+    let run = |most: u32| client.job("heavy").options(JobOptions::default().max_running(most));
+    run(1).add([1, 2].map(task)).await.unwrap();
+
+    let mut job = run(2);
+    assert_eq!(job.add([1, 9].map(task)).await, Err(Error::Job(JobRefusal::OtherTask(2))));
+    assert_eq!(job.status().await.unwrap().settings.max_running, Some(1));
+    job.add([1, 2, 3].map(task)).await.unwrap();
+    let closed = job.close().await.unwrap();
+    assert_eq!((closed.counts.total(), closed.settings.max_running), (3, Some(2)));
+}
+
+#[tokio::test]
+async fn a_handle_notices_an_incomplete_job_and_a_replaced_one() {
+    let rig = Rig::new();
+    let client = unlimited(&rig.fixture);
+    let mut job = client.job("a");
+    job.add([client.submit_raw("tenure.echo", "x")]).await.unwrap();
+    rig.finish(1, Ok("X"));
+    job.cancel().await.unwrap();
+    let numbers: Vec<_> = job.results_raw().map_ok(|result| result.number).collect().await;
+    assert_eq!(numbers, [Ok(1), Err(Error::Job(JobRefusal::Cancelled))]);
+
+    job.remove().await.unwrap();
+    assert_eq!(job.wait().await, Err(Error::NotFound));
+    client.job("a").close().await.unwrap();
+    assert_eq!(job.wait().await, Err(Error::Job(JobRefusal::Replaced)));
+}
