@@ -66,17 +66,17 @@ fn thousands_of_tasks_are_held_by_a_recovery_and_decided_together() {
     assert!(run(&cluster, &["task", "held", "drop", "--all"]).contains("dropped tasks: 1198"));
 }
 
-fn path(cluster: &TestCluster, name: &str) -> String {
+pub(super) fn path(cluster: &TestCluster, name: &str) -> String {
     cluster.processes.folder().join(name).display().to_string()
 }
 
-fn start(cluster: &mut TestCluster) {
+pub(super) fn start(cluster: &mut TestCluster) {
     cluster.processes.restart(0).expect("it starts");
     cluster.until("it serves alone", || cluster.is_ready(0));
 }
 
 /// Runs a command that must succeed, and returns all that it has printed.
-fn run(cluster: &TestCluster, args: &[&str]) -> String {
+pub(super) fn run(cluster: &TestCluster, args: &[&str]) -> String {
     let done = ask(cluster, args);
     assert!(done.status.success(), "{args:?}: {}", err(&done));
     format!("{}{}", out(&done), err(&done))

@@ -11,6 +11,7 @@ mod held_tasks;
 mod newcomers;
 mod problems;
 mod recover;
+mod restored_jobs;
 mod same_answers;
 mod service;
 mod snapshots;
