@@ -227,6 +227,8 @@ mod guides {
     struct Group;
     #[doc = include_str!("../../docs/guide/tasks/inspection.md")]
     struct Inspection;
+    #[doc = include_str!("../../docs/guide/tasks/jobs-rust-http.md")]
+    struct Jobs;
     #[doc = include_str!("../../docs/guide/coordination/lock.md")]
     struct Lock;
     #[doc = include_str!("../../docs/guide/cluster/members.md")]
