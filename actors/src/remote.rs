@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::actor_thread::{ActorThread, Built};
 use crate::client::ClientHandle;
+use crate::links::cluster::{StoredAnswer, StoredQuestion};
 use crate::links::{self, Links, Target, cluster};
 use crate::machine_driver::MachineDriver;
 use crate::node_runtime::{StartError, client_config};
@@ -67,6 +68,21 @@ impl Remote {
     #[must_use]
     pub fn peers(&self) -> Vec<(NodeId, SocketAddr)> {
         self.parts.outbound.links().peers().into_iter().map(|peer| (peer.node, peer.addr)).collect()
+    }
+
+    /// Asks about the stored outputs of a node: the node itself if it is linked, and then the others, which pass it on.
+    pub async fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> StoredAnswer {
+        let mut why = "this client has no link to a node".to_owned();
+        let Some(output) = self.parts.outbound.links().output() else { return StoredAnswer::Unavailable(why) };
+        let mut peers = self.peers();
+        peers.sort_by_key(|(node, _)| *node != holder);
+        for peer in peers {
+            match output.ask_stored(peer, holder, question).await {
+                Ok(StoredAnswer::Unavailable(reason)) | Err(reason) => why = reason,
+                Ok(answer) => return answer,
+            }
+        }
+        StoredAnswer::Unavailable(why)
     }
 
     /// Ends the session and closes the links.

@@ -36,6 +36,7 @@ use self::hello_stream::{HelloStream, LinkStream};
 use self::link_monitor::LinkMonitor;
 pub use self::output::{Output, OutputPart, OutputQuestion};
 use self::session::{GatewayWire, LinkGateway, gateway_name};
+pub use self::stored::{StoredAnswer, StoredQuestion, Stream};
 use super::table::{Newcomer, Table, next_generation};
 use super::{Class, Closed, Counts, Identity, Inbox, Links, Peer, Refusal, Role, SendError, Target};
 use crate::fatal::Fatal;
@@ -56,6 +57,7 @@ mod hello_stream;
 mod link_monitor;
 mod output;
 mod session;
+mod stored;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -122,6 +124,7 @@ struct Shared {
     /// Says which workers may have links. Unset if this process does not know.
     gate: OnceLock<JoinGate>,
     output: output::Exchange,
+    stored: stored::Exchange,
     /// The callers that were logged because they got no link, with the reason.
     turned_away: Mutex<Warnings>,
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
@@ -193,6 +196,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         insecure,
         gate: OnceLock::new(),
         output: output::Exchange::default(),
+        stored: stored::Exchange::default(),
         turned_away: Mutex::default(),
         targets: Mutex::default(),
         admission: tokio::sync::Mutex::new(()),

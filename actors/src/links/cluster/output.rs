@@ -23,7 +23,7 @@ use protocol::{Attempt, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::hello::{self, Answer, Hello};
@@ -73,6 +73,13 @@ impl Default for Exchange {
     }
 }
 
+impl Exchange {
+    /// Returns the permit to serve one more caller.
+    pub(super) fn place(&self) -> Option<OwnedSemaphorePermit> {
+        self.answers.clone().try_acquire_owned().ok()
+    }
+}
+
 impl Output {
     /// Answers the questions of other nodes with this function. Only the first call counts.
     pub fn serve<F>(&self, source: impl Fn(OutputQuestion) -> F + Send + Sync + 'static)
@@ -89,18 +96,15 @@ impl Output {
     /// The reason why there is no answer, in words.
     pub async fn read(&self, node: NodeId, addr: SocketAddr, question: OutputQuestion) -> Result<OutputPart, String> {
         let ask = async {
-            let mut stream = self.connect(node, addr).await?;
+            let mut stream = self.connect(MAGIC, node, addr).await?;
             hello::write(&mut stream, &question).await?;
             stream.read_long(PART_MAX).await
         };
-        match timeout(question.wait.min(WAIT_MAX) + TIMEOUT, ask).await {
-            Ok(Ok(part)) => Ok(part),
-            Ok(Err(error)) => Err(hello::refusal(&error).map_or_else(|| error.to_string(), |why| why.to_string())),
-            Err(_) => Err("no answer in time".to_owned()),
-        }
+        within(question.wait.min(WAIT_MAX) + TIMEOUT, ask).await
     }
 
-    async fn connect(&self, expected: NodeId, addr: SocketAddr) -> io::Result<HelloStream> {
+    /// Opens a connection that begins with these four bytes.
+    pub(super) async fn connect(&self, magic: [u8; 4], expected: NodeId, addr: SocketAddr) -> io::Result<HelloStream> {
         let (shared, refused) = (&self.0, |why: Refusal| io::Error::new(io::ErrorKind::PermissionDenied, why));
         if !shared.may_dial(addr) {
             return Err(refused(Refusal::NotLoopback(addr)));
@@ -108,7 +112,7 @@ impl Output {
         let _turn = shared.output.handshakes.acquire().await;
         let mut stream = TcpStream::connect(addr).await?;
         stream::tune(&stream)?;
-        stream.write_all(&MAGIC).await?;
+        stream.write_all(&magic).await?;
         let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;
         hello::write(&mut stream, &shared.hello()).await?;
         let Answer { hello: theirs, refusal } = hello::read(&mut stream).await?;
@@ -120,21 +124,30 @@ impl Output {
     }
 }
 
-/// Reads the question of another node. The answer gets a task of its own, because it may take longer than a hello.
-pub(super) async fn accept(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
+/// Waits for an answer, or returns in words why there is none.
+pub(super) async fn within<T>(limit: Duration, ask: impl Future<Output = io::Result<T>>) -> Result<T, String> {
+    let answer = timeout(limit, ask).await.map_err(|_| "no answer in time".to_owned())?;
+    answer.map_err(|error| hello::refusal(&error).map_or_else(|| error.to_string(), |why| why.to_string()))
+}
+
+/// Exchanges hellos with a caller. Returns its stream if it belongs to the cluster and has one of these roles.
+pub(super) async fn greet(shared: &Shared, mut stream: TcpStream, readers: &[Role]) -> io::Result<Option<HelloStream>> {
     stream.read_exact(&mut [0; MAGIC.len()]).await?;
     let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
     let (theirs, ours): (Hello, _) = (hello::read(&mut stream).await?, shared.hello());
-    let stranger = (theirs.role != Role::Node).then(|| Refusal::Untrusted { why: "only members read output".into() });
+    let stranger =
+        (!readers.contains(&theirs.role)).then(|| Refusal::Untrusted { why: "only members read output".into() });
     let refusal = stream.contradicts(&theirs).or(stranger).or_else(|| ours.refusal(&theirs, &shared.cookie));
-    let is_refused = refusal.is_some();
+    let is_accepted = refusal.is_none();
     hello::write(&mut stream, &Answer { hello: ours, refusal }).await?;
-    if is_refused {
-        return Ok(());
-    }
+    Ok(is_accepted.then_some(stream))
+}
+
+/// Reads the question of another node. The answer gets a task of its own, because it may take longer than a hello.
+pub(super) async fn accept(shared: &Shared, stream: TcpStream) -> io::Result<()> {
+    let Some(mut stream) = greet(shared, stream, &[Role::Node]).await? else { return Ok(()) };
     let question: OutputQuestion = hello::read(&mut stream).await?;
-    let Exchange { source, answers, .. } = &shared.output;
-    let (Some(source), Ok(place)) = (source.get(), answers.clone().try_acquire_owned()) else { return Ok(()) };
+    let (Some(source), Some(place)) = (shared.output.source.get(), shared.output.place()) else { return Ok(()) };
     let part = source(OutputQuestion { wait: question.wait.min(WAIT_MAX), ..question });
     shared.spawn(async move {
         let part = part.await;
@@ -149,7 +162,7 @@ pub(super) async fn accept(shared: &Shared, mut stream: TcpStream) -> io::Result
 pub(super) const MAGIC: [u8; 4] = *b"TENO";
 
 /// The longest encoded part, in bytes.
-const PART_MAX: usize = 1 << 20;
+pub(super) const PART_MAX: usize = 1 << 20;
 
 /// Maximum number of questions that wait for their answer.
 const ANSWERS_MAX: usize = 1_024;
@@ -161,4 +174,4 @@ const HANDSHAKES_MAX: usize = 4;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Time limit for an answer, in addition to its wait.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
