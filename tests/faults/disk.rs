@@ -5,12 +5,12 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use api::types::{Part, ProblemCode, TaskState};
+use api::types::{NewTask, Part, ProblemCode, TaskState};
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 use tempfile::TempDir;
 
-use crate::support::{BINARY, TestCluster, Turn, skipped, tenure, write_script};
+use crate::support::{BINARY, TestCluster, Turn, shell, skipped, tenure, write_script};
 
 #[test]
 fn a_node_whose_log_rots_comes_back_as_another_one_and_no_write_is_lost() {
@@ -226,6 +226,11 @@ fn the_files_of_tasks_give_way_to_the_log() {
     cluster.until("the node reports its inodes", || cluster.problems(&ProblemCode::Disk) == full);
     drop(empty_files);
     cluster.until("that report has ended", || cluster.problems(&ProblemCode::Disk).is_empty());
+
+    let endless = cluster.submit(NewTask { retries: Some(0), ..shell("yes") });
+    let message = cluster.ended(&endless).message.expect("it has failed");
+    assert!(message.contains("cannot store stdout: the disk of the node is short of space"), "{message}");
+    assert_eq!(fs::read_dir(data.join("outputs")).expect("it has tried").count(), 0);
 
     talk();
     let filler = fill(1 << 20);

@@ -13,6 +13,8 @@
 //! * A report loses only bytes that the node would not use.
 //! * Other files in the folder of a command lose their content only after its file [`INTACT`] is removed.
 
+pub mod stored;
+
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -131,14 +133,18 @@ pub(super) fn clear(data: &Path) {
 pub(super) fn with_room(data: &Path, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
     for _ in 0..RETRIES {
         match write() {
-            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+            Err(error) if is_full(&error) => {
                 remove_output(data, Shortage { bytes: u64::MAX, files: 0 });
                 trim_reports(data);
             }
             result => return result,
         }
     }
-    write()
+    stored::give_way(data, write)
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Removes output, the oldest first, until the shortage has ended or no output is left.

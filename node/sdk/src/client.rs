@@ -28,7 +28,7 @@ use protocol::state::{
     TaskView, UnexpectedAnswer,
 };
 use protocol::version::Version;
-use protocol::{Profile, SessionId, TaskId};
+use protocol::{NodeId, Profile, SessionId, TaskId};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use self::compat::SeenVersion;
@@ -36,6 +36,7 @@ pub use self::internals::ClientInternals;
 use crate::actors::Received;
 use crate::coordination::session::Session;
 use crate::error::{self, Error};
+use crate::handler::outputs::{StoredAnswer, StoredQuestion};
 use crate::handler::slot::Slot;
 
 /// A client of the cluster. Cheap to clone.
@@ -104,6 +105,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the version of the cluster, as far as this process has applied the log. `None` if it has no log.
     fn version(&self) -> BoxFuture<'_, Option<Version>> {
         Box::pin(std::future::ready(None))
+    }
+
+    /// Asks about the stored outputs of a node. The caller has checked that its user may read them.
+    fn ask_stored(&self, _holder: NodeId, _question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
+        Box::pin(std::future::ready(StoredAnswer::Unavailable("this client reaches no files of nodes".into())))
     }
 
     /// Returns the beginning of all names that the calls may use. It is empty unless a token limits them.

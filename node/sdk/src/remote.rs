@@ -13,11 +13,12 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::client::{CallError, Work};
 use protocol::state::{Answer, OpenSession};
-use protocol::{Profile, SessionId};
+use protocol::{NodeId, Profile, SessionId};
 use security::Keyring;
 
 use crate::client::{self, Backend, Client};
 use crate::error::{Error, StartError};
+use crate::handler::outputs::{StoredAnswer, StoredQuestion};
 use crate::os::process_watch::{Look, WatchClient};
 use crate::start;
 
@@ -151,6 +152,10 @@ impl Backend for Outside {
 
     fn host(&self) -> Option<protocol::state::Host> {
         None
+    }
+
+    fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
+        self.remote.ask_stored(holder, question).boxed()
     }
 
     fn calls(&self) -> usize {

@@ -21,6 +21,7 @@ use protocol::{ClusterId, Profile};
 use sdk::actors::host::{Hosted, Hosts};
 use sdk::client::Client;
 use sdk::error::StartError;
+use sdk::handler::outputs::OutputStore;
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_logs;
 use sdk::handler::task_logs::TaskLogs;
@@ -32,6 +33,7 @@ use security::Keyring;
 use tokio::sync::watch;
 
 use super::inside::Inside;
+use super::outputs::Outputs;
 use super::{Local, Node};
 use crate::cluster::alarms::{self, Alarms};
 use crate::cluster::folder::NameFile;
@@ -66,6 +68,7 @@ pub(crate) struct Plan {
     pub(crate) profile: Profile,
     pub(crate) handlers: BTreeMap<String, Arc<dyn RawHandler>>,
     pub(crate) hosted: Vec<Hosted>,
+    pub(crate) outputs: Arc<OutputStore>,
     pub(crate) keyring: Option<Arc<Keyring>>,
     pub(crate) join_token: Option<PathBuf>,
     pub(crate) is_insecure: bool,
@@ -222,7 +225,10 @@ impl Node {
                 sign(file, identity.cluster.clone(), node_runtime.mastership()),
             );
         }
-        let client = Client::new(Arc::new(Local::of(&node_runtime).watched(&node_runtime)), plan.profile);
+        let outputs = Outputs::serve(plan.outputs, membership.clone(), node_runtime.output());
+        let local = Local::of(&node_runtime).watched(&node_runtime).reading(&outputs);
+        let client = Client::new(Arc::new(local), plan.profile);
+        service_thread.spawn("the removal of stored outputs", outputs.sweep(client.clone()));
         client_of_handlers.set(client.clone()).expect("a node starts once");
         service_thread.spawn("the watch of attached tasks", orders.serve(client.clone()));
         service_thread

@@ -1,21 +1,24 @@
 //! The transport of a client that runs in the process of a node.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use actors::{ClientHandle, KeptSession, NodeRuntime, Probe};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::SessionId;
 use protocol::client::Work;
 use protocol::effects::Part;
 use protocol::state::{Answer, OpenSession};
 use protocol::version::Version;
+use protocol::{NodeId, SessionId};
 use sdk::client;
 use sdk::client::Backend;
 use sdk::error::Error;
+use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
 use sdk::os::process_watch::{Look, WatchClient};
 
 use super::inside::TIMEOUT;
+use super::outputs::{self, Outputs};
 
 /// Client backend that passes calls to the client state machine of this node.
 pub(crate) struct Local {
@@ -24,12 +27,24 @@ pub(crate) struct Local {
     probe: Probe,
     /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
     watch_client: Option<WatchClient>,
+    outputs: Weak<Outputs>,
 }
 
 impl Local {
     pub(crate) fn of(node_runtime: &NodeRuntime) -> Self {
         let run = protocol::state::Host { node: node_runtime.node(), incarnation: node_runtime.incarnation() };
-        Self { client: node_runtime.client(), host: run, probe: node_runtime.probe(), watch_client: None }
+        Self {
+            client: node_runtime.client(),
+            host: run,
+            probe: node_runtime.probe(),
+            watch_client: None,
+            outputs: Weak::new(),
+        }
+    }
+
+    /// Lets the client read stored outputs while its node runs.
+    pub(super) fn reading(self, outputs: &Arc<Outputs>) -> Self {
+        Self { outputs: Arc::downgrade(outputs), ..self }
     }
 
     /// Lets other nodes of this machine watch this process.
@@ -63,6 +78,10 @@ impl Backend for Local {
 
     fn host(&self) -> Option<protocol::state::Host> {
         Some(self.host)
+    }
+
+    fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
+        outputs::ask(self.outputs.clone(), holder, question).boxed()
     }
 
     fn calls(&self) -> usize {

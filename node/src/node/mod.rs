@@ -34,6 +34,7 @@ pub(crate) mod builder;
 mod inside;
 mod launch;
 mod local;
+mod outputs;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

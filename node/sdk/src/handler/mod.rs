@@ -4,6 +4,7 @@ pub mod effects;
 pub mod exec;
 pub mod janitor;
 pub mod lost_attempt;
+pub mod outputs;
 pub mod reports;
 pub mod slot;
 pub mod task;

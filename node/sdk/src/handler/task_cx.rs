@@ -39,6 +39,8 @@ pub struct TaskCx {
     fence: Fence,
     once_key: String,
     survive_outage: Duration,
+    /// True if the task is a member of a job.
+    pub(crate) is_member: bool,
     ending: Ending,
     effects: Arc<Effects>,
     client: Client,
@@ -85,6 +87,7 @@ impl TaskCx {
             fence: grant.fence,
             once_key,
             survive_outage: run.options.survive_outage,
+            is_member: run.options.job.is_some(),
             ending,
             effects,
             client,

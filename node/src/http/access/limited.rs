@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::SessionId;
 use protocol::access::{Forbidden, Reading, Request, Unnamed, judge, judge_schedule, started_schedule};
 use protocol::client::{Consistency, Work};
 use protocol::state::{Answer, OpenSession, Operation, Query, RightOperation, ScheduleDetails};
 use protocol::version::Version;
+use protocol::{NodeId, SessionId};
 use sdk::client::{Backend, Client, ClientInternals as _};
 use sdk::error::Error;
+use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
 
 use super::holder::Holder;
 
@@ -132,6 +133,10 @@ impl Backend for Limited {
 
     fn host(&self) -> Option<protocol::state::Host> {
         self.client.backend().host()
+    }
+
+    fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
+        self.client.backend().ask_stored(holder, question)
     }
 
     fn calls(&self) -> usize {

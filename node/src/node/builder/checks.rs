@@ -14,6 +14,7 @@ use protocol::state::bounds::{MAX_KIND, MAX_KINDS};
 use sdk::actors::host::Hosted;
 use sdk::handler::exec;
 use sdk::handler::exec::ExecHandler;
+use sdk::handler::outputs::OutputStore;
 use sdk::start;
 use security::Keyring;
 
@@ -45,12 +46,13 @@ impl Builder {
         let hosts = self.hosts();
         let zookeeper = self.zookeeper.take().zip(zookeeper);
         let zookeeper = zookeeper.map(|(port, address)| self.bind_zookeeper(port, address)).transpose()?;
+        let outputs = Arc::new(OutputStore::new(self.folder().map(Path::to_owned)));
         if let Some(wrapping) = &self.exec {
             let own = http.as_ref().and_then(protection::Settings::reached_at);
             let data = self.folder().map(Path::to_owned);
             let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own, data)
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
-            self.handlers.insert(exec::KIND.to_owned(), Arc::new(handler));
+            self.handlers.insert(exec::KIND.to_owned(), Arc::new(handler.storing_in(outputs.clone())));
         }
         Ok(Plan {
             cluster: self.cluster,
@@ -67,6 +69,7 @@ impl Builder {
             profile: self.profile,
             handlers: self.handlers,
             hosted: self.hosted,
+            outputs,
             keyring,
             join_token: self.join_token,
             is_insecure: self.is_insecure,

@@ -5,7 +5,6 @@ use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::{FutureExt as _, future};
 use platform::Linger;
 use protocol::worker::LAST_WORDS;
@@ -14,10 +13,10 @@ use tokio::net::unix::pipe;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use super::Cut;
 use super::leader::{Leader, Outputs};
 use super::place::Place;
-use super::written::{self, Written};
-use super::{Cut, Report};
+use super::written::{Printed, Written};
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 
@@ -30,20 +29,30 @@ pub(super) struct Group {
     pub(super) place: Place,
 }
 
+/// The input of a command, and the receivers of its output.
+pub(super) struct Io {
+    pub(super) input: Vec<u8>,
+    pub(super) written: Written,
+    pub(super) log: AttemptLog,
+}
+
 impl Group {
     /// Waits until the child has ended, and kills or keeps the rest of its group. Its output goes to `log` as it comes.
     /// The report contains what it has printed, whatever ended it.
     pub(super) async fn work(
         self,
         (stdin, mut outputs): (pipe::Sender, Outputs),
-        input: Vec<u8>,
-        log: &AttemptLog,
+        Io { input, mut written, log }: Io,
         stop: impl Future<Output = Stop>,
     ) -> Result<End, TaskError> {
-        let mut written = Written::default();
+        let is_lost = written.stdout.is_lost.clone();
+        let stop = async {
+            // The attempt cannot succeed without its stdout, and the command may print for ever.
+            is_lost.run_until_cancelled(stop).await.unwrap_or((Cause::Stopped, LAST_WORDS / 2))
+        };
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
-        let stdout = written::read(&mut outputs.stdout, &mut written.stdout, log);
-        let stderr = written::read(&mut outputs.stderr, &mut written.stderr, log);
+        let stdout = written.stdout.read(&mut outputs.stdout, &log, &self.leader);
+        let stderr = written.stderr.read(&mut outputs.stderr, &log, &self.leader);
         let read = future::try_join(
             stdout.inspect(|_| open.send_modify(|open| open.stdout_open = false)),
             stderr.inspect(|_| open.send_modify(|open| open.stderr_open = false)),
@@ -57,7 +66,8 @@ impl Group {
         } else if end.has_killed {
             log.write(b"[tenure: the command has left programs in the background, and they were killed]\n").await;
         }
-        end.report = written.report(self.leader.status()?, &mut end.cut);
+        let status = self.leader.status()?;
+        end.printed = written.finish(status, &mut end.cut).await;
         if self.keeps_background && end.cause == Cause::Itself {
             tokio::spawn(self.keep(outputs));
         } else {
@@ -209,17 +219,10 @@ async fn closed(open: &Open) {
 #[derive(Debug, Default)]
 pub(super) struct End {
     pub(super) cause: Cause,
-    pub(super) report: Report,
+    pub(super) printed: Printed,
     pub(super) cut: Cut,
     /// True if other processes had to be killed after the command had ended by itself.
     pub(super) has_killed: bool,
-}
-
-impl End {
-    /// Returns the output of the task.
-    pub(super) fn to_output(&self) -> Bytes {
-        self.report.to_output(self.cut)
-    }
 }
 
 /// The reason why a command ended.
@@ -266,7 +269,7 @@ mod tests {
 
     use super::*;
     use crate::handler::exec::tests::{cx, run, shell};
-    use crate::handler::exec::{Exec, ExecHandler};
+    use crate::handler::exec::{Exec, ExecHandler, Report};
     use crate::handler::task::RawHandler as _;
 
     #[tokio::test]

@@ -22,9 +22,12 @@ use protocol::TaskId;
 use serde::Deserialize;
 use tempfile::TempDir;
 
+use super::group::Io;
 use super::runner::Runner;
+use super::written::Written;
 use super::{Order, waiting};
 use crate::handler::effects::Effects;
+use crate::handler::outputs::OutputStore;
 use crate::handler::slot::Slot;
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
@@ -40,6 +43,8 @@ pub struct ExecHandler {
     /// The data folder of the node, which also has the [`Files`] of commands. `None` if the node keeps no data; the files
     /// are then in the system's folder for temporary files.
     data: Option<PathBuf>,
+    /// The store for outputs that no result can hold. Without one, they are cut.
+    store: Option<Arc<OutputStore>>,
 }
 
 /// The files into which a command writes what it reports.
@@ -55,7 +60,13 @@ impl ExecHandler {
     /// Starts the thread that serves the children.
     pub fn new(is_binary: bool, http: Option<OsString>, data: Option<PathBuf>) -> io::Result<Self> {
         let data = data.map(std::path::absolute).transpose()?;
-        Ok(Self { runner: Arc::new(Runner::new(is_binary, data.clone())?), http, data })
+        Ok(Self { runner: Arc::new(Runner::new(is_binary, data.clone())?), http, data, store: None })
+    }
+
+    /// Keeps large outputs in this store.
+    #[must_use]
+    pub fn storing_in(self, store: Arc<OutputStore>) -> Self {
+        Self { store: Some(store), ..self }
     }
 
     /// Creates the files for one command. If the node is killed, they are left, and the node removes them after its
@@ -109,7 +120,7 @@ impl RawHandler for ExecHandler {
             let order: Order = crate::handler::task::decode(&payload).map_err(|error| {
                 TaskError::fatal(format!("expected a payload like {{\"command\":[\"echo\",\"hi\"]}}: {error}"))
             })?;
-            let stdin = order.stdin()?;
+            let input = order.stdin()?;
             cx.need_time();
             let files = self.files()?;
             let about = [
@@ -125,7 +136,9 @@ impl RawHandler for ExecHandler {
                 cx.cancelled().await;
                 cx.grace() / 5 * 4
             };
-            let work = self.runner.execute(order, command, stdin, cx.reports().log().clone(), stop);
+            let written = self.store.as_ref().map(|store| Written::stored_in(store, cx)).unwrap_or_default();
+            let work =
+                self.runner.execute(order, command, Io { input, written, log: cx.reports().log().clone() }, stop);
             let end = tokio::select! {
                 end = reporting(work, &files, cx) => end?,
                 never = lend_slot(&files) => match never {},
@@ -134,7 +147,7 @@ impl RawHandler for ExecHandler {
             // Checked afterwards, because the files may give way while they are read.
             files.check_intact()?;
             gathered?;
-            Ok(end.to_output())
+            Ok(end.printed.result)
         }
         .boxed()
     }

@@ -14,8 +14,8 @@
 //!   its session (see `janitor`).
 //! * An output that may lack its beginning or its end has a [`Cut`].
 //! * The output of the task contains what the command has printed, even if the command failed or was stopped. Both
-//!   streams together have a limit. A stream that is too long loses its beginning, and its first line says so. This does
-//!   not fail the attempt, and the log of the attempt has more (`task_logs`).
+//!   streams together have a limit. A stream that is too long loses its beginning, and its first line says so.
+//! * On a node, the whole of such a stdout is in a file (`outputs`), or else the attempt fails.
 //! * Effects that the command writes to the file `TENURE_EFFECTS` happen together with its result, or not at all.
 
 mod cut;
@@ -27,6 +27,7 @@ mod place;
 mod program;
 mod report;
 mod runner;
+mod tail;
 mod waiting;
 mod written;
 

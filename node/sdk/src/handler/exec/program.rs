@@ -15,7 +15,9 @@ use protocol::{Attempt, TaskId};
 use serde_json::Value;
 
 use super::Order;
+use super::group::Io;
 use super::handler::{ExecHandler, Files};
+use super::written::Written;
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::{AttemptLog, Limits, TaskLogs};
 use crate::handler::word::Word;
@@ -155,9 +157,12 @@ impl Program {
         let about = about.into_iter().chain(span.iter().flat_map(Span::variables));
         let command = self.handler.command(&order, about, task.previous.as_ref(), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
-        let end = self.handler.runner.execute(order, command, input, log.clone(), stop).await?;
+        let io = Io { input, written: Written::default(), log: log.clone() };
+        let end = self.handler.runner.execute(order, command, io, stop).await?;
         if end.cut.stdout_bytes > 0 || end.cut.filter_killed {
-            return Err(TaskError::fatal(format!("the result is not whole: {}", end.cut)).with_output(end.to_output()));
+            return Err(
+                TaskError::fatal(format!("the result is not whole: {}", end.cut)).with_output(end.printed.result)
+            );
         }
         // Many scripts leave a program behind that prints nothing, so this is no failure.
         let warning = end.cut.stdout_open.then(|| format!("the output is cut: {}", end.cut));
@@ -165,7 +170,7 @@ impl Program {
         let effects = files.effects().map_err(|error| wrong(error.to_string()))?;
         let lines = effects.lines().filter(|line| !line.trim().is_empty()).map(serde_json::from_str);
         let effects: Vec<Value> = lines.collect::<Result<_, _>>().map_err(|error| wrong(error.to_string()))?;
-        let (output, output_encoding) = encoded(&end.report.stdout);
+        let (output, output_encoding) = encoded(&end.printed.report.stdout);
         let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
         Ok(CompleteAttempt { attempt, fence, output, output_encoding, effects, warning })
     }

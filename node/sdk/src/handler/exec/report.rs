@@ -2,10 +2,10 @@
 
 use api::types::{Encoded, Encoding, coded, decoded, encoded};
 use bytes::Bytes;
-use protocol::wire::MAX_VALUE;
 use serde::{Deserialize, Serialize};
 
 use super::Cut;
+use crate::handler::outputs::OutputFiles;
 
 /// The output of an `exec` task, also of one that failed. [`Cut`] tells if it is whole.
 ///
@@ -47,16 +47,17 @@ impl Report {
         })
     }
 
-    pub(super) fn to_output(&self, cut: Cut) -> Bytes {
+    /// Returns the result of the task. The streams are in base64 if it would have more than `limit` bytes as text.
+    pub(super) fn to_output(&self, cut: Cut, files: &OutputFiles, limit: usize) -> Bytes {
         let output = |encode: fn(&[u8]) -> Encoded| {
             let (stderr, stderr_encoding) = encode(&self.stderr);
             let (stdout, stdout_encoding) = encode(&self.stdout);
             let (exit_code, signal) = (self.exit_code, self.signal);
             let report = ReportText { cut, exit_code, signal, stderr, stderr_encoding, stdout, stdout_encoding };
-            serde_json::to_vec(&report).expect("a report is plain data")
+            serde_json::to_vec(&WithFiles { report, files }).expect("a report is plain data")
         };
         let text = output(encoded);
-        if text.len() <= MAX_VALUE { text.into() } else { output(coded).into() }
+        if text.len() <= limit { text.into() } else { output(coded).into() }
     }
 
     /// Returns a description of the failure, with the last line of stderr.
@@ -86,8 +87,18 @@ struct ReportText {
     stdout_encoding: Option<Encoding>,
 }
 
+#[derive(Serialize)]
+struct WithFiles<'a> {
+    #[serde(flatten)]
+    report: ReportText,
+    #[serde(flatten)]
+    files: &'a OutputFiles,
+}
+
 #[cfg(test)]
 mod tests {
+    use protocol::wire::MAX_VALUE;
+
     use super::*;
     use crate::handler::exec::tests::{run, shell};
     use crate::handler::exec::written::STDOUT_MAX;

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
-use super::group::{self, Cause, End, FOREVER, Group, Stop};
+use super::group::{self, Cause, End, FOREVER, Group, Io, Stop};
 use super::leader::{Leader, Outputs};
 use super::place::{Grounds, obstacle};
 use super::{Order, Report};
@@ -67,19 +67,18 @@ impl Runner {
     }
 
     /// Runs a command and returns its end if it has succeeded. Otherwise, the error has the report as its output.
-    /// Its output also goes to `log`, as it comes. `stop` resolves when the command must end, with the time that it has
+    /// `stop` resolves when the command must end, with the time that it has
     /// for that. If the future is dropped, the command is killed.
     pub(super) async fn execute(
         self: &Arc<Self>,
         order: Order,
         command: Command,
-        stdin: Vec<u8>,
-        log: AttemptLog,
+        io: Io,
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<End, TaskError> {
         let limit = if order.timeout_ms == 0 { FOREVER } else { Duration::from_millis(order.timeout_ms) };
         let (stopping, stopped) = oneshot::channel();
-        let mut work = self.runtime.spawn(self.clone().run(order, command, stdin, log, group::stop(limit, stopped)));
+        let mut work = self.runtime.spawn(self.clone().run(order, command, io, group::stop(limit, stopped)));
         let handle = work.abort_handle();
         let _abort = OnDrop(move || handle.abort());
         let ended = tokio::select! {
@@ -92,28 +91,28 @@ impl Runner {
         };
         let end = ended.map_err(|_| TaskError::retry("the thread that runs commands has stopped"))??;
         // Many programs exit with 0 when they were asked to end.
-        if end.cause == Cause::Itself && end.report.exit_code == Some(0) { Ok(end) } else { Err(failure(&end)) }
+        let has_succeeded = end.cause == Cause::Itself && end.printed.report.exit_code == Some(0);
+        if has_succeeded && end.printed.loss.is_none() { Ok(end) } else { Err(failure(end)) }
     }
 
     async fn run(
         self: Arc<Self>,
         order: Order,
         command: Command,
-        stdin: Vec<u8>,
-        log: AttemptLog,
+        io: Io,
         stop: impl Future<Output = Stop>,
     ) -> Result<End, TaskError> {
         let mut stop = pin!(stop);
         let (group, pipes) = tokio::select! {
             biased;
-            started = self.start(order, command, log.clone()) => started?,
+            started = self.start(order, command, io.log.clone()) => started?,
             (cause, _) = &mut stop => {
                 let stderr = b"[tenure: the command was still starting; its program or folder may be unreachable]\n".to_vec();
-                log.write_now(&stderr);
-                return Ok(End { cause, report: Report { stderr, ..Report::default() }, ..End::default() });
+                io.log.write_now(&stderr);
+                return Ok(End { cause, printed: Report { stderr, ..Report::default() }.into(), ..End::default() });
             }
         };
-        group.work(pipes, stdin, &log, stop).await
+        group.work(pipes, io, stop).await
     }
 
     /// Starts a command on another thread. If the future is dropped, the start is aborted.
@@ -154,7 +153,7 @@ impl Runner {
             (None, exit_code @ Some(_)) if self.is_binary => {
                 let stderr = format!("{}: {error}\n", escaping::line(&program)).into_bytes();
                 log.write_now(&stderr);
-                failure(&End { report: Report { exit_code, stderr, ..Report::default() }, ..End::default() })
+                failure(End { printed: Report { exit_code, stderr, ..Report::default() }.into(), ..End::default() })
             }
             (None, _) => TaskError::retry(format!("cannot start `{program}`: {error}")),
         }
@@ -183,13 +182,13 @@ impl Runner {
 }
 
 /// Returns the error for a command that has not succeeded.
-fn failure(end: &End) -> TaskError {
-    let message = match end.cause {
+fn failure(End { cause, printed, .. }: End) -> TaskError {
+    let message = match cause {
         Cause::TimedOut(limit) => format!("timed out after {limit:?}"),
         Cause::Stopped => "stopped".to_owned(),
-        Cause::Itself => end.report.failure(),
+        Cause::Itself => printed.failure,
     };
-    TaskError::retry(message).with_output(end.to_output())
+    printed.loss.unwrap_or_else(|| TaskError::retry(message)).with_output(printed.result)
 }
 
 /// Returns the exit code with which a shell reports that a program cannot be started. Returns `None` if the program is

@@ -1,99 +1,159 @@
-//! The output of a command, within the limits of a result.
+//! The output of a command, divided between its result and the files of its node.
 
-use std::io;
+use std::sync::Arc;
 
+use bytes::Bytes;
+use protocol::NodeId;
+use protocol::text::abridged;
 use protocol::wire::MAX_VALUE;
-use tokio::io::{AsyncRead, AsyncReadExt as _};
 
+use super::tail::{NOTE_MAX, OUTPUT_MAX, Tail};
 use super::{Cut, Report};
-use crate::handler::task_logs::AttemptLog;
+use crate::client::ClientInternals as _;
+use crate::handler::outputs::{OutputFiles, OutputStore, Spool, Stream};
+use crate::handler::task_cx::TaskCx;
+use crate::handler::task_error::TaskError;
 
-/// The output of a command so far.
+/// The output of a command so far. By default, it has no files, and loses what its result cannot hold.
 #[derive(Default)]
 pub(super) struct Written {
     pub(super) stdout: Tail,
     pub(super) stderr: Tail,
+    /// True for a member of a job, whose result must be small.
+    is_member: bool,
 }
 
-/// The end of a stream.
-#[derive(Default)]
-pub(super) struct Tail {
-    bytes: Vec<u8>,
-    /// Number of bytes that came before these and were dropped.
-    dropped: usize,
+/// The output of a command that has ended.
+#[derive(Debug, Default)]
+pub(super) struct Printed {
+    pub(super) report: Report,
+    /// The result of the task.
+    pub(super) result: Bytes,
+    /// The message of the failure, if the exit code is not 0.
+    pub(super) failure: String,
+    /// The reason why stdout needs a file and has none.
+    pub(super) loss: Option<TaskError>,
 }
 
 impl Written {
-    /// Returns the report of a command that has ended with this exit code or signal. If stdout is too long, or stderr does not fit
-    /// beside it, the first line of the stream says so, and so does `cut`.
-    pub(super) fn report(mut self, (exit_code, signal): (Option<i32>, Option<i32>), cut: &mut Cut) -> Report {
-        let stdout = self.stdout.within(STDOUT_MAX, "stdout");
-        let stderr = self.stderr.within(OUTPUT_MAX.saturating_sub(stdout.len()), "stderr");
-        (cut.stdout_bytes, cut.stderr_bytes) = (self.stdout.dropped as u64, self.stderr.dropped as u64);
+    /// Prepares the output of an attempt on a node. Only a member of a job has so little room for stderr that it needs
+    /// a file.
+    pub(super) fn stored_in(store: &Arc<OutputStore>, cx: &TaskCx) -> Self {
+        let node = cx.client().backend().host().map_or(NodeId(0), |host| host.node);
+        let spool = |stream| Spool::new(store.clone(), node, cx.attempt(), stream);
+        Self {
+            stdout: Tail::new(Some(spool(Stream::Stdout))),
+            stderr: Tail::new(cx.is_member.then(|| spool(Stream::Stderr))),
+            is_member: cx.is_member,
+        }
+    }
+
+    /// Completes the output of a command that has ended with this exit code or signal. Notes in `cut` what its result
+    /// lacks.
+    pub(super) async fn finish(self, status: Status, cut: &mut Cut) -> Printed {
+        let mut report = self.report(status, (STDOUT_MAX, OUTPUT_MAX), cut);
+        let mut failure = if report.exit_code == Some(0) { String::new() } else { report.failure() };
+        if self.is_member {
+            report = self.small_report(status, cut);
+            failure = abridged(&failure, MEMBER_MESSAGE_MAX).into_owned();
+        }
+        let stdout = if cut.stdout_bytes > 0 { self.stdout.store().await } else { Ok(None) };
+        // Without its file, stderr is cut. That is no reason to repeat the work.
+        let stderr_file = if cut.stderr_bytes > 0 { self.stderr.store().await.unwrap_or_default() } else { None };
+        let files = OutputFiles { stdout_file: stdout.clone().unwrap_or_default(), stderr_file };
+        let result = report.to_output(*cut, &files, if self.is_member { MEMBER_RESULT_MAX } else { MAX_VALUE });
+        Printed { report, result, failure, loss: stdout.err() }
+    }
+
+    /// Returns the longest report that fits into the result of a member, beside the names of its files.
+    fn small_report(&self, status: Status, cut: &mut Cut) -> Report {
+        for rooms in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX), (NOTE_MAX, 5 * NOTE_MAX), (NOTE_MAX, 3 * NOTE_MAX)] {
+            let report = self.report(status, rooms, cut);
+            let files = usize::from(cut.stdout_bytes > 0) + usize::from(cut.stderr_bytes > 0);
+            let limit = MEMBER_RESULT_MAX - files * FILE_FIELD_MAX;
+            if report.to_output(*cut, &OutputFiles::default(), limit).len() <= limit {
+                return report;
+            }
+        }
+        self.report(status, (NOTE_MAX, 2 * NOTE_MAX), cut)
+    }
+
+    /// Returns a report with at most so many bytes of each stream.
+    fn report(&self, (exit_code, signal): Status, (stdout_max, stderr_max): (usize, usize), cut: &mut Cut) -> Report {
+        let (stdout, stdout_bytes) = self.stdout.within(stdout_max, Stream::Stdout);
+        let (stderr, stderr_bytes) = self.stderr.within(stderr_max.min(OUTPUT_MAX - stdout.len()), Stream::Stderr);
+        *cut = Cut { stdout_bytes, stderr_bytes, ..*cut };
         Report { exit_code, signal, stdout, stderr }
     }
 }
 
-impl Tail {
-    fn keep(&mut self, most: usize) {
-        let surplus = self.bytes.len().saturating_sub(most);
-        self.bytes.drain(..surplus);
-        self.dropped += surplus;
-    }
-
-    /// Returns the end of the stream that fits into `room`. If that is not all, the first line says so.
-    fn within(&mut self, room: usize, name: &str) -> Vec<u8> {
-        if self.dropped + self.bytes.len() <= room {
-            return std::mem::take(&mut self.bytes);
-        }
-        self.keep(room.saturating_sub(NOTE_MAX));
-        // Removes a partial line at the beginning, unless the line is very long.
-        let half = self.bytes.iter().take(LINE_MAX).position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        self.keep(self.bytes.len() - half);
-        let (dropped, kept) = (self.dropped, self.bytes.len());
-        let mut bytes =
-            format!("[tenure: the first {dropped} bytes of {name} are missing here, the last {kept} follow]\n")
-                .into_bytes();
-        bytes.append(&mut self.bytes);
-        bytes
+impl From<Report> for Printed {
+    fn from(report: Report) -> Self {
+        let result = report.to_output(Cut::default(), &OutputFiles::default(), MAX_VALUE);
+        Self { result, failure: report.failure(), report, loss: None }
     }
 }
 
-/// Reads a whole stream, keeps its end, and passes all of it to `log`. If the future is dropped, `tail` holds what was
-/// read.
-pub(super) async fn read(mut from: impl AsyncRead + Unpin, tail: &mut Tail, log: &AttemptLog) -> io::Result<()> {
-    loop {
-        tail.bytes.reserve(READ);
-        let known = tail.bytes.len();
-        if from.read_buf(&mut tail.bytes).await? == 0 {
-            return Ok(());
-        }
-        log.write(&tail.bytes[known..]).await;
-        if tail.bytes.len() > 2 * OUTPUT_MAX {
-            tail.keep(OUTPUT_MAX);
-        }
-    }
-}
+/// The exit code of a command, or the signal that has ended it.
+type Status = (Option<i32>, Option<i32>);
 
-/// Maximum for both streams together, in bytes. Written as base64, they fit into the largest value.
-const OUTPUT_MAX: usize = MAX_VALUE / 4 * 3 - 4 * 1024;
-
-/// Maximum for stdout, in bytes.
+/// Maximum for stdout in a result, in bytes.
 pub(super) const STDOUT_MAX: usize = 700 * 1024;
 
-/// Room for the line that says how much of stderr is missing.
-const NOTE_MAX: usize = 128;
+/// Maximum size of the result of a member of a job, in bytes, encoded. A job keeps the results of all its members.
+const MEMBER_RESULT_MAX: usize = 1024;
 
-/// Maximum length of a partial line that is removed, in bytes.
-const LINE_MAX: usize = 4 * 1024;
+/// Maximum length of the message of its failure, in bytes.
+const MEMBER_MESSAGE_MAX: usize = 256;
 
-/// Number of bytes that are reserved for the next read.
-const READ: usize = 4 * 1024;
+/// Maximum size of a field that names a file, in bytes, encoded.
+const FILE_FIELD_MAX: usize = 160;
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest as _, Sha256};
+    use tokio_util::sync::CancellationToken;
+
     use super::*;
-    use crate::handler::exec::tests::{run, shell};
+    use crate::handler::exec::ExecHandler;
+    use crate::handler::exec::tail::LINE_MAX;
+    use crate::handler::exec::tests::{cx, run, shell};
+    use crate::handler::task::RawHandler as _;
+
+    #[tokio::test]
+    async fn a_member_has_a_small_result_and_whole_streams_of_any_size() {
+        let store = Arc::new(OutputStore::new(None));
+        let handler = ExecHandler::new(false, None, None).unwrap().storing_in(store.clone());
+        let mut cx = cx(CancellationToken::new());
+        cx.is_member = true;
+        for (out, err, count) in
+            [(0, 0, 0), (600, 0, 0), (2048, 100, 1), (128, 900, 1), (900, 900, 2), (5 << 20, 2 << 20, 2)]
+        {
+            let script = format!("head -c {out} /dev/zero; head -c {err} /dev/zero >&2");
+            let result = handler.run(&cx, shell(&script).payload()).await.unwrap();
+            assert!(result.len() <= MEMBER_RESULT_MAX, "{script}: {}", result.len());
+            assert_eq!(store.files().map(|(_, path)| std::fs::remove_file(path)).filter(Result::is_ok).count(), count);
+            let (report, files) = (Report::parse(&result).unwrap(), OutputFiles::parse(&result));
+            for (file, inline, len) in
+                [(files.stdout_file, report.stdout, out), (files.stderr_file, report.stderr, err)]
+            {
+                let whole = vec![0_u8; len];
+                let is_whole = file.map_or(inline == whole, |file| file.matches(&Sha256::new_with_prefix(&whole)));
+                assert!(is_whole, "{script}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_command_whose_stdout_cannot_be_stored_is_stopped_and_fails() {
+        let data = tempfile::tempdir().unwrap();
+        let store = Arc::new(OutputStore::new(Some(data.path().join("removed"))));
+        let handler = ExecHandler::new(false, None, None).unwrap().storing_in(store);
+        for script in ["yes", "seq 200000"] {
+            let error = handler.run(&cx(CancellationToken::new()), shell(script).payload()).await.unwrap_err();
+            assert!(error.is_retryable() && error.message().starts_with("cannot store stdout"), "{}", error.message());
+        }
+    }
 
     #[tokio::test]
     async fn a_stdout_that_is_too_long_is_cut_and_says_what_is_missing() {

@@ -1,0 +1,76 @@
+//! Stored outputs: the streams of commands that do not fit into their results, in files of the node that ran them.
+//!
+//! The result names the node, the length and the hash of each file. It also has the end of the stream and a `cut`, so
+//! a client that knows no files sees an output that is cut.
+//!
+//! # Invariants
+//!
+//! * A result names a file only after the file is whole and durable.
+//! * No file is written into the space that the log and the history need.
+
+mod spool;
+mod store;
+mod temporary;
+
+pub use actors::links::cluster::{StoredAnswer, StoredQuestion, Stream};
+use protocol::NodeId;
+use protocol::text::hex;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+pub(crate) use spool::Spool;
+pub use store::OutputStore;
+
+/// The fields of a command's result that name its files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutputFiles {
+    /// The whole stdout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stdout_file: Option<OutputFile>,
+    /// The whole stderr.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stderr_file: Option<OutputFile>,
+}
+
+/// A file with one whole stream of a command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutputFile {
+    /// The id of the node that has it.
+    pub node: String,
+    /// The number of the attempt that has written it.
+    pub attempt: u32,
+    /// Its length.
+    pub bytes: u64,
+    /// Its hash, as `sha256sum` prints it.
+    pub sha256: String,
+}
+
+impl OutputFiles {
+    /// Parses the result of a command. Any other value has no files.
+    #[must_use]
+    pub fn parse(result: &[u8]) -> Self {
+        serde_json::from_slice(result).unwrap_or_default()
+    }
+
+    /// Returns the file of a stream.
+    #[must_use]
+    pub fn of(&self, stream: Stream) -> Option<&OutputFile> {
+        match stream {
+            Stream::Stdout => self.stdout_file.as_ref(),
+            Stream::Stderr => self.stderr_file.as_ref(),
+        }
+    }
+}
+
+impl OutputFile {
+    /// Returns true if `read` is the hash of the whole file.
+    #[must_use]
+    pub fn matches(&self, read: &Sha256) -> bool {
+        hex(&read.clone().finalize()) == self.sha256
+    }
+
+    /// Returns the node that has the file, if its id is valid.
+    #[must_use]
+    pub fn holder(&self) -> Option<NodeId> {
+        u64::from_str_radix(&self.node, 16).ok().map(NodeId)
+    }
+}

@@ -1,0 +1,138 @@
+//! The writer of one stored output. It writes on another thread, so a slow disk delays no signal to a command.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::sync::Arc;
+
+use protocol::text::hex;
+use protocol::{Attempt, NodeId};
+use sha2::{Digest as _, Sha256};
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use super::{OutputFile, OutputStore, Stream};
+use crate::handler::task_error::TaskError;
+
+/// A stream that may need a file. The first write creates the file, and an error removes it.
+pub(crate) enum Spool {
+    Idle(Box<Draft>),
+    Writing(JoinHandle<Result<Box<Draft>, TaskError>>),
+    Failed(TaskError),
+}
+
+/// A file that is not whole yet.
+pub(crate) struct Draft {
+    store: Arc<OutputStore>,
+    node: NodeId,
+    attempt: Attempt,
+    stream: Stream,
+    file: Option<File>,
+    bytes: u64,
+    hash: Sha256,
+}
+
+impl Spool {
+    pub(crate) fn new(store: Arc<OutputStore>, node: NodeId, attempt: Attempt, stream: Stream) -> Self {
+        Self::Idle(Box::new(Draft { store, node, attempt, stream, file: None, bytes: 0, hash: Sha256::new() }))
+    }
+
+    /// Waits until no write is in progress. Cancellation safe.
+    pub(crate) async fn settle(&mut self) {
+        if let Self::Writing(write) = self {
+            let written = write.await.unwrap_or_else(|error| Err(error.into()));
+            *self = written.map_or_else(Self::Failed, Self::Idle);
+        }
+    }
+
+    /// Begins to append bytes. The spool must have settled.
+    pub(crate) fn write(self, bytes: Vec<u8>) -> Self {
+        self.begin(bytes, false)
+    }
+
+    /// Appends the last bytes, and waits until the file is durable.
+    pub(crate) async fn finish(mut self, rest: Vec<u8>) -> Result<OutputFile, TaskError> {
+        self.settle().await;
+        let Draft { node, attempt, bytes, hash, .. } = *match self.begin(rest, true) {
+            Self::Idle(draft) => draft,
+            Self::Writing(write) => write.await??,
+            Self::Failed(error) => return Err(error),
+        };
+        Ok(OutputFile { node: node.to_string(), attempt: attempt.number, bytes, sha256: hex(&hash.finalize()) })
+    }
+
+    fn begin(self, bytes: Vec<u8>, is_last: bool) -> Self {
+        assert!(!matches!(self, Self::Writing(_)), "one write is in progress at a time");
+        let Self::Idle(mut draft) = self else { return self };
+        Self::Writing(spawn_blocking(move || match draft.append(&bytes, is_last) {
+            Ok(()) => Ok(draft),
+            Err(error) => Err(draft.discard(&error)),
+        }))
+    }
+}
+
+impl Draft {
+    fn append(&mut self, bytes: &[u8], is_last: bool) -> io::Result<()> {
+        let before = self.bytes;
+        self.bytes += bytes.len() as u64;
+        if self.bytes > FILE_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(self.store.create(self.attempt, self.stream)?),
+        };
+        self.store.make_room(bytes.len() as u64)?;
+        file.write_all(bytes)?;
+        self.hash.update(bytes);
+        if is_last {
+            self.store.persist(file)?;
+        } else if before / SYNC_EVERY < self.bytes / SYNC_EVERY {
+            file.sync_data()?;
+            platform::system().drop_cache(file);
+        }
+        Ok(())
+    }
+
+    /// Removes the file, and returns the failure of the attempt.
+    fn discard(&self, error: &io::Error) -> TaskError {
+        let stream = self.stream;
+        self.store.remove(self.attempt, stream);
+        match error.kind() {
+            _ if self.bytes > FILE_MAX => TaskError::fatal(format!(
+                "{stream} exceeds the limit of {} GiB; let the command write to a file",
+                FILE_MAX >> 30
+            )),
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => TaskError::retry(format!(
+                "cannot store {stream}: the disk of the node is short of space; free some, or remove ended jobs and \
+                 tasks with large outputs"
+            )),
+            _ => TaskError::retry(format!("cannot store {stream} on the node: {error}")),
+        }
+    }
+}
+
+/// Maximum length of a file, in bytes.
+const FILE_MAX: u64 = 4 << 30;
+
+/// Number of bytes after which a file is synced. If much waited in memory, a commit of the log could wait for it.
+const SYNC_EVERY: u64 = 8 << 20;
+
+#[cfg(test)]
+mod tests {
+    use protocol::TaskId;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_beyond_the_limit_fails_for_good_and_leaves_no_file() {
+        let store = Arc::new(OutputStore::new(None));
+        let attempt = Attempt { task: TaskId(7), number: 1 };
+        let mut spool = Spool::new(store.clone(), NodeId(1), attempt, Stream::Stdout).write(vec![0]);
+        spool.settle().await;
+        let Spool::Idle(draft) = &mut spool else { panic!("the write has failed") };
+        draft.bytes = FILE_MAX;
+        assert_eq!(store.files().count(), 1);
+        let error = spool.finish(vec![0]).await.unwrap_err();
+        assert!(!error.is_retryable() && error.message().contains("limit of 4 GiB"), "{error:?}");
+        assert_eq!(store.files().count(), 0);
+    }
+}

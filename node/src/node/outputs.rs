@@ -1,0 +1,127 @@
+//! The stored outputs of a running node: it answers questions about them, passes on those about other nodes, and
+//! removes the files of tasks that the cluster has forgotten.
+//!
+//! # Invariants
+//!
+//! * A file is removed only after a linearizable read has not found its task. The task was recorded before the file
+//!   was created, so a node that is behind or cut off removes nothing.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use actors::links::cluster::Output;
+use api::types::short;
+use membership::Membership;
+use protocol::{NodeId, TaskId};
+use sdk::client::{Client, ClientInternals as _};
+use sdk::handler::outputs::{OutputStore, StoredAnswer, StoredQuestion};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::cluster::member_tags;
+use crate::cluster::node_access::Presence;
+
+/// The access of a node to the stored outputs of the cluster.
+pub(super) struct Outputs {
+    store: Arc<OutputStore>,
+    membership: Membership,
+    exchange: Option<Output>,
+}
+
+impl Outputs {
+    /// Answers the questions of other processes until the result is dropped.
+    pub(super) fn serve(store: Arc<OutputStore>, membership: Membership, exchange: Option<Output>) -> Arc<Self> {
+        let outputs = Arc::new(Self { store, membership, exchange });
+        if let Some(exchange) = &outputs.exchange {
+            let weak = Arc::downgrade(&outputs);
+            exchange.serve_stored(move |holder, question| ask(weak.clone(), holder, question));
+        }
+        outputs
+    }
+
+    /// Removes the files of forgotten tasks, for as long as the node runs.
+    pub(super) async fn sweep(self: Arc<Self>, client: Client) {
+        loop {
+            sleep(ROUND_PAUSE).await;
+            // After an error, the next round tries again.
+            let _ = sweep_once(self.store.clone(), &client).await;
+        }
+    }
+
+    async fn answer(&self, holder: NodeId, question: StoredQuestion) -> Result<StoredAnswer, String> {
+        let view = self.membership.members();
+        if holder == view.me.node {
+            let store = self.store.clone();
+            return spawn_blocking(move || store.answer(question)).await.map_err(|_| STOPPED.to_owned());
+        }
+        let Some(member) = view.members.get(&holder).map(member_tags::row) else {
+            return Err(format!("its node {} is not in the cluster", short(holder)));
+        };
+        match (member.presence, &self.exchange) {
+            (Presence::Left, _) => Err(format!("its node {} has left the cluster", member.name)),
+            (Presence::Unreachable, _) | (_, None) => Err(format!("its node {} does not answer", member.name)),
+            (Presence::Alive | Presence::Suspect, Some(exchange)) => {
+                let answer = exchange.ask_stored((holder, member.link), holder, question).await;
+                answer.map_err(|why| format!("its node {} does not answer: {why}", member.name))
+            }
+        }
+    }
+}
+
+/// Answers a question about the stored outputs of any node.
+pub(super) async fn ask(outputs: Weak<Outputs>, holder: NodeId, question: StoredQuestion) -> StoredAnswer {
+    let Some(outputs) = outputs.upgrade() else { return StoredAnswer::Unavailable(STOPPED.into()) };
+    outputs.answer(holder, question).await.unwrap_or_else(StoredAnswer::Unavailable)
+}
+
+/// Checks each file once, page by page. Returns `None` if the cluster does not answer.
+async fn sweep_once(store: Arc<OutputStore>, client: &Client) -> Option<()> {
+    let mut files = spawn_blocking(move || store.files()).await.ok()?;
+    loop {
+        let listed = spawn_blocking(move || {
+            let page: (Vec<TaskId>, Vec<PathBuf>) = files.by_ref().take(PAGE).unzip();
+            (page, files)
+        });
+        let ((tasks, paths), rest) = listed.await.ok()?;
+        if tasks.is_empty() {
+            return Some(());
+        }
+        files = rest;
+        let records = client.describe(&tasks).await.ok()?;
+        let removal = spawn_blocking(move || {
+            let forgotten = paths.iter().zip(records).filter(|(_, record)| record.is_none());
+            forgotten.filter(|(path, _)| std::fs::remove_file(path).is_ok()).count()
+        });
+        let kept = tasks.len() - removal.await.ok()?;
+        sleep(PAUSE_PER_KEPT * kept as u32).await;
+    }
+}
+
+const STOPPED: &str = "the asked node has stopped";
+
+/// Number of files whose tasks are read together.
+const PAGE: usize = 500;
+
+/// Pause between two rounds over all files.
+const ROUND_PAUSE: Duration = Duration::from_secs(3);
+
+/// Pause for each file that stays. So a job that is kept costs the master little, and one that was removed goes at once.
+const PAUSE_PER_KEPT: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use actors::store::spare::stored::FOLDER;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_without_an_answer_removes_nothing() {
+        let data = tempfile::tempdir().unwrap();
+        let file = data.path().join(FOLDER).join("t7-1.stdout");
+        std::fs::create_dir(data.path().join(FOLDER)).and_then(|()| std::fs::write(&file, "text")).unwrap();
+        let store = Arc::new(OutputStore::new(Some(data.path().to_owned())));
+        assert_eq!(sweep_once(store, &crate::fixtures::idle_client()).await, None);
+        assert!(file.exists());
+    }
+}
