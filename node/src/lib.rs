@@ -177,6 +177,7 @@ pub use sdk::remote::ClientSettings;
 pub use sdk::tasks::dead_tasks::DeadTasks;
 pub use sdk::tasks::hooks::{Failure, Hook};
 pub use sdk::tasks::jobs::{Job, JobOptions, JobResult};
+pub use sdk::tasks::output_reader::OutputReader;
 pub use sdk::tasks::search::Purge;
 pub use sdk::tasks::submit::{Handle, Submit};
 pub use security::Token;

@@ -7,7 +7,8 @@ use crate::coordination::{counters, rights, sessions, shards};
 use crate::endpoint::Route;
 use crate::keys::{folders, kv, tree};
 use crate::tasks::{
-    acknowledgements, dead_groups, dead_tasks, description, held_tasks, jobs, kinds, limits, schedules, task, workers,
+    acknowledgements, dead_groups, dead_tasks, description, held_tasks, jobs, kinds, limits, outputs, schedules, task,
+    workers,
 };
 
 /// Returns the routes of all endpoints.
@@ -20,6 +21,7 @@ const MODULES: &[&[Route]] = &[
     task::ROUTES,
     description::ROUTES,
     acknowledgements::ROUTES,
+    outputs::ROUTES,
     dead_tasks::ROUTES,
     dead_groups::ROUTES,
     held_tasks::ROUTES,

@@ -147,6 +147,12 @@ pub enum Error {
     /// The actor has handled the message, but this code cannot decode the reply.
     #[error("the actor has handled the message, but its reply cannot be read: {}", abridged(.0, MAX_REFUSAL))]
     UnreadableReply(String),
+    /// The node that has the output of a command does not answer. The output can be read if the node returns.
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
+    OutputUnavailable(String),
+    /// The whole output of a command is not stored: its file is removed or damaged, or its worker has cut it.
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
+    OutputLost(String),
     /// The request does not fit the job as it is.
     #[error("{0}")]
     Job(JobRefusal),
@@ -341,6 +347,8 @@ impl From<Error> for Diagnostic {
             Error::NoReply { .. } => Code::Deadline,
             Error::Partly { why, .. } | Error::PartlyRetried { why, .. } => Self::from((**why).clone()).code,
             Error::Denied(_) => Code::Forbidden,
+            Error::OutputUnavailable(_) => Code::NotFound,
+            Error::OutputLost(_) => Code::Compacted,
         };
         let diagnostic = Self::new(code, error.to_string()).maybe_applied(error.maybe_applied());
         match error {
@@ -365,6 +373,8 @@ impl From<Error> for Diagnostic {
                 diagnostic.hint("wait longer, or try again later; `tenure right ls` shows the holders")
             }
             Error::Compacted { .. } => diagnostic.hint("list the keys again, and watch from the revision of that list"),
+            Error::OutputUnavailable(_) => diagnostic.hint("try again when the node is back, or run the task again"),
+            Error::OutputLost(_) => diagnostic.hint("run the task again"),
             Error::NoSession(_) => diagnostic.hint("its keys and rights ended with it; open a new session"),
             Error::NoHost(_) => {
                 diagnostic.hint("start a node of the application that has this kind; `tenure actor ls` lists the kinds")

@@ -11,6 +11,7 @@ pub mod hooks;
 pub mod jobs;
 pub mod kinds;
 pub mod limits;
+pub mod outputs;
 pub mod progress;
 pub mod schedules;
 pub mod task;

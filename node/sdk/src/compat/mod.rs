@@ -1,6 +1,7 @@
 //! Requests to clusters of earlier versions, and the reading of their answers.
 
 pub(crate) mod batches;
+pub mod cuts;
 pub(crate) mod details;
 pub(crate) mod nodes;
 pub(crate) mod remedies;

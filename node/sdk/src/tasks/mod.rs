@@ -9,6 +9,7 @@ pub mod held_tasks;
 pub mod hooks;
 pub mod jobs;
 pub mod limits;
+pub mod output_reader;
 pub mod outside;
 pub mod pauses;
 pub mod replays;

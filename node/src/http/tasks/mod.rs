@@ -11,6 +11,7 @@ mod hooks;
 mod jobs;
 pub(crate) mod kinds;
 pub(crate) mod limits;
+mod outputs;
 pub(crate) mod pauses;
 pub(crate) mod payloads;
 pub(crate) mod schedules;
@@ -30,6 +31,7 @@ pub(super) fn routes(routes: &mut Routes) {
     task::routes(routes);
     task_input::routes(routes);
     task_logs::routes(routes);
+    outputs::routes(routes);
     withdrawal::routes(routes);
     acknowledgements::routes(routes);
     dead_tasks::routes(routes);

@@ -45,6 +45,8 @@ const REQUESTS: &[(May, &str)] = &[
     (READ, "GET /v1/tasks/$waiting/explain"),
     (WRITE, "POST /v1/tasks/$running/cancel"),
     (READ, "GET /v1/tasks/$running/logs"),
+    (READ, "GET /v1/tasks/$dead/stdout"),
+    (READ, "GET /v1/tasks/$dead/stderr?limit=10"),
     (WRITE, r#"POST /v1/tasks:acknowledge {"tasks": ["$dead", "t999"]}"#),
     (WRITE, r#"POST /v1/tasks:withdraw {"tasks": ["$waiting"]}"#),
     (OPERATE, r#"POST /v1/tasks:purge {"kind": "$pjob"}"#),

@@ -21,7 +21,7 @@ pub struct Report {
     pub exit_code: Option<i32>,
     /// The signal that ended the command, if there was one.
     pub signal: Option<i32>,
-    /// The output of the command on stdout.
+    /// The output of the command on stdout, or its end. [`Client::stdout`](crate::client::Client::stdout) reads all.
     pub stdout: Vec<u8>,
     /// The output of the command on stderr. If it was too long, the first line says so, and the end of the output
     /// follows.

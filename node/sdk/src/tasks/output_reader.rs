@@ -1,0 +1,169 @@
+//! The whole output of an ended command, from its result or from the file of its node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::state::TaskState;
+use protocol::{Attempt, TaskId};
+use sha2::{Digest as _, Sha256};
+
+use super::attached;
+use crate::client::{Client, ClientInternals as _};
+use crate::compat::cuts;
+use crate::error::Error;
+use crate::handler::exec::{self, Report};
+use crate::handler::outputs::{OutputFile, OutputFiles, StoredAnswer, StoredQuestion, Stream};
+
+/// A reader of the stdout or stderr of an ended command. It holds at most 1 MiB at a time.
+///
+/// ```no_run
+/// # use std::io::Write as _;
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let mut file = std::fs::File::create("dump.sql")?;
+/// let mut stdout = client.stdout(TaskId(42)).await?;
+/// while let Some(part) = stdout.next().await? {
+///     file.write_all(&part)?;
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct OutputReader {
+    client: Client,
+    task: TaskId,
+    stream: Stream,
+    source: Source,
+    offset: u64,
+    /// The hash of the bytes before `offset`. `None` if they were skipped.
+    hash: Option<Sha256>,
+}
+
+#[derive(Debug)]
+enum Source {
+    Inline(Bytes),
+    File(OutputFile),
+}
+
+impl Client {
+    /// Opens the whole stdout of an ended command, however large. For a task of another kind, it is the result.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the task has not ended, and [`Error::OutputLost`] if its worker has kept only the end; see
+    /// [`Error`].
+    pub async fn stdout(&self, task: TaskId) -> Result<OutputReader, Error> {
+        open(self, task, Stream::Stdout).await
+    }
+
+    /// Opens the whole stderr of an ended command.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::stdout`].
+    pub async fn stderr(&self, task: TaskId) -> Result<OutputReader, Error> {
+        open(self, task, Stream::Stderr).await
+    }
+}
+
+/// Opens one stream. The read of the task also checks that the client may see it.
+pub async fn open(client: &Client, task: TaskId, stream: Stream) -> Result<OutputReader, Error> {
+    // A result never changes, so the master is needed only if the asked node lacks it.
+    let view = match client.clone().stale().wait(task, Duration::ZERO).await {
+        Ok(view) if view.state.is_final() => view,
+        Ok(_) | Err(Error::NotFound) => client.wait(task, Duration::ZERO).await?,
+        Err(error) => return Err(error),
+    };
+    let result = match &view.state {
+        TaskState::Done { output, .. } | TaskState::Failed { output, .. } => Some(output.clone()),
+        TaskState::Cancelled { .. } | TaskState::Lost { .. } => attached::output_of(client, &view, false).await,
+        TaskState::Pending { .. } | TaskState::Assigned { .. } => {
+            return Err(Error::Invalid(format!("{task} has not ended; its log has the output so far")));
+        }
+    };
+    let source = match (view.kind == exec::KIND, stream) {
+        (true, _) => Source::of(&result.unwrap_or_default(), stream).map_err(|why| lost(task, stream, why))?,
+        (false, Stream::Stdout) => Source::Inline(result.unwrap_or_default()),
+        (false, Stream::Stderr) => Source::Inline(Bytes::new()),
+    };
+    Ok(OutputReader { client: client.clone(), task, stream, source, offset: 0, hash: Some(Sha256::new()) })
+}
+
+impl Source {
+    /// Finds a whole stream in the result of a command, or returns the reason why there is none.
+    fn of(result: &[u8], stream: Stream) -> Result<Self, &'static str> {
+        if let Some(file) = OutputFiles::parse(result).of(stream) {
+            return Ok(Self::File(file.clone()));
+        }
+        let report = Report::parse(result).ok_or("no worker has reported it")?;
+        let cut = cuts::of(result, &report);
+        let (bytes, missing) = match stream {
+            Stream::Stdout => (report.stdout, cut.stdout_bytes),
+            Stream::Stderr => (report.stderr, cut.stderr_bytes),
+        };
+        if missing == 0 { Ok(Self::Inline(bytes.into())) } else { Err("its worker has kept only the end") }
+    }
+}
+
+impl OutputReader {
+    /// Returns the length of the whole output, in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        match &self.source {
+            Source::Inline(bytes) => bytes.len() as u64,
+            Source::File(file) => file.bytes,
+        }
+    }
+
+    /// Continues at this position, in bytes. Only a reader that begins at 0 can check the hash of the output.
+    pub fn seek(&mut self, offset: u64) {
+        (self.offset, self.hash) = (offset, (offset == 0).then(Sha256::new));
+    }
+
+    /// Returns the next part, or `None` at the end. Cancellation safe. After an error, a further call tries again.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutputUnavailable`] if the node with the output does not answer. [`Error::OutputLost`] if the file is
+    /// removed or damaged; a wrong hash is reported in place of the last part.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        if self.offset >= self.size() {
+            return Ok(None);
+        }
+        let part = match &self.source {
+            Source::Inline(bytes) => bytes.slice(self.offset as usize..),
+            Source::File(file) => {
+                let part = self.fetch(file).await?;
+                let (end, hash) = (
+                    self.offset.saturating_add(part.len() as u64),
+                    self.hash.clone().map(|hash| hash.chain_update(&part)),
+                );
+                let differs = end == file.bytes && hash.as_ref().is_some_and(|hash| !file.matches(hash));
+                if part.is_empty() || end > file.bytes || differs {
+                    return Err(lost(self.task, self.stream, "its file is damaged"));
+                }
+                self.hash = hash;
+                part
+            }
+        };
+        self.offset += part.len() as u64;
+        Ok(Some(part))
+    }
+
+    async fn fetch(&self, file: &OutputFile) -> Result<Bytes, Error> {
+        let Self { task, stream, offset, .. } = *self;
+        let holder = file.holder().ok_or_else(|| lost(task, stream, "the result names no node"))?;
+        let question = StoredQuestion::Part { attempt: Attempt { task, number: file.attempt }, stream, offset };
+        match self.client.backend().ask_stored(holder, question).await {
+            StoredAnswer::Part(part) => Ok(part),
+            StoredAnswer::NoFile => Err(lost(task, stream, "its node does not have the file any more")),
+            StoredAnswer::Unavailable(why) => {
+                Err(Error::OutputUnavailable(format!("the {stream} of {task} is missing: {why}")))
+            }
+            StoredAnswer::Count(_) => Err(Error::Codec("the node's answer contains no output".into())),
+        }
+    }
+}
+
+fn lost(task: TaskId, stream: Stream, why: &str) -> Error {
+    Error::OutputLost(format!("the whole {stream} of {task} is missing: {why}"))
+}

@@ -1,0 +1,85 @@
+//! The routes `/v1/tasks/{id}/stdout` and `stderr`: the whole output of an ended command, through any node.
+//!
+//! # Invariants
+//!
+//! * A client that may read the task may read its output.
+//! * A node holds one part or one piece per client in memory.
+//! * An answer announces its length, so a client notices if it breaks off.
+
+use std::io;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Name;
+use api::tasks::outputs::{self, OutputQuery, PIECE_MAX};
+use axum::body::Body;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse as _;
+use futures_util::{StreamExt as _, stream};
+use sdk::handler::outputs::Stream;
+use sdk::tasks::output_reader::{self, OutputReader};
+
+use super::task::{about, task_id};
+use crate::http::HttpState;
+use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::streams::UNBUFFERED;
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(outputs::STDOUT, |state, headers, id, query| send(state, headers, id, query, Stream::Stdout));
+    routes.add(outputs::STDERR, |state, headers, id, query| send(state, headers, id, query, Stream::Stderr));
+}
+
+async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery, stream: Stream) -> Answer {
+    let (id, client) = (task_id(&id)?, state.client(&headers));
+    let mut reader = state.answer(output_reader::open(&client, id, stream)).await.map_err(|error| about(id, error))?;
+    let (size, range) = (reader.size(), range_start(&headers).filter(|_| query == OutputQuery::default()));
+    if range.is_some_and(|start| start >= size) {
+        return Ok((StatusCode::RANGE_NOT_SATISFIABLE, [("content-range", format!("bytes */{size}"))]).into_response());
+    }
+    let offset = range.or(query.offset).unwrap_or_default();
+    let Some(left) = size.checked_sub(offset) else {
+        let why = format!("the offset {offset} is beyond the {stream} of {id}, which has {size} bytes");
+        return Err(Diagnostic::new(Code::Invalid, why));
+    };
+    reader.seek(offset);
+    let length = query.limit.map_or(left, |limit| left.min(limit).min(PIECE_MAX));
+    let body = if length <= PIECE_MAX { piece(reader, length as usize).await? } else { rest(reader, &state).await? };
+    let head = [
+        ("content-type", "application/octet-stream".to_owned()),
+        ("content-length", length.to_string()),
+        // Output that looks like a web page must not run in a user's browser.
+        ("x-content-type-options", "nosniff".to_owned()),
+        ("x-offset", offset.to_string()),
+        ("x-length", size.to_string()),
+    ];
+    let status = if range.is_some() { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
+    let range = range.map(|start| [("content-range", format!("bytes {start}-{}/{size}", size - 1))]);
+    Ok((status, head, range, UNBUFFERED, body).into_response())
+}
+
+/// Reads so many bytes before the answer begins, so that each error reaches the client with its reason.
+async fn piece(mut reader: OutputReader, length: usize) -> Answer<Body> {
+    let mut piece = Vec::with_capacity(length);
+    while piece.len() < length
+        && let Some(part) = reader.next().await?
+    {
+        piece.extend_from_slice(&part[..part.len().min(length - piece.len())]);
+    }
+    Ok(piece.into())
+}
+
+/// Returns a body that reads as fast as the client does. An error after its first part breaks the connection.
+async fn rest(mut reader: OutputReader, state: &HttpState) -> Answer<Body> {
+    let place = state.streams.take()?;
+    let first = reader.next().await?;
+    let others = stream::try_unfold((reader, place), |(mut reader, place)| async move {
+        let part = reader.next().await.map_err(io::Error::other)?;
+        io::Result::Ok(part.map(|part| (part, (reader, place))))
+    });
+    let parts = stream::iter(first.map(Ok)).chain(others);
+    Ok(Body::from_stream(parts.take_until(state.stopping.clone().cancelled_owned())))
+}
+
+/// Returns the position in `Range: bytes=N-`, which `curl -C` and `wget -c` send. RFC 9110 allows to ignore a range.
+fn range_start(headers: &HeaderMap) -> Option<u64> {
+    headers.get(header::RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok()
+}
