@@ -129,15 +129,16 @@ fn the_binary_prints_text_only_through_its_output() {
         "shell/output.rs",
         "access/secret.rs",
         "keys/kv/mod.rs",
-        "tasks/map/counts.rs",
+        "tasks/map/printer.rs",
+        "tasks/outputs/mod.rs",
         "tasks/task.rs",
         "tasks/task_logs.rs",
         "bin/main.rs",
         "data/backup.rs",
     ];
     let streams = ["print!(", "println!(", "io::stdout", "io::stderr", "(stdout())", " stdout()", " stderr()"];
-    for (words, allowed) in [(&streams[..], direct), (&["output.bytes(", ".complaints("], verbatim)] {
-        assert_eq!(lines_with(&COMMANDS, words, &allowed), NONE, "use `Output::line`, `note` or `table`");
+    for (words, allowed) in [(&streams[..], &direct[..]), (&["output.bytes(", ".complaints("], &verbatim)] {
+        assert_eq!(lines_with(&COMMANDS, words, allowed), NONE, "use `Output::line`, `note` or `table`");
     }
 }
 

@@ -164,7 +164,8 @@ fn every_command_that_prints_a_cut_output_says_so() {
     let cluster = TestCluster::of_any_size();
     let lines = cluster.ledger("lines");
     lines.write("1");
-    for (script, words) in [("seq 200000", "bytes of stdout are missing"), ("sleep 600 2>&- &", "kept stdout open")] {
+    for (script, words) in [("seq 200000 >&2", "bytes of stderr are missing"), ("sleep 600 2>&- &", "kept stdout open")]
+    {
         let payload = json!({ "command": ["sh", "-c", script] }).to_string();
         let waited = ask(&cluster, &["submit", "exec", &payload, "--wait", "--quiet", "-o", "name"]);
         let mut map = at(&cluster, &["map", "-o", "jsonl", "--", "sh", "-c", script]);

@@ -48,8 +48,8 @@ fn a_command_may_write_more_than_a_result_holds() {
     let task = cluster.submit(shell("seq 2000000"));
     let wait = ask(&cluster, &["task", "wait", &task]);
     assert!(wait.status.success(), "{}", err(&wait));
-    assert!(wait.stdout.starts_with(b"[tenure: the first ") && wait.stdout.ends_with(b"\n2000000\n"));
     let expected: String = (1..=2_000_000).map(|number| format!("{number}\n")).collect();
+    assert!(wait.stdout == expected.as_bytes(), "{} of {} bytes", wait.stdout.len(), expected.len());
     let logs = ask(&cluster, &["task", "logs", &task]);
     assert!(logs.stdout == expected.as_bytes(), "{} of {} bytes", logs.stdout.len(), expected.len());
 }

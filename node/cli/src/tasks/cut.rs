@@ -5,13 +5,21 @@ use api::types::Task;
 use sdk::handler::exec::{self, Cut};
 
 use crate::shell::output::Output;
+use crate::tasks::outputs::CommandOutput;
 
-/// Warns if a task is a command whose output is cut, or if its worker has warned.
+/// Warns if a task is a command whose result lacks output, or if its worker has warned.
 pub(crate) fn check(task: &Task, output: &Output) {
+    let printed = CommandOutput::of(task);
+    check_with(task, printed.cut_in_report(), output);
+    if printed.has_files() {
+        output.note(format!("`tenure task wait {}` prints the whole output", task.id));
+    }
+}
+
+/// Does the same for a task whose printed output lacks these parts.
+pub(crate) fn check_with(task: &Task, cut: Option<Cut>, output: &Output) {
     task.warning.iter().for_each(|warning| pass_on(&task.id, warning, output));
-    if task.kind == exec::KIND
-        && let Some(cut) = task.output().as_deref().and_then(Cut::parse)
-    {
+    if let Some(cut) = cut.filter(|_| task.kind == exec::KIND) {
         warn(&task.id, cut, output);
     }
 }

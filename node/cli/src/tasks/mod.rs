@@ -15,6 +15,7 @@ pub mod kind;
 pub mod limit;
 pub mod map;
 mod options;
+mod outputs;
 pub mod schedule;
 mod shown_options;
 mod states;

@@ -21,6 +21,7 @@ use crate::shell::signals::{interrupted, unread};
 use crate::shell::value::{Short, Source, shown};
 use crate::tasks::attached::Presence;
 use crate::tasks::options::TaskOptions;
+use crate::tasks::outputs::Outputs;
 use crate::tasks::task;
 
 /// Flags of `submit`.
@@ -166,7 +167,8 @@ async fn finish(
             recorded = wait_state.answered(frame, || record(cluster, &again)).await?;
             continue;
         }
-        return Ok(if task::print_end(&end, false, &frame.output) { Exit::OK } else { Exit::FAILED });
+        let outputs = Outputs::new(cluster.clone(), &frame.output, frame.timeout);
+        return Ok(if task::print_end(&end, false, &outputs, &frame.output).await? { Exit::OK } else { Exit::FAILED });
     }
 }
 

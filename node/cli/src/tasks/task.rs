@@ -8,13 +8,14 @@ use api::tasks::task;
 use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Task, TaskInput, TaskQuery, TaskState, millis};
 use protocol::TaskId;
 use sdk::handler::exec;
-use sdk::handler::exec::Waiting;
+use sdk::handler::exec::{Report, Waiting};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::retry::reconnecting;
 use crate::shell::times;
+use crate::tasks::outputs::{CommandOutput, Copied, OutputError, Outputs};
 use crate::tasks::{cut, description, history, states};
 
 /// Conditions by which operators choose tasks that they change together.
@@ -58,11 +59,15 @@ pub struct Purge {
 /// unknown task does not end the wait for the others.
 pub(crate) async fn wait(tasks: &[TaskId], frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut wait_state = WaitState { begin: Instant::now(), has_answered: false };
+    let outputs = Outputs::new(frame.cluster()?, &frame.output, frame.timeout);
     let mut exit = Exit::OK;
     for id in tasks {
         match end_of(*id, &mut wait_state, frame).await {
-            Ok(task) if print_end(&task, tasks.len() > 1, &frame.output) => {}
-            Ok(_) => exit = Exit::FAILED,
+            Ok(task) => {
+                if !print_end(&task, tasks.len() > 1, &outputs, &frame.output).await? {
+                    exit = Exit::FAILED;
+                }
+            }
             Err(unknown) if unknown.code == Code::NotFound && tasks.len() > 1 => {
                 frame.output.error(&unknown);
                 exit = unknown.code.into();
@@ -127,14 +132,28 @@ pub(crate) async fn end_of(
     }
 }
 
-/// Prints the output of an ended task. Returns true if the task is done; otherwise prints the reason as an error.
-pub(crate) fn print_end(task: &Document<Task>, is_followed: bool, output: &Output) -> bool {
-    match output.format() {
-        Format::Json | Format::Jsonl => output.json(task),
-        Format::Name => output.line(&task.id),
-        Format::Table | Format::Wide => print_output(task, is_followed, output),
-    }
-    cut::check(task, output);
+/// Prints the output of an ended task. Returns true if the task is done and its output is whole; otherwise prints the
+/// reason as an error.
+pub(crate) async fn print_end(
+    task: &Document<Task>,
+    is_followed: bool,
+    outputs: &Outputs,
+    output: &Output,
+) -> Result<bool, Diagnostic> {
+    let printed = CommandOutput::of(task);
+    let fetched = if matches!(output.format(), Format::Table | Format::Wide) {
+        let mut copied = Copied::default();
+        let fetched = outputs.print_stdout(&printed, &mut copied).await;
+        if copied.is_in_line && (is_followed || output.has_terminal()) {
+            output.bytes(b"\n");
+        }
+        outputs.print_stderr(&printed).await?;
+        cut::check_with(task, printed.cut(), output);
+        fetched
+    } else {
+        show(task, None, output);
+        Ok(())
+    };
     let is_done = task.state == TaskState::Done;
     if !is_done {
         let Task { id, state, attempts, message, .. } = &**task;
@@ -144,7 +163,15 @@ pub(crate) fn print_end(task: &Document<Task>, is_followed: bool, output: &Outpu
         let hint = format!("see its history with `tenure task get {id}`");
         output.error(&Diagnostic::new(Code::TaskFailed, what).hint(hint));
     }
-    is_done
+    // The message of a failed task says why its output is cut.
+    match fetched.and_then(|()| if is_done { printed.check_whole() } else { Ok(()) }) {
+        Ok(()) => Ok(is_done),
+        Err(OutputError::Other(error)) => Err(error),
+        Err(error) => {
+            output.error(&error.into());
+            Ok(false)
+        }
+    }
 }
 
 pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic> {
@@ -239,7 +266,7 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
             if task.output.as_ref().is_some_and(|text| !text.is_empty()) {
                 let is_result = task.state == TaskState::Done && task.kind != exec::KIND;
                 output.line(output.paint(Paint::Dim, if is_result { "result" } else { "output" }));
-                if output.has_terminal() { quote_output(task, output) } else { print_output(task, true, output) }
+                if output.has_terminal() { quote_output(task, output) } else { print_output(task, output) }
             }
         }
     }
@@ -258,12 +285,11 @@ pub(crate) fn budget_in_words(budget: &Budget) -> String {
     format!("retries: {used} of {retries} used{pause}; dead workers: {worker_deaths} of {worker_deaths_max}")
 }
 
-/// Prints the output of a task unchanged. For a command, its stderr goes to stderr. A missing line end is added only
-/// if more output follows, or on a terminal.
-fn print_output(task: &Task, is_followed: bool, output: &Output) {
-    let Some((stdout, stderr)) = streams(task) else { return };
+/// Prints the output in the result of a task, with a line end. For a command, its stderr goes to stderr.
+fn print_output(task: &Task, output: &Output) {
+    let Report { stdout, stderr, .. } = CommandOutput::of(task).report;
     output.bytes(&stdout);
-    if !stdout.is_empty() && !stdout.ends_with(b"\n") && (is_followed || output.has_terminal()) {
+    if !stdout.is_empty() && !stdout.ends_with(b"\n") {
         output.bytes(b"\n");
     }
     output.complaints(&stderr);
@@ -271,18 +297,10 @@ fn print_output(task: &Task, is_followed: bool, output: &Output) {
 
 /// Prints the output of a task as a part of its description: line by line, with escapes for other control characters.
 fn quote_output(task: &Task, output: &Output) {
-    for bytes in streams(task).into_iter().flat_map(<[_; 2]>::from) {
+    let Report { stdout, stderr, .. } = CommandOutput::of(task).report;
+    for bytes in [stdout, stderr] {
         String::from_utf8_lossy(&bytes).lines().for_each(|line| output.line(line.replace('\t', "    ")));
     }
-}
-
-/// Returns the output of a task, and its stderr if it is a command.
-fn streams(task: &Task) -> Option<(Vec<u8>, Vec<u8>)> {
-    let bytes = task.output()?;
-    // `tenure worker exec` reports a failure in the same form, for any kind.
-    let report =
-        (task.kind == exec::KIND || task.state == TaskState::Failed).then(|| exec::Report::parse(&bytes)).flatten();
-    Some(report.map_or((bytes, Vec::new()), |report| (report.stdout, report.stderr)))
 }
 
 /// Time after `--timeout` in which the last answer may arrive. It is enough to pass by a frozen node.

@@ -1,0 +1,96 @@
+//! The output of an ended command, as far as its result has it.
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Task, TaskState};
+use sdk::compat::cuts;
+use sdk::handler::exec::{self, Cut, Report};
+use sdk::handler::outputs::{OutputFiles, Stream};
+
+use super::OutputError;
+
+/// The result of a command, with the files that have the rest of its output.
+#[derive(Debug, Default)]
+pub(crate) struct CommandOutput {
+    pub(super) task: String,
+    pub(crate) report: Report,
+    /// The parts that `report` lacks.
+    cut: Cut,
+    pub(super) files: OutputFiles,
+}
+
+impl CommandOutput {
+    /// Returns the output of a task of any kind.
+    pub(crate) fn of(task: &Task) -> Self {
+        let result = task.output().unwrap_or_default();
+        // `tenure worker exec` reports a failure in the same form, for any kind.
+        let may_be_report = task.kind == exec::KIND || task.state == TaskState::Failed;
+        may_be_report.then(|| Self::parse(&task.id, &result)).flatten().unwrap_or_else(|| Self::plain(result))
+    }
+
+    /// Parses the result of a command. Returns `None` if it is something else.
+    pub(crate) fn parse(task: &str, result: &[u8]) -> Option<Self> {
+        let report = Report::parse(result)?;
+        let cut = cuts::of(result, &report);
+        let files = if cut == Cut::default() { OutputFiles::default() } else { OutputFiles::parse(result) };
+        Some(Self { task: task.to_owned(), report, cut, files })
+    }
+
+    /// Takes the result of another kind of task as stdout.
+    pub(crate) fn plain(stdout: Vec<u8>) -> Self {
+        Self { report: Report { stdout, ..Report::default() }, ..Self::default() }
+    }
+
+    /// Returns true if a part of the output is on a node, which removes it with the record of the task.
+    pub(crate) fn has_files(&self) -> bool {
+        self.files != OutputFiles::default()
+    }
+
+    /// Returns the parts that neither the report nor a file has.
+    pub(crate) fn cut(&self) -> Option<Cut> {
+        let mut cut = self.cut;
+        if self.files.stdout_file.is_some() {
+            cut.stdout_bytes = 0;
+        }
+        if self.files.stderr_file.is_some() {
+            cut.stderr_bytes = 0;
+        }
+        (cut != Cut::default()).then_some(cut)
+    }
+
+    /// Returns the parts that the report lacks.
+    pub(crate) fn cut_in_report(&self) -> Option<Cut> {
+        (self.cut != Cut::default()).then_some(self.cut)
+    }
+
+    /// Returns an error if the worker has dropped the beginning of stdout.
+    pub(crate) fn check_whole(&self) -> Result<(), OutputError> {
+        if self.cut().is_none_or(|cut| cut.stdout_bytes == 0) {
+            return Ok(());
+        }
+        let hint =
+            "nodes before release 0.8.0 and `tenure worker exec` keep no more; `tenure task logs` may have the rest";
+        Err(self.incomplete("its worker has kept only the end", hint))
+    }
+
+    pub(super) fn incomplete(&self, why: &str, hint: &str) -> OutputError {
+        let message = format!("the output of {} is incomplete: {why}", self.task);
+        OutputError::Incomplete(Diagnostic::new(Code::TaskFailed, message).hint(hint))
+    }
+
+    /// Returns the part of a stream that the report has.
+    pub(super) fn inline(&self, stream: Stream) -> &[u8] {
+        match stream {
+            Stream::Stdout => &self.report.stdout,
+            Stream::Stderr => &self.report.stderr,
+        }
+    }
+
+    /// Replaces the file of a stream by its content.
+    pub(super) fn complete(&mut self, stream: Stream, whole: Vec<u8>) {
+        let Self { report, cut, files, .. } = self;
+        match stream {
+            Stream::Stdout => (report.stdout, cut.stdout_bytes, files.stdout_file) = (whole, 0, None),
+            Stream::Stderr => (report.stderr, cut.stderr_bytes, files.stderr_file) = (whole, 0, None),
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The part of an output that its receiver has. If the rest is lost, the output of a second run can continue it.
+
+use sha2::{Digest as _, Sha256};
+
+/// The beginning of a stream, by its length and hash.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Copied {
+    pub(super) bytes: u64,
+    pub(super) hash: Sha256,
+    /// True if the last line has no end.
+    pub(crate) is_in_line: bool,
+}
+
+impl Copied {
+    /// Adds the next piece, and returns the part of it that follows `known`. Returns `None` if the stream has turned out
+    /// to begin with other bytes than `known`.
+    pub(super) fn add_beyond<'a>(&mut self, known: &Self, piece: &'a [u8]) -> Option<&'a [u8]> {
+        let (repeated, new) = piece.split_at(known.bytes.saturating_sub(self.bytes).min(piece.len() as u64) as usize);
+        self.add(repeated);
+        let has_caught_up = !repeated.is_empty() && self.bytes == known.bytes;
+        if has_caught_up && self.hash.clone().finalize() != known.hash.clone().finalize() {
+            return None;
+        }
+        self.add(new);
+        Some(new)
+    }
+
+    fn add(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len() as u64;
+        self.hash.update(bytes);
+        self.is_in_line = bytes.last().map_or(self.is_in_line, |last| *last != b'\n');
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_run_continues_only_the_same_beginning() {
+        let first = b"0123456789";
+        for (printed, size) in (1..=10).flat_map(|printed| (1..=10).map(move |size| (printed, size))) {
+            let mut known = Copied::default();
+            known.add(&first[..printed]);
+            let rest = |second: &[u8]| {
+                let mut read = Copied::default();
+                let parts: Option<Vec<_>> = second.chunks(size).map(|piece| read.add_beyond(&known, piece)).collect();
+                parts.map(|parts| parts.concat())
+            };
+            assert_eq!(rest(first), Some(first[printed..].to_vec()));
+            assert_eq!(rest(b"x123456789"), None);
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The whole outputs of commands, fetched piece by piece from the nodes that have them.
+//!
+//! # Invariants
+//!
+//! * Each piece is a request of its own. So any node can send the next one, and a slow reader holds no connection.
+//! * A receiver gets each byte once, and gets an error unless it has the whole stream.
+
+mod command_output;
+mod copied;
+mod results_folder;
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::outputs::{OutputQuery, PIECE_MAX, STDERR, STDOUT};
+use bytes::Bytes;
+pub(crate) use command_output::CommandOutput;
+pub(crate) use copied::Copied;
+pub(crate) use results_folder::ResultsFolder;
+use sdk::handler::outputs::{OutputFile, Stream};
+
+use crate::shell::output::Output;
+use crate::shell::retry::{PAUSE, reconnecting};
+
+/// A reader of the outputs of many commands.
+pub(crate) struct Outputs {
+    cluster: RefCell<Cluster>,
+    output: Output,
+    /// Time limit for a cluster that does not answer.
+    outage_max: Option<Duration>,
+    /// The nodes whose files could not be read, each with the time of the first failure.
+    absent: RefCell<HashMap<String, Instant>>,
+}
+
+/// The reason why an output has not arrived whole.
+#[derive(Debug)]
+pub(crate) enum OutputError {
+    /// Its node or its file is lost. Another run of the command can make it again.
+    Missing(Diagnostic),
+    /// The receiver has a part that cannot be completed.
+    Incomplete(Diagnostic),
+    /// The cluster or the receiver has failed, so other outputs would fail, too.
+    Other(Diagnostic),
+}
+
+/// The receiver of a stream.
+type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), Diagnostic>;
+
+impl Outputs {
+    pub(crate) fn new(cluster: Cluster, output: &Output, outage_max: Option<Duration>) -> Self {
+        let cluster = RefCell::new(cluster.timeout(TIMEOUT));
+        Self { cluster, output: output.clone(), outage_max, absent: RefCell::default() }
+    }
+
+    /// Prints stdout after the part that is `copied`, and then stderr.
+    pub(crate) async fn print(&self, it: &CommandOutput, copied: &mut Copied) -> Result<(), OutputError> {
+        self.print_stdout(it, copied).await?;
+        self.print_stderr(it).await?;
+        it.check_whole()
+    }
+
+    /// Prints as much of stdout as the worker has kept, after the part that is `copied`.
+    pub(crate) async fn print_stdout(&self, it: &CommandOutput, copied: &mut Copied) -> Result<(), OutputError> {
+        let sink: Sink<'_> = &mut |bytes| {
+            self.output.bytes(bytes);
+            Ok(())
+        };
+        self.copy(it, Stream::Stdout, copied, sink).await
+    }
+
+    /// Passes the stderr of a command on to that of this process.
+    pub(crate) async fn print_stderr(&self, it: &CommandOutput) -> Result<(), OutputError> {
+        let sink: Sink<'_> = &mut |bytes| {
+            self.output.complaints(bytes);
+            Ok(())
+        };
+        self.copy_stderr(it, sink).await
+    }
+
+    /// Moves the content of small files into the report. Many calls can run at once, ahead of the printing.
+    pub(crate) async fn load(&self, it: &mut CommandOutput) -> Result<(), OutputError> {
+        for stream in [Stream::Stdout, Stream::Stderr] {
+            let Some(file) = it.files.of(stream).filter(|file| file.bytes <= LOAD_MAX) else { continue };
+            // The asked node checks the hash of a file that is one piece.
+            let whole = self.piece(file, request(it, stream, 0, LOAD_MAX)).await;
+            match whole {
+                Err(OutputError::Missing(_)) if stream == Stream::Stderr => {}
+                whole => it.complete(stream, whole?.to_vec()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns an error unless the whole stdout is stored. Reads only its beginning.
+    pub(crate) async fn check(&self, it: &CommandOutput) -> Result<(), OutputError> {
+        let Some(file) = &it.files.stdout_file else { return it.check_whole() };
+        self.piece(file, request(it, Stream::Stdout, 0, 1)).await.map(drop)
+    }
+
+    /// Passes on stderr. If its file is lost, warns and passes on its end: that is no reason to repeat the work.
+    async fn copy_stderr(&self, it: &CommandOutput, sink: Sink<'_>) -> Result<(), OutputError> {
+        let copied = self.copy(it, Stream::Stderr, &mut Copied::default(), &mut *sink).await;
+        let Err(OutputError::Missing(why) | OutputError::Incomplete(why)) = &copied else { return copied };
+        self.output.warning(&why.message);
+        sink(&it.report.stderr).map_err(OutputError::Other)
+    }
+
+    /// Passes on a stream after the part that is `copied`, which may be that of an earlier run.
+    async fn copy(
+        &self,
+        it: &CommandOutput,
+        stream: Stream,
+        copied: &mut Copied,
+        sink: Sink<'_>,
+    ) -> Result<(), OutputError> {
+        let differs = || it.incomplete("a part was printed, and this run has printed other bytes", PRINT_AGAIN);
+        let damaged = || it.incomplete("its file is damaged", "run the task again");
+        let (file, mut read) = (it.files.of(stream), Copied::default());
+        while read.bytes < file.map_or(it.inline(stream).len() as u64, |file| file.bytes) {
+            let piece = match file {
+                Some(file) => self.piece(file, request(it, stream, read.bytes, PIECE_MAX)).await?,
+                None => Bytes::copy_from_slice(it.inline(stream)),
+            };
+            if piece.is_empty() {
+                return Err(damaged());
+            }
+            sink(read.add_beyond(copied, &piece).ok_or_else(differs)?).map_err(OutputError::Other)?;
+            if read.bytes > copied.bytes {
+                copied.clone_from(&read);
+            }
+        }
+        if read.bytes < copied.bytes {
+            return Err(differs());
+        }
+        if file.is_none_or(|file| file.matches(&read.hash)) { Ok(()) } else { Err(damaged()) }
+    }
+
+    /// Fetches one piece of a file. Gives its node time to restart, once for all of its files.
+    async fn piece(&self, file: &OutputFile, request: Request) -> Result<Bytes, OutputError> {
+        let (mut cluster, mut tries) = (self.cluster.borrow().clone(), 0);
+        loop {
+            let answer = reconnecting(self.outage_max, &self.output, || cluster.send(request.clone())).await;
+            match answer {
+                Ok(reply) => {
+                    self.absent.borrow_mut().remove(&file.node);
+                    self.cluster.replace(cluster);
+                    return Ok(reply.body);
+                }
+                Err(error) if error.code == Code::NotFound && self.may_return(file, &error) => {}
+                Err(error) if matches!(error.code, Code::NotFound | Code::Compacted) => {
+                    return Err(OutputError::Missing(error));
+                }
+                Err(error) => return Err(OutputError::Other(error)),
+            }
+            tokio::time::sleep(PAUSE).await;
+            // The asked node may be too old for the route, or the only one that is cut off from the file.
+            tries += 1;
+            cluster = cluster.beginning_at(tries);
+        }
+    }
+
+    /// Notes that a file cannot be read. Returns true if its node is still awaited.
+    fn may_return(&self, file: &OutputFile, why: &Diagnostic) -> bool {
+        let mut absent = self.absent.borrow_mut();
+        let since = absent.entry(file.node.clone()).or_insert_with(|| {
+            self.output.note(format!("{}; trying again for {ABSENCE_MAX:?}", why.message));
+            Instant::now()
+        });
+        since.elapsed() < ABSENCE_MAX
+    }
+}
+
+fn request(it: &CommandOutput, stream: Stream, offset: u64, limit: u64) -> Request {
+    let endpoint = if stream == Stream::Stdout { STDOUT } else { STDERR };
+    endpoint.request(it.task.as_str(), &OutputQuery { offset: Some(offset), limit: Some(limit) }).waits(RELAY_WAIT)
+}
+
+impl From<OutputError> for Diagnostic {
+    fn from(error: OutputError) -> Self {
+        match error {
+            OutputError::Missing(why) | OutputError::Incomplete(why) => Self { code: Code::TaskFailed, ..why },
+            OutputError::Other(why) => why,
+        }
+    }
+}
+
+const PRINT_AGAIN: &str = "`tenure task wait` prints the new output from its beginning";
+
+/// Maximum size of a file that is loaded into memory, in bytes. A result may be as large.
+const LOAD_MAX: u64 = 768 << 10;
+
+/// Time for which the node of a file may be absent before its outputs count as missing.
+const ABSENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Time for which the asked node waits for the one with the file.
+const RELAY_WAIT: Duration = Duration::from_secs(5);
+
+/// Time limit for one piece, unless its transfer makes progress.
+const TIMEOUT: Duration = Duration::from_secs(15);
