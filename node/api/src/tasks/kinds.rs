@@ -101,6 +101,9 @@ pub struct DrainedNode {
     pub is_drained: bool,
     /// The number of tasks that are still assigned to the worker.
     pub running: u32,
+    /// The number of outputs of commands that only this node has. Present after a drain, if the node has told it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored_outputs: Option<u64>,
     /// An explanation if several nodes have the given name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,

@@ -66,6 +66,11 @@ fn show(node: &Document<DrainedNode>, frame: &Frame) -> Exit {
         Format::Table | Format::Wide if node.is_drained => output.line(format!("{}  drained", node.label)),
         Format::Table | Format::Wide => output.line(format!("{}  gets tasks", node.label)),
     }
+    if let Some(count @ 1..) = node.stored_outputs {
+        let outputs = if count == 1 { "1 output".to_owned() } else { format!("{count} outputs") };
+        output
+            .warning(&format!("{} has the only copy of {outputs}, which cannot be read while it is down", node.label));
+    }
     Exit::OK
 }
 

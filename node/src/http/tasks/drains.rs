@@ -8,6 +8,8 @@ use api::tasks::kinds::{self, DrainQuery};
 use api::types::{DrainedNode, Schema, short};
 use axum::http::HeaderMap;
 use protocol::state::PauseView;
+use sdk::client::ClientInternals as _;
+use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
 use sdk::tasks::outside;
 
 use super::task::WAIT_MAX;
@@ -32,7 +34,10 @@ async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQue
         // A stopping node answers at once, so that the client can continue at another node.
         () = state.stopping.cancelled() => state.answer(client.drain_worker(found.node, Duration::ZERO)).await?,
     };
-    Ok(answer(found, label, true, running))
+    let count =
+        tokio::time::timeout(COUNT_TIMEOUT, client.backend().ask_stored(found.node, StoredQuestion::Count)).await;
+    let stored_outputs = if let Ok(StoredAnswer::Count(count)) = count { Some(count) } else { None };
+    Ok(DrainedNode { stored_outputs, ..answer(found, label, true, running) })
 }
 
 /// Gives the worker of a node attempts again.
@@ -82,8 +87,11 @@ impl HttpState {
 }
 
 fn answer(Found { node, note }: Found, label: String, is_drained: bool, running: u32) -> DrainedNode {
-    DrainedNode { schema: Schema, node: node.to_string(), label, is_drained, running, note }
+    DrainedNode { schema: Schema, node: node.to_string(), label, is_drained, running, stored_outputs: None, note }
 }
 
 /// Time limit for the orders in an answer that is useful without them.
 const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Time limit for a drained node to count its stored outputs.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
