@@ -11,6 +11,7 @@ from pathlib import Path
 
 import busy_machine
 import group
+import large_output
 import map_job
 import overwrites
 import quiet_watches
@@ -22,6 +23,7 @@ LOADS = {
     "overwrites": overwrites,
     "quiet-watches": quiet_watches,
     "group": group,
+    "large-output": large_output,
     "map": map_job,
     "schedules": schedules,
     "upgrade": upgrade,

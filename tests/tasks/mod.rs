@@ -12,6 +12,7 @@ mod life;
 mod limits;
 mod map;
 mod outages;
+mod outputs;
 mod outside_workers;
 mod pauses;
 mod schedules;

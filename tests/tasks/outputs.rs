@@ -1,0 +1,66 @@
+//! Tests of outputs that are stored in files, with real processes.
+
+use std::fs;
+use std::io::Read as _;
+use std::process::Stdio;
+
+use api::client::{Cluster, Request};
+use api::parse;
+use tenure::{Client, Error};
+
+use crate::command_line::{ask, err};
+use crate::support::{Running, TestCluster, command};
+
+async fn read(client: &Client, task: &str) -> Result<Vec<u8>, Error> {
+    let (mut reader, mut whole) = (client.stdout(parse::task(task).unwrap()).await?, Vec::new());
+    while let Some(part) = reader.next().await? {
+        whole.extend_from_slice(&part);
+    }
+    Ok(whole)
+}
+
+#[test]
+fn a_large_output_survives_the_death_of_its_node_and_goes_with_its_record() {
+    let mut cluster = TestCluster::start();
+    let (folder, nodes) = (cluster.processes.folder().to_owned(), cluster.processes.https());
+    let expected: Vec<u8> = (0..1_500_000_u32).flat_map(u32::to_le_bytes).collect();
+    fs::write(folder.join("source"), &expected).unwrap();
+    let task = cluster.submit_script(&format!("cat '{}'", folder.join("source").display()));
+    let name = cluster.ended(&task).history.into_iter().rev().find_map(|event| event.label).expect("it has run");
+    let holder = (0..3).find(|index| cluster.processes.label(*index) == name).unwrap();
+    let file = folder.join(&name).join(format!("outputs/{task}-{}.stdout", cluster.task(&task).attempts));
+
+    let other = Cluster::new([nodes[(holder + 1) % 3].clone()]);
+    let rest =
+        cluster.wait(other.send(Request::get(format!("/v1/tasks/{task}/stdout")).header("range", "bytes=7-"))).unwrap();
+    assert_eq!((rest.status.as_u16(), rest.header("content-range")), (206, Some("bytes 7-5999999/6000000")));
+    assert!(rest.body == expected[7..]);
+    let library = cluster.library();
+    assert!(cluster.wait(read(&library, &task)).unwrap() == expected);
+    cluster
+        .until("a drain warns", || err(&ask(&cluster, &["worker", "drain", &name])).contains("only copy of 1 output"));
+
+    // The unread pipe holds the client in its first piece, which it has from the node that dies.
+    let (asked, said) = (format!("{},{}", nodes[holder], other.nodes()[0]), cluster.ledger("said"));
+    let mut wait = command(&["--node", &asked, "task", "wait", &task], &folder);
+    let mut wait = Running(wait.stdout(Stdio::piped()).stderr(fs::File::create(said.path()).unwrap()).spawn().unwrap());
+    let (mut pipe, mut printed) = (wait.0.stdout.take().unwrap(), vec![0_u8]);
+    pipe.read_exact(&mut printed).unwrap();
+    cluster.processes.kill(holder);
+    let absent = cluster.wait(read(&library, &task)).map(drop);
+    assert!(matches!(absent, Err(Error::OutputUnavailable(_))), "{absent:?}");
+    let reader = std::thread::spawn(move || pipe.read_to_end(&mut printed).map(|_| printed));
+    cluster.until("the client waits for the node", || said.lines().concat().contains("trying again"));
+    cluster.processes.restart(holder).expect("it starts again");
+    assert!(reader.join().unwrap().unwrap() == expected, "{:?}", said.lines());
+    assert_eq!(wait.code(), Some(0));
+
+    for len in [expected.len(), 100] {
+        fs::write(&file, vec![0_u8; len]).unwrap();
+        let told = ask(&cluster, &["task", "wait", &task]);
+        assert!(told.status.code() == Some(1) && err(&told).contains("its file is damaged"), "{}", err(&told));
+        assert!(matches!(cluster.wait(read(&library, &task)), Err(Error::OutputLost(_))));
+    }
+    assert!(ask(&cluster, &["task", "purge", "--ended", "--all"]).status.success());
+    cluster.until("the file has gone with its record", || !file.exists());
+}
