@@ -4,12 +4,14 @@
 //! share one recent list, the census. A process enters another's session only by its birth, and the kernel gives out ids
 //! in ascending order. So a member is either in the census, or has one of the ids that were given out since.
 
-use std::fs;
+use std::fs::File;
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, PoisonError};
+use std::os::unix::fs::FileExt as _;
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::unistd::{Pid, getsid};
+use rustix::process::{WaitId, WaitIdOptions, waitid};
 
 use super::proc;
 
@@ -18,9 +20,17 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
     let mut ids = candidates(session);
     ids.sort_unstable();
     ids.dedup();
+    ids.retain(|&id| id != session || !is_ended_child(id));
     // A hidden process counts as running, except for the leader, which its parent keeps after its end.
     ids.retain(|&id| getsid(Some(id)) == Ok(session) && proc::numbered(id).map_or(id != session, |it| !it.has_ended));
     ids
+}
+
+/// Returns true for a child of this process that has ended and is not collected. This costs far less than `/proc`.
+fn is_ended_child(id: Pid) -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    rustix::process::Pid::from_raw(id.as_raw())
+        .is_some_and(|id| matches!(waitid(WaitId::Pid(id), options), Ok(Some(_))))
 }
 
 /// Returns ids among which are those of all members of a session.
@@ -34,8 +44,7 @@ fn candidates(session: Pid) -> Vec<Pid> {
         last = last_id();
         census
     });
-    let listed = census.sessions.iter().filter(|(_, its)| *its == session).map(|(id, _)| *id);
-    listed.chain(census.newer(last).into_iter().flatten().map(Pid::from_raw)).chain([session]).collect()
+    census.candidates(session, last)
 }
 
 /// The processes of this machine at one time.
@@ -53,6 +62,19 @@ impl Census {
         Self { taken: Instant::now(), last, sessions: sessions.collect() }
     }
 
+    /// Returns the listed members of a session, and the newer ids that its members may have.
+    fn candidates(&self, session: Pid, last: Option<i32>) -> Vec<Pid> {
+        let mut ids: Vec<Pid> = self.sessions.iter().filter(|(_, its)| *its == session).map(|(id, _)| *id).collect();
+        if let Some(newer) = self.newer(last) {
+            // The ids have not wrapped around since a new session began, so its leader has the lowest one.
+            let is_new = ids.is_empty() && newer.contains(&session.as_raw());
+            let first = if is_new { session.as_raw() } else { *newer.start() };
+            ids.extend((first..=*newer.end()).map(Pid::from_raw));
+        }
+        ids.push(session);
+        ids
+    }
+
     /// Returns the ids that the list may lack. Returns `None` if they are unknown or many, or have wrapped around.
     fn newer(&self, last: Option<i32>) -> Option<RangeInclusive<i32>> {
         let (then, now) = (self.last?, last?);
@@ -62,7 +84,13 @@ impl Census {
 
 /// Returns the last process id that the kernel has given out, if it shows that.
 fn last_id() -> Option<i32> {
-    fs::read_to_string("/proc/sys/kernel/ns_last_pid").ok()?.trim().parse().ok()
+    static FILE: OnceLock<File> = OnceLock::new();
+    if FILE.get().is_none() {
+        let _ = FILE.set(File::open("/proc/sys/kernel/ns_last_pid").ok()?);
+    }
+    let mut text = [0; 16];
+    let len = FILE.get()?.read_at(&mut text, 0).ok()?;
+    str::from_utf8(&text[..len]).ok()?.trim().parse().ok()
 }
 
 /// Maximum age of a census. To go through all of 32,768 ids in this time, a machine must start 130,000 processes a second.
@@ -77,6 +105,14 @@ const OVERLAP: i32 = 64;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_session_that_is_newer_than_the_census_has_no_ids_below_its_leader() {
+        let [old, new, lower] = [1_005, 1_006, 1_002].map(Pid::from_raw);
+        let census = Census { taken: Instant::now(), last: Some(1_000), sessions: vec![(old, old)] };
+        assert!(census.candidates(old, Some(1_007)).contains(&lower));
+        assert_eq!(census.candidates(new, Some(1_007)), [new, Pid::from_raw(1_007), new]);
+    }
 
     #[test]
     fn a_census_serves_only_while_the_newer_ids_are_known_and_few() {

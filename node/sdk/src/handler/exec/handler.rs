@@ -75,8 +75,10 @@ impl ExecHandler {
         let mut builder = tempfile::Builder::new();
         builder.prefix(spare::REPORT_PREFIX).permissions(fs::Permissions::from_mode(0o700));
         let folder = match self.data.as_ref().map(|data| data.join(spare::REPORTS)) {
-            // A cleaner of temporary files may have removed the folder.
-            Some(folder) => fs::create_dir_all(&folder).and_then(|()| builder.tempdir_in(&folder))?,
+            Some(folder) => builder.tempdir_in(&folder).or_else(|_| {
+                // This is the first command, or a cleaner of temporary files has removed the folder.
+                fs::create_dir_all(&folder).and_then(|()| builder.tempdir_in(&folder))
+            })?,
             None => builder.tempdir()?,
         };
         let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| folder.path().join(name));
