@@ -396,6 +396,7 @@ impl Judge<'_> {
             | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
             // The tasks of others are left out of the answer.
             Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),
+            Query::TaskHistory(search) => search.names().try_for_each(|name| self.need(Observer, Scope::Name(name))),
             Query::Offering(kind) => self.need(Observer, Scope::Name(kind)),
             Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
             Query::Nodes

@@ -33,6 +33,7 @@ pub mod replica;
 pub mod route;
 pub mod split_mix;
 pub mod state;
+pub mod task_history;
 pub mod text;
 pub mod types;
 pub mod version;

@@ -163,6 +163,7 @@ impl Query {
             | Self::VoterNodes
             | Self::Offering(_)
             | Self::ScheduleRuns { .. }
+            | Self::TaskHistory(_)
             | Self::Stalls { .. }
             | Self::Details(..)
             | Self::ScheduleDetails(_) => Version::V8,

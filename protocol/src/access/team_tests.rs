@@ -8,6 +8,7 @@ use crate::state::{
     About, Answer, Command, Failing, Limit, LimitOperation, List, MasterCommand, Missed, Offer, Overlap, State,
     TaskFilter, TaskPlan, TaskRange, Timing, WorkerView,
 };
+use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::{ClusterTime, Incarnation, NodeId, Seq};
 use crate::version::Version;
 use crate::worker::Share;
@@ -209,4 +210,34 @@ fn a_wait_for_the_nodes_outlasts_the_changes_of_other_kinds() {
     assert_eq!(reading.take(Answer::Nodes(nodes(&["b/x"]))), None);
     assert_eq!(*reading.query(), Query::AwaitNodes { known: WorkerView::sum(&nodes(&["b/x"])) });
     assert_eq!(reading.take(Answer::Nodes(nodes(&["b/x", "a/x"]))), Some(Answer::Nodes(nodes(&["a/x"]))));
+}
+
+#[test]
+fn the_task_history_shows_own_kinds_and_no_inputs_to_observers() {
+    let task = |kind: &str| PastTask {
+        schedule: Some("b/nightly".into()),
+        job: Some(("b/frames".into(), 1)),
+        ..PastTask::new(
+            1,
+            TaskId(1),
+            kind.into(),
+            crate::state::TaskStage::Done,
+            1,
+            None,
+            None,
+            None,
+            None,
+            "in".into(),
+        )
+    };
+    let seen_by = |access: Access| {
+        let (mut reading, _) = Reading::begin(&access, Query::TaskHistory(Box::new(HistorySearch::new(9)))).unwrap();
+        assert!(matches!(reading.query(), Query::TaskHistory(search) if search.prefix == access.prefix));
+        let page = HistoryPage::new(vec![task("a/job"), task("b/job")], Vec::new(), None);
+        HistoryPage::try_from(reading.take(Answer::TaskHistory(Box::new(page))).unwrap()).unwrap().tasks
+    };
+    let own = seen_by(team("a/"));
+    assert!(own[0].input == "in" && !format!("{own:?}").contains("b/"), "{own:?}");
+    let all = seen_by(Access { role: ClientRole::Observer, prefix: String::new() });
+    assert!(all.len() == 2 && all.iter().all(|task| task.input.is_empty()), "{all:?}");
 }

@@ -13,11 +13,16 @@ use crate::state::{
     Answer, Deadlock, DeadlockCause, Description, JobAnswer, JobView, LimitWait, ScheduleView, TaskDefinition,
     TaskDetails, TaskLimits, TaskView, WorkerOffer,
 };
+use crate::task_history::PastTask;
 
 impl Access {
     /// Returns the answer to an allowed request, without the names that the client may not use.
     #[must_use]
     pub fn visible(&self, mut answer: Answer) -> Answer {
+        // The inputs are for clients that may submit such tasks again.
+        if let (Answer::TaskHistory(page), ClientRole::Observer) = (&mut answer, self.role) {
+            page.tasks.iter_mut().for_each(|task| task.input.clear());
+        }
         if self.prefix.is_empty() && !matches!(answer, Answer::Jobs(_)) {
             return answer;
         }
@@ -43,6 +48,10 @@ impl Access {
                 schedules.iter_mut().for_each(|view| self.hide_in_schedule(view));
             }
             Answer::Jobs(found) => self.hide_in_jobs(found),
+            Answer::TaskHistory(page) => {
+                page.tasks.retain(|task| self.covers(&task.kind));
+                page.tasks.iter_mut().for_each(|task| self.hide_in_past_task(task));
+            }
             Answer::Agenda(agenda) => agenda.ticks.retain(|tick| self.covers(&tick.name)),
             Answer::Limits(limits) => limits.retain(|view| self.covers(&view.name)),
             Answer::Kinds(kinds) => kinds.retain(|view| self.covers(&view.kind)),
@@ -174,6 +183,10 @@ impl Access {
             self.hide_once_key(&mut found.spec.once_key);
             self.hide_in_limits(&mut found.limits);
         }
+    }
+
+    fn hide_in_past_task(&self, task: &mut PastTask) {
+        task.job.iter_mut().map(|(name, _)| name).chain(&mut task.schedule).for_each(|name| self.hide(name));
     }
 
     fn hide_in_wait(&self, wait: &mut LimitWait) {

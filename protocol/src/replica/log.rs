@@ -105,6 +105,7 @@ impl Replica {
                 self.adopt_applied(&entry, applied, effects);
                 continue;
             }
+            self.expect_endings();
             match &entry.payload {
                 Payload::Noop => {
                     self.state.begin_epoch(entry.time, &mut changes);
@@ -147,6 +148,7 @@ impl Replica {
             changes.clear();
             self.begin_mastering(effects);
         }
+        self.note_endings();
         self.note_tree_changes(changes);
         self.answer_watching(changes, effects);
         self.answer_changed(changes, effects);

@@ -38,6 +38,7 @@ mod warnings;
 
 pub use self::batch::WAITING_MAX;
 pub use heavy::{AppliedEntry, HEAVY_COST, Job};
+pub use history::task_news::{HistoryQuestion, TaskNews};
 pub use history::tree_news::TreeNews;
 pub use input::{Fetching, Input, Status};
 pub use monitor::{HISTORIES_MAX, Rule, Violation};
@@ -190,6 +191,8 @@ pub struct Replica {
     change_history: ChangeHistory,
     /// Changes of the tree for a server in this process, if one follows it.
     untold: Option<Untold>,
+    /// News for the task history, if this node keeps one.
+    task_news: Option<Vec<TaskNews>>,
     /// Recent events of the cluster, for clients that read them.
     event_history: EventHistory,
     /// Requests that were forwarded to the leader.
@@ -300,6 +303,7 @@ impl Replica {
             blocking_queries: BlockingQueries::default(),
             change_history,
             untold: None,
+            task_news: None,
             event_history,
             forwarded: BTreeMap::new(),
             next_context: 0,

@@ -213,6 +213,7 @@ impl Replica {
             Query::Watch(watch) => return self.answer_watch(waiter, watch, effects),
             Query::Events(events) => return self.answer_events(waiter, events, effects),
             Query::Actors(ActorQuery::Mail(_)) => self.hosting_until = self.now + BETWEEN_FETCHES,
+            Query::TaskHistory(search) => return self.ask_history(waiter, search, effects),
             Query::Tokens { with } => return self.respond(waiter, Ok(self.tokens(with.as_ref())), effects),
             Query::Freeze { number } => return self.frozen_states.ask(waiter, *number),
             Query::FrozenChunk { of, place } => {

@@ -16,6 +16,7 @@ pub use super::actors::bounds::{
     MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_MAILBOX_FOR_ACTORS, MAX_TAKEOVERS,
     MAX_TIMER_DELAY, MAX_TIMERS, MAX_TRIES, MAX_TURN_BYTES, MAX_TURN_EFFECTS,
 };
+use crate::numbered::Numbered as _;
 use crate::state::{
     Capacity, Delivery, MAX_TICKS, Operation, Query, Refused, Resource, ScheduleOperation, TaskSpec, TaskStage,
     TreeOperation, WorkerOffer,
@@ -534,6 +535,11 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Counter(name) => check_size(name.len(), MAX_KEY),
         Query::ScheduleDetails(range) => range.check(),
         Query::Jobs(query) => query.check(),
+        Query::TaskHistory(search) => {
+            search.check_known()?;
+            check_size(search.stages.len(), STAGES)?;
+            search.names().try_for_each(|name| check_size(name.len(), MAX_KEY))
+        }
         Query::Held(query) => query.check(),
         Query::Survey { prefix } | Query::Stalls { prefix } | Query::ScheduleRuns { prefix } => {
             check_size(prefix.len(), MAX_KEY)

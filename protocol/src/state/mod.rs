@@ -133,6 +133,7 @@ pub use self::tasks::{
 use self::tokens::Tokens;
 use self::tree::Passwords;
 use crate::mutants::{Bug, is_on};
+use crate::task_history::{GapCause, HistoryPage};
 use crate::types::{ClusterTime, Epoch, Fence, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
 
@@ -283,6 +284,7 @@ impl State {
             Query::ScheduleDetails(range) => Answer::ScheduleDetails(self.schedules.details(range)),
             Query::Jobs(query) => self.tasks.query_jobs(query).map_or_else(Answer::Refused, Answer::Jobs),
             Query::Held(query) => self.tasks.query_held(query),
+            Query::TaskHistory(_) => Answer::TaskHistory(Box::new(HistoryPage::missing(GapCause::Off))),
             Query::Version => Answer::Version(self.version),
         }
     }

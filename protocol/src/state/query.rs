@@ -11,6 +11,7 @@ use crate::state::{
     ActorQuery, FrozenId, HeldQuery, JobQuery, List, ReadPath, RightId, ScheduleRange, ShardQuery, TaskFilter,
     TaskPart, TaskRange, TokenHash, Watch,
 };
+use crate::task_history::HistorySearch;
 use crate::types::{ClaimId, Fence, NodeId, Revision, SessionId, TaskId};
 #[cfg(doc)]
 use crate::version::Version;
@@ -270,6 +271,8 @@ pub enum Query {
     },
     /// Jobs and their members. Answered with [`Answer::Jobs`]. Since [`Version::V8`].
     Jobs(JobQuery),
+    /// Ended tasks, from the files of the asked node. Answered with [`Answer::TaskHistory`]. Since [`Version::V8`].
+    TaskHistory(Box<HistorySearch>),
 }
 
 impl Query {

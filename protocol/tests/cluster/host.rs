@@ -452,6 +452,11 @@ impl Host {
         self.machines.as_ref().and_then(|machines| machines.replica.as_ref())
     }
 
+    /// Returns the same replica for a change.
+    pub fn replica_mut(&mut self) -> Option<&mut Replica> {
+        self.machines.as_mut()?.replica.as_mut()
+    }
+
     /// Returns the worker, if the host is a node that is up.
     pub fn worker(&self) -> Option<&Workers> {
         self.machines.as_ref().and_then(|machines| machines.worker.as_ref())

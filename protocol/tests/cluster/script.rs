@@ -382,6 +382,10 @@ impl Stage {
             "refills" => {
                 format!("{} members were granted in the entry of a result", self.world.check.oracle.jobs.refills)
             }
+            "ends" => {
+                let ends = self.world.endings.tasks.values().map(|it| (it.serial, &self.tasks[&it.id], it.stage));
+                format!("ends: {:?}", Vec::from_iter(ends))
+            }
             "voters" => self.voters(),
             "promises" => self.promises(),
             "version" => self.version(),

@@ -11,6 +11,7 @@
 
 mod application;
 mod crowds;
+mod endings;
 mod inside;
 mod jobs;
 mod offers;
@@ -87,6 +88,8 @@ pub struct World {
     pub lose: fn(usize, usize, &Body) -> bool,
     /// The duration of the next heavy entry on some hosts, as a script has set it.
     pub next_jobs: BTreeMap<usize, u64>,
+    /// The ends of tasks, as the replicas have told them.
+    pub endings: endings::Endings,
     pub(crate) setup: Setup,
     pub(crate) queue: Queue<Happening>,
     /// For each host, the events that wait for the end of its pause, oldest first.
@@ -222,6 +225,7 @@ impl World {
             seen: None,
             lose: |_, _, _| false,
             next_jobs: BTreeMap::new(),
+            endings: endings::Endings::default(),
             setup: Setup {
                 join,
                 profile,
@@ -428,6 +432,9 @@ impl World {
         self.hosts[at].start(&self.setup, self.time, seed);
         self.tell(at, || "starts".into());
         self.use_jobs(at);
+        if let Some(replica) = self.hosts[at].replica_mut() {
+            self.endings.start(at, replica);
+        }
         self.start_gateway(at);
         self.plan_hosting(at);
         let run = self.hosts[at].run;
@@ -489,6 +496,8 @@ impl World {
             self.carry_out(at, part, &mut effects);
             if part == Part::Replica {
                 let verdict = self.check_replica(at, now, is_for_core);
+                self.judge(verdict);
+                let verdict = self.hosts[at].replica_mut().map_or(Ok(()), |replica| self.endings.check(at, replica));
                 self.judge(verdict);
             }
             self.arm(at, part);

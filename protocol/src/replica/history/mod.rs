@@ -4,5 +4,6 @@ pub(super) mod change_history;
 pub(super) mod dropped_changes;
 pub(super) mod event_history;
 pub(super) mod events;
+pub(super) mod task_news;
 pub(super) mod tree_news;
 pub(super) mod watches;

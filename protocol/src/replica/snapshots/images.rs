@@ -18,6 +18,7 @@ use crate::replica::blocking_queries::BlockingQuery;
 use crate::replica::history::change_history::ChangeHistory;
 use crate::replica::upgrade;
 use crate::state::{ImageError, Restore, State};
+use crate::task_history::GapCause;
 use crate::types::{Index, Nanos, NodeId};
 use crate::{consensus, image};
 
@@ -118,6 +119,7 @@ impl Replica {
         self.snapshot_sender.installed();
         self.change_history = ChangeHistory::from(self.state.revision());
         self.note_tree_gap();
+        self.skip_endings(GapCause::Snapshot);
         self.event_history.skip_to(meta.last.index.next());
         self.monitor.skip_to(self.state.revision(), effects);
         effects.note(format!("installed a snapshot of the state at {}", meta.last));

@@ -12,6 +12,7 @@ use crate::state::{
     SetLine, ShardAnswer, ShardSet, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView,
     TokenView, Transacted, TreeResults, Value,
 };
+use crate::task_history::HistoryPage;
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
 use crate::version::Version;
 
@@ -63,6 +64,7 @@ contents! {
     Option<LimitWait>: Answer::LimitWait(wait) => wait,
     Vec<KindView>: Answer::Kinds(kinds) => kinds,
     PauseView: Answer::Pauses(pauses) => pauses,
+    HistoryPage: Answer::TaskHistory(page) => *page,
     Survey: Answer::Survey(survey) => survey,
     Stalls: Answer::Stalls(stalls) => stalls,
     Vec<ScheduleDetails>: Answer::ScheduleDetails(schedules) => schedules,

@@ -21,6 +21,7 @@ use crate::state::{
     ScheduleView, SessionView, ShardAnswer, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView,
     TokenView, Transacted, TreeResults, Value,
 };
+use crate::task_history::HistoryPage;
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
 
@@ -183,6 +184,8 @@ pub enum Answer {
     ScheduleRuns(RunSurvey),
     /// An answer about jobs.
     Jobs(JobAnswer),
+    /// A page of the task history.
+    TaskHistory(Box<HistoryPage>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

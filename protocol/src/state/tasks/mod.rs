@@ -75,6 +75,7 @@ pub(super) use self::plans::Conditions;
 use self::plans::Plans;
 pub use self::plans::{PlanView, TaskPlan, When};
 pub(super) use self::record::Record;
+use self::record::endings::Endings;
 use self::reports::Reports;
 pub use self::reports::{AttemptReport, Progress};
 pub use self::returned::ReturnedTasks;
@@ -135,6 +136,7 @@ pub(super) struct Tasks {
     jobs: Jobs,
     counts: Counts,
     kinds: KindCounts,
+    endings: Endings,
     /// The cluster version, on which some rules depend.
     version: Version,
     /// The rules for the sizes of records, which depend on the cluster version.
@@ -528,6 +530,7 @@ impl Tasks {
     /// Moves a task to another state, and updates counts and indexes. The caller has changed the rest of the record
     /// already. This function updates the record's hash.
     fn transit(&mut self, id: TaskId, state: TaskState) {
+        self.collect_ending(id, &state);
         let stored = self.records.get_mut(&id).expect("only a recorded task moves");
         self.bytes -= stored.weight(self.weights);
         self.backlog -= stored.weight(self.weights);

@@ -5,6 +5,8 @@
 //! * The outcome of an attempt is decided once. After that, the attempt's fence has no effect.
 //! * History, stored attempts and texts are bounded, however many attempts a task has.
 
+pub(super) mod endings;
+
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -10,6 +10,7 @@ use crate::state::{
     Command, Failing, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, Refusal, ScheduleDefinition,
     ScheduleDetails, TaskDetails, WorkerOffer,
 };
+use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::ClusterTime;
 use crate::version::{Build, Version};
 
@@ -35,6 +36,9 @@ fn forms_never_change() {
     JobView::check_fields(&mut forms);
     MemberView::check_fields(&mut forms);
     Refusal::check_fields(&mut forms);
+    PastTask::check_fields(&mut forms);
+    HistorySearch::check_fields(&mut forms);
+    HistoryPage::check_fields(&mut forms);
     let build = Build { speaks: Version(2), release: "0.2.0".into() };
     forms.add(Build::LABEL, build.to_label().as_bytes());
     let failing = Failing { kind: "resize".into(), since: ClusterTime(1), why: "no space".into() };

@@ -20,7 +20,7 @@ impl World {
     /// Tells the replica of a host that has just started which entries are heavy.
     pub(super) fn use_jobs(&mut self, at: usize) {
         if let Some(cost) = self.options.heavy
-            && let Some(replica) = self.replica_mut(at)
+            && let Some(replica) = self.hosts[at].replica_mut()
         {
             replica.use_jobs_above(cost);
         }
@@ -28,7 +28,7 @@ impl World {
 
     /// Runs the jobs of the last step, and schedules their results. A crash loses them.
     pub(super) fn run_jobs(&mut self, at: usize) {
-        while let Some(job) = self.replica_mut(at).and_then(replica::Replica::take_job) {
+        while let Some(job) = self.hosts[at].replica_mut().and_then(replica::Replica::take_job) {
             let Some(applied) = job.run() else { continue };
             let span = self.next_jobs.remove(&at).unwrap_or_else(|| self.draw_job());
             let (run, local) = (self.hosts[at].run, Local::Replica(replica::Input::Applied(applied)));
@@ -41,9 +41,5 @@ impl World {
         let left = self.options.faults.saturating_sub(self.time);
         let longest = if self.dice.happens(20) { self.options.slow_job.min(left) } else { 0 };
         self.dice.between(MS / 10, longest.max(MS))
-    }
-
-    fn replica_mut(&mut self, at: usize) -> Option<&mut replica::Replica> {
-        self.hosts[at].machines.as_mut()?.replica.as_mut()
     }
 }

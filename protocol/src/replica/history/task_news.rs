@@ -1,0 +1,91 @@
+//! News for the [task history](crate::task_history), which the caller of the replica stores and searches.
+//!
+//! # Invariants
+//!
+//! * The news account for every serial number, in order: as an end, or as skipped (D28 in `docs/internals/rules.md`).
+//! * A search follows all ends that the replica had applied when it allowed the read.
+
+use crate::client::Response;
+use crate::effects::Effects;
+use crate::replica::Replica;
+use crate::replica::batch::Waiter;
+use crate::state::Answer;
+use crate::task_history::{Ending, GapCause, HistoryPage, HistorySearch, Mark};
+use crate::types::NodeId;
+
+/// One item of work for the task history.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::large_enum_variant, reason = "nearly all items are ends, and a box for each would cost more")]
+pub enum TaskNews {
+    /// A task has ended.
+    Ended(Ending),
+    /// The ends up to this mark will not be told.
+    Skipped(Mark, GapCause),
+    /// A client searches.
+    Asked(Box<HistoryQuestion>),
+}
+
+/// A search that waits for its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct HistoryQuestion {
+    /// The conditions.
+    pub search: HistorySearch,
+    waiter: Waiter,
+    node: NodeId,
+    leader: Option<NodeId>,
+}
+
+impl HistoryQuestion {
+    /// Returns the receiver of the answer, and the message for it.
+    #[must_use]
+    pub fn answer(&self, page: HistoryPage) -> (NodeId, Response) {
+        let result = Ok(Answer::TaskHistory(Box::new(HistoryPage { node: self.node, ..page })));
+        (self.waiter.from, Response { origin: self.waiter.origin, leader: self.leader, result })
+    }
+}
+
+impl Replica {
+    /// Begins to collect news for the task history. Call it before the first step.
+    pub fn follow_tasks(&mut self) {
+        self.task_news = Some(Vec::new());
+        self.skip_endings(GapCause::Restart);
+    }
+
+    /// Returns the news since the last call.
+    pub fn take_task_news(&mut self) -> Vec<TaskNews> {
+        self.task_news.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Lets the state collect the ends of the next entry, also if another thread applies it.
+    pub(in crate::replica) fn expect_endings(&mut self) {
+        if self.task_news.is_some() {
+            self.state.collect_endings();
+        }
+    }
+
+    /// Adds the ends of the entry that was just applied.
+    pub(in crate::replica) fn note_endings(&mut self) {
+        if let Some(news) = &mut self.task_news {
+            news.extend(self.state.take_endings().map(TaskNews::Ended));
+        }
+    }
+
+    /// Records that the state has come from a snapshot.
+    pub(in crate::replica) fn skip_endings(&mut self, cause: GapCause) {
+        let mark = self.state.history_mark();
+        if let Some(news) = self.task_news.as_mut().filter(|_| mark.serial > 0) {
+            news.push(TaskNews::Skipped(mark, cause));
+        }
+    }
+
+    pub(in crate::replica) fn ask_history(&mut self, waiter: Waiter, search: &HistorySearch, effects: &mut Effects) {
+        let question = HistoryQuestion { search: search.clone(), waiter, node: self.node, leader: self.leader() };
+        match &mut self.task_news {
+            Some(news) => news.push(TaskNews::Asked(Box::new(question))),
+            None => {
+                let (to, response) = question.answer(HistoryPage::missing(GapCause::Off));
+                effects.send(to, response);
+            }
+        }
+    }
+}
