@@ -20,6 +20,7 @@ use crate::fatal::Fatal;
 use crate::links::{Credit, Links};
 use crate::machine_driver::MachineDriver;
 use crate::mailbox::Recipient;
+use crate::task_history::HistoryFeed;
 use crate::tree_feed::TreeFeed;
 use crate::violations::Violations;
 
@@ -81,6 +82,7 @@ pub(crate) struct Election {
     /// The voters that were seen last.
     voters: BTreeSet<NodeId>,
     tree_feed: Option<TreeFeed>,
+    history_feed: Option<HistoryFeed>,
 }
 
 impl Recipient for Election {
@@ -103,16 +105,22 @@ impl Recipient for Election {
 
     fn end_batch(&mut self) {
         self.driver.end_batch();
+        if let Some(feed) = &self.history_feed {
+            feed.fill(&mut self.driver.machine);
+        }
         self.views.show_workers(self.driver.machine.workers());
     }
 }
 
 impl Election {
-    pub(crate) fn new(mut driver: MachineDriver<Replica>, views: Views) -> Self {
+    pub(crate) fn new(mut driver: MachineDriver<Replica>, views: Views, history_feed: Option<HistoryFeed>) -> Self {
+        if history_feed.is_some() {
+            driver.machine.follow_tasks();
+        }
         driver.machine.use_jobs_above(HEAVY_COST);
         // With the value zero, the first election shows as an increase.
         metrics::counter!("tenure_elections_won_total").increment(0);
-        Self { driver, views, voters: BTreeSet::new(), tree_feed: None }
+        Self { driver, views, voters: BTreeSet::new(), tree_feed: None, history_feed }
     }
 
     fn step(&mut self, input: Input) {

@@ -27,6 +27,7 @@ mod outbound;
 mod remote;
 pub mod store;
 mod supervisor;
+mod task_history;
 mod tree_feed;
 mod violations;
 mod worker;
@@ -44,6 +45,7 @@ pub use node_runtime::{
     MembershipFeed, NodeRuntime, Notes, Probe, Settings, StartError, Storage, Traces, Transport, WorkerFeed,
 };
 pub use remote::{Remote, RemoteSettings};
+pub use task_history::HistorySettings;
 pub use tree_feed::TreeFeed;
 pub use worker::{Done, Executor};
 

@@ -146,10 +146,7 @@ fn survives_kills(folder: &Path, seen: &Value) {
     let mut found = [0, 0];
     // The steps grow with the delay, so that a slow machine needs few more of them.
     for delay in std::iter::successors(Some(0), |delay| Some(delay + 5 + delay / sized(2, 20))) {
-        fs::create_dir(&copy).expect("a folder of this test");
-        for file in fs::read_dir(folder).expect("it is there").map(|file| file.expect("a readable entry")) {
-            fs::copy(file.path(), copy.join(file.file_name())).expect("a file of the node");
-        }
+        super::copies::copy(folder, &copy);
         let data = copy.to_str().expect("a path of this test");
         let mut running = command(&["node", "recover", "--yes", "--data", data], &copy)
             .stdout(Stdio::null())

@@ -30,6 +30,7 @@ use crate::store::{
     self, DiskStore, LogStore, MemoryStore, Note, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
 };
 use crate::supervisor::{Stopping, Supervisor, child_name};
+use crate::task_history::HistoryThread;
 use crate::violations::Violations;
 use crate::worker::{Duty, Executor, Worker};
 use crate::{admission, clock, inbound};
@@ -61,6 +62,7 @@ pub(super) struct Inside {
     links: Arc<dyn Links>,
     supervisor: ActorRef<Stopping>,
     store: StoreThread,
+    history: Option<HistoryThread>,
 }
 
 impl Built for Inside {
@@ -101,6 +103,10 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let clock = settings.clock.clone();
     let outbound = Outbound::new(node, incarnation, clock.clone(), Arc::clone(&links), Some(store.handle()));
     assert!(late.set(outbound.clone()).is_ok(), "set once");
+    let history = match &settings.storage {
+        Storage::Folder(folder) => HistoryThread::start(folder, settings.history, outbound.clone(), fatal.clone())?,
+        Storage::Memory => None,
+    };
 
     let now = clock.now();
     let Settings {
@@ -171,7 +177,8 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let supervisor = Supervisor::start("node", node, fatal.clone()).await;
     let parent = || supervisor.get_cell();
     let driver = MachineDriver::new(replica, outbound.clone())?;
-    let election = Mailbox::spawn(Election::new(driver, views.clone()), parent()).await;
+    let history_feed = history.as_ref().map(|history| history.feed.clone());
+    let election = Mailbox::spawn(Election::new(driver, views.clone(), history_feed), parent()).await;
     let master = Mailbox::spawn(Master { driver: MachineDriver::new(master, outbound.clone())? }, parent()).await;
     let duty = watch::Sender::new(Duty::default());
     let driver = MachineDriver::new(worker, outbound.clone())?;
@@ -220,16 +227,20 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         fatal,
         timeout,
     };
-    Ok(Inside { parts, links, supervisor, store })
+    Ok(Inside { parts, links, supervisor, store, history })
 }
 
 /// Closes the links with a leave message, then stops the actors, then the store. In this order, nothing is acknowledged
 /// without the store.
 pub(super) async fn end(inside: Inside) {
-    let Inside { parts, links, supervisor, store } = inside;
+    let Inside { parts, links, supervisor, store, history } = inside;
     let _ = supervisor.cast(Stopping);
     links.shutdown().await;
     let _ = supervisor.stop_and_wait(None, Some(STOP_MAX)).await;
+    if let Some(history) = history {
+        // The store still locks the folder. If the disk hangs, the next start takes the tasks from the log.
+        let _ = tokio::time::timeout(STOP_MAX, history.finish()).await;
+    }
     drop(parts);
     drop(store);
 }

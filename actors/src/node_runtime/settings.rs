@@ -13,6 +13,7 @@ use security::Keyring;
 use crate::clock::Clock;
 use crate::links::{cluster, memory};
 use crate::store::{Note, StoreError};
+use crate::task_history::HistorySettings;
 
 /// Settings of a node.
 #[derive(Clone, Debug)]
@@ -47,6 +48,8 @@ pub struct Settings {
     pub cron: protocol::state::NextDate,
     /// Rules for snapshots: when to write one, and how many older log entries to keep.
     pub compaction: replica::Compaction,
+    /// The bounds of the task history. A node without a data folder keeps none.
+    pub history: HistorySettings,
     /// The build of this node, which the other nodes learn.
     pub build: Build,
     /// The clock of the node's timers.

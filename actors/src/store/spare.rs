@@ -7,6 +7,8 @@
 //! 3. If a write of the log finds the disk full nevertheless, all spare files go, and the write is repeated. This covers
 //!    a disk that fills suddenly, and a quota, which the number of free bytes does not show.
 //!
+//! The task history gives way only if that is not enough.
+//!
 //! # Invariants
 //!
 //! * Only files and folders with the names that a node gives them are changed.
@@ -22,6 +24,8 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 use rustix::fs::statvfs;
+
+use crate::task_history::is_segment;
 
 /// The amount by which the free space of a disk is below the reserve for the log.
 ///
@@ -131,11 +135,12 @@ pub(super) fn clear(data: &Path) {
 ///
 /// It must not be an fsync: after a failed one, the kernel may have dropped the pages.
 pub(super) fn with_room(data: &Path, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    for _ in 0..RETRIES {
+    for retry in 0..RETRIES {
         match write() {
             Err(error) if is_full(&error) => {
                 remove_output(data, Shortage { bytes: u64::MAX, files: 0 });
                 trim_reports(data);
+                remove_history(data, HISTORY_STEP * retry as u64);
             }
             result => return result,
         }
@@ -161,6 +166,19 @@ fn remove_output(data: &Path, shortage: Shortage) {
     files.sort_by_cached_key(|path| fs::symlink_metadata(path).and_then(|about| about.modified()).ok());
     for path in files {
         if shortage.exists() {
+            shortage.remove(&path);
+        }
+    }
+}
+
+/// Removes files of the task history with this many bytes. The runs of schedules go last.
+fn remove_history(data: &Path, bytes: u64) {
+    let mut shortage = Shortage { bytes, files: 0 };
+    let mut files: Vec<_> = named(&data.join(HISTORY), is_segment).collect();
+    files.sort();
+    for path in files {
+        if shortage.exists() {
+            tracing::warn!("the disk is full, so {} is removed from the task history", path.display());
             shortage.remove(&path);
         }
     }
@@ -197,6 +215,12 @@ fn open(path: &Path) -> io::Result<File> {
 
 /// The folder in the data folder with the output of attempts.
 pub const OUTPUT: &str = "task-logs";
+
+/// The folder in the data folder with the task history.
+pub const HISTORY: &str = "history";
+
+/// The bytes of history that each further retry of a write removes more than the one before. The first removes none.
+const HISTORY_STEP: u64 = 4 << 20;
 
 /// The folder in the data folder that has one folder for each running command.
 pub const REPORTS: &str = "effects";

@@ -8,7 +8,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use actors::store::spare;
-use actors::{Clock, Fatal, KnownMaster, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport};
+use actors::{
+    Clock, Fatal, HistorySettings, KnownMaster, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport,
+};
 use api::address;
 use api::types::short;
 use futures_util::FutureExt as _;
@@ -153,6 +155,7 @@ impl Node {
             profile: plan.profile,
             offer: plan.offer.clone(),
             replace_after: plan.replace_after,
+            history: HistorySettings::default(),
             cron: api::cron::next,
             compaction: plan.compaction,
             build: plan.build,

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::links::memory::Hub;
-use actors::{Clock, Frozen, NodeRuntime, Settings, Storage, Transport};
+use actors::{Clock, Frozen, HistorySettings, NodeRuntime, Settings, Storage, Transport};
 use api::diagnostic::{Code, Diagnostic};
 pub use history::History;
 use protocol::effects::Role;
@@ -287,6 +287,7 @@ impl TestCluster {
             profile: *profile,
             offer,
             replace_after: REPLACE_AFTER,
+            history: HistorySettings::default(),
             cron: api::cron::next,
             compaction: Compaction::default(),
             build: builder::build(),

@@ -148,6 +148,7 @@ const STORAGE: &[Metric] = &[
 const NETWORK: &[Metric] = &[
     gauge("tenure_round_trip_seconds", "Round-trip time of the last probe of a node that holds the log.")
         .by(&["peer", "peer_id"]),
+    gauge("tenure_history_failing", "1 while this node cannot write its task history, or not fast enough."),
     counter("tenure_link_busy_total", "Messages that were dropped because their link was busy. They are sent again."),
     counter(
         "tenure_links_dropped_total",

@@ -1,0 +1,121 @@
+//! The bounded queue from the replica to the thread of the history.
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use protocol::replica::{Replica, TaskNews};
+use protocol::task_history::{Ending, GapCause, Mark};
+use protocol::{ClusterId, ClusterTime};
+
+/// The news that the thread has not taken. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct HistoryFeed(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    round: Mutex<Round>,
+    is_urgent: Condvar,
+}
+
+/// The work that the thread takes at once.
+#[derive(Default)]
+pub(super) struct Round {
+    /// The lists as the replica has made them, so that no item is copied.
+    pub(super) news: Vec<Vec<TaskNews>>,
+    /// The last end that found no room. All ends between the news and this one are dropped, too.
+    dropped: Option<Mark>,
+    pub(super) position: Position,
+    pub(super) is_last: bool,
+    /// The memory that the news take, in bytes.
+    bytes: usize,
+    searches: usize,
+}
+
+/// The position of the replica after its news.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Position {
+    pub(super) cluster: ClusterId,
+    pub(super) time: ClusterTime,
+    pub(super) mark: Mark,
+}
+
+impl HistoryFeed {
+    /// Takes the news from the replica.
+    pub(crate) fn fill(&self, replica: &mut Replica) {
+        let cluster = replica.founding().genesis().map_or(ClusterId::NONE, |genesis| genesis.cluster);
+        let position = Position { cluster, time: replica.state().time(), mark: replica.state().history_mark() };
+        self.push(replica.take_task_news(), position);
+    }
+
+    /// Adds news, or drops them if too many wait. A client repeats a search that gets no answer.
+    pub(super) fn push(&self, mut news: Vec<TaskNews>, position: Position) {
+        let mut round = self.round();
+        round.position = position;
+        if news.is_empty() {
+            return;
+        }
+        if round.bytes > WAITING_MAX {
+            round.dropped = Some(position.mark);
+            return super::show_failing(true);
+        }
+        news.retain(|item| round.admit(item));
+        if !news.is_empty() {
+            round.bytes += news.capacity() * size_of::<TaskNews>();
+            round.news.push(news);
+        }
+        if round.is_urgent() {
+            self.0.is_urgent.notify_one();
+        }
+    }
+
+    /// Waits for urgent news, at most for [`INTERVAL`], and returns all that there are.
+    pub(super) fn take(&self) -> Round {
+        let waited = self.0.is_urgent.wait_timeout_while(self.round(), INTERVAL, |round| !round.is_urgent());
+        let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut round = std::mem::take(&mut *waiting);
+        waiting.position = round.position;
+        round.news.extend(round.dropped.map(|mark| vec![TaskNews::Skipped(mark, GapCause::Overload)]));
+        round
+    }
+
+    /// Makes the next round the last one.
+    pub(super) fn close(&self) {
+        self.round().is_last = true;
+        self.0.is_urgent.notify_one();
+    }
+
+    fn round(&self) -> MutexGuard<'_, Round> {
+        self.0.round.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Round {
+    /// Counts an item. Returns false for a search beyond the limit.
+    fn admit(&mut self, item: &TaskNews) -> bool {
+        match item {
+            TaskNews::Ended(Ending { task, output }) => {
+                self.bytes += task.input.len() + task.message.len() + output.len();
+            }
+            TaskNews::Skipped(..) => {}
+            TaskNews::Asked(_) if self.searches == SEARCHES_MAX => return false,
+            TaskNews::Asked(_) => self.searches += 1,
+        }
+        true
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.is_last || self.searches > 0 || self.bytes > URGENT_BYTES
+    }
+}
+
+/// The longest time for which news wait. Waking the thread for each end would cost more than writing it.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The size of the news for which the thread is woken, in bytes.
+const URGENT_BYTES: usize = 512 << 10;
+
+/// The size of the news above which further ones are dropped, in bytes.
+pub(super) const WAITING_MAX: usize = 64 << 20;
+
+/// The number of searches in one round. Ends wait meanwhile.
+const SEARCHES_MAX: usize = 16;

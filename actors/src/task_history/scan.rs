@@ -1,0 +1,134 @@
+//! One page of a search: it reads each series backwards, and merges the tasks and the gaps.
+//!
+//! # Invariants
+//!
+//! * A page is complete for all ends from its floor up to the position at which it began.
+//! * A page reads a bounded number of bytes. So it may be empty and still have a successor.
+
+use std::cmp::Reverse;
+use std::io::ErrorKind;
+
+use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, Mark, PastTask};
+
+use super::segment::{self, SEGMENT_MAX, Segment};
+use super::series::Series;
+
+/// A page that is being collected.
+pub(super) struct Scan<'a> {
+    search: &'a HistorySearch,
+    limit: usize,
+    /// The least serial number that belongs to the page. Zero while the page reaches back to the beginning.
+    floor: u64,
+    tasks: Vec<PastTask>,
+    gaps: Vec<Gap>,
+}
+
+/// The ends after one mark, up to another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Gap {
+    cause: GapCause,
+    after: Mark,
+    last: Mark,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn new(search: &'a HistorySearch) -> Self {
+        let limit = (search.limit as usize).clamp(1, TASKS_MAX);
+        Self { search, limit, floor: 0, tasks: Vec::new(), gaps: Vec::new() }
+    }
+
+    /// Adds the tasks and gaps of a series.
+    pub(super) fn visit(&mut self, series: &Series) {
+        let (enough, gaps_before, mut read) = (self.tasks.len() + self.limit, self.gaps.len(), 0);
+        let mut segments = series.segments().rev().peekable();
+        while let Some(segment) = segments.next() {
+            if segment.last.serial < self.floor {
+                return;
+            }
+            if segment.may_match(self.search) {
+                read += segment.space();
+                if let Err(cause) = self.read(series, segment, enough) {
+                    self.note(Gap { cause, after: segment.after, last: segment.last });
+                }
+            }
+            let (after, cause) = match (segments.peek(), segment.cause) {
+                (Some(earlier), cause) => (earlier.last, cause),
+                (None, cause @ (GapCause::Earlier | GapCause::Disk)) => (Mark::default(), cause),
+                (None, _) => (Mark::default(), GapCause::Removed),
+            };
+            self.note(Gap { cause, after, last: segment.after });
+            if read >= READ_MAX || self.gaps.len() >= gaps_before + GAPS_MAX {
+                // The head of a torn segment may reach into the next one.
+                self.floor = self.floor.max(after.min(segment.after).serial + 1);
+                return;
+            }
+        }
+    }
+
+    pub(super) fn into_page(self) -> HistoryPage {
+        let Self { limit, floor, mut tasks, mut gaps, .. } = self;
+        tasks.sort_by_key(|task| Reverse(task.serial));
+        let floor = tasks.get(limit - 1).map_or(floor, |last| last.serial.max(floor));
+        tasks.retain(|task| task.serial >= floor);
+        gaps.retain(|gap| gap.last.serial >= floor);
+        HistoryPage::new(tasks, merged(gaps), Some(floor).filter(|floor| *floor > 1))
+    }
+
+    /// Adds tasks of a segment until there are `enough`. Returns the cause if a part of it cannot be read.
+    fn read(&mut self, series: &Series, segment: &Segment, enough: usize) -> Result<(), GapCause> {
+        let records = series.records(segment).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => GapCause::Removed,
+            _ => GapCause::Disk,
+        })?;
+        let (bodies, len) = segment::split(&records);
+        let is_due = |body: &&[u8]| {
+            let task = segment::decode::<PastTask>(body);
+            self.search.before.zip(task).is_none_or(|(before, task)| task.serial < before)
+        };
+        for body in bodies[..bodies.partition_point(is_due)].iter().rev() {
+            let task: PastTask = segment::decode(body).ok_or(GapCause::Damage)?;
+            if task.serial < self.floor {
+                break;
+            }
+            if self.search.accepts(&task) {
+                if self.tasks.len() + 1 == enough {
+                    self.floor = task.serial;
+                }
+                self.tasks.push(task);
+            }
+        }
+        if len == segment.len { Ok(()) } else { Err(GapCause::Damage) }
+    }
+
+    /// Adds a gap, unless it is empty or outside the search.
+    fn note(&mut self, gap @ Gap { after, last, .. }: Gap) {
+        let is_due = after.serial < last.serial && self.search.before.is_none_or(|before| after.serial + 1 < before);
+        // If the date has gone back within the gap, its tasks may have any date.
+        if is_due && (after.date > last.date || self.search.overlaps(after.date, last.date)) {
+            self.gaps.push(gap);
+        }
+    }
+}
+
+/// Joins the gaps with the same cause that touch each other. Returns the last one first.
+fn merged(mut gaps: Vec<Gap>) -> Vec<HistoryGap> {
+    gaps.sort();
+    gaps.dedup_by(|later, earlier| {
+        let touches = later.cause == earlier.cause && later.after.serial <= earlier.last.serial;
+        if touches {
+            earlier.last = earlier.last.max(later.last);
+        }
+        touches
+    });
+    gaps.sort_by_key(|gap| Reverse(gap.last));
+    gaps.iter().map(|gap| HistoryGap::new(gap.cause, gap.after.date, gap.last.date)).collect()
+}
+
+/// The number of tasks in a page. A record has less than 4 KiB, so a page fits into a message.
+const TASKS_MAX: usize = 250;
+
+/// The number of gaps of one series after which a page ends.
+const GAPS_MAX: usize = 100;
+
+/// The number of bytes of one series after which a page ends.
+const READ_MAX: u64 = SEGMENT_MAX;
