@@ -119,10 +119,11 @@ fn without_unit(sources: &Sources) -> Vec<Diagnostic> {
     let times = ["drain", "zookeeper-min-session", "zookeeper-max-session"].into_iter().filter_map(|key| {
         number(key).filter(|number| *number >= 1000).map(|number| warning(key, number, "seconds", "ms"))
     });
-    let sizes = ["task-log", "all-task-logs"].into_iter().filter_map(|key| {
+    let sizes = ["task-log", "all-task-logs", "history-size"].into_iter().filter_map(|key| {
         number(key).filter(|number| (1..=1024).contains(number)).map(|number| warning(key, number, "bytes", "MiB"))
     });
-    times.chain(sizes).collect()
+    let days = number("history").filter(|number| (1..=1000).contains(number));
+    times.chain(sizes).chain(days.map(|number| warning("history", number, "seconds", "d"))).collect()
 }
 
 /// Returns warnings about flags that every verb accepts, but that look like settings of a node.

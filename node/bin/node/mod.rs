@@ -155,6 +155,12 @@ pub(crate) struct StartArgs {
     /// Size of the output that this node keeps of all tasks together
     #[arg(long, env = "TENURE_ALL_TASK_LOGS", value_parser = parse::size, default_value = "1GiB", value_name = "SIZE")]
     all_task_logs: u64,
+    /// Time for which this node keeps ended tasks in its history; 0 turns the history off
+    #[arg(long, env = "TENURE_HISTORY", value_parser = parse::duration, default_value = "30d", value_name = "TIME")]
+    history: Duration,
+    /// Size of the history of ended tasks; less than 128KiB counts as that, and 0 turns the history off
+    #[arg(long, env = "TENURE_HISTORY_SIZE", value_parser = parse::size, default_value = "1GiB", value_name = "SIZE")]
+    history_size: u64,
     /// Time to wait for running tasks when the node is told to stop
     #[arg(long, env = "TENURE_DRAIN", value_parser = parse::duration, default_value = "30s", value_name = "TIME")]
     drain: Duration,
@@ -367,6 +373,7 @@ fn builder(args: StartArgs) -> tenure::Builder {
         .zone_label(args.zone_label)
         .snapshot_every(args.snapshot_every)
         .task_logs(args.task_log, args.all_task_logs)
+        .task_history(args.history, args.history_size)
         .profile(args.profile.timers());
     builder = if args.ephemeral { builder.ephemeral() } else { builder.data_dir(args.data) };
     for (key, value) in args.label {

@@ -50,6 +50,7 @@ use crate::http::Server;
 use crate::http::access::protection;
 use crate::start_errors;
 use crate::tasks::executor::Handlers;
+use crate::tasks::history;
 use crate::tasks::http_workers::HttpWorkers;
 use crate::zookeeper;
 
@@ -78,6 +79,7 @@ pub(crate) struct Plan {
     pub(crate) compaction: Compaction,
     pub(crate) build: Build,
     pub(crate) task_logs: task_logs::Limits,
+    pub(crate) history: HistorySettings,
     pub(crate) is_tracing: bool,
 }
 
@@ -155,7 +157,7 @@ impl Node {
             profile: plan.profile,
             offer: plan.offer.clone(),
             replace_after: plan.replace_after,
-            history: HistorySettings::default(),
+            history: HistorySettings { interpret: history::interpret, ..plan.history },
             cron: api::cron::next,
             compaction: plan.compaction,
             build: plan.build,

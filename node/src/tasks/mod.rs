@@ -2,4 +2,5 @@
 
 pub mod builtin;
 pub(crate) mod executor;
+pub(crate) mod history;
 pub(crate) mod http_workers;

@@ -77,6 +77,7 @@ impl Builder {
             compaction: self.compaction,
             build: self.build,
             task_logs: self.task_logs,
+            history: self.history,
             is_tracing: self.is_tracing,
         })
     }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::Storage;
+use actors::{HistorySettings, Storage};
 use api::diagnostic::Diagnostic;
 use api::parse;
 use protocol::Profile;
@@ -80,6 +80,7 @@ pub struct Builder {
     http_socket: Option<PathBuf>,
     zookeeper: Option<ZooKeeperPort>,
     task_logs: task_logs::Limits,
+    history: HistorySettings,
     is_tracing: bool,
 }
 
@@ -133,6 +134,7 @@ impl Builder {
             http_socket: None,
             zookeeper: None,
             task_logs: task_logs::Limits::default(),
+            history: HistorySettings::default(),
             is_tracing: false,
         }
     }
@@ -422,6 +424,13 @@ impl Builder {
     /// [`TaskCx::log`](crate::TaskCx::log).
     pub fn task_logs(mut self, attempt: u64, all: u64) -> Self {
         self.task_logs = task_logs::Limits { attempt, node: all };
+        self
+    }
+
+    /// Sets the time for which this node keeps ended tasks in its history, and the size of that in bytes. The defaults are
+    /// 30 days and 1 GiB. If either is zero, the node keeps none, like an ephemeral node.
+    pub fn task_history(mut self, keep: Duration, bytes: u64) -> Self {
+        self.history = HistorySettings { keep, bytes, ..self.history };
         self
     }
 

@@ -1,0 +1,23 @@
+//! The facts of commands in the task history.
+
+use api::types::Schedule;
+use bytes::Bytes;
+use protocol::state::TaskStage;
+use protocol::task_history::Ending;
+use sdk::handler::exec::{self, Order, Report};
+
+/// Replaces the input of a command with its command line, and its report with its exit code and stderr. The environment
+/// and stdin are left out, because they may hold secrets.
+pub(crate) fn interpret(Ending { task, output }: &mut Ending) {
+    if task.kind == exec::KIND {
+        let line = |order: Order| Schedule::command_line(order.command.iter().map(|word| &word.0));
+        task.input = Bytes::from(serde_json::from_slice(&task.input).map(line).unwrap_or_default());
+        task.exit_code = (task.stage == TaskStage::Done).then_some(0);
+    }
+    // `tenure worker exec` reports a failure in the same form, for any kind.
+    if !output.is_empty()
+        && let Some(report) = Report::parse(output)
+    {
+        (task.exit_code, *output) = (report.exit_code, report.stderr.into());
+    }
+}
