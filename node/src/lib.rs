@@ -150,8 +150,9 @@ pub use protocol::state::{
     Delivery, Expect, Holding, JobCounts, JobPace, JobSettings, JobStop, JobView, KindPause, KindView, Limit,
     LimitView, Missed, NodeView, Offer, Overlap, PauseView, Rate, ReleaseCause, RightId, RightKind, RightLine, Room,
     Schedule, ScheduleView, SessionView, SetLine, ShardGrant, ShardMember, ShardSet, Submitted, TaskLimits, TaskPlan,
-    TaskSpec, TaskState, TaskView, Timing, TokenView, When,
+    TaskSpec, TaskStage, TaskState, TaskView, Timing, TokenView, When,
 };
+pub use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, PastTask};
 pub use protocol::{Attempt, Epoch, Fence, Incarnation, JobId, NodeId, Revision, SessionId, TaskId, UnixTime};
 pub use sdk::client::Client;
 pub use sdk::cluster::nodes::{NodeEvent, NodeSessions};

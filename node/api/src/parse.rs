@@ -82,6 +82,33 @@ pub fn when(text: &str) -> Result<When, String> {
     })
 }
 
+/// Parses a moment in the past: a duration before now, a date, or the last time at which the clock showed `02:00`.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn past(text: &str) -> Result<UnixTime, String> {
+    past_from(text, &Zoned::now())
+}
+
+fn past_from(text: &str, now: &Zoned) -> Result<UnixTime, String> {
+    let unix_ms = |date: &Zoned| u64::try_from(date.timestamp().as_millisecond()).unwrap_or(0);
+    // A whole date would pass for a time, too.
+    let time = text.trim().parse::<Time>().ok().filter(|_| !text.contains(['-', '+']));
+    let last_time = time.and_then(|time| next_time(time, &now.yesterday().ok()?));
+    Ok(match when(text)? {
+        When::In(span) => UnixTime(unix_ms(now).saturating_sub(crate::types::millis(span))),
+        When::At(date) => last_time.map_or(date, |last| UnixTime(unix_ms(&last))),
+    })
+}
+
+/// Returns a date in the form of RFC 3339, in UTC and with milliseconds. `None` if it is after the year 9999.
+#[must_use]
+pub fn date_text(date: UnixTime) -> Option<String> {
+    let date = Timestamp::from_millisecond(i64::try_from(date.0).ok()?).ok()?;
+    Some(format!("{date:.3}"))
+}
+
 /// Checks a cron expression: `0 2 * * *` or `@daily`.
 ///
 /// # Errors
@@ -350,6 +377,21 @@ mod tests {
         let listed = |texts: &[&str]| addresses(texts.iter().map(|text| (*text).to_owned()));
         assert_eq!(listed(&["a:1, b:2,", "c:3"]), ["a:1", "b:2", "c:3"]);
         assert_eq!(listed(&["", "a:1"]), ["", "a:1"]);
+    }
+
+    #[test]
+    fn a_time_in_the_past_is_the_last_one_that_the_clock_showed() {
+        let now: Zoned = "2026-12-24T08:00[UTC]".parse().unwrap();
+        for (text, date) in [
+            ("12h", "2026-12-23T20"),
+            ("02:00", "2026-12-24T02"),
+            ("22:00", "2026-12-23T22"),
+            ("2026-12-01T02:00:00+01:00", "2026-12-01T01"),
+            ("36500d", "1970-01-01T00"),
+        ] {
+            assert_eq!(date_text(past_from(text, &now).unwrap()), Some(format!("{date}:00:00.000Z")), "{text}");
+        }
+        assert!(past_from("soon", &now).is_err());
     }
 
     #[test]

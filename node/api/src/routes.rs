@@ -25,6 +25,7 @@ const MODULES: &[&[Route]] = &[
     dead_tasks::ROUTES,
     dead_groups::ROUTES,
     held_tasks::ROUTES,
+    crate::tasks::history::ROUTES,
     workers::ROUTES,
     schedules::ROUTES,
     jobs::ROUTES,

@@ -7,6 +7,7 @@ pub mod definition;
 pub mod description;
 pub mod explanation;
 pub mod held_tasks;
+pub mod history;
 pub mod hooks;
 pub mod jobs;
 pub mod kinds;

@@ -6,6 +6,7 @@ pub mod dead_tasks;
 pub mod details;
 pub mod explanation;
 pub mod held_tasks;
+pub mod history;
 pub mod hooks;
 pub mod jobs;
 pub mod limits;

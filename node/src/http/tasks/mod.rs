@@ -7,6 +7,7 @@ pub(crate) mod drains;
 pub(crate) mod ended;
 mod error_pattern;
 mod held_tasks;
+mod history;
 mod hooks;
 mod jobs;
 pub(crate) mod kinds;
@@ -37,6 +38,7 @@ pub(super) fn routes(routes: &mut Routes) {
     dead_tasks::routes(routes);
     dead_groups::routes(routes);
     held_tasks::routes(routes);
+    history::routes(routes);
     worker_sessions::routes(routes);
     workers::routes(routes);
     schedules::routes(routes);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use api::parse::date_text;
 use api::types::{Task, TaskEventKind};
-use jiff::Timestamp;
 use protocol::ClusterTime;
 use protocol::state::{Calendar, Query};
 use sdk::client::ClientInternals as _;
@@ -49,8 +49,7 @@ pub(super) fn add_dates(task: &mut Task, calendar: &Calendar) {
 
 /// Returns the date of a time as answers have it, if the calendar knows it.
 pub(super) fn date_of(time: ClusterTime, calendar: &Calendar) -> Option<String> {
-    let date = Timestamp::from_millisecond(i64::try_from(calendar.date_of(time)?.0).ok()?).ok()?;
-    Some(format!("{date:.3}"))
+    calendar.date_of(time).and_then(date_text)
 }
 
 /// Time limit for reading the calendar, on a node that does not hold the log.
