@@ -227,6 +227,8 @@ mod guides {
     struct Fences;
     #[doc = include_str!("../../docs/guide/coordination/group.md")]
     struct Group;
+    #[doc = include_str!("../../docs/guide/tasks/history.md")]
+    struct History;
     #[doc = include_str!("../../docs/guide/tasks/inspection.md")]
     struct Inspection;
     #[doc = include_str!("../../docs/guide/tasks/jobs-rust-http.md")]

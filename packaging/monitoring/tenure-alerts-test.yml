@@ -150,6 +150,8 @@ tests:
         values: "0x60"
       - series: 'tenure_shards_revoked{cluster="photos", instance="a", set="feeds"}'
         values: "2x60"
+      - series: 'tenure_history_failing{cluster="photos", instance="a"}'
+        values: "1x60"
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 50m
@@ -163,6 +165,8 @@ tests:
           - labels: '{alertname="TenureElections"}'
             value: 1
           - labels: '{alertname="TenureSlowDisk"}'
+            value: 1
+          - labels: '{alertname="TenureHistoryFails"}'
             value: 1
           - labels: '{alertname="TenureBacklogFull"}'
             value: 1
@@ -192,6 +196,8 @@ tests:
             value: 2
           - labels: '{alertname="TenureSlowDisk"}'
             value: 10
+          - labels: '{alertname="TenureHistoryFails"}'
+            value: 5
           - labels: '{alertname="TenureWorkStopped"}'
             value: 5
           - labels: '{alertname="TenureUnchecked"}'

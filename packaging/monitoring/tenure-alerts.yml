@@ -36,6 +36,15 @@ groups:
           summary: "the cluster {{ $labels.cluster }} changes its master again and again"
           description: "Look for slow disks, slow links and nodes that restart. `tenure doctor` checks all of them."
 
+      - alert: TenureHistoryFails
+        expr: tenure_history_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its task history"
+          description: "Its log has the error. Check the disk, and the folder `history` in its data folder."
+
       - alert: TenureSlowDisk
         expr: histogram_quantile(0.99, sum by (cluster, instance, le) (rate(tenure_store_sync_seconds_bucket[5m]))) > 0.1
         for: 10m

@@ -16,6 +16,7 @@ pub mod limit;
 pub mod map;
 mod options;
 mod outputs;
+pub mod past_tasks;
 pub mod schedule;
 mod shown_options;
 mod states;

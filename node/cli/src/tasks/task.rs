@@ -16,7 +16,7 @@ use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::retry::reconnecting;
 use crate::shell::times;
 use crate::tasks::outputs::{CommandOutput, Copied, OutputError, Outputs};
-use crate::tasks::{cut, description, history, states};
+use crate::tasks::{cut, description, history, past_tasks, states};
 
 /// Conditions by which operators choose tasks that they change together.
 #[derive(Debug, clap::Args)]
@@ -213,7 +213,12 @@ pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic
 /// Shows a task with its input.
 pub(crate) async fn get(id: TaskId, frame: &Frame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?;
-    let task = cluster.fetch(task::GET.document().at(&id)).await?;
+    let task = match cluster.fetch(task::GET.document().at(&id)).await {
+        Err(missing) if missing.code == Code::NotFound => {
+            return past_tasks::show_expired(&cluster, id, missing, &frame.output).await;
+        }
+        task => task?,
+    };
     let input = description::read_input(&cluster, &task, &frame.output).await?;
     show(&task, input.as_ref(), &frame.output);
     Ok(())

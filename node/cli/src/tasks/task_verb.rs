@@ -11,7 +11,7 @@ use crate::shell::frame::Frame;
 use crate::shell::signals::unread;
 use crate::tasks::task::{Purge, get, purge, show, wait};
 use crate::tasks::task_list::{Filter, list};
-use crate::tasks::{dead_tasks, held_tasks, task_logs};
+use crate::tasks::{dead_tasks, held_tasks, past_tasks, task_logs};
 
 /// The verbs under `task`.
 #[derive(Debug, clap::Subcommand)]
@@ -27,6 +27,11 @@ pub enum Verb {
     /// AGE is the time since the task was submitted. DURATION is the time of its last attempt. `-o wide` adds the
     /// input of tasks that are not done.
     Ls(Filter),
+    /// List ended tasks of the last 30 days, the last end first
+    ///
+    /// The history has tasks whose records have expired, too. A warning names each period of which the answering node
+    /// lacks tasks. `-o wide` adds the worker, and the beginning of the command or input.
+    History(past_tasks::Search),
     /// Print the output of a task, also while it runs
     ///
     /// This is all that its command has written to stdout and stderr, or what its handler has logged. The node that ran the
@@ -68,6 +73,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Get { task } => get(task, frame).await?,
         Verb::Ls(filter) => list(filter, frame).await?,
+        Verb::History(search) => past_tasks::list(search, frame).await?,
         Verb::Logs(args) => {
             return tokio::select! {
                 result = task_logs::run(args, frame) => result.map(|()| Exit::OK),

@@ -24,6 +24,7 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::tasks::hooks::HookArgs;
 use crate::tasks::options::{TaskOptions, command_task, folder};
+use crate::tasks::past_tasks::show_runs;
 
 /// The verbs under `schedule`.
 #[derive(Debug, clap::Subcommand)]
@@ -140,7 +141,10 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             }
         }
         Verb::Ls => list(&cluster, frame).await?,
-        Verb::Get { name } => show_details(&cluster.fetch(schedules::GET.document().at(&name)).await?, output),
+        Verb::Get { name } => {
+            show_details(&cluster.fetch(schedules::GET.document().at(&name)).await?, output);
+            show_runs(&cluster, &name, output).await;
+        }
         Verb::Next { name, count } => {
             let schedule = cluster.call(schedules::GET.document(), &name, &ScheduleQuery { next: Some(count) }).await?;
             if output.is_json() {

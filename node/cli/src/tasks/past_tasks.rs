@@ -1,0 +1,234 @@
+//! The task history at the command line: `tenure task history`, an expired task, and the last runs of a schedule.
+
+use api::client::Cluster;
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::tasks::history::{self, HistoryGap, PastTask, TaskHistory, TaskHistoryQuery};
+use api::text::truncated;
+use api::types::{Document, TaskState};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use protocol::{TaskId, UnixTime};
+use serde_json::json;
+
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, Paint, or_dash};
+use crate::shell::times;
+use crate::tasks::states;
+
+/// Conditions for ended tasks.
+#[derive(Debug, clap::Args)]
+pub struct Search {
+    /// Only tasks of this job
+    #[arg(long, value_name = "NAME")]
+    job: Option<String>,
+    /// Only runs of this schedule
+    #[arg(long, value_name = "NAME")]
+    schedule: Option<String>,
+    /// Only tasks of this kind
+    #[arg(long)]
+    kind: Option<String>,
+    /// Only tasks in one of these states: done, failed, cancelled, lost
+    #[arg(long, value_delimiter = ',', value_parser = states::parse, value_name = "STATE[,STATE]")]
+    state: Vec<TaskState>,
+    /// Only tasks that ended since this time: 12h, 22:00 or "2026-12-24 02:00"
+    #[arg(long, value_parser = parse::past, value_name = "WHEN")]
+    since: Option<UnixTime>,
+    /// Only tasks that ended before this time
+    #[arg(long, value_parser = parse::past, value_name = "WHEN")]
+    until: Option<UnixTime>,
+    /// Continue a list at the position that it has printed
+    #[arg(long, value_name = "POSITION")]
+    before: Option<u64>,
+    /// Maximum number of tasks to list
+    #[arg(long, default_value_t = 100)]
+    limit: u32,
+}
+
+/// The facts of a search beside its tasks.
+#[derive(Default)]
+struct Coverage {
+    node: String,
+    gaps: Vec<HistoryGap>,
+    next: Option<String>,
+}
+
+pub(super) async fn list(search: Search, frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, output, limit) = (frame.cluster()?, &frame.output, search.limit);
+    let columns = if output.format() == Format::Wide { COLUMNS } else { &COLUMNS[..COLUMNS.len() - 2] };
+    let mut list = output.list("tasks", columns);
+    let print = |tasks: Vec<Document<PastTask>>| {
+        list.page(&tasks, |task| &task.id, |task| row(task, output).into_iter().take(columns.len()).collect());
+    };
+    let coverage = read(&cluster, search.into_query(), limit, print).await?;
+    list.end(json!({ "node": coverage.node, "gaps": coverage.gaps, "next": coverage.next }));
+    if output.format() != Format::Json {
+        coverage.gaps_in_words().for_each(|gap| output.warning(&gap));
+    }
+    if let (Some(next), Format::Table | Format::Wide) = (coverage.next, output.format()) {
+        output.note(format!("more: repeat the command with --before {next}"));
+    }
+    Ok(())
+}
+
+/// Shows a task that has no record. Returns the error `missing` if the history lacks the task, too.
+pub(super) async fn show_expired(
+    cluster: &Cluster,
+    id: TaskId,
+    missing: Diagnostic,
+    output: &Output,
+) -> Result<(), Diagnostic> {
+    let (query, mut found) = (TaskHistoryQuery { task: Some(id), ..TaskHistoryQuery::default() }, Vec::new());
+    let coverage = match read(cluster, query, 1, |tasks| found.extend(tasks)).await {
+        Ok(coverage) => coverage,
+        Err(error) => return Err(missing.cause(unreadable(&error))),
+    };
+    let Some(mut task) = found.pop() else {
+        return Err(coverage.gaps_in_words().take(GAPS_MAX).fold(missing, |missing, gap| missing.cause(gap)));
+    };
+    match output.format() {
+        Format::Json | Format::Jsonl => {
+            task.json["is_final"] = true.into();
+            task.json["is_expired"] = true.into();
+            output.json(&task.json);
+        }
+        Format::Name => output.line(&task.id),
+        Format::Table | Format::Wide => describe(&task, output),
+    }
+    Ok(())
+}
+
+/// Prints the last runs below the description of a schedule. That is useful without them, so a failure is only noted.
+pub(super) async fn show_runs(cluster: &Cluster, schedule: &str, output: &Output) {
+    if !matches!(output.format(), Format::Table | Format::Wide) {
+        return;
+    }
+    let query = TaskHistoryQuery { schedule: Some(schedule.to_owned()), ..TaskHistoryQuery::default() };
+    let mut runs = Vec::new();
+    let coverage = read(cluster, query, RUNS, |tasks| runs.extend(tasks)).await;
+    if !runs.is_empty() {
+        let cells = |run: &Document<PastTask>| {
+            let [id, _, _, state, ended, duration, exit, error, ..] = row(run, output);
+            vec![id, state, ended, duration, exit, error]
+        };
+        output.line("");
+        output.table(RUN_COLUMNS, &Vec::from_iter(runs.iter().map(cells)));
+    }
+    match coverage {
+        Ok(coverage) => coverage.gaps_in_words().take(GAPS_MAX).for_each(|gap| output.note(gap)),
+        Err(error) => output.note(unreadable(&error)),
+    }
+}
+
+/// Passes the tasks of each page to `take`.
+async fn read(
+    cluster: &Cluster,
+    query: TaskHistoryQuery,
+    limit: u32,
+    mut take: impl FnMut(Vec<Document<PastTask>>),
+) -> Result<Coverage, Diagnostic> {
+    let (mut pages, mut coverage) = (cluster.pages(history::LIST.rows(), query, limit), Coverage::default());
+    while let Some(TaskHistory { node, tasks, mut gaps, next, .. }) = pages.next().await? {
+        take(tasks);
+        gaps.retain(|gap| !coverage.gaps.contains(gap));
+        coverage.gaps.append(&mut gaps);
+        (coverage.node, coverage.next) = (node, next);
+    }
+    Ok(coverage)
+}
+
+impl Search {
+    fn into_query(self) -> TaskHistoryQuery {
+        let Self { job, schedule, kind, state, since, until, before, .. } = self;
+        let state = (!state.is_empty()).then(|| Vec::from_iter(state.iter().map(states::word)).join(","));
+        let (since, until) = (since.and_then(parse::date_text), until.and_then(parse::date_text));
+        TaskHistoryQuery { job, schedule, kind, state, since, until, before, ..TaskHistoryQuery::default() }
+    }
+}
+
+impl Coverage {
+    fn gaps_in_words(&self) -> impl Iterator<Item = String> {
+        self.gaps.iter().map(|gap| {
+            let period = match (gap.from.as_deref().map(local), gap.until.as_deref().map(local)) {
+                (Some(from), Some(until)) => format!(" from {from} to {until}"),
+                (None, Some(until)) => format!(" before {until}"),
+                (_, None) => String::new(),
+            };
+            format!("the history of {} has a gap{period}: {}", self.node, gap.text)
+        })
+    }
+}
+
+fn describe(task: &PastTask, output: &Output) {
+    output.line(format!("{}  {}  {}", task.id, task.kind, states::painted(&task.state, output)));
+    let started = format!("{}#{} started on {}", task.id, task.attempts, or_dash(task.worker.as_ref()));
+    let after = task.duration_ms.map(|ms| format!(" (after {})", times::rounded(ms))).unwrap_or_default();
+    let lines = [
+        task.submitted_at.as_ref().map(|date| format!("{date}  submitted")),
+        task.started_at.as_ref().map(|date| format!("{date}  {started}")),
+        task.ended_at.as_ref().map(|date| format!("{date}  {}{after}", task.state)),
+        task.message.clone(),
+        origin(task).map(|origin| format!("it is from the {origin}")),
+        Some("its record has expired; the history has no result".to_owned()),
+    ];
+    lines.iter().flatten().for_each(|line| output.line(format!("  {line}")));
+    for (title, text) in [("beginning of the input", &task.input), ("end of the error", &task.error)] {
+        if let Some(text) = text {
+            output.line(output.paint(Paint::Dim, title));
+            text.lines().for_each(|line| output.line(line.replace('\t', "    ")));
+        }
+    }
+}
+
+fn row(task: &PastTask, output: &Output) -> [String; COLUMNS.len()] {
+    [
+        task.id.clone(),
+        task.kind.clone(),
+        or_dash(origin(task)),
+        states::painted(&task.state, output),
+        or_dash(task.ended_at.as_deref().map(local)),
+        or_dash(task.duration_ms.map(times::rounded)),
+        or_dash(task.exit_code),
+        or_dash(error_cell(task)),
+        or_dash(task.worker.as_ref()),
+        or_dash(task.input.as_ref()),
+    ]
+}
+
+fn origin(task: &PastTask) -> Option<String> {
+    let job = task.job.as_ref().zip(task.number).map(|(job, number)| format!("job {job}#{number}"));
+    job.or_else(|| task.schedule.as_ref().map(|name| format!("schedule {name}")))
+}
+
+/// Returns the end of stderr for a command that has exited. Otherwise the message says more, for example of a timeout.
+fn error_cell(task: &PastTask) -> Option<String> {
+    let Some(line) = task.exit_code.and(task.error.as_deref()).and_then(|error| error.lines().next_back()) else {
+        return Some(truncated(task.message.as_deref()?.lines().next()?, ERROR_MAX));
+    };
+    let start = line.ceil_char_boundary(line.len().saturating_sub(ERROR_MAX));
+    Some(if start == 0 { line.to_owned() } else { format!("...{}", &line[start..]) })
+}
+
+/// Returns a date in the time zone of this machine, in which the flags are read, too.
+fn local(date: &str) -> String {
+    let here = |date: Timestamp| date.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
+    date.parse().map_or_else(|_| date.to_owned(), here)
+}
+
+fn unreadable(error: &Diagnostic) -> String {
+    format!("the task history cannot be read: {}", error.message)
+}
+
+/// The columns. Only the format `wide` has the last two.
+const COLUMNS: &[&str] = &["TASK", "KIND", "FROM", "STATE", "ENDED", "DURATION", "EXIT", "ERROR", "WORKER", "INPUT"];
+
+const RUN_COLUMNS: &[&str] = &["RUN", "STATE", "ENDED", "DURATION", "EXIT", "ERROR"];
+
+/// Number of runs that are shown with a schedule.
+const RUNS: u32 = 5;
+
+/// Maximum number of gaps that are named beside a task or a schedule.
+const GAPS_MAX: usize = 3;
+
+/// Maximum length of an error in a table, in bytes.
+const ERROR_MAX: usize = 80;

@@ -1,0 +1,98 @@
+//! Tests of the task history.
+
+use std::fs;
+use std::process::Output;
+
+use api::tasks::history::{GapCause, TaskHistory};
+use api::types::Part;
+
+use crate::command_line::{ask, err, out};
+use crate::support::{TestCluster, tenure};
+
+/// Runs a command at one node.
+fn ask_at(cluster: &TestCluster, index: usize, line: &str) -> Output {
+    let line = format!("--node {} {line}", cluster.processes.http(index));
+    tenure(&Vec::from_iter(line.split_whitespace()), tempfile::tempdir().expect("a temporary folder").path())
+}
+
+fn history(cluster: &TestCluster, index: usize, flags: &str) -> TaskHistory {
+    let answer = ask_at(cluster, index, &format!("task history -o json {flags}"));
+    serde_json::from_slice(&answer.stdout).unwrap_or_else(|_| panic!("{}", err(&answer)))
+}
+
+fn ids(history: &TaskHistory) -> Vec<&String> {
+    history.tasks.iter().map(|task| &task.id).collect()
+}
+
+fn causes(history: &TaskHistory) -> Vec<GapCause> {
+    history.gaps.iter().map(|gap| gap.cause.clone()).collect()
+}
+
+#[test]
+fn a_failed_run_outlives_its_record_a_failing_disk_and_a_crash() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 2);
+    let voter = usize::from(cluster.answer(0).part != Part::Voter);
+    let folder = cluster.processes.folder().join(cluster.processes.label(voter)).join("history");
+    assert!(history(&cluster, voter, "").tasks.is_empty());
+    fs::write(&folder, "in the way").expect("no task has ended yet");
+    let script = "seq 2000 >&2; echo no space >&2; exit 3";
+    ask(&cluster, &["schedule", "add", "nightly", "--every", "24h", "--retries", "0", "--", "sh", "-c", script]);
+    let run = cluster.ended(&out(&ask(&cluster, &["schedule", "run", "nightly"]))).id;
+    let failing = |value| cluster.metric(voter, "tenure_history_failing") == Some(value);
+    cluster.until("the failure is reported", || failing(1));
+    fs::remove_file(&folder).expect("a file of this test");
+    cluster.until("the history is written", || failing(0));
+
+    let done = cluster.ended(&cluster.submit_script("true")).id;
+    assert_eq!(out(&ask(&cluster, &["task", "dead", "drop", &run, "-o", "name"])), "1");
+    cluster.processes.kill(voter);
+    cluster.processes.restart(voter).expect("it starts");
+    cluster.ready();
+
+    let found = |flags: &str| history(&cluster, 1 - voter, flags);
+    let all = found("");
+    assert_eq!((ids(&all), causes(&all)), (vec![&done, &run], vec![]));
+    assert_eq!((all.tasks[0].exit_code, all.tasks[1].exit_code), (Some(0), Some(3)));
+    assert_eq!(all.tasks[0].input.as_deref(), Some("sh -c true"));
+    assert_eq!(ids(&found("--schedule nightly --kind exec --state failed --since 1h")), [&run]);
+    assert_eq!(ids(&found(&format!("--before {}", found("--limit 1").next.expect("there is more")))), [&run]);
+    assert!(found("--until 1h").tasks.is_empty());
+    assert_eq!(ask_at(&cluster, voter, "task history --state running").status.code(), Some(2));
+
+    let shown = out(&ask(&cluster, &["task", "get", &run]));
+    assert!(shown.contains("schedule nightly") && shown.ends_with("2000\nno space"), "{shown}");
+    assert_eq!(ask(&cluster, &["task", "get", "t99"]).status.code(), Some(5));
+    let schedule = out(&ask(&cluster, &["schedule", "get", "nightly"]));
+    assert!(Vec::from_iter(schedule.split_whitespace()).ends_with(&["3", "no", "space"]), "{schedule}");
+    let page = cluster.wait(cluster.library().task_history(&tenure::HistorySearch::new(9))).expect("it answers");
+    assert_eq!(page.tasks.len(), 2);
+}
+
+#[test]
+fn a_node_that_has_missed_tasks_shows_the_gap() {
+    let mut cluster = TestCluster::with(|settings| settings.flags.push("--snapshot-every=10".into()));
+    let master = cluster.master_after(0).0;
+    let away = (master + 1) % 3;
+    let first = cluster.ended(&cluster.submit_script("true")).id;
+    assert_eq!(ids(&history(&cluster, away, "")), [&first]);
+    cluster.stop(away);
+    let missed = cluster.ended(&cluster.submit_script("true")).id;
+    let end = cluster.answer(master).applied;
+    cluster.until("the logs have lost the task", || {
+        let _ = cluster.put_at(master, "k", "v");
+        (0..3).filter(|index| *index != away).all(|index| cluster.answer(index).log_base > end)
+    });
+    cluster.processes.restart(away).expect("it starts");
+    cluster.ready();
+    cluster.until("the node answers itself", || history(&cluster, away, "").node == cluster.processes.label(away));
+
+    let own = history(&cluster, away, "");
+    assert_eq!((ids(&own), causes(&own)), (vec![&first], vec![GapCause::Snapshot]));
+    assert!(err(&ask_at(&cluster, away, "task history")).contains("has a gap from"));
+    assert_eq!(ids(&history(&cluster, master, "")), [&missed, &first]);
+
+    cluster.stop(away);
+    cluster.processes.restart_with_flags(away, &["--history=0"]).expect("it starts");
+    cluster.ready();
+    cluster.until("the history is off", || causes(&history(&cluster, away, "")) == [GapCause::Off]);
+}
