@@ -11,6 +11,7 @@ from pathlib import Path
 
 import busy_machine
 import group
+import history
 import large_output
 import map_job
 import overwrites
@@ -23,6 +24,7 @@ LOADS = {
     "overwrites": overwrites,
     "quiet-watches": quiet_watches,
     "group": group,
+    "history": history,
     "large-output": large_output,
     "map": map_job,
     "schedules": schedules,
