@@ -47,6 +47,15 @@ fn a_program_starts_or_fails_as_in_a_shell() {
     }
 }
 
+#[test]
+fn the_words_after_the_dashes_are_a_command_unless_they_are_json() {
+    let cluster = TestCluster::of_any_size();
+    let submit = |words: &[&str]| ask(&cluster, &[&["submit", "--wait"], words].concat());
+    assert_eq!(out(&submit(&["exec", "--", "printf", "%s,", "a b", "--key", "{}"])), "a b,--key,{},");
+    assert_eq!(out(&submit(&["exec", "--", r#"{"command": ["echo", "a"]}"#])), "a");
+    assert_eq!(submit(&["tenure.echo", "--", "a", "b"]).status.code(), Some(2));
+}
+
 /// Returns the process id of a node's janitor.
 fn janitor_of(node: u32) -> Option<Pid> {
     let pids = fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());

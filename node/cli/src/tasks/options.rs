@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::{NewTask, millis};
+use api::types::{Encoding, NewTask, millis};
+
+use crate::shell::value::shown;
 
 /// The settings of new tasks. A command with another default changes the flag with `mut_arg`.
 #[derive(Debug, clap::Args)]
@@ -63,6 +65,14 @@ impl TaskOptions {
 pub(crate) fn command_task(command: &impl serde::Serialize, settings: &NewTask) -> NewTask {
     let NewTask { kind, payload, .. } = NewTask::new(sdk::handler::exec::KIND, command);
     NewTask { kind, payload, ..settings.clone() }
+}
+
+/// Returns a task with these settings that has exactly these bytes as its input.
+pub(crate) fn payload_task(payload: &[u8], settings: NewTask) -> NewTask {
+    match shown(payload) {
+        (payload_base64, Some(Encoding::Base64)) => NewTask { payload_base64, ..settings },
+        (payload_text, _) => NewTask { payload_text, ..settings },
+    }
 }
 
 /// Returns the folder that the user means, as an absolute path. For the current folder it uses the path that the

@@ -8,20 +8,22 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task::{CANCEL, SUBMIT};
-use api::types::{CancelTask, Delivery, Document, Encoding, NewTask, Recorded, millis};
+use api::types::{CancelTask, Delivery, Document, NewTask, Recorded, millis};
 use jiff::Timestamp;
 use protocol::state::When;
 use protocol::{TaskId, UnixTime};
+use sdk::handler::exec;
 
-use crate::compat::is_given_up;
+use crate::compat::{is_given_up, knows_places};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::shell::signals::{interrupted, unread};
-use crate::shell::value::{Short, Source, shown};
+use crate::shell::value::{Short, Source};
 use crate::tasks::attached::Presence;
-use crate::tasks::options::TaskOptions;
+use crate::tasks::options::{TaskOptions, command_task, payload_task};
 use crate::tasks::outputs::Outputs;
+use crate::tasks::schedule::order;
 use crate::tasks::task;
 
 /// Flags of `submit`.
@@ -32,9 +34,12 @@ pub struct Args {
     kind: String,
     /// Input of the task, JSON or any other bytes. `-` reads stdin and `@FILE` a file, except after `--`
     ///
-    /// For the kind `exec`, it names the command: {"command": ["echo", "hello"]}
+    /// For the kind `exec`, it is a command after `--`, or JSON that names one: {"command": ["echo", "hello"]}
     #[arg(conflicts_with = "file")]
     payload: Option<OsString>,
+    /// Arguments of the command, for the kind `exec`
+    #[arg(value_name = "ARG")]
+    arguments: Vec<OsString>,
     /// Read the input from this file, `-` for stdin
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -73,20 +78,43 @@ pub struct Args {
     wait: bool,
 }
 
+impl Args {
+    /// Returns the words of `submit exec -- COMMAND`. A JSON object after `--` is an input, and no program.
+    fn command(&self, is_literal: bool) -> Result<Option<Vec<OsString>>, Diagnostic> {
+        let is_program = |word: &OsString| !word.as_encoded_bytes().trim_ascii_start().starts_with(b"{");
+        if is_literal && self.kind == exec::KIND && self.payload.as_ref().is_some_and(is_program) {
+            return Ok(Some(self.payload.iter().chain(&self.arguments).cloned().collect()));
+        }
+        let Some(extra) = self.arguments.first() else { return Ok(None) };
+        Err(Diagnostic::new(Code::Usage, format!("unexpected argument `{}`: a task has one input", extra.display()))
+            .hint("put the input in quotes, or run a command with `tenure submit exec -- COMMAND`"))
+    }
+
+    fn read_payload(&self, is_literal: bool) -> Result<Option<Vec<u8>>, Diagnostic> {
+        let short = if is_literal { Short::None } else { Short::StdinAndFile };
+        let payload = Source::of(self.payload.as_deref(), self.file.as_deref(), short).map(Source::read).transpose();
+        payload.map_err(|error| {
+            if self.payload.is_none() || error.hint.is_some() {
+                return error;
+            }
+            error.hint("to pass text that begins with `@`, put it after `--`: `tenure submit KIND -- @text`")
+        })
+    }
+}
+
 const RETRIES: &str = "Number of retries after failed attempts [default: 3, or 0 with --at-most-once]";
 
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let settings = args.options.task()?;
+    let settings = new_task(&args, args.options.task()?);
+    let command = args.command(frame.is_last_literal)?;
     let cluster = frame.cluster()?;
-    let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
-    let payload = Source::of(args.payload.as_deref(), args.file.as_deref(), short).map(Source::read).transpose();
-    let payload = payload.map_err(|error| {
-        if args.payload.is_none() || error.hint.is_some() {
-            return error;
-        }
-        error.hint("to pass text that begins with `@`, put it after `--`: `tenure submit KIND -- @text`")
-    })?;
-    let task = new_task(&args, payload.as_deref(), settings);
+    let task = if let Some(command) = command {
+        command_task(&order(command, None, knows_places(&cluster).await?)?, &settings)
+    } else if let Some(payload) = args.read_payload(frame.is_last_literal)? {
+        payload_task(&payload, settings)
+    } else {
+        settings
+    };
     let key = match &args.key {
         Some(key) => key.clone(),
         None if args.wait => return attached(&task, frame, cluster).await,
@@ -187,10 +215,7 @@ fn id_of(recorded: &Recorded) -> Result<TaskId, Diagnostic> {
     parse::task(&recorded.id).map_err(|why| Diagnostic::new(Code::Internal, why))
 }
 
-fn new_task(args: &Args, payload: Option<&[u8]>, settings: NewTask) -> NewTask {
-    let (payload, encoding) = payload.map(shown).unwrap_or_default();
-    let (payload_text, payload_base64) =
-        if encoding == Some(Encoding::Base64) { (None, payload) } else { (payload, None) };
+fn new_task(args: &Args, settings: NewTask) -> NewTask {
     let (deadline_in_ms, deadline_at) = match args.deadline {
         Some(When::In(span)) => (Some(millis(span)), None),
         Some(When::At(date)) => (None, Some(in_words(date))),
@@ -198,8 +223,6 @@ fn new_task(args: &Args, payload: Option<&[u8]>, settings: NewTask) -> NewTask {
     };
     NewTask {
         kind: args.kind.clone(),
-        payload_text,
-        payload_base64,
         delivery: args.at_most_once.then_some(Delivery::AtMostOnce),
         backoff_ms: args.backoff.map(millis),
         queue: args.queue,

@@ -193,7 +193,7 @@ impl Add {
 }
 
 /// Returns a command that runs in the folder that the user means. Only a program in that folder needs it on every node.
-fn order(command: Vec<OsString>, given: Option<&Path>, knows_places: bool) -> Result<Order, Diagnostic> {
+pub(super) fn order(command: Vec<OsString>, given: Option<&Path>, knows_places: bool) -> Result<Order, Diagnostic> {
     let program = command.first().map(Path::new);
     let is_in_folder = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
     let (place, command) = (Some(Word(folder(given)?.into())), command.into_iter().map(Word).collect());
