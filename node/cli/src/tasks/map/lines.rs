@@ -40,43 +40,60 @@ pub(super) fn open(path: Option<&Path>) -> Result<Box<dyn Read + Send>, Diagnost
     }
 }
 
-/// Sends entry after entry, until the input ends, cannot be read, or the receiver is closed. Calls `warn` for the first
-/// line whose end is ambiguous.
+/// Sends entry after entry, until the input ends, cannot be read, or the receiver is closed.
 pub(super) fn read(
     source: impl Read,
     is_null: bool,
     lines: &mpsc::Sender<Result<Line, Diagnostic>>,
     warn: impl FnOnce(&str),
 ) {
-    let mut warn = (!is_null).then_some(warn);
-    let failed = |error| Diagnostic::new(Code::Usage, format!("the input cannot be read: {error}"));
-    let mut entries = match Entries::new(source, is_null) {
-        Ok(entries) => entries,
-        Err(error) => return drop(lines.blocking_send(Err(failed(error)))),
-    };
-    while let Some(line) = entries.next().map_err(failed).transpose() {
-        if let Ok(Line { number, text, .. }) = &line
-            && let Some(warn) = warn.take_if(|_| text.contains(&b'\r'))
-        {
-            warn(&format!(
-                "line {number} contains a carriage return (CR), which stays in the argument because lines end with LF; \
-                 if it is a line end, pass the input through `tr '\\r' '\\n'`"
-            ));
-        }
-        let is_last = line.is_err();
-        if lines.blocking_send(line).is_err() || is_last {
-            return;
-        }
+    if let Err(error) = for_each(source, is_null, warn, |line| lines.blocking_send(Ok(line)).is_ok()) {
+        drop(lines.blocking_send(Err(error)));
     }
 }
 
-struct Entries<R> {
+/// Passes entry after entry to `take`, as long as it returns true. Calls `warn` for the first line whose end is
+/// ambiguous.
+pub(super) fn for_each(
+    source: impl Read,
+    is_null: bool,
+    warn: impl FnOnce(&str),
+    mut take: impl FnMut(Line) -> bool,
+) -> Result<(), Diagnostic> {
+    let mut warn = (!is_null).then_some(warn);
+    let mut entries = Entries::new(source, is_null).map_err(unreadable)?;
+    if !is_null {
+        entries.endings = entries.find_endings().map_err(unreadable)?;
+    }
+    while let Some(line) = entries.next().map_err(unreadable)? {
+        if let Some(warn) = warn.take_if(|_| line.text.contains(&b'\r')) {
+            warn(&format!(
+                "line {} contains a carriage return (CR), which stays in the argument because lines end with LF; \
+                 if it is a line end, pass the input through `tr '\\r' '\\n'`",
+                line.number
+            ));
+        }
+        if !take(line) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn unreadable(error: io::Error) -> Diagnostic {
+    Diagnostic::new(Code::Usage, format!("the input cannot be read: {error}"))
+}
+
+/// The input, divided at NUL or at line ends. UTF-16 becomes UTF-8.
+pub(super) struct Entries<R> {
     source: Fuse<io::Bytes<BufReader<Rejoined<R>>>>,
     /// Units that were read to find the kind of line end.
     ahead: VecDeque<u16>,
     /// The characters that end an entry.
     endings: &'static [u8],
     encoding: Encoding,
+    /// True if the input begins with a byte order mark.
+    pub(super) has_mark: bool,
     is_null: bool,
     number: u64,
 }
@@ -96,7 +113,7 @@ enum Encoding {
 
 impl<R: Read> Entries<R> {
     /// Reads the first bytes, because a byte order mark there gives the encoding.
-    fn new(mut source: R, is_null: bool) -> io::Result<Self> {
+    pub(super) fn new(mut source: R, is_null: bool) -> io::Result<Self> {
         let mut first = Vec::new();
         while first.len() < MARK && !is_null {
             // A terminal returns the bytes that it has, and the others only after the next line. So this reads byte
@@ -119,11 +136,8 @@ impl<R: Read> Entries<R> {
             _ => (0, Encoding::Bytes),
         };
         let source = BufReader::new(Cursor::new(first.split_off(skipped)).chain(source)).bytes().fuse();
-        let mut entries = Self { source, ahead: VecDeque::new(), endings: b"\0", encoding, is_null, number: 0 };
-        if !is_null {
-            entries.endings = entries.find_endings()?;
-        }
-        Ok(entries)
+        let endings: &[u8] = if is_null { b"\0" } else { b"\r\n" };
+        Ok(Self { source, ahead: VecDeque::new(), endings, encoding, has_mark: skipped > 0, is_null, number: 0 })
     }
 
     /// Reads ahead to the first LF, but no further than a line may be long.
@@ -141,7 +155,8 @@ impl<R: Read> Entries<R> {
 
     fn next(&mut self) -> io::Result<Option<Line>> {
         loop {
-            let Some((mut text, is_whole)) = self.entry()? else { return Ok(None) };
+            let Some((mut text, _)) = self.entry()? else { return Ok(None) };
+            let is_whole = text.len() <= LINE_MAX;
             self.number += 1;
             if !self.is_null {
                 if is_whole && text.last() == Some(&b'\r') {
@@ -162,12 +177,12 @@ impl<R: Read> Entries<R> {
         }
     }
 
-    /// Returns the next entry, and true if it is complete. The rest of an entry that is too long is skipped.
-    fn entry(&mut self) -> io::Result<Option<(Vec<u8>, bool)>> {
-        let (mut units, mut has_begun) = (Vec::new(), false);
+    /// Returns the next entry, and the character that ends it. An entry longer than [`LINE_MAX`] lacks its rest.
+    pub(super) fn entry(&mut self) -> io::Result<Option<(Vec<u8>, Option<u8>)>> {
+        let (mut units, mut ending) = (Vec::new(), None);
         while let Some(unit) = self.next_unit()? {
-            has_begun = true;
-            if u8::try_from(unit).is_ok_and(|byte| self.endings.contains(&byte)) {
+            ending = u8::try_from(unit).ok().filter(|byte| self.endings.contains(byte));
+            if ending.is_some() {
                 break;
             }
             if units.len() <= LINE_MAX {
@@ -178,8 +193,7 @@ impl<R: Read> Entries<R> {
             Encoding::Bytes => units.iter().map(|unit| unit.to_le_bytes()[0]).collect(),
             Encoding::Utf16 { .. } => String::from_utf16_lossy(&units).into_bytes(),
         };
-        let is_whole = text.len() <= LINE_MAX;
-        Ok(has_begun.then_some((text, is_whole)))
+        Ok((ending.is_some() || !text.is_empty()).then_some((text, ending)))
     }
 
     fn next_unit(&mut self) -> io::Result<Option<u16>> {
@@ -202,17 +216,20 @@ const MARKS: [&[u8]; 3] = [&[0xef, 0xbb, 0xbf], &[0xff, 0xfe], &[0xfe, 0xff]];
 const MARK: usize = 3;
 
 /// Maximum length of an entry, because it becomes one argument of a program.
-const LINE_MAX: usize = WORD_MAX;
+pub(super) const LINE_MAX: usize = WORD_MAX;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn all(input: &[u8], is_null: bool) -> Vec<Line> {
-        let (sender, mut receiver) = mpsc::channel(16);
-        read(input, is_null, &sender, |_| {});
-        drop(sender);
-        std::iter::from_fn(|| receiver.try_recv().ok()).map(|line| line.expect("it can be read")).collect()
+        let mut lines = Vec::new();
+        let take = |line| {
+            lines.push(line);
+            true
+        };
+        for_each(input, is_null, |_| {}, take).expect("it can be read");
+        lines
     }
 
     fn texts(input: &[u8], is_null: bool) -> Vec<Vec<u8>> {
@@ -269,8 +286,7 @@ mod tests {
     fn a_carriage_return_within_a_line_is_kept_and_named() {
         let (input, mut warning) = (&b"a\r\nb\rc\n"[..], String::new());
         assert_eq!(texts(input, false), [&b"a"[..], b"b\rc"]);
-        let (sender, _receiver) = mpsc::channel(2);
-        read(input, false, &sender, |text| warning.push_str(text));
+        for_each(input, false, |text| warning.push_str(text), |_| true).unwrap();
         assert!(warning.starts_with("line 2 contains a carriage return"), "{warning}");
     }
 

@@ -26,6 +26,7 @@ mod backlog;
 mod collector;
 mod counts;
 mod ends;
+mod input;
 mod lines;
 #[cfg(test)]
 mod mock_node;

@@ -1,83 +1,299 @@
-//! The command of a run, with `{}` as the place for the line.
+//! The command of a run, with placeholders such as `{}`, `{/.}` and `{2}`.
+//!
+//! The placeholders are those of GNU parallel. Braces also belong to shells, `awk` and JSON, so all but `{}` need a
+//! flag. With one, `${1}` still stays as it is, and `{{1}}` becomes `{1}`.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 
+use api::diagnostic::{Code, Diagnostic};
+use api::text::counted;
 use sdk::handler::word::Word;
 
-/// A command with places for a line.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A command with places for the cells of a row. A plain line is a row with one cell.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Template {
-    words: Vec<Vec<u8>>,
+    words: Vec<Vec<Piece>>,
+    /// A note about the first text that a flag would turn into a placeholder.
+    pub(super) hint: Option<String>,
 }
 
+/// The placeholders that a command may have. Each level includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Syntax {
+    Line,
+    Paths,
+    Numbers,
+    Names,
+}
+
+#[derive(Clone, Debug)]
+enum Piece {
+    Text(Vec<u8>),
+    /// A part of each cell.
+    Row(Part),
+    /// A part of the cell with this index.
+    Cell(usize, Part),
+}
+
+/// A function that returns a part of a path.
+type Part = fn(&[u8]) -> &[u8];
+
 impl Template {
-    /// Creates a template from the arguments of a command. If none of them contains `{}`, the line becomes the last
-    /// argument.
+    /// Creates a template that knows only `{}`.
     pub(super) fn new(words: Vec<OsString>) -> Self {
-        let mut words: Vec<Vec<u8>> = words.into_iter().map(OsString::into_vec).collect();
-        if !words.iter().any(|word| place(word).is_some()) {
-            words.push(PLACE.into());
-        }
-        Self { words }
+        Self::parse(&words, Syntax::Line, &[]).expect("only a column can be unknown")
     }
 
-    /// Returns the command for this line. The line stays one argument, whatever it contains, because no shell splits
-    /// it.
+    /// Returns the command for this line.
     pub(super) fn fill(&self, line: &[u8]) -> Vec<Word> {
-        self.words.iter().map(|word| Word(OsString::from_vec(replaced(word, line)))).collect()
+        self.command(&[line.to_vec()]).expect("only a column can be missing")
     }
 
     /// Returns the number of bytes in the arguments without a line.
     pub(super) fn size(&self) -> usize {
-        self.words.iter().map(Vec::len).sum()
+        self.fill(b"").iter().map(|word| word.0.len()).sum()
+    }
+
+    /// Finds the placeholders in a command. If it has none, the cells become its last arguments.
+    pub(super) fn parse(words: &[OsString], syntax: Syntax, header: &[String]) -> Result<Self, Diagnostic> {
+        let mut template = Self::default();
+        for word in words {
+            template.push(word.as_bytes(), syntax, header)?;
+        }
+        if template.words.iter().flatten().all(|piece| matches!(piece, Piece::Text(_))) {
+            template.words.push(vec![Piece::Row(whole)]);
+        }
+        Ok(template)
+    }
+
+    /// Returns the command for a row, or the reason why it has none. A cell is never split, whatever it contains.
+    pub(super) fn command(&self, cells: &[Vec<u8>]) -> Result<Vec<Word>, String> {
+        let mut words = Vec::new();
+        for pieces in &self.words {
+            if let [Piece::Row(part)] = pieces.as_slice() {
+                words.extend(cells.iter().map(|cell| part(cell).to_vec()));
+            } else {
+                words.push(pieces.iter().map(|piece| piece.text(cells)).collect::<Result<Vec<_>, _>>()?.concat());
+            }
+        }
+        Ok(words.into_iter().map(|word| Word(OsString::from_vec(word))).collect())
+    }
+
+    fn push(&mut self, word: &[u8], syntax: Syntax, header: &[String]) -> Result<(), Diagnostic> {
+        let (mut pieces, mut done) = (Vec::new(), 0);
+        for (open, close) in braces(word) {
+            let (before, inner) = (&word[done..open], String::from_utf8_lossy(&word[open + 1..close]));
+            let (column, part) = split(&inner, header);
+            let is_variable = before.ends_with(b"$") && !inner.is_empty();
+            let Some(needed) = Syntax::of(&inner, column, header).filter(|_| !is_variable) else { continue };
+            if needed > syntax {
+                self.hint = self.hint.take().or_else(|| syntax.hint(needed, &inner));
+            } else if syntax > Syntax::Line && before.ends_with(b"{") && word[close..].starts_with(b"}}") {
+                pieces.push(Piece::Text([before, &word[open + 1..close]].concat()));
+                done = close + 1;
+            } else {
+                let place =
+                    if column.is_empty() { Piece::Row(part) } else { Piece::Cell(index(column, header)?, part) };
+                pieces.extend([Piece::Text(before.to_vec()), place]);
+                done = close + 1;
+            }
+        }
+        pieces.push(Piece::Text(word[done..].to_vec()));
+        pieces.retain(|piece| !matches!(piece, Piece::Text(text) if text.is_empty()));
+        self.words.push(pieces);
+        Ok(())
     }
 }
 
-fn place(word: &[u8]) -> Option<usize> {
-    word.windows(PLACE.len()).position(|part| part == PLACE)
-}
-
-fn replaced(mut word: &[u8], line: &[u8]) -> Vec<u8> {
-    let mut filled = Vec::with_capacity(word.len() + line.len());
-    while let Some(at) = place(word) {
-        filled.extend_from_slice(&word[..at]);
-        filled.extend_from_slice(line);
-        word = &word[at + PLACE.len()..];
+impl Syntax {
+    /// Returns the lowest level at which the text between two braces is a placeholder.
+    fn of(inner: &str, column: &str, header: &[String]) -> Option<Self> {
+        let is_name = column.trim() == column && column.chars().all(|c| c.is_alphanumeric() || "_- ".contains(c));
+        match () {
+            () if inner.is_empty() => Some(Self::Line),
+            () if column.is_empty() => Some(Self::Paths),
+            () if column.bytes().all(|byte| byte.is_ascii_digit()) => Some(Self::Numbers),
+            () => (is_name || header.iter().any(|name| name == column)).then_some(Self::Names),
+        }
     }
-    filled.extend_from_slice(word);
-    filled
+
+    fn hint(self, needed: Self, inner: &str) -> Option<String> {
+        let advice = match (needed, self) {
+            (Self::Paths, _) => "for a part of the path, add --paths",
+            (Self::Numbers, _) => "for a column, add --csv or --tsv",
+            // Without a table, a word in braces is more likely a program of `awk`.
+            (Self::Names, Self::Numbers) => "for a named column, add --header",
+            _ => return None,
+        };
+        Some(format!("hint: `{{{inner}}}` is passed on unchanged; {advice}"))
+    }
 }
 
-const PLACE: &[u8] = b"{}";
+impl Piece {
+    fn text(&self, cells: &[Vec<u8>]) -> Result<Vec<u8>, String> {
+        match self {
+            Self::Text(text) => Ok(text.clone()),
+            Self::Row(part) => Ok(cells.iter().map(|cell| part(cell)).collect::<Vec<_>>().join(&b' ')),
+            Self::Cell(index, part) => cells.get(*index).map(|cell| part(cell).to_vec()).ok_or_else(|| {
+                format!("it has {}, but the command uses column {}", counted(cells.len(), "cell"), index + 1)
+            }),
+        }
+    }
+}
+
+/// Returns the positions of the pairs of braces that have no others between them.
+fn braces(word: &[u8]) -> impl Iterator<Item = (usize, usize)> {
+    let mut open = None;
+    word.iter().enumerate().filter_map(move |(at, &byte)| {
+        if byte == b'{' {
+            open = Some(at);
+        }
+        open.take_if(|_| byte == b'}').map(|open| (open, at))
+    })
+}
+
+/// Splits a placeholder such as `2/.` into the column and the part. A name of the header, such as `No.`, stays whole.
+fn split<'a>(inner: &'a str, header: &[String]) -> (&'a str, Part) {
+    match PARTS.iter().find_map(|(suffix, part)| Some((inner.strip_suffix(*suffix)?, *part))) {
+        Some(split) if header.iter().all(|name| name != inner) => split,
+        _ => (inner, whole as Part),
+    }
+}
+
+/// Returns the index of the column with this name, or else with this number.
+pub(super) fn index(column: &str, header: &[String]) -> Result<usize, Diagnostic> {
+    let mut named = (0..header.len()).filter(|index| header[*index] == column);
+    let (first, second) = (named.next(), named.next());
+    if let (Some(first), Some(second)) = (first, second) {
+        let why = format!("the columns {} and {} are both named `{column}`", first + 1, second + 1);
+        return Err(Diagnostic::new(Code::Usage, why).hint("rename one of them"));
+    }
+    let numbered = column.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
+    first.or(numbered.filter(|index| header.is_empty() || *index < header.len())).ok_or_else(|| {
+        let known = if header.is_empty() {
+            "columns are counted from 1".to_owned()
+        } else {
+            format!("the first row has `{}`", header.join("`, `"))
+        };
+        Diagnostic::new(Code::Usage, format!("the input has no column `{column}`"))
+            .cause(known)
+            .hint("if the braces are meant as text, double them")
+    })
+}
+
+fn whole(path: &[u8]) -> &[u8] {
+    path
+}
+
+fn file_name(path: &[u8]) -> &[u8] {
+    path.rsplit(|byte| *byte == b'/').next().unwrap_or(path)
+}
+
+fn without_extension(path: &[u8]) -> &[u8] {
+    let dot = path.iter().rposition(|byte| b"./".contains(byte)).filter(|at| path[*at] == b'.');
+    &path[..dot.unwrap_or(path.len())]
+}
+
+fn stem(path: &[u8]) -> &[u8] {
+    without_extension(file_name(path))
+}
+
+/// Returns the folder of a path, as `dirname` does.
+fn parent(path: &[u8]) -> &[u8] {
+    let named = without_last_slashes(path);
+    match without_last_slashes(&named[..named.len() - file_name(named).len()]) {
+        [] if path.starts_with(b"/") => &path[..1],
+        [] => b".",
+        folder => folder,
+    }
+}
+
+fn without_last_slashes(path: &[u8]) -> &[u8] {
+    &path[..path.iter().rposition(|byte| *byte != b'/').map_or(0, |last| last + 1)]
+}
+
+/// The ends of placeholders, with the longer ones first.
+const PARTS: [(&str, Part); 4] = [("//", parent), ("/.", stem), ("/", file_name), (".", without_extension)];
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom as _;
+    use rand::{RngExt as _, SeedableRng as _};
+
     use super::*;
 
-    fn fill(words: &[&str], line: &str) -> Vec<String> {
-        let filled = Template::new(words.iter().map(OsString::from).collect()).fill(line.as_bytes());
-        filled.into_iter().map(|word| word.0.into_string().unwrap()).collect()
+    fn parse(command: &str, syntax: Syntax) -> Result<Template, Diagnostic> {
+        let words: Vec<_> = command.split(' ').map(OsString::from).collect();
+        let header = ["file", "No.", "twin", "twin"].map(String::from);
+        Template::parse(&words, syntax, if syntax == Syntax::Names { &header[..] } else { &[] })
+    }
+
+    fn fill(command: &str, syntax: Syntax, cells: &[&str]) -> Vec<String> {
+        let cells: Vec<_> = cells.iter().map(|cell| cell.as_bytes().to_vec()).collect();
+        let words = parse(command, syntax).unwrap().command(&cells).unwrap();
+        words.into_iter().map(|word| word.0.into_string().unwrap()).collect()
     }
 
     #[test]
-    fn the_line_stands_where_the_braces_stood() {
-        assert_eq!(fill(&["cp", "{}", "{}.bak{}"], "a b"), ["cp", "a b", "a b.baka b"]);
+    fn without_a_flag_only_empty_braces_are_replaced() {
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..2000 {
+            let word: String = (0..random.random_range(0..9))
+                .map(|_| char::from(*b"{{}}$1./a".choose(&mut random).unwrap()))
+                .collect();
+            assert_eq!(fill(&word, Syntax::Line, &["a {}"])[0], word.replace("{}", "a {}"));
+            assert!(parse(&word, Syntax::Numbers).is_ok(), "{word}");
+        }
     }
 
     #[test]
-    fn without_braces_the_line_goes_last() {
-        assert_eq!(fill(&["echo", "-n"], "$(rm)"), ["echo", "-n", "$(rm)"]);
-    }
-
-    #[test]
-    fn braces_in_a_line_are_left_alone() {
-        assert_eq!(fill(&["echo", "{}", "x"], "{}"), ["echo", "{}", "x"]);
+    fn without_a_placeholder_the_cells_go_last() {
+        assert_eq!(fill("echo -n", Syntax::Line, &["$(rm)"]), ["echo", "-n", "$(rm)"]);
+        assert_eq!(fill("cp", Syntax::Numbers, &["a b", ""]), ["cp", "a b", ""]);
     }
 
     #[test]
     fn a_line_that_is_no_text_stays_as_it_is() {
-        let filled = Template::new(vec!["cat".into()]).fill(b"caf\xe9");
-        assert_eq!(filled[1].0.clone().into_vec(), b"caf\xe9");
+        let words = parse("cat", Syntax::Line).unwrap().command(&[b"caf\xe9".to_vec()]).unwrap();
+        assert_eq!(words[1].0.as_bytes(), b"caf\xe9");
+    }
+
+    #[test]
+    fn the_parts_of_a_path_are_those_of_gnu_parallel() {
+        for (path, parts) in [
+            ("a/b.tar.gz", ["a/b.tar", "b.tar.gz", "a", "b.tar"]),
+            ("a.d//b", ["a.d//b", "b", "a.d", "b"]),
+            ("a/b/", ["a/b/", "", "a", ""]),
+            ("/b.", ["/b", "b.", "/", "b"]),
+            (".profile", ["", ".profile", ".", ""]),
+            ("/", ["/", "", "/", ""]),
+        ] {
+            assert_eq!(fill("{.} {/} {//} {/.}", Syntax::Paths, &[path]), parts);
+        }
+    }
+
+    #[test]
+    fn columns_have_numbers_and_names() {
+        let words = fill("{2} {1/.}-{No.} {file//} <{}> {}", Syntax::Names, &["a/b.c", "{1}"]);
+        assert_eq!(words, ["{1}", "b-{1}", "a", "<a/b.c {1}>", "a/b.c", "{1}"]);
+        for wrong in ["{flie}", "{twin}", "{0}", "{5}", "{99999999999999999999}"] {
+            assert!(parse(wrong, Syntax::Names).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_braces_of_other_programs_stay() {
+        let words = fill("${1} ${HOME} {a,b} {{print}} x{{2}}{1} {\"n\":{1}}", Syntax::Names, &["7"]);
+        assert_eq!(words, ["${1}", "${HOME}", "{a,b}", "{print}", "x{2}7", "{\"n\":7}"]);
+    }
+
+    #[test]
+    fn a_hint_names_the_missing_flag() {
+        let hint = |command, syntax| parse(command, syntax).unwrap().hint.unwrap_or_default();
+        assert!(hint("{/.}", Syntax::Line).contains("--paths") && hint("{2.}", Syntax::Paths).contains("--csv"));
+        assert!(hint("{file}", Syntax::Numbers).contains("--header"));
+        assert_eq!(hint("{print} ${1} {}", Syntax::Line), "");
     }
 }

@@ -1,0 +1,159 @@
+//! The input of `map` as tasks: one for each line of a list, or for each row of a table.
+//!
+//! The same input and flags always give the same payloads, byte for byte. A job depends on that when it is resumed.
+
+mod args;
+mod dry_run;
+mod payloads;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::io::Read;
+use std::os::unix::ffi::OsStrExt as _;
+
+use api::diagnostic::Diagnostic;
+use api::text::truncated;
+use api::types::{NewTask, Schedule};
+pub(crate) use args::InputArgs;
+use payloads::Payloads;
+use protocol::text::hex;
+use sdk::handler::exec;
+use sdk::handler::word::Word;
+use sha2::{Digest as _, Sha256};
+use table::{NOT_UTF8, Row, Table};
+use tokio::sync::mpsc;
+
+use super::lines::{self, Line};
+use super::template::{Syntax, Template};
+use crate::shell::output::Output;
+use crate::tasks::options::{folder, payload_task};
+
+/// An input that is open, and has not been read.
+pub(crate) struct Input {
+    args: InputArgs,
+    source: Box<dyn Read + Send>,
+    /// The folder of the commands. Tasks of another kind have none.
+    folder: Option<Word>,
+    output: Output,
+}
+
+/// A line or a row, with the input of its task.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Item {
+    /// The line in which the item begins, counted from 1. Empty lines and the header count, too.
+    pub(crate) number: u64,
+    /// The text of the item, without its line end.
+    pub(crate) text: Vec<u8>,
+    /// The reason why the item has no task.
+    pub(crate) refusal: Option<String>,
+    /// The input of the task.
+    pub(crate) payload: Vec<u8>,
+}
+
+impl Input {
+    pub(crate) fn open(args: InputArgs, output: &Output) -> Result<Self, Diagnostic> {
+        let source = lines::open(args.input.as_deref())?;
+        let folder = if args.kind.is_none() { Some(Word(folder(args.folder.as_deref())?.into())) } else { None };
+        Ok(Self { args, source, folder, output: output.clone() })
+    }
+
+    /// Returns the kind of all tasks.
+    pub(crate) fn kind(&self) -> &str {
+        self.args.kind.as_deref().unwrap_or(exec::KIND)
+    }
+
+    /// Returns the beginning of the command, or the kind.
+    pub(crate) fn description(&self) -> String {
+        let text = self.args.kind.clone().unwrap_or_else(|| Schedule::command_line(self.args.command.iter()));
+        truncated(&text, DESCRIPTION_MAX - "...".len())
+    }
+
+    /// Returns a hash of all that turns cells into a task. The name and the dialect of the file are not part of it.
+    pub(crate) fn signature(&self) -> String {
+        let mut hash = Sha256::new().chain_update([self.args.syntax() as u8]).chain_update(self.kind());
+        for word in self.folder.iter().map(|folder| &folder.0).chain(&self.args.command) {
+            hash.update(b"\0");
+            hash.update(word.as_bytes());
+        }
+        hex(&hash.finalize()[..16])
+    }
+
+    /// Starts to read the items. An error is the last message.
+    pub(crate) fn read(self) -> mpsc::Receiver<Result<Item, Diagnostic>> {
+        let (items, receiver) = mpsc::channel(ITEMS_AHEAD);
+        // The input has a thread of its own, because reading from a terminal or a pipe may block for ever.
+        std::thread::spawn(move || {
+            if let Err(error) = self.for_each(|item| items.blocking_send(Ok(item)).is_ok()) {
+                drop(items.blocking_send(Err(error)));
+            }
+        });
+        receiver
+    }
+
+    /// Passes item after item to `take`, as long as it returns true.
+    fn for_each(self, mut take: impl FnMut(Item) -> bool) -> Result<(), Diagnostic> {
+        let Self { args, source, folder, output } = self;
+        let Some(dialect) = args.dialect() else {
+            let payloads = payloads(&args, folder, &[], &output)?;
+            let take = |line: Line| take(Item::new(Row { cells: vec![line.text.clone()], line }, &payloads));
+            return lines::for_each(source, args.null, |text| output.warning(text), take);
+        };
+        let mut table = Table::open(source, dialect)?;
+        if args.header && !table.read_header()? {
+            return Ok(());
+        }
+        let (payloads, mut has_warned) = (payloads(&args, folder, &table.header, &output)?, false);
+        while let Some(row) = table.next_row()? {
+            let item = Item::new(row, &payloads);
+            if !has_warned && item.refusal.is_none() && str::from_utf8(&item.text).is_err() {
+                output.warning(&format!("line {} is passed on unchanged, but {NOT_UTF8}", item.number));
+                has_warned = true;
+            }
+            if !take(item) {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Item {
+    fn new(Row { line, cells }: Row, payloads: &Payloads) -> Self {
+        let Line { number, text, refusal } = line;
+        match refusal.map_or_else(|| payloads.of(&cells), Err) {
+            Ok(payload) => Self { number, text, refusal: None, payload },
+            Err(why) => Self { number, text, refusal: Some(why), payload: Vec::new() },
+        }
+    }
+
+    /// Returns the task of this item. The settings name its kind.
+    pub(crate) fn task(&self, settings: &NewTask) -> NewTask {
+        payload_task(&self.payload, settings.clone())
+    }
+}
+
+/// Chooses the payloads, and prints a hint if the command seems to lack a flag.
+fn payloads(
+    args: &InputArgs,
+    folder: Option<Word>,
+    header: &[String],
+    output: &Output,
+) -> Result<Payloads, Diagnostic> {
+    match (folder, args.syntax()) {
+        (Some(folder), syntax) => {
+            let template = Template::parse(&args.command, syntax, header)?;
+            template.hint.iter().for_each(|hint| output.note(hint));
+            Ok(Payloads::Command { template, folder })
+        }
+        (None, Syntax::Line | Syntax::Paths) => Ok(Payloads::Line),
+        (None, Syntax::Numbers) => Ok(Payloads::Array),
+        (None, Syntax::Names) => Payloads::objects(header),
+    }
+}
+
+/// Number of items that are read in advance.
+const ITEMS_AHEAD: usize = 256;
+
+/// Maximum length of a description, in bytes.
+const DESCRIPTION_MAX: usize = 200;

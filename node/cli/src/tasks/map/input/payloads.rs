@@ -1,0 +1,50 @@
+//! The input of the task for a line or a row.
+
+use api::diagnostic::Diagnostic;
+use api::text::counted;
+use sdk::handler::word::Word;
+use serde_json::{Value, json};
+
+use super::table::NOT_UTF8;
+use crate::tasks::map::template::{Template, index};
+
+/// The way in which cells become the input of a task.
+pub(super) enum Payloads {
+    /// A command for the kind `exec`.
+    Command { template: Template, folder: Word },
+    /// The unchanged line.
+    Line,
+    /// A JSON array of strings.
+    Array,
+    /// A JSON object of strings, with these names.
+    Object(Vec<String>),
+}
+
+impl Payloads {
+    /// Returns the objects for a header. The number of a column stands for a missing name.
+    pub(super) fn objects(header: &[String]) -> Result<Self, Diagnostic> {
+        let name = |(number, name): (usize, &String)| if name.is_empty() { number.to_string() } else { name.clone() };
+        let names: Vec<String> = (1..).zip(header).map(name).collect();
+        // Of two columns with one name, an object would lose one.
+        names.iter().try_for_each(|name| index(name, &names).map(drop))?;
+        Ok(Self::Object(names))
+    }
+
+    /// Returns the input for these cells, or the reason why they have none.
+    pub(super) fn of(&self, cells: &[Vec<u8>]) -> Result<Vec<u8>, String> {
+        let json = match self {
+            Self::Command { template, folder } => json!({ "command": template.command(cells)?, "folder": folder }),
+            Self::Line => return Ok(cells.concat()),
+            Self::Array => Value::Array(strings(cells)?),
+            Self::Object(names) if cells.len() < names.len() => {
+                return Err(format!("it has {}, but the header has {}", counted(cells.len(), "cell"), names.len()));
+            }
+            Self::Object(names) => Value::Object(names.iter().cloned().zip(strings(cells)?).collect()),
+        };
+        Ok(json.to_string().into_bytes())
+    }
+}
+
+fn strings(cells: &[Vec<u8>]) -> Result<Vec<Value>, String> {
+    cells.iter().map(|cell| str::from_utf8(cell).map(Value::from).map_err(|_| NOT_UTF8.to_owned())).collect()
+}

@@ -1,0 +1,255 @@
+//! The rows of a CSV or TSV file, as spreadsheets save it.
+//!
+//! The parser of `csv_core` accepts every text: it drops misplaced quotes, and an open quote takes all later rows into
+//! its cell. So it gets one line at a time, and each row is compared with its text.
+//!
+//! # Invariants
+//!
+//! * The cells of a row without a refusal, quoted as in the file, give the text of the row.
+//! * A row has the number of the line in which it begins.
+//! * If it is uncertain where a row ends, the table ends with an error.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io::Read;
+
+use api::diagnostic::{Code, Diagnostic};
+use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
+use encoding_rs::Encoding;
+
+use crate::tasks::map::lines::{Entries, LINE_MAX, Line, unreadable};
+
+/// A table that is read row by row.
+pub(super) struct Table<R> {
+    lines: Lines<R>,
+    parser: Reader,
+    /// The names of the columns, if they were read.
+    pub(super) header: Vec<String>,
+}
+
+/// The properties of a table that the user has named.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Dialect {
+    pub(super) separator: Option<u8>,
+    pub(super) encoding: Option<&'static Encoding>,
+}
+
+/// A row with its text.
+#[derive(Debug)]
+pub(super) struct Row {
+    pub(super) line: Line,
+    pub(super) cells: Vec<Vec<u8>>,
+}
+
+impl<R: Read> Table<R> {
+    /// Reads as much as is needed to know the separator.
+    pub(super) fn open(source: R, dialect: Dialect) -> Result<Self, Diagnostic> {
+        let mut lines = Lines::new(source, dialect.encoding)?;
+        let declared = lines.read_declaration()?;
+        let separator = dialect.separator.or(declared).map_or_else(|| lines.find_separator(), Ok)?;
+        Ok(Self { lines, parser: ReaderBuilder::new().delimiter(separator).build(), header: Vec::new() })
+    }
+
+    /// Takes the next row as the header. Returns false if there is none.
+    pub(super) fn read_header(&mut self) -> Result<bool, Diagnostic> {
+        let Some(Row { line, cells }) = self.next_row()? else { return Ok(false) };
+        if let Some(why) = line.refusal {
+            return Err(invalid(line.number, &why));
+        }
+        for cell in &cells {
+            let name = str::from_utf8(cell).map_err(|_| invalid(line.number, NOT_UTF8))?;
+            self.header.push(name.trim().to_owned());
+        }
+        Ok(true)
+    }
+
+    /// Returns the next row that is not blank.
+    pub(super) fn next_row(&mut self) -> Result<Option<Row>, Diagnostic> {
+        while let Some(first) = self.lines.next_filled()? {
+            let mut row = self.read_row(first)?;
+            row.line.refusal = self.refusal(&row)?;
+            if !row.cells.iter().all(|cell| is_blank(cell)) {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+
+    fn read_row(&mut self, mut line: Line) -> Result<Row, Diagnostic> {
+        let (mut cells, mut parsed) = (vec![Vec::new()], 0);
+        while !self.parse(&line.text[parsed..], &mut cells) {
+            parsed = line.text.len();
+            match self.lines.next_line()? {
+                Some(next) if parsed + next.text.len() <= LINE_MAX + 1 => line.text.extend(next.text),
+                Some(_) => return Err(unclosed(line.number).cause(format!("a row has at most {LINE_MAX} bytes"))),
+                None => return Err(unclosed(line.number)),
+            }
+        }
+        line.text.pop();
+        Ok(Row { line, cells })
+    }
+
+    /// Adds a line to the cells. Returns true if it ends the row.
+    fn parse(&mut self, mut text: &[u8], cells: &mut Vec<Vec<u8>>) -> bool {
+        let mut buffer = vec![0; text.len()];
+        while !text.is_empty() {
+            let (result, read, written) = self.parser.read_field(text, &mut buffer);
+            cells.last_mut().expect("a row begins with a cell").extend_from_slice(&buffer[..written]);
+            text = &text[read..];
+            match result {
+                ReadFieldResult::Field { record_end: true } => return true,
+                ReadFieldResult::Field { record_end: false } => cells.push(Vec::new()),
+                _ => {}
+            }
+        }
+        false
+    }
+
+    /// Returns the reason why a row must not run.
+    fn refusal(&self, row: &Row) -> Result<Option<String>, Diagnostic> {
+        let (cells, columns) = (row.cells.len(), self.header.len());
+        let is_wider = columns > 0 && !row.cells.iter().skip(columns).all(|cell| is_blank(cell));
+        match misquoted(row) {
+            // A quote of a later row has probably closed the cell.
+            Some(_) if row.line.text.iter().any(|byte| b"\r\n".contains(byte)) => Err(unclosed(row.line.number)),
+            Some(index) => Ok(Some(format!("cell {} has text outside its quotes; {QUOTING}", index + 1))),
+            None => Ok(is_wider.then(|| format!("it has {cells} cells, but the header has {columns}"))),
+        }
+    }
+}
+
+/// The decoded lines of a table, each with a CR or an LF at its end. The LF of a CRLF comes as a line of its own.
+struct Lines<R> {
+    entries: Entries<R>,
+    encoding: Option<&'static Encoding>,
+    /// Lines that were read and put back.
+    ahead: VecDeque<Line>,
+    number: u64,
+    is_after_cr: bool,
+}
+
+impl<R: Read> Lines<R> {
+    fn new(source: R, encoding: Option<&'static Encoding>) -> Result<Self, Diagnostic> {
+        let entries = Entries::new(source, false).map_err(unreadable)?;
+        let encoding = encoding.filter(|_| !entries.has_mark);
+        Ok(Self { entries, encoding, ahead: VecDeque::new(), number: 0, is_after_cr: false })
+    }
+
+    /// Reads Excel's first line `sep=;`, if it is there, and returns its separator.
+    fn read_declaration(&mut self) -> Result<Option<u8>, Diagnostic> {
+        let Some(first) = self.next_filled()? else { return Ok(None) };
+        let bare: Vec<u8> = first.text.iter().filter(|byte| **byte != b'"').map(u8::to_ascii_lowercase).collect();
+        if let Some(&[separator, _]) = bare.strip_prefix(b"sep=")
+            && is_separator(separator)
+        {
+            return Ok(Some(separator));
+        }
+        self.ahead.push_back(first);
+        Ok(None)
+    }
+
+    /// Returns the usual separator that the first row has outside quotes. Later rows may not have been written yet.
+    fn find_separator(&mut self) -> Result<u8, Diagnostic> {
+        let (mut found, mut row, mut size) = (BTreeSet::new(), VecDeque::new(), 0);
+        let (mut is_quoted, mut may_open) = (false, true);
+        while let Some(line) = self.next_line()? {
+            for &byte in &line.text {
+                let is_quote = byte == b'"' && (is_quoted || may_open);
+                let separates = !is_quoted && b",;\t".contains(&byte);
+                is_quoted ^= is_quote;
+                may_open = is_quote || separates;
+                found.extend(separates.then_some(byte));
+            }
+            size += line.text.len();
+            row.push_back(line);
+            if !is_quoted || size > LINE_MAX {
+                break;
+            }
+        }
+        self.ahead = row;
+        match (found.pop_first(), found.pop_first()) {
+            (Some(one), Some(other)) => {
+                let (one, other) = (one.escape_ascii(), other.escape_ascii());
+                Err(invalid(self.ahead[0].number, &format!("both `{one}` and `{other}` could separate its columns"))
+                    .hint(format!("add --colsep '{one}' or --colsep '{other}'")))
+            }
+            (only, _) => Ok(only.unwrap_or(b',')),
+        }
+    }
+
+    fn next_filled(&mut self) -> Result<Option<Line>, Diagnostic> {
+        loop {
+            match self.next_line()? {
+                Some(line) if is_blank(&line.text) => {}
+                line => return Ok(line),
+            }
+        }
+    }
+
+    fn next_line(&mut self) -> Result<Option<Line>, Diagnostic> {
+        if let Some(line) = self.ahead.pop_front() {
+            return Ok(Some(line));
+        }
+        let Some((text, ending)) = self.entries.entry().map_err(unreadable)? else { return Ok(None) };
+        let ends_crlf = self.is_after_cr && text.is_empty() && ending == Some(b'\n');
+        self.number += u64::from(!ends_crlf);
+        self.is_after_cr = ending == Some(b'\r');
+        let mut text = self.decode(text)?;
+        text.push(ending.unwrap_or(b'\n'));
+        Ok(Some(Line { number: self.number, text, refusal: None }))
+    }
+
+    fn decode(&self, text: Vec<u8>) -> Result<Vec<u8>, Diagnostic> {
+        if text.contains(&0) {
+            return Err(invalid(self.number, "it contains a NUL byte").hint("save the table as CSV in UTF-8"));
+        }
+        if text.len() > LINE_MAX {
+            return Err(invalid(self.number, &format!("it is longer than {LINE_MAX} bytes")));
+        }
+        let Some(encoding) = self.encoding else { return Ok(text) };
+        match encoding.decode_without_bom_handling_and_without_replacement(&text) {
+            Some(decoded) => Ok(decoded.into_owned().into_bytes()),
+            None => Err(invalid(self.number, &format!("it is not {}", encoding.name())).hint("check --encoding")),
+        }
+    }
+}
+
+/// Returns the index of the first cell that has text after its closing quote, or blanks before its opening one.
+fn misquoted(row: &Row) -> Option<usize> {
+    let mut rest = row.line.text.as_slice();
+    row.cells.iter().position(|cell| {
+        let has_quotes = rest.starts_with(b"\"") || cell.trim_ascii_start().starts_with(b"\"");
+        let written = if has_quotes { in_quotes(cell) } else { cell.clone() };
+        let differs = !rest.starts_with(&written);
+        rest = rest.get(written.len() + 1..).unwrap_or_default();
+        differs
+    })
+}
+
+fn in_quotes(cell: &[u8]) -> Vec<u8> {
+    // The quotes around two neighbouring parts make the doubled one between them.
+    cell.split(|byte| *byte == b'"').flat_map(|part| [&b"\""[..], part, &b"\""[..]].concat()).collect()
+}
+
+/// Returns true if this character can separate columns.
+pub(super) fn is_separator(byte: u8) -> bool {
+    byte != b'"' && (byte.is_ascii_punctuation() || b" \t".contains(&byte))
+}
+
+fn is_blank(text: &[u8]) -> bool {
+    text.iter().all(|byte| byte.is_ascii_whitespace() || *byte == END_OF_FILE)
+}
+
+fn invalid(number: u64, why: &str) -> Diagnostic {
+    Diagnostic::new(Code::Usage, format!("cannot read line {number}: {why}"))
+}
+
+fn unclosed(number: u64) -> Diagnostic {
+    invalid(number, "a quote is not closed at the end of its cell").hint(QUOTING)
+}
+
+pub(super) const NOT_UTF8: &str = "it is not UTF-8; name its encoding, for example --encoding windows-1252";
+
+const QUOTING: &str = "put the whole cell in quotes, and double those within it";
+
+/// Ctrl-Z, which some programs of Windows write after the last row.
+const END_OF_FILE: u8 = 0x1a;
