@@ -121,7 +121,7 @@ impl Lines {
 fn bytes(result: &Ended) -> usize {
     let output = result.output.as_ref().map_or(0, Vec::len);
     let failure = result.failure.as_ref().map_or(0, String::len);
-    RESULT_BYTES + result.task.line.text.len() + output + failure
+    RESULT_BYTES + result.task.line.text.len() + result.task.line.payload.len() + output + failure
 }
 
 /// Size of the waiting results above which no further line begins: enough for 100,000 lines with short outputs.
@@ -139,11 +139,11 @@ const WINDOW_MAX: usize = 4096;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tasks::map::lines::Line;
+    use crate::tasks::map::input::Item;
     use crate::tasks::map::work::Task;
 
     fn result(number: u64, len: usize) -> Ended {
-        let task = Task { line: Line { number, text: Vec::new(), refusal: None }, id: String::new() };
+        let task = Task { line: Item { number, ..Item::default() }, id: String::new() };
         Ended { task, attempts: 1, output: Some(vec![0; len]), failure: None }
     }
 

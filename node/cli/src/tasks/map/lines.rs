@@ -16,7 +16,6 @@ use std::iter::Fuse;
 use std::path::Path;
 
 use api::diagnostic::{Code, Diagnostic};
-use tokio::sync::mpsc;
 
 use crate::coordination::item::WORD_MAX;
 
@@ -37,18 +36,6 @@ pub(super) fn open(path: Option<&Path>) -> Result<Box<dyn Read + Send>, Diagnost
     match File::open(path) {
         Ok(file) => Ok(Box::new(file)),
         Err(error) => Err(Diagnostic::new(Code::Usage, format!("cannot read {}: {error}", path.display()))),
-    }
-}
-
-/// Sends entry after entry, until the input ends, cannot be read, or the receiver is closed.
-pub(super) fn read(
-    source: impl Read,
-    is_null: bool,
-    lines: &mpsc::Sender<Result<Line, Diagnostic>>,
-    warn: impl FnOnce(&str),
-) {
-    if let Err(error) = for_each(source, is_null, warn, |line| lines.blocking_send(Ok(line)).is_ok()) {
-        drop(lines.blocking_send(Err(error)));
     }
 }
 

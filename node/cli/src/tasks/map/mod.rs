@@ -38,9 +38,7 @@ mod waiter;
 mod work;
 
 use std::cell::RefCell;
-use std::ffi::OsString;
 use std::num::NonZeroU32;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -53,12 +51,11 @@ use counts::Counts;
 use ends::Ends;
 use futures_util::FutureExt as _;
 use futures_util::stream::FuturesUnordered;
+use input::{Input, InputArgs};
 use protocol::state::bounds::MAX_BYTES;
 use sdk::handler::exec::Waiting;
-use sdk::handler::word::Word;
 use settings::settings;
 use shortage::Shortage;
-use template::Template;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use waiter::Waiter;
@@ -68,7 +65,7 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
 use crate::tasks::attached::Presence;
-use crate::tasks::options::{TaskOptions, folder};
+use crate::tasks::options::TaskOptions;
 
 /// Flags of `map`.
 #[derive(Debug, clap::Args)]
@@ -83,18 +80,8 @@ pub struct Args {
     jobs: Option<NonZeroU32>,
     #[command(flatten)]
     options: TaskOptions,
-    /// Read the lines from this file instead of stdin
-    #[arg(long, value_name = "FILE")]
-    input: Option<PathBuf>,
-    /// Read lines that end with NUL instead of a newline, as `find -print0` writes them
-    #[arg(short = '0', long)]
-    null: bool,
-    /// Run the commands in this folder, relative to the current one [default: the current one]
-    #[arg(long, value_name = "FOLDER")]
-    folder: Option<PathBuf>,
-    /// Command to run. `{}` is replaced by the line; without `{}`, the line becomes the last argument
-    #[arg(last = true, required = true, value_name = "CMD")]
-    command: Vec<OsString>,
+    #[command(flatten)]
+    input: InputArgs,
 }
 
 const NOTES: &str = "\
@@ -123,7 +110,12 @@ ended, also those after an unfinished one.";
 ///
 /// If the input cannot be read or the cluster refuses the tasks. Failed lines are no error, but make the exit code 1.
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let settings = settings(&args.options, &frame.output)?;
+    let is_dry_run = args.input.dry_run;
+    let input = Input::open(args.input, &frame.output)?;
+    let settings = settings(&args.options, input.kind(), &frame.output)?;
+    if is_dry_run {
+        return input.dry_run();
+    }
     let mut counts = Counts::new(settings.retries.unwrap_or_default());
     let asked = frame.cluster()?;
     let mut waiting = Waiting::begin();
@@ -136,26 +128,18 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = frame.output.clone();
     let timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
     let cluster = asked.clone().timeout(timeout).patient().noting(move |note| output.note(note));
-    let source = lines::open(args.input.as_deref())?;
-    let folder = folder(args.folder.as_deref())?;
     let quota = asked.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
     let (watched, progress) = (asked.clone(), RefCell::new(None));
     let submitter = Submitter {
         presence: Presence::new(asked, "map", timeout).for_task(&settings),
         cluster: cluster.clone(),
-        template: Template::new(args.command),
-        folder: Word(folder.into()),
         settings,
         open: Open::default(),
         backlog: Backlog::new(args.jobs, quota.map_or(MAX_BYTES, |quota| quota.quota_bytes)),
         shortage: Shortage::new(frame.output.clone()),
         stopping: CancellationToken::new(),
     };
-    let (lines, mut read) = mpsc::channel(LINES_AHEAD);
-    let output = frame.output.clone();
-    // The lines have a thread of their own, because reading from a terminal or a pipe may block for ever.
-    std::thread::spawn(move || lines::read(source, args.null, &lines, |text| output.warning(text)));
-
+    let mut read = input.read();
     let (tasks, recorded) = mpsc::unbounded_channel();
     let ended = {
         let mut submit = pin!(submitter.submit_all(&mut read, tasks).fuse());
@@ -216,6 +200,3 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time limit for reading the quota. Without an answer, a run assumes the standard one.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Number of lines that are read in advance.
-const LINES_AHEAD: usize = 256;

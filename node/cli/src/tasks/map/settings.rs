@@ -5,14 +5,13 @@ use std::time::Duration;
 use api::diagnostic::Diagnostic;
 use api::types::{NewTask, millis};
 use sdk::error::Error;
-use sdk::handler::exec::KIND;
 
 use crate::shell::output::Output;
 use crate::tasks::options::TaskOptions;
 
 /// Returns a task with the settings of a run.
-pub(super) fn settings(options: &TaskOptions, output: &Output) -> Result<NewTask, Diagnostic> {
-    let mut task = NewTask { backoff_ms: Some(BACKOFF_MS), ..options.task()? };
+pub(super) fn settings(options: &TaskOptions, kind: &str, output: &Output) -> Result<NewTask, Diagnostic> {
+    let mut task = NewTask { kind: kind.into(), backoff_ms: Some(BACKOFF_MS), ..options.task()? };
     check(&task)?;
     if task.keep_ms.is_some_and(|keep| keep < millis(KEEP_MIN)) {
         output.note(format!("--keep is raised to {KEEP_MIN:?}, so that no result expires during a failover"));
@@ -23,7 +22,7 @@ pub(super) fn settings(options: &TaskOptions, output: &Output) -> Result<NewTask
 
 /// Refuses the settings that a node would refuse for every line, because the input may be endless.
 fn check(task: &NewTask) -> Result<(), Diagnostic> {
-    NewTask { kind: KIND.into(), ..task.clone() }.definition()?.check().map_err(|why| Error::from(why).into())
+    task.definition()?.check().map_err(|why| Error::from(why).into())
 }
 
 /// Wait before the first retry of a command, in milliseconds.
@@ -45,7 +44,7 @@ mod tests {
         let matches =
             Args::augment_args(Command::new("map")).get_matches_from([&["map"], flags, &["--", "true"]].concat());
         let output = Output::new(Format::Table, Color::Never, true, false);
-        settings(&Args::from_arg_matches(&matches).unwrap().options, &output).unwrap()
+        settings(&Args::from_arg_matches(&matches).unwrap().options, "exec", &output).unwrap()
     }
 
     #[test]
@@ -62,7 +61,7 @@ mod tests {
             NewTask { limits: vec![String::new()], ..NewTask::default() },
             NewTask { tenant: long, ..NewTask::default() },
         ] {
-            assert!(check(&task).is_err(), "{task:?}");
+            assert!(check(&NewTask { kind: "exec".into(), ..task.clone() }).is_err(), "{task:?}");
         }
     }
 

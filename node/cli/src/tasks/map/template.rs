@@ -40,21 +40,6 @@ enum Piece {
 type Part = fn(&[u8]) -> &[u8];
 
 impl Template {
-    /// Creates a template that knows only `{}`.
-    pub(super) fn new(words: Vec<OsString>) -> Self {
-        Self::parse(&words, Syntax::Line, &[]).expect("only a column can be unknown")
-    }
-
-    /// Returns the command for this line.
-    pub(super) fn fill(&self, line: &[u8]) -> Vec<Word> {
-        self.command(&[line.to_vec()]).expect("only a column can be missing")
-    }
-
-    /// Returns the number of bytes in the arguments without a line.
-    pub(super) fn size(&self) -> usize {
-        self.fill(b"").iter().map(|word| word.0.len()).sum()
-    }
-
     /// Finds the placeholders in a command. If it has none, the cells become its last arguments.
     pub(super) fn parse(words: &[OsString], syntax: Syntax, header: &[String]) -> Result<Self, Diagnostic> {
         let mut template = Self::default();

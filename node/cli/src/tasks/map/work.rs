@@ -8,23 +8,17 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::task;
 use api::types::{NewTask, NewTasks};
-use sdk::handler::word::Word;
-use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::backlog::Backlog;
-use super::lines::Line;
+use super::input::Item;
 use super::shortage::{Shortage, is_full};
-use super::template::Template;
 use crate::tasks::attached::Presence;
-use crate::tasks::options::command_task;
 
 /// The part of a run that records tasks.
 pub(super) struct Submitter {
     pub(super) cluster: Cluster,
-    pub(super) template: Template,
-    pub(super) folder: Word,
     /// A task with the settings that all lines share.
     pub(super) settings: NewTask,
     /// The session of this run. Its tasks end with it.
@@ -43,7 +37,7 @@ pub(super) struct Open(Arc<Mutex<BTreeSet<String>>>);
 /// A line that was recorded or refused.
 #[derive(Debug)]
 pub(super) struct Task {
-    pub(super) line: Line,
+    pub(super) line: Item,
     /// The id of the task. Empty if the line was refused.
     pub(super) id: String,
 }
@@ -63,7 +57,7 @@ impl Submitter {
     /// last submission has an answer.
     pub(super) async fn submit_all(
         &self,
-        lines: &mut mpsc::Receiver<Result<Line, Diagnostic>>,
+        lines: &mut mpsc::Receiver<Result<Item, Diagnostic>>,
         tasks: mpsc::UnboundedSender<Task>,
     ) -> Result<(), Diagnostic> {
         loop {
@@ -79,7 +73,7 @@ impl Submitter {
             let (mut batch, mut size) = (Vec::new(), 0);
             // A batch takes the lines that are there already, and never waits for more.
             while let Some(line) = next.transpose()? {
-                size += line.text.len() + self.template_size();
+                size += line.payload.len() + self.settings_size();
                 self.backlog.begin(line.number);
                 batch.push(line);
                 let has_room = batch.len() < BATCH_MAX && size < BATCH_BYTES && self.backlog.has_room();
@@ -110,7 +104,7 @@ impl Submitter {
         }
     }
 
-    async fn submit(&self, batch: Vec<Line>, tasks: &mpsc::UnboundedSender<Task>) -> Result<(), Diagnostic> {
+    async fn submit(&self, batch: Vec<Item>, tasks: &mpsc::UnboundedSender<Task>) -> Result<(), Diagnostic> {
         let prefix = self.presence.prefix().await?;
         let good = batch.iter().filter(|line| line.refusal.is_none());
         let specs = good.map(|line| self.spec(line, &prefix)).collect();
@@ -176,14 +170,13 @@ impl Submitter {
         Ok(ids)
     }
 
-    fn spec(&self, line: &Line, prefix: &str) -> NewTask {
-        let command = json!({ "command": self.template.fill(&line.text), "folder": self.folder });
-        NewTask { once_key: Some(format!("{prefix}-{}", line.number)), ..command_task(&command, &self.settings) }
+    fn spec(&self, line: &Item, prefix: &str) -> NewTask {
+        NewTask { once_key: Some(format!("{prefix}-{}", line.number)), ..line.task(&self.settings) }
     }
 
-    fn template_size(&self) -> usize {
+    fn settings_size(&self) -> usize {
         let labels: usize = self.settings.needs.iter().map(|(key, value)| key.len() + value.len()).sum();
-        self.template.size() + self.folder.0.len() + labels + FRAME_BYTES
+        self.settings.kind.len() + labels + FRAME_BYTES
     }
 }
 
@@ -208,7 +201,7 @@ const BATCH_MAX: usize = 200;
 /// Maximum size of a batch. All of its payloads go into one command of the log.
 const BATCH_BYTES: usize = 512 * 1024;
 
-/// Bytes around the arguments of a command in a payload, estimated generously.
+/// Bytes of a task beside its payload, kind and labels, estimated generously.
 const FRAME_BYTES: usize = 128;
 
 /// Pause between two checks if a line may be submitted again.
@@ -227,8 +220,6 @@ mod tests {
         Submitter {
             presence: Presence::detached(cluster.clone()),
             cluster: cluster.timeout(Duration::from_secs(60)).patient(),
-            template: Template::new(vec!["echo".into()]),
-            folder: Word("/".into()),
             settings: NewTask::default(),
             open: Open::default(),
             backlog: Backlog::new(NonZeroU32::new(1), u64::MAX),
@@ -237,8 +228,8 @@ mod tests {
         }
     }
 
-    fn line(number: u64) -> Line {
-        Line { number, text: b"a".into(), refusal: None }
+    fn line(number: u64) -> Item {
+        Item { number, payload: b"a".into(), ..Item::default() }
     }
 
     #[tokio::test]
