@@ -7,6 +7,7 @@
 //! * A slow line does not stop the lines after it, until their results take [`BYTES_MAX`]. Then no further line
 //!   begins. The lines in flight still add their results.
 //! * No line begins if the expected outputs of the lines in flight would take more than half of the quota.
+//!   Results with a file on a node count, too, because their records may have to stay until they are printed.
 //! * The first unfinished line never waits for these limits.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use std::num::NonZeroU32;
 use protocol::wire::MAX_VALUE;
 use tokio::sync::watch;
 
-use super::work::Ended;
+use super::ended::Ended;
 
 /// The unprinted lines of a run, by their numbers.
 #[derive(Debug)]
@@ -33,6 +34,8 @@ struct Lines {
     results: BTreeMap<u64, Ended>,
     /// Size of the results, in bytes.
     bytes: usize,
+    /// Size of the results with a file on a node, in bytes.
+    held: usize,
     /// Expected size of a result, in bytes. It rises at once with a large result, and falls slowly.
     expected: usize,
 }
@@ -73,6 +76,7 @@ impl Backlog {
     pub(super) fn add(&self, result: Ended) {
         self.lines.send_modify(|lines| {
             lines.bytes += bytes(&result);
+            lines.held += held(&result);
             lines.expected = bytes(&result).max(lines.expected / 16 * 15);
             lines.in_flight.remove(&result.task.line.number);
             lines.results.insert(result.task.line.number, result);
@@ -90,6 +94,7 @@ impl Backlog {
         self.lines.send_modify(|lines| {
             first = lines.results.pop_first().map(|(_, result)| result);
             lines.bytes -= first.as_ref().map_or(0, bytes);
+            lines.held -= first.as_ref().map_or(0, held);
         });
         first
     }
@@ -106,7 +111,7 @@ impl Backlog {
 
     /// Returns true if a line may run beside so many others.
     fn allows(&self, lines: &Lines, others: usize) -> bool {
-        let fitting = self.quota / 2 / lines.expected.max(1);
+        let fitting = (self.quota / 2).saturating_sub(lines.held) / lines.expected.max(1);
         others < fitting.clamp(1, self.window) && lines.bytes <= BYTES_MAX
     }
 }
@@ -119,9 +124,13 @@ impl Lines {
 
 /// Returns the memory that a result takes, estimated generously.
 fn bytes(result: &Ended) -> usize {
-    let output = result.output.as_ref().map_or(0, Vec::len);
+    let output = result.output.report.stdout.len() + result.output.report.stderr.len();
     let failure = result.failure.as_ref().map_or(0, String::len);
     RESULT_BYTES + result.task.line.text.len() + result.task.line.payload.len() + output + failure
+}
+
+fn held(result: &Ended) -> usize {
+    if result.output.has_files() { bytes(result) } else { 0 }
 }
 
 /// Size of the waiting results above which no further line begins: enough for 100,000 lines with short outputs.
@@ -141,10 +150,11 @@ mod tests {
     use super::*;
     use crate::tasks::map::input::Item;
     use crate::tasks::map::work::Task;
+    use crate::tasks::outputs::CommandOutput;
 
     fn result(number: u64, len: usize) -> Ended {
         let task = Task { line: Item { number, ..Item::default() }, id: String::new() };
-        Ended { task, attempts: 1, output: Some(vec![0; len]), failure: None }
+        Ended { task, output: CommandOutput::plain(vec![0; len]), ..Ended::default() }
     }
 
     fn fill(backlog: &Backlog, first: u64) -> usize {

@@ -12,9 +12,11 @@ use tokio::sync::mpsc;
 use tokio::task::coop::{consume_budget, unconstrained};
 
 use super::counts::Counts;
+use super::ended::Ended;
 use super::waiter::Waiter;
-use super::work::{Ended, Task};
+use super::work::Task;
 use crate::shell::output::{Format, Output};
+use crate::tasks::outputs::{Copied, OutputError};
 
 /// The results of a run, from the submission of their tasks until they are printed.
 pub(super) struct Collector<'a> {
@@ -24,6 +26,8 @@ pub(super) struct Collector<'a> {
     pub(super) waits: FuturesUnordered<LocalBoxFuture<'a, Result<Ended, Diagnostic>>>,
     pub(super) counts: &'a mut Counts,
     pub(super) output: &'a Output,
+    /// The part of the first line's output that is printed.
+    pub(super) copied: Copied,
 }
 
 impl Collector<'_> {
@@ -39,7 +43,7 @@ impl Collector<'_> {
                 },
                 Some(ended) = self.waits.next() => self.receive(ended?),
                 // Thousands of results may follow a slow line. Meanwhile, new lines begin, and signals are noticed.
-                () = consume_budget(), if backlog.has_next() => self.print_first(),
+                () = consume_budget(), if backlog.has_next() => self.print_first().await?,
                 _ = looks.tick() => {
                     let first = progress.borrow();
                     self.counts.progress(backlog.in_flight(), backlog.results(), first.as_deref(), self.output);
@@ -56,7 +60,7 @@ impl Collector<'_> {
         self.waiter.submitter.stopping.cancel();
         if is_logged {
             // These come first, because the cluster may not answer, and a second signal may follow.
-            self.print_arrived();
+            self.print_arrived().await;
         }
         let is_known = submit.is_terminated() || tokio::time::timeout(ANSWER_TIMEOUT, submit).await.is_ok();
         let cancellation = self.waiter.cancel_all().await;
@@ -82,11 +86,19 @@ impl Collector<'_> {
     }
 
     /// Prints the results that this process has, also those behind a line that has not ended.
-    fn print_arrived(&mut self) {
+    async fn print_arrived(&mut self) {
         while let Some(Some(ended)) = unconstrained(self.waits.next()).now_or_never() {
             ended.into_iter().for_each(|ended| self.receive(ended));
         }
-        (0..self.waiter.submitter.backlog.results()).for_each(|_| self.print_first());
+        self.print_backlog().await;
+    }
+
+    async fn print_backlog(&mut self) {
+        while self.waiter.submitter.backlog.results() > 0 {
+            if let Err(error) = self.print_first().await {
+                return self.output.error(&error);
+            }
+        }
     }
 
     /// Fetches and prints the results of tasks that ended before their cancellation. Returns the number of missing ones.
@@ -100,25 +112,42 @@ impl Collector<'_> {
             if let Ok(ended) = ended {
                 tasks.remove(&ended.task.id);
                 self.receive(ended);
-                self.print_first();
+                self.print_backlog().await;
             }
         }
         tasks.len()
     }
 
-    /// Keeps a result until it is printed. Its record may give way at once, because an earlier line may need the room.
-    fn receive(&self, ended: Ended) {
-        // The reader of an id still needs the record.
-        if self.output.format() != Format::Name {
+    /// Keeps a result until it is printed. If its output is here, its record may give way at once, because an earlier
+    /// line may need the room.
+    fn receive(&self, mut ended: Ended) {
+        // The reader of an id needs the record, too.
+        if !self.waiter.printer.needs_record(&ended) && self.output.format() != Format::Name {
             self.waiter.acknowledgements.add(&ended.task.id);
+            ended.task.line.payload = Vec::new();
         }
         self.waiter.submitter.backlog.add(ended);
     }
 
-    fn print_first(&mut self) {
-        if let Some(ended) = self.waiter.submitter.backlog.pop() {
-            self.counts.show(&ended, self.output);
+    /// Prints the first result. If its output is missing, the line is in flight again.
+    async fn print_first(&mut self) -> Result<(), Diagnostic> {
+        let waiter = self.waiter;
+        let Some(mut ended) = waiter.submitter.backlog.pop() else { return Ok(()) };
+        let printed = waiter.printer.print(&ended, &mut self.copied).await;
+        match printed {
+            Err(OutputError::Missing(why)) if waiter.may_remake(&ended) => {
+                waiter.submitter.backlog.begin(ended.task.line.number);
+                self.waits.push(waiter.remake(ended, why).boxed_local());
+                return Ok(());
+            }
+            printed => ended.note(printed)?,
         }
+        self.copied = Copied::default();
+        waiter.printer.report(&ended, self.counts);
+        if waiter.printer.needs_record(&ended) {
+            waiter.acknowledgements.add(&ended.task.id);
+        }
+        Ok(())
     }
 }
 

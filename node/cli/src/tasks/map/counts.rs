@@ -1,71 +1,45 @@
-//! The output of a run: each line that has ended, the progress, and the summary.
+//! The progress of a run, and its summary.
 
 use std::time::{Duration, Instant};
 
 use api::diagnostic::Diagnostic;
-use api::types::{Encoding, encoded};
-use sdk::handler::exec::{Cut, Report};
-use serde::Serialize;
 
-use super::work::{Ended, Task};
+use super::ended::Ended;
 use crate::shell::exit::Exit;
-use crate::shell::output::{Format, Output, Paint};
-use crate::tasks::cut;
+use crate::shell::output::Output;
 
 /// Numbers about the lines that have ended.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Counts {
     lines: u64,
     failed: u64,
     /// Number of lines for which the command was run more than once.
     repeated: u64,
-    /// Number of outputs that are not whole.
+    /// Number of outputs that are cut in a way that only gets a warning.
     cut: u64,
-    retries: u32,
-    begin: Instant,
-    /// The time of the last note about the progress. Such notes are printed where there is no terminal.
-    noted: Instant,
+    /// Number of outputs that are missing or incomplete.
+    lacking: u64,
+    /// The value of `--retries`, if it is known.
+    retries: Option<u32>,
+    progress: ProgressLine,
 }
 
 impl Counts {
-    pub(super) fn new(retries: u32) -> Self {
-        let now = Instant::now();
-        Self { lines: 0, failed: 0, repeated: 0, cut: 0, retries, begin: now, noted: now }
+    pub(super) fn new(retries: Option<u32>) -> Self {
+        Self { retries, ..Self::default() }
     }
 
-    pub(super) fn show(&mut self, ended: &Ended, output: &Output) {
+    pub(super) fn add(&mut self, ended: &Ended, is_cut: bool) {
         self.lines += 1;
+        self.failed += u64::from(ended.failure.is_some());
         self.repeated += u64::from(ended.attempts > 1);
-        let report = ended.output.as_deref().and_then(Report::parse).unwrap_or_default();
-        let cut = ended.output.as_deref().and_then(Cut::parse);
-        match output.format() {
-            Format::Json | Format::Jsonl => output.json(Row::new(ended, &report, cut)),
-            Format::Name if ended.task.id.is_empty() => {}
-            Format::Name => output.line(ended.task.id.as_str()),
-            Format::Table | Format::Wide => output.bytes(&report.stdout),
-        }
-        if !output.is_json() {
-            output.complaints(&report.stderr);
-        }
-        if let Some(cut) = cut {
-            self.cut += 1;
-            cut::warn(&format!("line {} ({})", ended.task.line.number, ended.task.id), cut, output);
-        }
-        if let Some(why) = &ended.failure {
-            self.failed += 1;
-            let Task { line, id, .. } = &ended.task;
-            let id = if id.is_empty() { String::new() } else { format!("{id} ") };
-            let line = format!("line {} `{}`: {id}{why}", line.number, shortened(&line.text));
-            output.note(format!("{} {line}", output.paint_err(Paint::Bad, output.symbol("✕"))));
-        }
+        self.cut += u64::from(is_cut && ended.lack.is_none());
+        self.lacking += u64::from(ended.lack.is_some());
     }
 
     /// Shows the progress of a run that takes longer. `open` tasks are in flight, and `waiting` results wait for an
     /// earlier line. `first` is the progress of the first task that has not ended.
     pub(super) fn progress(&mut self, open: usize, waiting: usize, first: Option<&str>, output: &Output) {
-        if self.begin.elapsed() < QUIET {
-            return;
-        }
         let mut text = format!("{} lines done, {} of them failed, {open} in progress", self.lines, self.failed);
         if waiting > 0 {
             text.push_str(&format!(", {waiting} ended but waiting for an earlier line"));
@@ -73,11 +47,7 @@ impl Counts {
         if let Some(first) = first {
             text.push_str(&format!("; {first}"));
         }
-        if output.status(&text) || self.noted.elapsed() < NOTES_EVERY {
-            return;
-        }
-        self.noted = Instant::now();
-        output.note(text);
+        self.progress.show(&text, output);
     }
 
     /// Adds the progress of the run to an error.
@@ -93,70 +63,46 @@ impl Counts {
 
     pub(super) fn finish(self, output: &Output) -> Exit {
         if self.repeated > 0 {
+            let flag = self.retries.map(|retries| format!(" (--retries {retries})")).unwrap_or_default();
             output.note(format!(
-                "{} of {} lines were run more than once, because the command failed (--retries {}) or the node died",
-                self.repeated, self.lines, self.retries
+                "{} of {} lines were run more than once, because the command failed{flag} or the node died",
+                self.repeated, self.lines
             ));
         }
-        if self.cut > 0 {
-            output.note(format!("{} of {} outputs are not whole", self.cut, self.lines));
+        for (count, what) in [
+            (self.cut, "outputs are not whole"),
+            (self.lacking, "outputs are missing or incomplete"),
+            (self.failed, "lines failed"),
+        ] {
+            if count > 0 {
+                output.note(format!("{count} of {} {what}", self.lines));
+            }
         }
-        if self.failed == 0 {
-            return Exit::OK;
-        }
-        output.note(format!("{} of {} lines failed", self.failed, self.lines));
-        Exit::FAILED
+        if self.failed + self.lacking == 0 { Exit::OK } else { Exit::FAILED }
     }
 }
 
-/// A line that has ended, as `-o json` prints it.
-#[derive(Serialize)]
-struct Row<'a> {
-    line: u64,
-    task: Option<&'a str>,
-    ok: bool,
-    attempts: u32,
-    exit_code: Option<i32>,
-    signal: Option<i32>,
-    error: Option<&'a str>,
-    input: Option<String>,
-    input_encoding: Option<Encoding>,
-    stdout: Option<String>,
-    stdout_encoding: Option<Encoding>,
-    stderr: Option<String>,
-    stderr_encoding: Option<Encoding>,
-    cut: Option<Cut>,
+/// The line with the progress. Without a terminal, it is a note from time to time.
+#[derive(Debug)]
+pub(super) struct ProgressLine {
+    begin: Instant,
+    /// The time of the last note.
+    noted: Instant,
 }
 
-impl<'a> Row<'a> {
-    fn new(ended: &'a Ended, report: &Report, cut: Option<Cut>) -> Self {
-        let Task { line, id, .. } = &ended.task;
-        let (input, input_encoding) = encoded(&line.text);
-        let (stdout, stdout_encoding) = encoded(&report.stdout);
-        let (stderr, stderr_encoding) = encoded(&report.stderr);
-        Self {
-            line: line.number,
-            task: Some(id.as_str()).filter(|id| !id.is_empty()),
-            ok: ended.failure.is_none(),
-            attempts: ended.attempts,
-            exit_code: report.exit_code,
-            signal: report.signal,
-            error: ended.failure.as_deref(),
-            input,
-            input_encoding,
-            stdout,
-            stdout_encoding,
-            stderr,
-            stderr_encoding,
-            cut,
-        }
+impl Default for ProgressLine {
+    fn default() -> Self {
+        Self { begin: Instant::now(), noted: Instant::now() }
     }
 }
 
-fn shortened(text: &[u8]) -> String {
-    let text = String::from_utf8_lossy(text);
-    let short: String = text.chars().take(60).map(|char| if char.is_control() { '?' } else { char }).collect();
-    if short.len() < text.len() { short + "…" } else { short }
+impl ProgressLine {
+    pub(super) fn show(&mut self, text: &str, output: &Output) {
+        if self.begin.elapsed() >= QUIET && !output.status(text) && self.noted.elapsed() >= NOTES_EVERY {
+            self.noted = Instant::now();
+            output.note(text);
+        }
+    }
 }
 
 /// A run that ends before this time does not show its progress.

@@ -11,11 +11,12 @@
 //!   run and the number of the line.
 //! * The output of each command is printed unchanged, as a whole and in order, also if the command failed. Failed
 //!   lines are listed on stderr and make the exit code 1.
+//! * A line whose output is lost with its node runs again. An output that stays incomplete makes the exit code 1.
 //! * A line that cannot be run is listed with the failed ones, and the other lines continue.
 //! * The number of tasks in flight has a limit, and so has the memory for results that wait for an earlier line. So
 //!   the input may be endless.
-//! * A task is acknowledged when its result has arrived, or if it has none and another task takes its place. Its record
-//!   then gives way when the cluster is short of room. So a run that waits for room does not wait for its own results.
+//! * A task is acknowledged when its output has arrived, or if it has none and another task takes its place. Its record
+//!   then gives way when the cluster is short of room. Only a large output arrives as late as it is printed.
 //! * When a run ends, all of its tasks that have not ended are cancelled, even those whose submission was in flight.
 //!   If the run is killed, the nodes cancel them.
 //! * If a node dies, the run takes longer, and nothing else happens. This is also true for the node that the run
@@ -25,11 +26,13 @@ mod acknowledgements;
 mod backlog;
 mod collector;
 mod counts;
+mod ended;
 mod ends;
 mod input;
 mod lines;
 #[cfg(test)]
 mod mock_node;
+mod printer;
 mod progress;
 mod settings;
 mod shortage;
@@ -52,6 +55,7 @@ use ends::Ends;
 use futures_util::FutureExt as _;
 use futures_util::stream::FuturesUnordered;
 use input::{Input, InputArgs};
+use printer::{Printer, ResultsArgs};
 use protocol::state::bounds::MAX_BYTES;
 use sdk::handler::exec::Waiting;
 use settings::settings;
@@ -66,6 +70,7 @@ use crate::shell::frame::Frame;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
 use crate::tasks::attached::Presence;
 use crate::tasks::options::TaskOptions;
+use crate::tasks::outputs::Copied;
 
 /// Flags of `map`.
 #[derive(Debug, clap::Args)]
@@ -81,6 +86,8 @@ pub struct Args {
     #[command(flatten)]
     options: TaskOptions,
     #[command(flatten)]
+    results: ResultsArgs,
+    #[command(flatten)]
     input: InputArgs,
 }
 
@@ -88,9 +95,8 @@ const NOTES: &str = "\
 Without --null, lines end with LF, CRLF or CR. Empty lines and byte order marks are skipped. If the command \
 cannot run for a line, that line is reported as failed, and the others continue.
 
-Outputs are printed unchanged and in the order of the lines. If a command writes more than 700 KiB to stdout, or more \
-than 764 KiB to stdout and stderr together, only the end is printed, and its first line says how much is missing. \
-`tenure task logs` has more.
+Outputs are printed whole, unchanged and in the order of the lines. A large output stays on its node until it is \
+printed. If that node is gone, the line runs again.
 
 While it runs, a command can report its progress: the last line of the file TENURE_PROGRESS, such as `42% frame 42`, is \
 shown for the first line that has not ended.
@@ -116,7 +122,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if is_dry_run {
         return input.dry_run();
     }
-    let mut counts = Counts::new(settings.retries.unwrap_or_default());
+    let mut counts = Counts::new(settings.retries);
     let asked = frame.cluster()?;
     let mut waiting = Waiting::begin();
     // Only here is an unreachable cluster an error. Later, the run waits for it.
@@ -128,6 +134,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = frame.output.clone();
     let timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
     let cluster = asked.clone().timeout(timeout).patient().noting(move |note| output.note(note));
+    let printer = Printer::new(&args.results, frame, Some(timeout))?;
     let quota = asked.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
     let (watched, progress) = (asked.clone(), RefCell::new(None));
     let submitter = Submitter {
@@ -144,9 +151,10 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let ended = {
         let mut submit = pin!(submitter.submit_all(&mut read, tasks).fuse());
         let acknowledgements = Acknowledgements::new(watched.clone().timeout(timeout).patient());
-        let waiter = Waiter { submitter: &submitter, ends: Ends::new(cluster), acknowledgements };
+        let waiter = Waiter { submitter: &submitter, printer: &printer, ends: Ends::new(cluster), acknowledgements };
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
-        let mut collector = Collector { waiter: &waiter, recorded, waits, counts: &mut counts, output };
+        let mut collector =
+            Collector { waiter: &waiter, recorded, waits, counts: &mut counts, output, copied: Copied::default() };
         let both = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
         let mut interrupts = Interrupts::listen();
         exit_if_insisted();

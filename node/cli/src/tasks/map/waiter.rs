@@ -11,13 +11,17 @@ use futures_util::FutureExt as _;
 use futures_util::stream::{self, StreamExt as _};
 
 use super::acknowledgements::Acknowledgements;
+use super::ended::Ended;
 use super::ends::Ends;
-use super::work::{Ended, Submitter, Task};
+use super::printer::Printer;
+use super::work::{Submitter, Task};
 use crate::compat::is_given_up;
+use crate::tasks::outputs::OutputError;
 
 /// The waits of a run for the ends of its tasks.
 pub(super) struct Waiter<'a> {
     pub(super) submitter: &'a Submitter,
+    pub(super) printer: &'a Printer,
     pub(super) ends: Ends,
     pub(super) acknowledgements: Acknowledgements,
 }
@@ -55,10 +59,45 @@ impl Waiter<'_> {
         Cancellation { left: open.len() - fate.cancelled - fate.ended.len(), ..fate }
     }
 
-    /// Waits until a line has ended, for as long as it takes. A line that the stop of the run has cancelled is an error.
-    pub(super) async fn wait(&self, mut task: Task) -> Result<Ended, Diagnostic> {
+    /// Waits until a line has ended, for as long as it takes, and fetches its output. A line that the stop of the run
+    /// has cancelled is an error.
+    pub(super) async fn wait(&self, task: Task) -> Result<Ended, Diagnostic> {
+        self.fetch(self.result_of(task).await?).await
+    }
+
+    /// Does the same for a line whose output went missing after it had ended.
+    pub(super) async fn remake(&self, ended: Ended, why: Diagnostic) -> Result<Ended, Diagnostic> {
+        self.fetch(self.run_again(ended, &why).await?).await
+    }
+
+    /// Returns true if a line shall run again if its output is missing.
+    pub(super) fn may_remake(&self, ended: &Ended) -> bool {
+        ended.may_be_remade() && !self.submitter.stopping.is_cancelled()
+    }
+
+    async fn fetch(&self, mut ended: Ended) -> Result<Ended, Diagnostic> {
+        loop {
+            let fetched = self.printer.fetch(&mut ended).await;
+            self.submitter.open.lock().remove(&ended.task.id);
+            match fetched {
+                Err(OutputError::Missing(why)) if self.may_remake(&ended) => {
+                    ended = self.run_again(ended, &why).await?
+                }
+                fetched => return ended.note(fetched).map(|()| ended),
+            }
+        }
+    }
+
+    async fn run_again(&self, mut earlier: Ended, why: &Diagnostic) -> Result<Ended, Diagnostic> {
+        self.printer.note_remake(&earlier, why);
+        self.replace(&mut earlier.task).await?;
+        let ended = self.result_of(earlier.task).await?;
+        Ok(Ended { attempts: earlier.attempts + ended.attempts, remakes: earlier.remakes + 1, ..ended })
+    }
+
+    async fn result_of(&self, mut task: Task) -> Result<Ended, Diagnostic> {
         if let Some(why) = task.line.refusal.take() {
-            return Ok(Ended { attempts: 0, output: None, failure: Some(format!("cannot run: {why}")), task });
+            return Ok(Ended { failure: Some(format!("cannot run: {why}")), task, ..Ended::default() });
         }
         let mut attempts = 0;
         loop {
@@ -72,30 +111,28 @@ impl Waiter<'_> {
             } else if compat::is_result_refused(&view) {
                 self.submitter.shortage.note("the cluster is full, and lines whose outputs did not fit run again");
             } else {
-                return Ok(Ended { attempts, output: view.output(), failure: failure(&view), task });
+                return Ok(Ended { attempts, ..Ended::new(task, &view) });
             }
-            self.acknowledgements.add(&task.id);
-            task.id = self.submitter.repeat(&task).await?;
+            self.replace(&mut task).await?;
         }
     }
 
-    async fn end_of(&self, id: &str) -> Result<types::Task, Diagnostic> {
-        let view = match self.ends.of(id).await {
-            Err(error) if error.code == Code::NotFound => {
-                types::Task { state: TaskState::Lost, message: Some(error.message), ..types::Task::default() }
-            }
-            view => view?,
-        };
-        self.submitter.open.lock().remove(id);
-        Ok(view)
+    /// Gives a line a new task.
+    async fn replace(&self, task: &mut Task) -> Result<(), Diagnostic> {
+        self.submitter.open.lock().remove(&task.id);
+        self.acknowledgements.add(&task.id);
+        task.id = self.submitter.repeat(task).await?;
+        Ok(())
     }
-}
 
-fn failure(task: &types::Task) -> Option<String> {
-    (task.state != TaskState::Done).then(|| match &task.message {
-        Some(message) => format!("{}: {message}", task.state),
-        None => task.state.to_string(),
-    })
+    async fn end_of(&self, id: &str) -> Result<types::Task, Diagnostic> {
+        match self.ends.of(id).await {
+            Err(error) if error.code == Code::NotFound => {
+                Ok(types::Task { state: TaskState::Lost, message: Some(error.message), ..types::Task::default() })
+            }
+            view => view,
+        }
+    }
 }
 
 const CANCELS_AT_ONCE: usize = 32;

@@ -30,26 +30,16 @@ pub(super) struct Submitter {
     pub(super) stopping: CancellationToken,
 }
 
-/// The recorded tasks that have not ended, as far as this process knows.
+/// The recorded tasks whose results this process does not have.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Open(Arc<Mutex<BTreeSet<String>>>);
 
 /// A line that was recorded or refused.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Task {
     pub(super) line: Item,
     /// The id of the task. Empty if the line was refused.
     pub(super) id: String,
-}
-
-/// A line whose task has ended.
-#[derive(Debug)]
-pub(super) struct Ended {
-    pub(super) task: Task,
-    pub(super) attempts: u32,
-    /// The output of the command, also if the command failed.
-    pub(super) output: Option<Vec<u8>>,
-    pub(super) failure: Option<String>,
 }
 
 impl Submitter {

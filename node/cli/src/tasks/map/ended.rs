@@ -1,0 +1,63 @@
+//! A line whose task has ended, with its output.
+
+use api::diagnostic::Diagnostic;
+use api::types::{self, TaskState};
+use sdk::handler::exec;
+
+use super::work::Task;
+use crate::tasks::outputs::{CommandOutput, OutputError};
+
+/// A line whose task has ended.
+#[derive(Debug, Default)]
+pub(super) struct Ended {
+    pub(super) task: Task,
+    pub(super) attempts: u32,
+    /// The output of the command, also if the command failed.
+    pub(super) output: CommandOutput,
+    /// True if the output is the result of another kind than `exec`. It gets a line of its own.
+    pub(super) is_value: bool,
+    /// The warning of the worker about the result.
+    pub(super) warning: Option<String>,
+    pub(super) failure: Option<String>,
+    /// The reason why the output cannot be delivered whole.
+    pub(super) lack: Option<String>,
+    /// Number of times that the line was run again because its output was missing.
+    pub(super) remakes: u32,
+}
+
+impl Ended {
+    pub(super) fn new(task: Task, view: &types::Task) -> Self {
+        let is_done = view.state == TaskState::Done;
+        let failure = (!is_done).then(|| match &view.message {
+            Some(message) => format!("{}: {message}", view.state),
+            None => view.state.to_string(),
+        });
+        Self {
+            task,
+            attempts: view.attempts,
+            output: CommandOutput::of(view),
+            is_value: is_done && view.kind != exec::KIND,
+            warning: view.warning.clone(),
+            failure,
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if a missing output is worth another run.
+    pub(super) fn may_be_remade(&self) -> bool {
+        self.failure.is_none() && self.remakes < REMAKES_MAX
+    }
+
+    /// Notes the result of a transfer of the output. Returns an error that concerns other lines, too.
+    pub(super) fn note(&mut self, transfer: Result<(), OutputError>) -> Result<(), Diagnostic> {
+        match transfer {
+            Ok(()) => {}
+            Err(OutputError::Missing(why) | OutputError::Incomplete(why)) => self.lack = Some(why.message),
+            Err(OutputError::Other(error)) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// Maximum number of further runs for a missing output. A node may lose every file that it writes.
+const REMAKES_MAX: u32 = 2;

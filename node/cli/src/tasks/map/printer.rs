@@ -1,0 +1,179 @@
+//! The delivery of ended lines: to stdout, as JSON, or into a folder.
+//!
+//! A line takes three steps. [`Printer::fetch`] runs for many lines at once. [`Printer::print`] and [`Printer::report`]
+//! follow in the order of the lines. If the output turns out to be missing, a caller can begin again with another task.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Encoding, encoded};
+use sdk::handler::exec::Cut;
+use serde::Serialize;
+use tokio::sync::Semaphore;
+
+use super::counts::Counts;
+use super::ended::Ended;
+use super::work::Task;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, Paint};
+use crate::tasks::cut;
+use crate::tasks::outputs::{Copied, OutputError, Outputs, ResultsFolder};
+
+/// The flag for the destination of outputs.
+#[derive(Debug, clap::Args)]
+pub(super) struct ResultsArgs {
+    /// Write the output of line N to N.out in this folder instead of stdout; to N.failed if it fails, and stderr to N.err
+    #[arg(long, value_name = "DIR")]
+    results: Option<PathBuf>,
+}
+
+/// The destination of the lines of a run.
+pub(super) struct Printer {
+    pub(super) outputs: Outputs,
+    folder: Option<ResultsFolder>,
+    output: Output,
+    fetches: Semaphore,
+}
+
+impl Printer {
+    /// Creates a printer that waits for an unreachable cluster for `outage_max`, or without a limit.
+    pub(super) fn new(args: &ResultsArgs, frame: &Frame, outage_max: Option<Duration>) -> Result<Self, Diagnostic> {
+        Ok(Self {
+            outputs: Outputs::new(frame.cluster()?, &frame.output, outage_max),
+            folder: args.results.as_deref().map(ResultsFolder::create).transpose()?,
+            output: frame.output.clone(),
+            fetches: Semaphore::new(FETCHES_MAX),
+        })
+    }
+
+    /// Saves an output in the folder. Without one, loads a small output from its node.
+    pub(super) async fn fetch(&self, ended: &mut Ended) -> Result<(), OutputError> {
+        let _turn = if ended.output.has_files() { self.fetches.acquire().await.ok() } else { None };
+        if self.is_streaming() || self.output.is_json() {
+            self.outputs.load(&mut ended.output).await?;
+        }
+        if let Some(folder) = &self.folder {
+            return folder.save(&self.outputs, ended.task.line.number, ended.failure.is_none(), &ended.output).await;
+        }
+        if !self.is_streaming() {
+            ended.output.check_whole()?;
+        }
+        if self.output.is_json() && ended.output.cut_in_report().is_some_and(|cut| cut.stdout_bytes > 0) {
+            let why = format!("the output of {} is too large for JSON; --results saves it whole", ended.task.id);
+            return Err(OutputError::Incomplete(Diagnostic::new(Code::TooLarge, why)));
+        }
+        Ok(())
+    }
+
+    /// Returns true if [`Printer::print`] still has to read the output from its node.
+    pub(super) fn needs_record(&self, ended: &Ended) -> bool {
+        self.is_streaming() && ended.output.has_files()
+    }
+
+    /// Prints a fetched line. `copied` is the part of its output that an earlier call has printed.
+    pub(super) async fn print(&self, ended: &Ended, copied: &mut Copied) -> Result<(), OutputError> {
+        match self.output.format() {
+            Format::Json | Format::Jsonl => self.output.json(Row::new(ended)),
+            Format::Name if ended.task.id.is_empty() => {}
+            Format::Name => {
+                self.output.line(&ended.task.id);
+                self.output.complaints(&ended.output.report.stderr);
+            }
+            Format::Table | Format::Wide if self.folder.is_some() || ended.lack.is_some() => {}
+            Format::Table | Format::Wide => {
+                self.outputs.print(&ended.output, copied).await?;
+                if ended.is_value && !ended.output.report.stdout.ends_with(b"\n") {
+                    self.output.bytes(b"\n");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a printed line, and tells the user what went wrong with it.
+    pub(super) fn report(&self, ended: &Ended, counts: &mut Counts) {
+        let (Task { line, id }, output) = (&ended.task, &self.output);
+        let is_only_in_row = output.is_json() && self.folder.is_none();
+        let cut = if is_only_in_row { ended.output.cut_in_report() } else { ended.output.cut() };
+        counts.add(ended, cut.is_some());
+        if let Some(cut) = cut {
+            cut::warn(&format!("line {} ({id})", line.number), cut, output);
+        }
+        if let Some(warning) = &ended.warning {
+            cut::pass_on(id, warning, output);
+        }
+        if let Some(why) = &ended.lack {
+            output.warning(&format!("line {} `{}`: {why}", line.number, shortened(&line.text)));
+        }
+        if let Some(why) = &ended.failure {
+            let id = if id.is_empty() { String::new() } else { format!("{id} ") };
+            let line = format!("line {} `{}`: {id}{why}", line.number, shortened(&line.text));
+            output.note(format!("{} {line}", output.paint_err(Paint::Bad, output.symbol("✕"))));
+        }
+    }
+
+    /// Tells the user that a line runs again for its output.
+    pub(super) fn note_remake(&self, ended: &Ended, why: &Diagnostic) {
+        self.output.note(format!("line {} runs again: {}", ended.task.line.number, why.message));
+    }
+
+    /// Returns true if the outputs go to stdout as they are.
+    fn is_streaming(&self) -> bool {
+        self.folder.is_none() && matches!(self.output.format(), Format::Table | Format::Wide)
+    }
+}
+
+/// A line that has ended, as `-o json` prints it.
+#[derive(Serialize)]
+struct Row<'a> {
+    line: u64,
+    task: Option<&'a str>,
+    ok: bool,
+    attempts: u32,
+    exit_code: Option<i32>,
+    signal: Option<i32>,
+    error: Option<&'a str>,
+    input: Option<String>,
+    input_encoding: Option<Encoding>,
+    stdout: Option<String>,
+    stdout_encoding: Option<Encoding>,
+    stderr: Option<String>,
+    stderr_encoding: Option<Encoding>,
+    cut: Option<Cut>,
+}
+
+impl<'a> Row<'a> {
+    fn new(ended: &'a Ended) -> Self {
+        let report = &ended.output.report;
+        let Task { line, id, .. } = &ended.task;
+        let (input, input_encoding) = encoded(&line.text);
+        let (stdout, stdout_encoding) = encoded(&report.stdout);
+        let (stderr, stderr_encoding) = encoded(&report.stderr);
+        Self {
+            line: line.number,
+            task: Some(id.as_str()).filter(|id| !id.is_empty()),
+            ok: ended.failure.is_none() && ended.lack.is_none(),
+            attempts: ended.attempts,
+            exit_code: report.exit_code,
+            signal: report.signal,
+            error: ended.failure.as_deref().or(ended.lack.as_deref()),
+            input,
+            input_encoding,
+            stdout,
+            stdout_encoding,
+            stderr,
+            stderr_encoding,
+            cut: ended.output.cut_in_report(),
+        }
+    }
+}
+
+fn shortened(text: &[u8]) -> String {
+    let text = String::from_utf8_lossy(text);
+    let short: String = text.chars().take(60).map(|char| if char.is_control() { '?' } else { char }).collect();
+    if short.len() < text.len() { short + "…" } else { short }
+}
+
+/// Maximum number of outputs that are fetched at a time.
+pub(super) const FETCHES_MAX: usize = 16;
