@@ -30,6 +30,18 @@ fn large_outputs_arrive_whole_even_if_their_files_are_lost() {
     assert!(json.status.code() == Some(1) && err(&json).contains("too large for JSON"), "{}", err(&json));
 }
 
+#[test]
+fn a_run_stops_at_its_limit_of_failures_and_shows_those_behind_a_slow_line() {
+    let mut cluster = TestCluster::of_any_size();
+    let lines = ["exec sleep 600", "echo good", "exit 3", "exit 4", "echo late"].map(String::from);
+    let output = map(&mut cluster, &["-j2", "--retries=0", "--max-failures=2", "--", "sh", "-c"], &lines, |_, _| {});
+    assert_eq!((output.status.code(), text(&output.stdout).as_str()), (Some(1), "good\n"), "{}", err(&output));
+    for part in ["exit code 3", "exit code 4", "stopped by --max-failures"] {
+        assert!(err(&output).contains(part), "{}", err(&output));
+    }
+    cluster.until("the slow line is cancelled", || cluster.is_idle());
+}
+
 /// Returns the output of `seq`.
 pub(super) fn seq(last: usize) -> String {
     (1..=last).map(|number| format!("{number}\n")).collect()

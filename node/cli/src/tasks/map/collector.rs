@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::{FusedFuture, LocalBoxFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -28,6 +28,8 @@ pub(super) struct Collector<'a> {
     pub(super) output: &'a Output,
     /// The part of the first line's output that is printed.
     pub(super) copied: Copied,
+    /// The number of further failed lines at which the run stops.
+    pub(super) failures_left: Option<u64>,
 }
 
 impl Collector<'_> {
@@ -36,6 +38,9 @@ impl Collector<'_> {
         let (waiter, backlog) = (self.waiter, &self.waiter.submitter.backlog);
         let (mut looks, mut has_input) = (tokio::time::interval(LOOK), true);
         while has_input || !self.waits.is_empty() || backlog.has_next() {
+            if self.failures_left == Some(0) {
+                return Err(Diagnostic::new(Code::TaskFailed, "stopped by --max-failures"));
+            }
             tokio::select! {
                 task = self.recorded.recv(), if has_input => match task {
                     Some(task) => self.waits.push(waiter.wait(task).boxed_local()),
@@ -54,17 +59,19 @@ impl Collector<'_> {
     }
 
     /// Cancels the tasks that have not ended. As JSON, prints all lines that have, because each object names its line.
+    /// After too many failures it prints them in any format, because the failures may be behind a slow line.
     /// `is_read` is false if the reader of stdout has closed it.
     pub(super) async fn stop(&mut self, submit: impl FusedFuture, is_read: bool) {
         let is_logged = is_read && self.output.is_json();
         self.waiter.submitter.stopping.cancel();
+        self.copied = Copied::default();
         if is_logged {
             // These come first, because the cluster may not answer, and a second signal may follow.
             self.print_arrived().await;
         }
         let is_known = submit.is_terminated() || tokio::time::timeout(ANSWER_TIMEOUT, submit).await.is_ok();
         let cancellation = self.waiter.cancel_all().await;
-        let unprinted = if is_logged {
+        let unprinted = if is_logged || (is_read && self.failures_left == Some(0)) {
             self.print_late(cancellation.ended).await
         } else {
             self.waiter.submitter.backlog.results() + cancellation.ended.len()
@@ -112,15 +119,20 @@ impl Collector<'_> {
             if let Ok(ended) = ended {
                 tasks.remove(&ended.task.id);
                 self.receive(ended);
+            }
+            // Only JSON may be out of order.
+            if self.output.is_json() {
                 self.print_backlog().await;
             }
         }
+        self.print_backlog().await;
         tasks.len()
     }
 
     /// Keeps a result until it is printed. If its output is here, its record may give way at once, because an earlier
     /// line may need the room.
-    fn receive(&self, mut ended: Ended) {
+    fn receive(&mut self, mut ended: Ended) {
+        self.failures_left = self.failures_left.map(|left| left.saturating_sub(u64::from(ended.failure.is_some())));
         // The reader of an id needs the record, too.
         if !self.waiter.printer.needs_record(&ended) && self.output.format() != Format::Name {
             self.waiter.acknowledgements.add(&ended.task.id);

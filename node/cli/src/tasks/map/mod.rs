@@ -41,7 +41,7 @@ mod waiter;
 mod work;
 
 use std::cell::RefCell;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -83,6 +83,9 @@ pub struct Args {
     /// Maximum number of tasks at a time [default: 256]
     #[arg(short, long, value_name = "N")]
     jobs: Option<NonZeroU32>,
+    /// Stop when this many lines have failed, and cancel the others
+    #[arg(long, value_name = "N")]
+    max_failures: Option<NonZeroU64>,
     #[command(flatten)]
     options: TaskOptions,
     #[command(flatten)]
@@ -153,8 +156,15 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         let acknowledgements = Acknowledgements::new(watched.clone().timeout(timeout).patient());
         let waiter = Waiter { submitter: &submitter, printer: &printer, ends: Ends::new(cluster), acknowledgements };
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
-        let mut collector =
-            Collector { waiter: &waiter, recorded, waits, counts: &mut counts, output, copied: Copied::default() };
+        let mut collector = Collector {
+            waiter: &waiter,
+            recorded,
+            waits,
+            counts: &mut counts,
+            output,
+            copied: Copied::default(),
+            failures_left: args.max_failures.map(NonZeroU64::get),
+        };
         let both = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
         let mut interrupts = Interrupts::listen();
         exit_if_insisted();
