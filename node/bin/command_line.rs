@@ -78,7 +78,12 @@ pub(crate) enum Verb {
     /// Start a cluster on this machine that runs until Ctrl-C
     Dev(dev::Args),
     /// Run a command for every input line, spread over the cluster
-    Map(map::Args),
+    Map(Box<map::Args>),
+    /// List named jobs; print their outputs, wait for them, retry, cancel and remove them
+    ///
+    /// `tenure map --job NAME` creates a job. It goes on without the program that has started it.
+    #[command(subcommand)]
+    Job(map::job::Verb),
     #[command(flatten)]
     Node(NodeVerb),
     /// Show the settings of a node, or print an example of its configuration file

@@ -54,6 +54,7 @@ pub(super) const EVERYDAY: [Group; 4] = [
         "Run tasks",
         &[
             ("map", "Run a command for every input line, spread over the cluster"),
+            ("job", "Follow, retry and cancel the jobs of `map --job`"),
             ("submit", "Submit one task"),
             ("task", "List, show, cancel and replay tasks; print their output"),
             ("schedule", "Run a command at certain times, like cron"),

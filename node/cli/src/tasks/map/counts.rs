@@ -13,6 +13,8 @@ use crate::shell::output::Output;
 pub(super) struct Counts {
     lines: u64,
     failed: u64,
+    /// Number of lines of a job that were cancelled before they ran.
+    unstarted: u64,
     /// Number of lines for which the command was run more than once.
     repeated: u64,
     /// Number of outputs that are cut in a way that only gets a warning.
@@ -35,6 +37,11 @@ impl Counts {
         self.repeated += u64::from(ended.attempts > 1);
         self.cut += u64::from(is_cut && ended.lack.is_none());
         self.lacking += u64::from(ended.lack.is_some());
+    }
+
+    pub(super) fn add_unstarted(&mut self) {
+        self.lines += 1;
+        self.unstarted += 1;
     }
 
     /// Shows the progress of a run that takes longer. `open` tasks are in flight, and `waiting` results wait for an
@@ -73,12 +80,13 @@ impl Counts {
             (self.cut, "outputs are not whole"),
             (self.lacking, "outputs are missing or incomplete"),
             (self.failed, "lines failed"),
+            (self.unstarted, "lines were cancelled before they ran"),
         ] {
             if count > 0 {
                 output.note(format!("{count} of {} {what}", self.lines));
             }
         }
-        if self.failed + self.lacking == 0 { Exit::OK } else { Exit::FAILED }
+        if self.failed + self.unstarted + self.lacking == 0 { Exit::OK } else { Exit::FAILED }
     }
 }
 

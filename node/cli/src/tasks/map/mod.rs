@@ -5,6 +5,8 @@
 //! find /usr/share/doc -type f | tenure map -- sha256sum {} > SUMS
 //! ```
 //!
+//! With `--job`, the cluster owns the run: see [`job`]. The rest of this text is about a run without a name.
+//!
 //! # Invariants
 //!
 //! * A line becomes one task, even if its submission is repeated. The once key of the task names the session of the
@@ -29,6 +31,7 @@ mod counts;
 mod ended;
 mod ends;
 mod input;
+pub mod job;
 mod lines;
 #[cfg(test)]
 mod mock_node;
@@ -48,7 +51,9 @@ use std::time::Duration;
 use acknowledgements::Acknowledgements;
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
+use api::types::{NewJobSettings, NewTask};
 use backlog::Backlog;
+use clap::builder::NonEmptyStringValueParser;
 use collector::Collector;
 use counts::Counts;
 use ends::Ends;
@@ -69,6 +74,7 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
 use crate::tasks::attached::Presence;
+use crate::tasks::hooks::HookArgs;
 use crate::tasks::options::TaskOptions;
 use crate::tasks::outputs::Copied;
 
@@ -77,10 +83,18 @@ use crate::tasks::outputs::Copied;
 #[command(
     after_help = NOTES,
     mut_arg("retries", |flag| flag.default_value("2").help("Number of retries for a command that has failed")),
-    mut_arg("keep", |flag| flag.help("Time that the record of a task is kept after its end, at least 2m [default: 1h]"))
+    mut_arg("keep", |flag| flag.help("Time that an ended task or job is kept, at least 2m [default: 1h, for a job 3d]")),
+    mut_arg("on_failure", |flag| flag.requires("job")),
+    mut_arg("on_failure_kind", |flag| flag.requires("job"))
 )]
 pub struct Args {
-    /// Maximum number of tasks at a time [default: 256]
+    /// Run the lines as a job with this name, which goes on without this program; repeat the command to resume it
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    job: Option<String>,
+    /// Exit as soon as the cluster has all lines of the job
+    #[arg(long, requires = "job", conflicts_with = "results")]
+    detach: bool,
+    /// Maximum number of tasks at a time [default: 256, for a job no limit]
     #[arg(short, long, value_name = "N")]
     jobs: Option<NonZeroU32>,
     /// Stop when this many lines have failed, and cancel the others
@@ -90,6 +104,8 @@ pub struct Args {
     options: TaskOptions,
     #[command(flatten)]
     results: ResultsArgs,
+    #[command(flatten)]
+    hook: HookArgs,
     #[command(flatten)]
     input: InputArgs,
 }
@@ -103,6 +119,9 @@ printed. If that node is gone, the line runs again.
 
 While it runs, a command can report its progress: the last line of the file TENURE_PROGRESS, such as `42% frame 42`, is \
 shown for the first line that has not ended.
+
+With --job, the whole input is read first, and Ctrl-C only detaches; see `tenure help job`. The following holds \
+without it.
 
 A slow line does not stop the others. Their outputs wait for it in memory, and no further line begins when they take \
 64 MiB.
@@ -124,6 +143,16 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let settings = settings(&args.options, input.kind(), &frame.output)?;
     if is_dry_run {
         return input.dry_run();
+    }
+    if let Some(name) = &args.job {
+        let job_settings = NewJobSettings {
+            max_running: args.jobs.map(NonZeroU32::get),
+            max_failures: args.max_failures.map(NonZeroU64::get),
+            keep_ms: settings.keep_ms,
+            on_failure: args.hook.task()?,
+        };
+        let printer = (!args.detach).then(|| Printer::new(&args.results, frame, None)).transpose()?;
+        return job::map(name, input, NewTask { keep_ms: None, ..settings }, job_settings, printer, frame).await;
     }
     let mut counts = Counts::new(settings.retries);
     let asked = frame.cluster()?;

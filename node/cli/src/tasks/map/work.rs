@@ -189,7 +189,7 @@ impl Open {
 const BATCH_MAX: usize = 200;
 
 /// Maximum size of a batch. All of its payloads go into one command of the log.
-const BATCH_BYTES: usize = 512 * 1024;
+pub(super) const BATCH_BYTES: usize = 512 * 1024;
 
 /// Bytes of a task beside its payload, kind and labels, estimated generously.
 const FRAME_BYTES: usize = 128;

@@ -1,0 +1,163 @@
+//! The outputs of a job, printed in the order of its lines while it runs.
+//!
+//! The position is the number of the next line, so any node can continue. One page of results is in memory.
+
+use std::cell::RefCell;
+
+use api::diagnostic::Diagnostic;
+use api::text::quoted;
+use api::types::{self, Job, JobTasks, TaskState};
+use futures_util::stream::{self, StreamExt as _};
+use sdk::handler::exec::Waiting;
+
+use super::handle::JobHandle;
+use super::{retry, view};
+use crate::shell::exit::Exit;
+use crate::shell::signals::unread;
+use crate::tasks::map::counts::{Counts, ProgressLine};
+use crate::tasks::map::ended::Ended;
+use crate::tasks::map::input::Item;
+use crate::tasks::map::printer::{FETCHES_MAX, Printer};
+use crate::tasks::map::progress;
+use crate::tasks::map::work::{Open, Task};
+use crate::tasks::outputs::{Copied, OutputError};
+
+/// A reader of the results of a job.
+pub(super) struct Attachment<'a> {
+    job: &'a JobHandle,
+    printer: &'a Printer,
+    if_missing: IfMissing,
+    next: NextLine,
+    counts: Counts,
+    /// True if a line was reported because its output is missing.
+    has_missed: bool,
+}
+
+/// The treatment of a line whose output is missing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfMissing {
+    Report,
+    /// The line runs again, unless the job was stopped. This is for tasks that may run twice.
+    Remake,
+}
+
+/// The first line that is not printed completely.
+#[derive(Default)]
+struct NextLine {
+    number: u64,
+    copied: Copied,
+    remakes: u32,
+}
+
+impl<'a> Attachment<'a> {
+    pub(super) fn new(job: &'a JobHandle, printer: &'a Printer, if_missing: IfMissing, from: u64) -> Self {
+        Self { job, printer, if_missing, next: NextLine::at(from), counts: Counts::default(), has_missed: false }
+    }
+
+    /// Prints all lines and a summary, and returns the exit code.
+    pub(super) async fn run(mut self) -> Result<Exit, Diagnostic> {
+        let JobHandle { name, cluster, output, .. } = self.job;
+        let (awaited, reported, mut waiting) = (Open::default(), RefCell::new(None), Waiting::begin());
+        let printed = tokio::select! {
+            printed = self.print_all(&awaited, &reported) => printed,
+            exit = unread() => return Ok(exit),
+            () = progress::follow(cluster.clone(), &awaited, &reported, output) => unreachable!("it never ends"),
+            () = progress::name_first(&awaited, &mut waiting) => unreachable!("it never ends"),
+        };
+        let job = printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.number)))?;
+        let exit = self.counts.finish(output);
+        view::note_retry(&job, output);
+        if self.has_missed {
+            output.note(format!("`tenure job retry --missing {}` makes missing outputs again", quoted(name)));
+        }
+        Ok(if job.is_closed { exit } else { Exit::FAILED })
+    }
+
+    /// Prints page after page, and returns the job. Keeps a task that takes long in `awaited`, and shows the progress
+    /// that it has `reported`.
+    async fn print_all(&mut self, awaited: &Open, reported: &RefCell<Option<String>>) -> Result<Job, Diagnostic> {
+        let mut line = ProgressLine::default();
+        loop {
+            let page = self.job.ended_tasks(self.next.number).await?;
+            let is_printed = self.print_page(&page).await?;
+            if is_printed && page.next.is_none() {
+                return Ok(page.job);
+            }
+            let slow = if page.tasks.is_empty() { self.job.tasks(self.next.number, 1).await.ok() } else { None };
+            *awaited.lock() = slow.into_iter().flat_map(|page| page.tasks).map(|task| task.id).collect();
+            let first = reported.borrow().as_ref().map(|first| format!("; {first}")).unwrap_or_default();
+            line.show(&(view::progress(&page.job) + &first), &self.job.output);
+        }
+    }
+
+    /// Prints the lines of a page. Returns false if it has stopped at one that runs again.
+    async fn print_page(&mut self, page: &JobTasks) -> Result<bool, Diagnostic> {
+        let (job, printer) = (self.job, self.printer);
+        let may_remake = self.if_missing == IfMissing::Remake && page.job.message.is_none();
+        let mut lines = stream::iter(&page.tasks).map(|task| fetch(task, printer)).buffered(FETCHES_MAX);
+        for task in &page.tasks {
+            let (mut ended, fetched) = lines.next().await.expect("one for each task");
+            let number = ended.task.line.number;
+            ended.remakes = self.next.remakes;
+            let may_remake = may_remake && ended.may_be_remade();
+            if is_unstarted(task) {
+                self.counts.add_unstarted();
+            } else if let Some(why) = self.print(&mut ended, fetched, may_remake).await? {
+                printer.note_remake(&ended, &why);
+                // A node takes many outputs with it, and their lines shall run side by side.
+                let later = page.tasks.iter().filter(|task| task.number > Some(number));
+                let missing = retry::missing(later, &printer.outputs).await?;
+                let numbers: Vec<u64> = missing.iter().filter_map(|task| task.number).chain([number]).collect();
+                job.answer(|| job.retry(Some(numbers.clone()), false)).await?;
+                self.next.remakes += 1;
+                return Ok(false);
+            }
+            self.next = NextLine::at(number + 1);
+        }
+        Ok(true)
+    }
+
+    /// Prints and counts a line. If its output is missing and may be made again, returns the reason instead.
+    async fn print(
+        &mut self,
+        ended: &mut Ended,
+        fetched: Result<(), OutputError>,
+        may_remake: bool,
+    ) -> Result<Option<Diagnostic>, Diagnostic> {
+        let mut settle = |ended: &mut Ended, transfer: Result<(), OutputError>| match transfer {
+            Err(OutputError::Missing(why)) if may_remake => Ok(Some(why)),
+            transfer => {
+                self.has_missed |= matches!(transfer, Err(OutputError::Missing(_)));
+                ended.note(transfer).map(|()| None)
+            }
+        };
+        if let Some(why) = settle(ended, fetched)? {
+            return Ok(Some(why));
+        }
+        let printed = self.printer.print(ended, &mut self.next.copied).await;
+        let missing = settle(ended, printed)?;
+        if missing.is_none() {
+            self.printer.report(ended, &mut self.counts);
+        }
+        Ok(missing)
+    }
+}
+
+impl NextLine {
+    fn at(number: u64) -> Self {
+        Self { number, ..Self::default() }
+    }
+}
+
+async fn fetch(task: &types::Task, printer: &Printer) -> (Ended, Result<(), OutputError>) {
+    let text = task.summary.clone().unwrap_or_default().into_bytes();
+    let line = Item { number: task.number.unwrap_or_default(), text, ..Item::default() };
+    let mut ended = Ended::new(Task { line, id: task.id.clone() }, task);
+    let fetched = if is_unstarted(task) { Ok(()) } else { printer.fetch(&mut ended).await };
+    (ended, fetched)
+}
+
+/// Returns true if a task was cancelled before it ran. Such lines are only counted, because they may be most of a job.
+fn is_unstarted(task: &types::Task) -> bool {
+    task.state == TaskState::Cancelled && task.attempts == 0
+}

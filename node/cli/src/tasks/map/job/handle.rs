@@ -1,0 +1,103 @@
+//! The requests about one job. They name its id, so they never reach a later job with the same name.
+
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::jobs::{self, JobQuery, JobTasksQuery};
+use api::types::{Job, JobTasks, RetriedJob, RetryJob};
+use sdk::handler::exec::Waiting;
+
+use super::view;
+use crate::shell::frame::Frame;
+use crate::shell::output::Output;
+use crate::shell::retry::reconnecting;
+use crate::tasks::map::counts::ProgressLine;
+
+/// A job in a cluster that has answered.
+pub(super) struct JobHandle {
+    pub(super) name: String,
+    pub(super) id: u64,
+    pub(super) cluster: Cluster,
+    pub(super) output: Output,
+}
+
+impl JobHandle {
+    pub(super) fn new(job: &Job, frame: &Frame) -> Result<Self, Diagnostic> {
+        let cluster = frame.cluster()?.timeout(TIMEOUT);
+        Ok(Self { name: job.name.clone(), id: job.id, cluster, output: frame.output.clone() })
+    }
+
+    /// Looks a job up. Waits for a master, but fails if no node is reached, because the address may be wrong.
+    pub(super) async fn find(name: &str, frame: &Frame) -> Result<Self, Diagnostic> {
+        let cluster = frame.cluster()?.timeout(TIMEOUT);
+        Self::new(&first_answer(&frame.output, || cluster.fetch(jobs::GET.at(name))).await?, frame)
+    }
+
+    /// Repeats a request until the cluster answers.
+    pub(super) async fn answer<T, F>(&self, request: impl Fn() -> F) -> Result<T, Diagnostic>
+    where
+        F: Future<Output = Result<T, Diagnostic>>,
+    {
+        reconnecting(None, &self.output, request).await
+    }
+
+    /// Shows the progress until the job has ended, and returns the job.
+    pub(super) async fn ended(&self) -> Result<Job, Diagnostic> {
+        let (_waiting, mut progress) = (Waiting::begin(), ProgressLine::default());
+        let query = JobQuery { id: Some(self.id), wait: Some(WAIT) };
+        loop {
+            let job = self.answer(|| self.cluster.poll(jobs::GET.request(&self.name, &query), WAIT)).await?;
+            if job.has_ended {
+                return Ok(job);
+            }
+            progress.show(&view::progress(&job), &self.output);
+        }
+    }
+
+    /// Returns a page of the tasks from a number on, up to the first that has not ended. Waits a moment for one.
+    pub(super) async fn ended_tasks(&self, from: u64) -> Result<JobTasks, Diagnostic> {
+        let query = JobTasksQuery { ended: true, wait: Some(WAIT), ..self.query(from, PAGE) };
+        self.answer(|| self.cluster.poll(jobs::TASKS.request(&self.name, &query), WAIT)).await
+    }
+
+    /// Returns the tasks from a number on, in any state. It does not wait for the cluster.
+    pub(super) async fn tasks(&self, from: u64, limit: u32) -> Result<JobTasks, Diagnostic> {
+        self.cluster.call(jobs::TASKS, &self.name, &self.query(from, limit)).await
+    }
+
+    /// Runs the tasks with these numbers again, or else the failed and the cancelled ones.
+    pub(super) async fn retry(&self, numbers: Option<Vec<u64>>, lost: bool) -> Result<RetriedJob, Diagnostic> {
+        let wait = if numbers.is_some() { WAIT } else { RETRY_WAIT };
+        self.cluster.poll(jobs::RETRY.request(&self.name, &RetryJob { id: Some(self.id), lost, numbers }), wait).await
+    }
+
+    fn query(&self, from: u64, limit: u32) -> JobTasksQuery {
+        JobTasksQuery { id: Some(self.id), from: Some(from), limit: Some(limit), ..JobTasksQuery::default() }
+    }
+}
+
+/// Repeats the first request of a command until the cluster answers, unless no node is reached at all.
+pub(super) async fn first_answer<T, F>(output: &Output, request: impl Fn() -> F) -> Result<T, Diagnostic>
+where
+    F: Future<Output = Result<T, Diagnostic>>,
+{
+    match request().await {
+        Err(error) if error.code.is_retryable() && error.code != Code::Unreachable => {
+            reconnecting(None, output, request).await
+        }
+        answer => answer,
+    }
+}
+
+/// Maximum number of tasks in a request or an answer.
+pub(super) const PAGE: u32 = 1_000;
+
+/// Time limit for one try of a request.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time that a request waits at a node. The progress is no older than this.
+const WAIT: Duration = Duration::from_secs(2);
+
+/// Time for the retry of a whole job, which takes many entries of the log.
+const RETRY_WAIT: Duration = Duration::from_secs(120);

@@ -1,0 +1,177 @@
+//! `tenure map --job` and `tenure job`: runs that the cluster owns, so that they outlive this process.
+//!
+//! # Invariants
+//!
+//! * A signal or `--timeout` ends only this process. The job goes on.
+//! * A command that waits does so through any outage, once the cluster has answered it.
+//! * An input, a command or an option that differs from the job's is refused before anything changes.
+
+mod attach;
+mod handle;
+mod retry;
+mod settings;
+mod spool;
+mod upload;
+mod view;
+
+use std::cell::Cell;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::jobs::{self, JobIdQuery};
+use api::text::{counted, quoted};
+use api::types::{CancelJob, JobState, NewJobSettings, NewTask};
+use attach::{Attachment, IfMissing};
+use handle::JobHandle;
+use upload::Upload;
+
+use super::expiry;
+use super::input::Input;
+use super::printer::{Printer, ResultsArgs};
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::signals::{Interrupts, exit_if_insisted};
+
+/// The verbs under `job`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// List the jobs with their progress
+    Ls,
+    /// Show the progress and the settings of a job, and its failures by their error
+    Get {
+        /// Name of the job
+        name: String,
+    },
+    /// Print the outputs of a job in the order of its lines, until it has ended
+    ///
+    /// Ctrl-C detaches, and the job goes on. Exits with 1 if a line has failed or an output is missing.
+    Attach(Attach),
+    /// Wait until a job has ended; exits with 1 unless all its tasks are done
+    Wait {
+        /// Name of the job
+        name: String,
+    },
+    /// Run the failed and the cancelled tasks of a job again
+    Retry(retry::Retry),
+    /// Change or clear settings of a job; the others stay
+    Set(settings::Set),
+    /// Cancel the tasks of a job that have not ended; its results stay
+    Cancel {
+        /// Name of the job
+        name: String,
+    },
+    /// Remove a job with its results
+    Rm {
+        /// Name of the job
+        name: String,
+        /// Remove it even if it has not ended, and cancel its tasks
+        #[arg(short, long)]
+        force: bool,
+    },
+}
+
+/// Flags of `job attach`.
+#[derive(Debug, clap::Args)]
+pub struct Attach {
+    /// Name of the job
+    name: String,
+    /// Begin at this line
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    from: u64,
+    #[command(flatten)]
+    results: ResultsArgs,
+}
+
+/// Runs the verb.
+///
+/// # Errors
+///
+/// If the cluster cannot be reached, has no such job, or refuses the change.
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Ls => view::list(frame).await?,
+        Verb::Get { name } => view::get(&name, frame).await?,
+        Verb::Attach(Attach { name, from, results }) => {
+            let work = async {
+                let job = JobHandle::find(&name, frame).await?;
+                Attachment::new(&job, &Printer::new(&results, frame, None)?, IfMissing::Report, from).run().await
+            };
+            return until_stopped(work, || detached(&name), frame).await;
+        }
+        Verb::Wait { name } => return until_stopped(wait(&name, frame), || detached(&name), frame).await,
+        Verb::Retry(args) => retry::run(args, frame).await?,
+        Verb::Set(args) => settings::set(args, frame).await?,
+        Verb::Cancel { name } => {
+            let job = frame.cluster()?.call(jobs::CANCEL, &name, &CancelJob::default()).await?;
+            view::print(&job, &frame.output);
+        }
+        Verb::Rm { name, force } => remove(&name, force, frame).await?,
+    }
+    Ok(Exit::OK)
+}
+
+/// Creates or resumes the job of `tenure map`. All lines share the options of `task`. Attaches if there is a printer.
+pub(super) async fn map(
+    name: &str,
+    input: Input,
+    task: NewTask,
+    settings: NewJobSettings,
+    printer: Option<Printer>,
+    frame: &Frame,
+) -> Result<Exit, Diagnostic> {
+    let is_uploaded = Cell::new(false);
+    let work = async {
+        let (handle, job) = Upload::read(name, input, task, frame).await?.send(settings).await?;
+        is_uploaded.set(true);
+        if let Some(printer) = &printer {
+            return Attachment::new(&handle, printer, IfMissing::Remake, 1).run().await;
+        }
+        let (lines, name) = (counted(job.total, "line"), quoted(name));
+        let done = format!("the cluster has all {lines}; `tenure job attach {name}` prints their outputs");
+        view::confirm(&job, &done, &frame.output);
+        view::note_retry(&job, &frame.output);
+        Ok(Exit::OK)
+    };
+    until_stopped(work, || if is_uploaded.get() { detached(name) } else { upload::RESUME.to_owned() }, frame).await
+}
+
+async fn wait(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let job = JobHandle::find(name, frame).await?.ended().await?;
+    view::print(&job, &frame.output);
+    view::note_retry(&job, &frame.output);
+    Ok(if job.state == JobState::Done { Exit::OK } else { Exit::FAILED })
+}
+
+async fn remove(name: &str, is_forced: bool, frame: &Frame) -> Result<(), Diagnostic> {
+    let cluster = frame.cluster()?;
+    let job = cluster.fetch(jobs::GET.at(name)).await?;
+    if !is_forced && matches!(job.state, JobState::Open | JobState::Running) {
+        return Err(Diagnostic::new(Code::Conflict, format!("the job {name} is still {}", job.state))
+            .hint(format!("`tenure job rm --force {}` cancels and removes it", quoted(name))));
+    }
+    let job = cluster.call(jobs::REMOVE, name, &JobIdQuery { id: Some(job.id) }).await?;
+    view::confirm(&job, &format!("{name} is removed"), &frame.output);
+    Ok(())
+}
+
+/// Runs `work` until a signal arrives or `--timeout` expires. `advice` then tells the user how to continue.
+async fn until_stopped(
+    work: impl Future<Output = Result<Exit, Diagnostic>>,
+    advice: impl Fn() -> String,
+    frame: &Frame,
+) -> Result<Exit, Diagnostic> {
+    let mut interrupts = Interrupts::listen();
+    exit_if_insisted();
+    tokio::select! {
+        result = Box::pin(work) => result,
+        exit = interrupts.next() => {
+            frame.output.note(advice());
+            Ok(exit)
+        }
+        () = expiry(frame.timeout) => Err(Diagnostic::new(Code::Timeout, "stopped by --timeout").hint(advice())),
+    }
+}
+
+fn detached(name: &str) -> String {
+    let name = quoted(name);
+    format!("the job goes on; `tenure job attach {name}` prints its outputs, and `tenure job cancel {name}` stops it")
+}

@@ -1,0 +1,109 @@
+//! `tenure job retry`, and the search for missing outputs.
+
+use api::diagnostic::Diagnostic;
+use api::tasks::{jobs, task};
+use api::text::counted;
+use api::types::{Delivery, RetriedJob, Task, TaskState};
+use futures_util::stream::{self, StreamExt as _};
+
+use super::handle::{JobHandle, PAGE, TIMEOUT};
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+use crate::tasks::map::printer::FETCHES_MAX;
+use crate::tasks::outputs::{CommandOutput, OutputError, Outputs};
+
+/// Flags of `job retry`.
+#[derive(Debug, clap::Args)]
+pub struct Retry {
+    /// Name of the job
+    name: String,
+    /// Run these lines instead, even if they are done; at most 1000
+    #[arg(value_name = "LINE")]
+    numbers: Vec<u64>,
+    /// Run the tasks instead that are done, but whose output is missing or cut
+    #[arg(long, conflicts_with = "numbers")]
+    missing: bool,
+    /// Include at-most-once tasks, although they may have run
+    #[arg(long)]
+    lost: bool,
+}
+
+pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
+    let (job, output) = (frame.cluster()?.fetch(jobs::GET.at(&args.name)).await?, &frame.output);
+    let handle = JobHandle::new(&job, frame)?;
+    let mut answer = RetriedJob { job, ..RetriedJob::default() };
+    let left_out = if args.missing {
+        let left_out = retry_missing(&handle, args.lost, &mut answer).await;
+        left_out
+            .map_err(|error| error.cause(format!("retried before this error: {}", counted(answer.retried, "task"))))?
+    } else if args.numbers.is_empty() {
+        answer = handle.retry(None, args.lost).await?;
+        if args.lost { 0 } else { answer.job.lost }
+    } else {
+        answer = handle.retry(Some(args.numbers), args.lost).await?;
+        0
+    };
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(&answer),
+        Format::Name => output.line(&args.name),
+        Format::Table | Format::Wide => {
+            output.line(format!("{}: {} will run again", args.name, counted(answer.retried, "task")))
+        }
+    }
+    if left_out > 0 {
+        let tasks = counted(left_out, "at-most-once task");
+        output.warning(&format!(
+            "left out: {tasks}; `tenure job retry --lost` includes them, although they may have run"
+        ));
+    }
+    Ok(())
+}
+
+/// Retries the tasks without an output, and adds them to `sum`. Returns the number of those that may not run twice.
+async fn retry_missing(job: &JobHandle, lost: bool, sum: &mut RetriedJob) -> Result<u64, Diagnostic> {
+    let outputs = Outputs::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
+    let (mut next, mut left_out) = (Some(1), 0);
+    while let Some(from) = next {
+        let (page, mut numbers) = (job.tasks(from, PAGE).await?, Vec::<u64>::new());
+        job.output.status(&format!("checking the outputs: {from} of {}", page.job.total));
+        for task in missing(page.tasks.iter(), &outputs).await? {
+            if lost || may_run_twice(job, &task.id).await? {
+                numbers.extend(task.number);
+            } else {
+                left_out += 1;
+            }
+        }
+        if !numbers.is_empty() {
+            let part = job.retry(Some(numbers), lost).await?;
+            *sum = RetriedJob { retried: sum.retried + part.retried, ..part };
+        }
+        next = page.next;
+    }
+    Ok(left_out)
+}
+
+/// Returns the tasks that are done, but whose whole output cannot be read.
+pub(super) async fn missing<'a>(
+    tasks: impl Iterator<Item = &'a Task>,
+    outputs: &Outputs,
+) -> Result<Vec<&'a Task>, Diagnostic> {
+    let check = |task: &'a Task| async move {
+        let output = CommandOutput::of(task);
+        (task, outputs.check(&output).await)
+    };
+    let done = tasks.filter(|task| task.state == TaskState::Done);
+    let (mut checks, mut missing) = (stream::iter(done).map(check).buffered(FETCHES_MAX), Vec::new());
+    while let Some((task, checked)) = checks.next().await {
+        match checked {
+            Ok(()) => {}
+            Err(OutputError::Missing(_) | OutputError::Incomplete(_)) => missing.push(task),
+            Err(OutputError::Other(error)) => return Err(error),
+        }
+    }
+    Ok(missing)
+}
+
+async fn may_run_twice(job: &JobHandle, id: &str) -> Result<bool, Diagnostic> {
+    let task = job.cluster.fetch(task::GET.at(id)).await?;
+    Ok(task.options.is_some_and(|options| options.delivery == Delivery::AtLeastOnce))
+}

@@ -1,0 +1,159 @@
+//! The upload of `tenure map --job`: it creates the job or finds it again, and sends the lines that it lacks.
+//!
+//! The signature of the job has three hashes: of the command, of the options of the tasks, and of the whole input. So the
+//! cluster refuses a change even in a line that it has not got yet, and the lines that it has are not sent again.
+
+use std::ops::RangeInclusive;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::jobs::{self, JobIdQuery};
+use api::text::{counted, quoted};
+use api::types::{CloseJob, ConfigureJob, Job, NewJob, NewJobSettings, NewJobTasks, NewTask};
+use protocol::text::hex;
+use protocol::wire::MAX_VALUE;
+use sdk::tasks::jobs::weight_of;
+use sha2::{Digest as _, Sha256};
+
+use super::handle::{JobHandle, PAGE, TIMEOUT, first_answer};
+use super::settings;
+use super::spool::Spool;
+use crate::shell::frame::Frame;
+use crate::tasks::map::counts::ProgressLine;
+use crate::tasks::map::input::Input;
+use crate::tasks::map::work::BATCH_BYTES;
+use crate::tasks::options::payload_task;
+
+/// An input that was read to its end.
+pub(super) struct Upload<'a> {
+    name: &'a str,
+    job: NewJob,
+    /// A task with the options that all lines share.
+    task: NewTask,
+    spool: Spool,
+    frame: &'a Frame,
+}
+
+impl<'a> Upload<'a> {
+    /// Reads the input. A line without a task is an error, because a job cannot take a corrected line later.
+    pub(super) async fn read(name: &'a str, input: Input, task: NewTask, frame: &'a Frame) -> Result<Self, Diagnostic> {
+        let (command, description) = (input.signature(), input.description());
+        let (mut items, mut spool, mut bytes) = (input.read(), Spool::create()?, 0);
+        while let Some(item) = items.recv().await.transpose()? {
+            let unfit = |why: String| {
+                Diagnostic::new(Code::Usage, format!("line {} cannot run: {why}", item.number))
+                    .hint("correct or remove the line; nothing was sent")
+            };
+            if let Some(why) = item.refusal.clone() {
+                return Err(unfit(why));
+            }
+            if item.payload.len() > MAX_VALUE {
+                return Err(unfit(format!("the input of its task is larger than {MAX_VALUE} bytes")));
+            }
+            bytes += weight_of(&item.task(&task)).map_err(|error| unfit(error.message))?;
+            spool.push(&item.payload)?;
+        }
+        let signature = [command, hash_of_options(&task), spool.hash()].join(":");
+        let job = NewJob {
+            signature,
+            description,
+            expected_tasks: Some(spool.lines),
+            expected_bytes: Some(bytes),
+            ..NewJob::default()
+        };
+        Ok(Self { name, job, task, spool, frame })
+    }
+
+    /// Opens the job, gives it the settings and the lines that it lacks, and closes it.
+    pub(super) async fn send(mut self, settings: NewJobSettings) -> Result<(JobHandle, Job), Diagnostic> {
+        let (name, total, frame) = (self.name, self.spool.lines, self.frame);
+        let cluster = frame.cluster()?.timeout(TIMEOUT);
+        self.job.settings = settings.clone();
+        let opened = first_answer(&frame.output, || cluster.call(jobs::OPEN, name, &self.job)).await;
+        let job = match opened {
+            Err(error) if error.code == Code::Conflict => return Err(self.difference().await.unwrap_or(error)),
+            opened => opened?,
+        };
+        let (handle, id) = (JobHandle::new(&job, frame)?, Some(job.id));
+        if !settings::is_empty(&settings) {
+            let change = ConfigureJob { id, set: settings, clear: Vec::new() };
+            handle.answer(|| cluster.call(jobs::CONFIGURE, name, &change)).await?;
+        }
+        if (1..total).contains(&job.total) {
+            frame.output.note(format!("resuming the upload after line {} of {total}", job.total));
+        }
+        if let Err(error) = self.add(&handle, job.total + 1..=total).await {
+            return Err(if remove_if_empty(&handle).await { error } else { error.cause(RESUME) });
+        }
+        let job = handle.answer(|| cluster.call(jobs::CLOSE, name, &CloseJob { id, total })).await?;
+        Ok((handle, job))
+    }
+
+    /// Sends the lines with these numbers, in batches. The cluster only compares those that it has.
+    async fn add(self, job: &JobHandle, numbers: RangeInclusive<u64>) -> Result<(), Diagnostic> {
+        let mut batch = NewJobTasks { id: Some(job.id), first: *numbers.start(), tasks: Vec::new() };
+        let (last, mut size, mut progress) = (*numbers.end(), 0, ProgressLine::default());
+        let around = self.task.definition()?.size() + ADDED_BYTES;
+        let mut lines = (1..=last).zip(self.spool.read()?).peekable();
+        while let Some((number, payload)) = lines.next() {
+            let payload = payload?;
+            if number < batch.first {
+                continue;
+            }
+            size += payload.len() + around;
+            // The first line finds a misspelt kind. The others must not be refused while the workers restart.
+            batch.tasks.push(payload_task(&payload, NewTask { queue: number > 1, ..self.task.clone() }));
+            let next_fits = matches!(lines.peek(), Some((_, Ok(next))) if size + next.len() <= BATCH_BYTES);
+            if !next_fits || batch.tasks.len() == PAGE as usize {
+                job.answer(|| job.cluster.call(jobs::ADD, &job.name, &batch)).await?;
+                progress.show(&format!("{number} of {last} lines sent"), &job.output);
+                (batch.first, batch.tasks, size) = (number + 1, Vec::new(), 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns an error that says how the existing job differs from this upload.
+    async fn difference(self) -> Result<Diagnostic, Diagnostic> {
+        let (name, lines) = (self.name, self.spool.lines);
+        let job = self.frame.cluster()?.fetch(jobs::GET.at(name)).await?;
+        let equal_hashes =
+            self.job.signature.split(':').zip(job.signature.split(':')).take_while(|(a, b)| a == b).count();
+        let expected = job.expected_tasks.unwrap_or(job.total);
+        let (what, detail) = match equal_hashes {
+            0 => ("another command or folder", format!("the job runs: {}", job.description)),
+            1 => ("other options", "flags such as --retries and --needs must stay the same".to_owned()),
+            _ if expected != lines => {
+                ("another input", format!("the job has {}, and this input has {lines}", counted(expected, "line")))
+            }
+            _ => {
+                let handle = JobHandle::new(&job, self.frame)?;
+                let refusal = self.add(&handle, 1..=job.total).await.err();
+                (
+                    "another input",
+                    refusal.map_or_else(|| format!("it differs after line {}", job.total), |why| why.message),
+                )
+            }
+        };
+        let hint = format!("choose another name, or remove the job with `tenure job rm {}`", quoted(name));
+        Ok(Diagnostic::new(Code::Conflict, format!("the job {name} exists with {what}")).cause(detail).hint(hint))
+    }
+}
+
+/// Removes a job whose first lines were refused, so that the corrected command can have its name. Returns true if so.
+async fn remove_if_empty(job: &JobHandle) -> bool {
+    job.tasks(1, 1).await.is_ok_and(|page| page.job.total == 0)
+        && job.cluster.call(jobs::REMOVE, &job.name, &JobIdQuery { id: Some(job.id) }).await.is_ok()
+}
+
+/// Returns a hash of the options that the user has chosen. Unset ones are not in the JSON, so a release may add more.
+fn hash_of_options(task: &NewTask) -> String {
+    let mut chosen = NewTask { backoff_ms: None, ..task.clone() };
+    chosen.limits.sort();
+    hex(&Sha256::digest(serde_json::to_vec(&chosen).expect("a task is plain data"))[..16])
+}
+
+/// The advice after an upload that has stopped early.
+pub(super) const RESUME: &str = "the upload is incomplete; repeat the command to continue it";
+
+/// Bytes that a node adds to a task, such as its summary and its trace, estimated generously.
+const ADDED_BYTES: usize = 400;

@@ -1,0 +1,183 @@
+//! Jobs as people read them: the list, the description of one, and its progress in a line.
+
+use api::diagnostic::Diagnostic;
+use api::tasks::jobs;
+use api::text::{counted, quoted, truncated};
+use api::types::{Job, JobFailureGroup, JobFailures, JobState, PageQuery};
+use serde_json::json;
+
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, Paint, or_dash};
+use crate::shell::times;
+use crate::tasks::states;
+
+pub(super) async fn list(frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let mut list = output.list("jobs", &["JOB", "STATE", "DONE", "FAILED", "RUNNING", "RATE", "LEFT", "COMMAND"]);
+    let mut pages = cluster.pages(jobs::LIST.rows(), PageQuery::default(), u32::MAX);
+    while let Some(page) = pages.next().await? {
+        list.page(&page.jobs, |job| &job.name, |job| cells(job, output));
+    }
+    list.end(json!({}));
+    Ok(())
+}
+
+pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let mut job = cluster.fetch(jobs::GET.document().at(name)).await?;
+    let has_failures = job.failed + job.lost > 0;
+    let failures = if has_failures { cluster.fetch(jobs::FAILURES.at(name)).await? } else { JobFailures::default() };
+    match output.format() {
+        Format::Json | Format::Jsonl => {
+            if let Some(fields) = job.json.as_object_mut() {
+                fields.insert("failures".into(), json!(failures.groups));
+            }
+            output.json(job);
+        }
+        Format::Name => output.line(name),
+        Format::Table | Format::Wide => describe(&job, &failures, output),
+    }
+    Ok(())
+}
+
+/// Prints the state and the progress of a job.
+pub(super) fn print(job: &Job, output: &Output) {
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(job),
+        Format::Name => output.line(&job.name),
+        Format::Table | Format::Wide => output.line(format!("{}  {}  {}", job.name, state(job, output), progress(job))),
+    }
+}
+
+/// Confirms a change: with a note for people, and with the job for programs.
+pub(super) fn confirm(job: &Job, note: &str, output: &Output) {
+    if matches!(output.format(), Format::Table | Format::Wide) { output.note(note) } else { print(job, output) }
+}
+
+/// Tells the user why a job has stopped, and how to go on.
+pub(super) fn note_retry(job: &Job, output: &Output) {
+    if let Some(why) = job.message.as_ref().filter(|_| job.state != JobState::Done) {
+        output.note(format!("the job has stopped: {why}"));
+    }
+    if job.failed + job.cancelled > 0 {
+        output.note(format!("`tenure job retry {}` runs the failed and the cancelled lines again", quoted(&job.name)));
+    }
+}
+
+/// Returns the counts of a job, with its rate and the time left.
+pub(super) fn progress(job: &Job) -> String {
+    let mut parts = vec![format!("{} of {} done", job.done, size(job))];
+    let counts = [
+        (job.failed, "failed"),
+        (job.lost, "lost"),
+        (job.cancelled, "cancelled"),
+        (job.running, "running"),
+        (size(job).saturating_sub(job.total), "not uploaded"),
+    ];
+    parts.extend(counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")));
+    parts.extend(rate(job));
+    parts.extend(job.left_ms.map(|left| format!("{} left", times::rounded(left))));
+    parts.join(", ")
+}
+
+/// Returns the settings of a job in words.
+pub(super) fn settings(job: &Job) -> String {
+    let parts = [
+        job.max_running.map(|count| format!("{count} at a time")),
+        job.max_failures.map(|count| format!("stops after {}", counted(count, "failure"))),
+        Some(format!("kept for {}", times::exact(job.keep_ms))),
+        job.on_failure.as_ref().map(|hook| format!("on failure: {hook}")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+fn describe(job: &Job, failures: &JobFailures, output: &Output) {
+    print(job, output);
+    let facts = [
+        ("command", Some(job.description.clone()).filter(|text| !text.is_empty())),
+        ("settings", Some(settings(job))),
+        ("created", job.created_at.clone()),
+        ("stopped", job.message.clone()),
+        ("ended", job.ended_at.clone()),
+        ("expires", job.expires_at.clone()),
+        ("last hook", job.last_hook.clone()),
+    ];
+    for (name, value) in facts.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+        output.line(format!("  {name:<11}{value}"));
+    }
+    if !failures.groups.is_empty() {
+        let rows: Vec<_> = failures.groups.iter().map(|group| failure_cells(group, output)).collect();
+        output.line("");
+        output.table(&["TASKS", "STATE", "LINES", "FIRST", "ERROR"], &rows);
+    }
+    if failures.others > 0 {
+        output.line(format!("and {} more", failures.others));
+    }
+}
+
+fn cells(job: &Job, output: &Output) -> Vec<String> {
+    let command_max = if output.format() == Format::Wide { usize::MAX } else { COMMAND_MAX };
+    vec![
+        job.name.clone(),
+        state(job, output),
+        format!("{}/{}", job.done, size(job)),
+        (job.failed + job.lost).to_string(),
+        job.running.to_string(),
+        or_dash(rate(job)),
+        or_dash(job.left_ms.map(times::rounded)),
+        truncated(&job.description, command_max),
+    ]
+}
+
+fn failure_cells(group: &JobFailureGroup, output: &Output) -> Vec<String> {
+    let mut numbers: Vec<String> = group.numbers.iter().take(NUMBERS_MAX).map(u64::to_string).collect();
+    if group.count > numbers.len() as u64 {
+        numbers.push("...".to_owned());
+    }
+    let (state, error) = (states::painted(&group.state, output), or_dash(group.example.lines().next()));
+    vec![group.count.to_string(), state, numbers.join(","), group.task.clone(), error]
+}
+
+fn state(job: &Job, output: &Output) -> String {
+    let paint = match job.state {
+        JobState::Done => Paint::Good,
+        JobState::Failed => Paint::Bad,
+        JobState::Stopping | JobState::Cancelled => Paint::Odd,
+        _ => Paint::Head,
+    };
+    output.paint(paint, job.state.as_str())
+}
+
+/// Returns the number of tasks that a job will have, as far as it is known.
+fn size(job: &Job) -> u64 {
+    job.expected_tasks.unwrap_or(job.total)
+}
+
+/// Returns the rate of a job that has not ended, in a unit that suits it.
+fn rate(job: &Job) -> Option<String> {
+    Some(match job.per_second.filter(|_| !job.has_ended)? {
+        rate if rate >= 10.0 => format!("{rate:.0}/s"),
+        rate if rate >= 1.0 => format!("{rate:.1}/s"),
+        rate if rate * 60.0 >= 1.0 => format!("{:.1}/min", rate * 60.0),
+        rate => format!("{:.1}/h", rate * 3600.0),
+    })
+}
+
+/// Maximum length of a command in the list, in bytes, unless the format is `wide`.
+const COMMAND_MAX: usize = 40;
+
+/// Maximum number of lines that a group of failures names.
+const NUMBERS_MAX: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_progress_has_the_counts_the_rate_and_the_time_left() {
+        let job = Job { total: 90, done: 7, failed: 1, running: 2, ..Job::default() };
+        assert_eq!(progress(&job), "7 of 90 done, 1 failed, 2 running");
+        let job = Job { expected_tasks: Some(100), per_second: Some(0.5), left_ms: Some(184_000), ..job };
+        assert_eq!(progress(&job), "7 of 100 done, 1 failed, 2 running, 10 not uploaded, 30.0/min, 3m4s left");
+    }
+}

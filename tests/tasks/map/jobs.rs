@@ -1,0 +1,145 @@
+//! Tests of `tenure map --job` and `tenure job`.
+
+use std::fs::{self, File};
+use std::process::Output;
+
+use api::tasks::jobs;
+use api::types::Job;
+use nix::sys::signal::Signal;
+
+use super::results::{lose_outputs, seq};
+use super::{map, text};
+use crate::command_line::{ask, err, out};
+use crate::support::{Running, TestCluster, command, sized};
+
+#[test]
+fn a_job_outlives_its_clients_the_master_and_a_restart_of_all_nodes() {
+    let mut cluster = TestCluster::with(|settings| settings.slots = 2);
+    let (count, gate, input) = (sized(150, 2_000), cluster.ledger("gate"), cluster.ledger("input"));
+    fs::write(input.path(), seq(count)).unwrap();
+    // The comment makes the upload take many batches.
+    let script = format!("[ $0 -le 50 ] || {}; echo $0 # {}", gate.until_open(), "x".repeat(20_000));
+    let args = ["map", "--job=long", "--input", input.path().to_str().unwrap(), "--", "sh", "-c", &script];
+    let killed = start(&cluster, &args, "first");
+    cluster.until("the upload has begun", || status(&cluster, "long").total > 0);
+    drop(killed);
+
+    let mut resumed = start(&cluster, &args, "second");
+    cluster.until("the first lines are printed", || cluster.ledger("second").lines().len() == 50);
+    resumed.signal(Signal::SIGINT);
+    assert_eq!(resumed.code(), Some(130));
+
+    let (mut attached, printed) = (start(&cluster, &["job", "attach", "long"], "third"), cluster.ledger("third"));
+    cluster.until("they are printed again", || printed.lines().len() == 50);
+    let (master, epoch) = cluster.master_after(0);
+    cluster.processes.kill(master);
+    cluster.master_after(epoch);
+    (0..3).filter(|index| *index != master).for_each(|index| cluster.processes.kill(index));
+    gate.open();
+    (0..3).for_each(|index| cluster.processes.restart(index).expect("it starts again"));
+    assert_eq!(attached.code(), Some(0));
+    assert_eq!(fs::read_to_string(printed.path()).unwrap(), seq(count));
+}
+
+#[test]
+fn the_commands_for_jobs_do_what_they_say() {
+    let cluster = &mut TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 2));
+    only_the_same_command_resumes_and_changes_settings(cluster);
+    failures_stop_a_job_and_a_retry_completes_it(cluster);
+    missing_outputs_are_named_and_made_again(cluster);
+    a_running_job_is_cancelled_before_it_is_removed(cluster);
+    a_refused_job_leaves_nothing(cluster);
+}
+
+fn only_the_same_command_resumes_and_changes_settings(cluster: &mut TestCluster) {
+    let runs = cluster.ledger("runs");
+    let script = format!("{}; printf $0", runs.append("$0"));
+    for flags in ["--job=same -j1", "--job=same -j2 --keep=1h"] {
+        assert_eq!(out(&expect(run(cluster, flags, &script, "a b c"), 0, "")), "abc");
+    }
+    for (flags, script, lines, why) in [
+        ("", script.as_str(), "a x c", "task 2"),
+        ("", script.as_str(), "a b", "this input has 2"),
+        ("", script.as_str(), "a b c d", "this input has 4"),
+        ("", "true", "a b c", "another command"),
+        ("--retries=7", script.as_str(), "a b c", "other options"),
+    ] {
+        expect(run(cluster, &format!("--job=same -j9 {flags}"), script, lines), 6, why);
+    }
+    assert_eq!((runs.lines().len(), status(cluster, "same").max_running), (3, Some(2)));
+    expect(job(cluster, "set same --clear jobs"), 0, "same: kept for 1h");
+    assert_eq!(out(&job(cluster, "attach same --from 2")), "bc");
+    expect(job(cluster, "ls"), 0, "3/3");
+    expect(run(cluster, "--job=empty", "true", ""), 0, "");
+}
+
+fn failures_stop_a_job_and_a_retry_completes_it(cluster: &mut TestCluster) {
+    let mended = cluster.ledger("mended");
+    let script = format!("[ $0 = a -o -e '{}' ] || exit 3; printf $0", mended.gate().display());
+    let flags = "--job=bad -j1 --retries=0 --max-failures=1 --on-failure=true";
+    expect(run(cluster, flags, &script, "a b c d"), 1, "2 of 4 lines were cancelled");
+    expect(job(cluster, "wait bad"), 1, "1 of 4 done, 1 failed, 2 cancelled");
+    expect(job(cluster, "get bad"), 0, "exit code 3");
+    assert!(status(cluster, "bad").last_hook.is_some());
+    mended.open();
+    expect(job(cluster, "retry bad"), 0, "3 tasks will run again");
+    assert_eq!(out(&expect(job(cluster, "attach bad"), 0, "")), "abcd");
+}
+
+fn missing_outputs_are_named_and_made_again(cluster: &mut TestCluster) {
+    let (lines, whole) = ("2000 1 200000", [2_000, 1, 200_000].map(seq).concat());
+    expect(run(cluster, "--job=large --detach", "seq $0", lines), 0, "all 3 lines");
+    expect(job(cluster, "wait large"), 0, "3 of 3 done");
+    lose_outputs(cluster);
+    assert_eq!(out(&expect(job(cluster, "attach large"), 1, "2 of 3 outputs are missing")), "1");
+    expect(job(cluster, "retry large --missing"), 0, "2 tasks will run again");
+    assert!(text(&expect(job(cluster, "attach large"), 0, "").stdout) == whole);
+    lose_outputs(cluster);
+    assert!(text(&expect(run(cluster, "--job=large", "seq $0", lines), 0, "line 1 runs again").stdout) == whole);
+}
+
+fn a_running_job_is_cancelled_before_it_is_removed(cluster: &mut TestCluster) {
+    expect(run(cluster, "--job=slow --detach", "exec sleep 600", "a b c"), 0, "");
+    expect(job(cluster, "wait slow --timeout 200ms"), 124, "the job goes on");
+    expect(job(cluster, "rm slow"), 6, "still running");
+    expect(job(cluster, "cancel slow"), 0, "");
+    expect(job(cluster, "wait slow"), 1, "3 cancelled");
+    expect(job(cluster, "rm slow"), 0, "is removed");
+    expect(job(cluster, "attach slow"), 5, "");
+}
+
+fn a_refused_job_leaves_nothing(cluster: &mut TestCluster) {
+    expect(ask(cluster, &["quota", "64MiB"]), 0, "");
+    expect(run(cluster, "--job=no", "true", &seq(60_000)), 6, "needs a quota of at least");
+    expect(run(cluster, "--job=no", "true", "a b\0c"), 2, "line 2 cannot run");
+    expect(map(cluster, &["--job=no", "--kind=misspelt"], &["a".to_owned()], |_, _| {}), 2, "no worker has a handler");
+    expect(job(cluster, "get no"), 5, "");
+}
+
+/// Runs a script with `map`, once for each word of `lines`.
+fn run(cluster: &mut TestCluster, flags: &str, script: &str, lines: &str) -> Output {
+    let args: Vec<&str> = flags.split_whitespace().chain(["--", "sh", "-c", script]).collect();
+    map(cluster, &args, &lines.split_whitespace().map(String::from).collect::<Vec<_>>(), |_, _| {})
+}
+
+fn job(cluster: &TestCluster, words: &str) -> Output {
+    ask(cluster, &["job"].into_iter().chain(words.split(' ')).collect::<Vec<_>>())
+}
+
+/// Starts a command whose stdout is a ledger.
+fn start(cluster: &TestCluster, args: &[&str], ledger: &str) -> Running {
+    let (nodes, stdout) = (cluster.processes.https().join(","), File::create(cluster.ledger(ledger).path()).unwrap());
+    Running(command(&[&["--node", &nodes], args].concat(), cluster.processes.folder()).stdout(stdout).spawn().unwrap())
+}
+
+fn status(cluster: &TestCluster, name: &str) -> Job {
+    cluster.wait(cluster.client.fetch(jobs::GET.at(name))).unwrap_or_default()
+}
+
+/// Checks the exit code, and that stdout or stderr has these words.
+#[track_caller]
+fn expect(output: Output, code: i32, words: &str) -> Output {
+    let said = format!("{}\n{}", err(&output), out(&output));
+    assert!(output.status.code() == Some(code) && said.contains(words), "{}: {said:.2000}", output.status);
+    output
+}
