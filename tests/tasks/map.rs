@@ -1,5 +1,6 @@
 //! Tests of `tenure map` with real lines, while nodes die.
 
+mod columns;
 mod jobs;
 mod results;
 mod room;
