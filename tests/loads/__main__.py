@@ -12,6 +12,8 @@ from pathlib import Path
 import busy_machine
 import group
 import history
+import job_faults
+import large_job
 import large_output
 import map_job
 import overwrites
@@ -27,6 +29,8 @@ LOADS = {
     "history": history,
     "large-output": large_output,
     "map": map_job,
+    "job-faults": job_faults,
+    "large-job": large_job,
     "schedules": schedules,
     "upgrade": upgrade,
 }

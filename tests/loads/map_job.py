@@ -21,6 +21,10 @@ class Workers(Tenure):
     def arguments(self, index: int, data: Path) -> list[str]:
         return [*super().arguments(index, data), "--allow-exec", "--slots=4"]
 
+    def command(self, *words: str) -> list[str]:
+        """Return a call of `tenure` that knows all nodes."""
+        return [str(self.binary), "--node=" + ",".join(f"{HOST}:{port}" for port in self.http_ports), *words]
+
     def master_index(self) -> int:
         deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline:
@@ -35,6 +39,14 @@ class Workers(Tenure):
         self.processes.pop(index).wait()
         self.wait_until_writable(Client(self.http_ports[(index + 1) % NODES]))
         self.processes.insert(index, self.start(index, self.stack))
+
+    def crash_all(self) -> None:
+        """Kill all nodes, and start them again."""
+        for process in self.processes:
+            process.kill()
+            process.wait()
+        self.processes = [self.start(index, self.stack) for index in range(self.size)]
+        self.wait_until_writable(Client(self.http_ports[0]))
 
 
 def add_options(parser: ArgumentParser) -> None:
@@ -62,18 +74,17 @@ def readable_files(folder: Path) -> Iterator[bytes]:
 
 def compare(options: Namespace, lines: list[bytes], command: list[str]) -> dict[str, object]:
     with Workers(options.binary) as cluster:
-        tenure = [str(options.binary), "--node=" + ",".join(f"{HOST}:{port}" for port in cluster.http_ports)]
         source = cluster.folder / "lines"
         source.write_bytes(b"\0".join(lines))
         size, expected = run(["xargs", "-0", "-n1", *command], source, [])
         if options.quota_mib:
-            run([*tenure, "quota", f"{options.quota_mib}MiB"], source, [])
+            run(cluster.command("quota", f"{options.quota_mib}MiB"), source, [])
         faults = [
             (size // 3, lambda: cluster.crash(cluster.master_index())),
             (size * 2 // 3, lambda: cluster.crash((cluster.master_index() + 1) % NODES)),
         ]
         began = time.monotonic()
-        found = run([*tenure, "map", "-0", "--", *command], source, faults)
+        found = run(cluster.command("map", "-0", "--", *command), source, faults)
         if found != (size, expected):
             raise SystemExit(f"size and hash of the output are {found}, but {(size, expected)} with xargs")
         seconds = round(time.monotonic() - began, 1)
