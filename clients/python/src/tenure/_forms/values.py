@@ -13,7 +13,7 @@ import base64
 import dataclasses
 import json
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -221,6 +221,11 @@ def _base64(data: bytes | bytearray) -> str:
     return base64.b64encode(data).decode()
 
 
+def _in_order(items: Iterable[Any]) -> list[Any]:
+    """Return the items of a set in the same order in every process, so that the cluster can compare two inputs."""
+    return sorted(items, key=lambda item: json.dumps(_to_json(item, is_exact=True)))
+
+
 _SCALARS = (str, int, float, bool, type(None))
 
 _BY_CLASS: dict[type, _Type] = {
@@ -232,8 +237,8 @@ _BY_CLASS: dict[type, _Type] = {
     UUID: _Type("uuid", str, UUID),
     bytes: _Type("bytes", _base64, base64.b64decode),
     bytearray: _Type("bytearray", _base64, lambda text: bytearray(base64.b64decode(text))),
-    set: _Type("set", list, set),
-    frozenset: _Type("frozenset", list, frozenset),
+    set: _Type("set", _in_order, set),
+    frozenset: _Type("frozenset", _in_order, frozenset),
 }
 _BY_NAME = {known.name: known for known in _BY_CLASS.values()}
 
