@@ -17,6 +17,7 @@ from typing import Any
 from ._fork import PerProcess
 from ._forms.fields import result_of
 from ._http import Hangup, HungUp, Transport, escape
+from ._http.polling import PATIENCE
 from .errors import TaskFailed, Unavailable
 
 #: Futures by the ids of their tasks.
@@ -173,9 +174,6 @@ TURN = 0.25
 
 #: Pause in seconds after an answer, for each task that is left. The next request costs the node work for each.
 PAUSE_PER_TASK = 0.00005
-
-#: Time in seconds after which the futures fail if no node answers.
-PATIENCE = 60.0
 
 #: Time in seconds for which a thread waits for new tasks.
 LINGER = 1.0

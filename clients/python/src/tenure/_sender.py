@@ -15,8 +15,9 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from ._compat import is_cluster_full
-from ._ends import GROUP_MAX, PATIENCE
+from ._ends import GROUP_MAX
 from ._fork import OwnFuture, process
+from ._http.polling import PATIENCE
 from .attempts import Wait
 from .client import Client
 from .errors import Invalid, NotFound, TaskFailed, TenureError, Unavailable

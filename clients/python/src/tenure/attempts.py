@@ -180,6 +180,12 @@ class Wait:
         if self._attempt is not None:
             self._attempt._set_wait(self, lasts=True)
 
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, *_: object) -> None:
+        self.end()
+
     def name(self, task: str) -> None:
         """Note the id of the task. The future of an executor has none until its task is recorded."""
         digits = task.removeprefix("t")

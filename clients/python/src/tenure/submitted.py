@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import time
 import uuid
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from datetime import datetime, timedelta
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Generic, TypedDict
 
-from ._ends import PATIENCE, Ends
+from ._ends import Ends
 from ._forms import arguments
-from ._forms.fields import millis, moment, result_of
+from ._forms.fields import millis, moment, result_of, state_of
 from ._http import escape
+from ._http.polling import Steps, end_of, poll, ready
 from .attempts import Wait
-from .errors import Unavailable
 from .tasks import Call, TaskFunction
 
 if TYPE_CHECKING:
@@ -63,39 +63,16 @@ class Task(Generic[R_co]):
         Raises :class:`TaskFailed` if it has none, and :class:`TimeoutError` after ``timeout`` seconds. A task that
         waits here lends its slot meanwhile.
         """
-        wait = Wait(self.id)
-        try:
-            result: R_co = self._result(timeout)
+        with Wait(self.id):
+            result: R_co = result_of(next(ready(self._end(timeout))))
             return result
-        finally:
-            wait.end()
 
-    def _result(self, timeout: float | None) -> Any:
-        end = None if timeout is None else time.monotonic() + timeout
-        failing: float | None = None
-        while True:
-            left = 10.0 if end is None else max(0.0, min(10.0, end - time.monotonic()))
-            # Only a cluster that has answered is waited for, so the first answer must not wait for the task.
-            left = left if self._http.has_answered else 0.0
-            path = f"/v1/tasks/{escape(self.id)}?wait={int(left * 1000)}ms"
-            # Without a master, the node gives no answer. The caller gets the error soon after its own limit.
-            patience = 30.0 if end is None else min(30.0, max(0.0, end - time.monotonic() - left) + 2.0)
-            try:
-                view = self._http.send("GET", path, wait=left, timeout=patience).json()
-            except Unavailable:
-                # A node that restarts comes back, and the task goes on without it.
-                now = time.monotonic()
-                failing = failing or now
-                if not self._http.has_answered or now - failing > PATIENCE or (end is not None and now >= end):
-                    raise
-                time.sleep(0.2)
-                continue
-            failing = None
-            if view["is_final"]:
-                return result_of(view)
-            if end is not None and time.monotonic() >= end:
-                state = "running" if view["state"] == "assigned" else "waiting"
-                raise TimeoutError(f"task {self.id} is still {state}")
+    def _end(self, timeout: float | None) -> Steps[Any]:
+        """Yield the status of the task when it has ended."""
+        view = yield from poll(self._http, f"/v1/tasks/{escape(self.id)}", itemgetter("is_final"), end_of(timeout))
+        if not view["is_final"]:
+            raise TimeoutError(f"task {self.id} is still {state_of(view)}")
+        yield view
 
 
 def call_of(

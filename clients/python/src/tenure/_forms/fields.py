@@ -39,6 +39,12 @@ def encoded(data: bytes, field: str) -> dict[str, str]:
         return {field: base64.b64encode(data).decode(), f"{field}_encoding": "base64"}
 
 
+def state_of(view: Mapping[str, Any]) -> str:
+    """Return the state of a task as people call it."""
+    state: str = view["state"]
+    return {"pending": "waiting", "assigned": "running"}.get(state, state)
+
+
 def result_of(view: Mapping[str, Any]) -> Any:
     """Return the result of a task that has ended: its JSON value, or its text if it is no JSON."""
     output = decoded(view, "output")

@@ -1,0 +1,81 @@
+"""Long waits, as generators of short steps.
+
+Such a generator yields ``PENDING`` between two requests. Blocking code skips these. A coroutine runs each step in a
+thread, so a wait neither keeps a thread to itself nor goes on after it is cancelled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import AsyncIterator, Callable, Generator, Iterator
+from concurrent.futures import Executor
+from enum import Enum
+from itertools import islice
+from typing import Any, Final, TypeVar, Union
+
+from ..errors import Unavailable
+from .transport import Transport
+
+T = TypeVar("T")
+
+
+class Pending(Enum):
+    """The type of a step without a value."""
+
+    PENDING = 0
+
+
+PENDING: Final = Pending.PENDING
+
+Steps = Iterator[Union[T, Pending]]
+
+
+def ready(steps: Steps[T]) -> Iterator[T]:
+    """Run the steps in this thread, and yield their values."""
+    return (value for value in steps if not isinstance(value, Pending))
+
+
+async def ready_in(pool: Executor, steps: Steps[T]) -> AsyncIterator[T]:
+    """Run the steps in the threads of a pool, and yield their values."""
+    while step := await asyncio.wrap_future(pool.submit(lambda: list(islice(steps, 1)))):
+        if not isinstance(step[0], Pending):
+            yield step[0]
+
+
+def end_of(timeout: float | None) -> float:
+    """Return the time of the monotonic clock at which a timeout in seconds ends."""
+    return math.inf if timeout is None else time.monotonic() + timeout
+
+
+def poll(http: Transport, path: str, is_met: Callable[[Any], object], end: float) -> Generator[Pending, None, Any]:
+    """Read a document until it meets a condition or the deadline ``end`` has passed, and return it."""
+    failing: float | None = None
+    while True:
+        left = max(0.0, end - time.monotonic())
+        # Only a cluster that has answered is waited for, so the first answer must come at once.
+        wait = min(left, WAIT) if http.has_answered else 0.0
+        target = f"{path}{'&' if '?' in path else '?'}wait={int(wait * 1000)}ms"
+        try:
+            # Without a master, the node gives no answer. The caller gets the error soon after its own limit.
+            document = http.send("GET", target, wait=wait, timeout=min(30.0, left - wait + 2.0)).json()
+        except Unavailable:
+            # A node that restarts comes back, and the tasks go on without it.
+            now = time.monotonic()
+            failing = failing or now
+            if not http.has_answered or now - failing > PATIENCE or now >= end:
+                raise
+            time.sleep(0.2)
+        else:
+            failing = None
+            if is_met(document) or time.monotonic() >= end:
+                return document
+        yield PENDING
+
+
+#: Time in seconds for which one request waits. The end of a program waits for the request of a cancelled coroutine.
+WAIT = 4.0
+
+#: Time in seconds after which a wait fails if no node answers.
+PATIENCE = 60.0
