@@ -62,3 +62,7 @@ def is_alive(pid: int) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
         return False
+
+
+def shell(script: str) -> tenure.Call[Any]:
+    return tenure.Call("exec", [{"command": ["sh", "-c", script]}])

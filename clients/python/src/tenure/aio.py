@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, tzinfo
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._fork import PerProcess
+from ._http.polling import Steps, ready_in
 from .actors import Actor, ActorView
+from .attempts import Wait
+from .batch.outputs import pieces
 from .client import Client
 from .schedules import Missed, Overlap, Schedule, ScheduleOptions
 from .submitted import RunOptions, SubmitOptions, Task
@@ -36,6 +39,7 @@ class AsyncClient:
         self._pool = PerProcess(lambda: ThreadPoolExecutor(8, thread_name_prefix="tenure-client"))
         # A call keeps its thread until the reply, and must not hold up the other requests.
         self._actor_pool = PerProcess(lambda: ThreadPoolExecutor(ACTOR_REQUESTS, thread_name_prefix="tenure-actors"))
+        self._wait_pool = PerProcess(lambda: ThreadPoolExecutor(WAITS, thread_name_prefix="tenure-waits"))
         self.schedules = AsyncSchedules(self)
 
     async def __aenter__(self) -> Self:
@@ -50,6 +54,7 @@ class AsyncClient:
             await self._call(self._client.close)
         self._pool.get().shutdown(wait=False)
         self._actor_pool.get().shutdown(wait=False)
+        self._wait_pool.get().shutdown(wait=False)
 
     @overload
     async def submit(self, kind: str, *args: Any, **options: Unpack[SubmitOptions]) -> Task[Any]: ...
@@ -95,6 +100,14 @@ class AsyncClient:
         """Cancel a task. A task that has ended keeps its result, and this raises an error."""
         await self._call(self._task(task).cancel, reason)
 
+    def stdout(self, task: Task | str, timeout: float | None = None) -> AsyncIterator[bytes]:
+        """Yield the whole output of a command, as :meth:`tenure.Task.stdout` does."""
+        return self._output(self._task(task), "stdout", timeout)
+
+    def stderr(self, task: Task | str, timeout: float | None = None) -> AsyncIterator[bytes]:
+        """Yield the stderr of a command, as :meth:`tenure.Task.stderr` does."""
+        return self._output(self._task(task), "stderr", timeout)
+
     @overload
     async def schedule(
         self, name: str, kind: str | Call[Any], *args: Any, **options: Unpack[ScheduleOptions]
@@ -127,6 +140,15 @@ class AsyncClient:
 
     def _task(self, task: Task | str) -> Task:
         return self._client.task(task) if isinstance(task, str) else task
+
+    async def _output(self, task: Task, stream: str, timeout: float | None) -> AsyncIterator[bytes]:
+        with Wait(task.id):
+            [view] = [view async for view in self._ready(task._end(timeout))]
+        async for piece in self._ready(pieces(task._http, view, stream)):
+            yield piece
+
+    def _ready(self, steps: Steps[T]) -> AsyncIterator[T]:
+        return ready_in(self._wait_pool.get(), steps)
 
     async def _call(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         # The threads are not those of the loop, which other code may need meanwhile.
@@ -221,5 +243,8 @@ class AsyncActor:
 
 #: The number of requests to actors that one client has in flight. The timeout of a further one begins with its turn.
 ACTOR_REQUESTS = 64
+
+#: The number of long waits and transfers that one client has in flight. Further ones take turns with them.
+WAITS = 64
 
 __all__ = ["AsyncActor", "AsyncClient", "AsyncSchedules"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import Generator, Iterable, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from datetime import datetime, timedelta
 from operator import itemgetter
@@ -16,6 +16,7 @@ from ._forms.fields import millis, moment, result_of, state_of
 from ._http import escape
 from ._http.polling import Steps, end_of, poll, ready
 from .attempts import Wait
+from .batch.outputs import pieces
 from .tasks import Call, TaskFunction
 
 if TYPE_CHECKING:
@@ -66,6 +67,23 @@ class Task(Generic[R_co]):
         with Wait(self.id):
             result: R_co = result_of(next(ready(self._end(timeout))))
             return result
+
+    def stdout(self, timeout: float | None = None) -> Iterator[bytes]:
+        """Wait until a command has ended, even with a failure, and yield its whole output in pieces of at most 2 MiB.
+
+        Raises :class:`TimeoutError` if it has not ended after ``timeout`` seconds, and :class:`TenureError` if the
+        output is missing or damaged. Damage may show only after the last piece.
+        """
+        return self._output("stdout", timeout)
+
+    def stderr(self, timeout: float | None = None) -> Iterator[bytes]:
+        """Yield the stderr of a command, like :meth:`stdout`. A long one is stored whole only in a job."""
+        return self._output("stderr", timeout)
+
+    def _output(self, stream: str, timeout: float | None) -> Iterator[bytes]:
+        with Wait(self.id):
+            view = next(ready(self._end(timeout)))
+        yield from pieces(self._http, view, stream)
 
     def _end(self, timeout: float | None) -> Steps[Any]:
         """Yield the status of the task when it has ended."""

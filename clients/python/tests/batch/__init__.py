@@ -1,0 +1,1 @@
+"""Tests of jobs, whole outputs, failure hooks and the history."""

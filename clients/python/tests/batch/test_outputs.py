@@ -1,0 +1,53 @@
+"""Whole outputs of commands."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import subprocess
+import unittest
+from unittest import mock
+
+from real_cluster import RealCluster, shell
+
+import tenure
+from tenure._http import Reply
+from tenure.batch.outputs import PIECE, pieces
+
+
+class Outputs(RealCluster):
+    def test_an_output_of_any_size_arrives_whole(self) -> None:
+        long = self.client.submit(shell("seq 500000"))
+        read = list(long.stdout(60))
+        assert b"".join(read) == subprocess.check_output(["seq", "500000"])
+        assert max(map(len, read)) <= PIECE and not list(long.stderr())
+        failed = self.client.submit(shell(r"printf '\377'; echo no >&2; exit 1"), retries=0)
+
+        async def main() -> None:
+            async with tenure.AsyncClient(self.client) as client:
+                assert [piece async for piece in client.stdout(failed, 60)] == [b"\xff"]
+                assert [piece async for piece in client.stderr(failed.id)] == [b"no\n"]
+
+        asyncio.run(main())
+        self.assertRaises(TimeoutError, list, self.client.submit("nobody runs this").stdout(0))
+
+
+class Faults(unittest.TestCase):
+    def read(self, *answers: bytes | Exception) -> bytes:
+        """Read the file ``abcd`` from a node that gives these answers."""
+        report = {"stdout_file": {"bytes": 4, "sha256": hashlib.sha256(b"abcd").hexdigest()}}
+        http = mock.Mock()
+        http.send.side_effect = [
+            Reply(200, {}, answer, "n1", 0) if isinstance(answer, bytes) else answer for answer in answers
+        ]
+        return b"".join(pieces(http, {"id": "t1", "kind": "exec", "output": json.dumps(report)}, "stdout"))
+
+    def test_the_node_with_the_file_may_be_away_for_a_while(self) -> None:
+        assert self.read(b"ab", tenure.NotFound("away"), b"cd") == b"abcd"
+        with mock.patch("tenure.batch.outputs.ABSENCE_MAX", 0):
+            self.assertRaises(tenure.NotFound, self.read, b"ab", tenure.NotFound("away"))
+
+    def test_other_bytes_are_an_error(self) -> None:
+        for rest in (b"", b"cx", b"cde"):
+            self.assertRaisesRegex(tenure.TenureError, "stdout of t1 is damaged", self.read, b"ab", rest)
