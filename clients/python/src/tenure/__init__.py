@@ -4,6 +4,7 @@ from ._forms.values import register_type
 from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, Singleton
 from .aio import AsyncClient
 from .attempts import Attempt, Fatal, Stopped, current
+from .batch.history import History, HistoryGap, PastTask
 from .client import Client, Counter
 from .errors import ActorFailed, Conflict, Held, Invalid, Lost, NotFound, TaskFailed, TenureError, Unavailable
 from .executor import Executor
@@ -34,10 +35,13 @@ __all__ = [
     "Fatal",
     "Guard",
     "Held",
+    "History",
+    "HistoryGap",
     "Invalid",
     "Kv",
     "Lost",
     "NotFound",
+    "PastTask",
     "Schedule",
     "Schedules",
     "Session",

@@ -13,6 +13,7 @@ from ._fork import PerProcess
 from ._http.polling import Steps, ready_in
 from .actors import Actor, ActorView
 from .attempts import Wait
+from .batch.history import History, HistoryFilter
 from .batch.outputs import pieces
 from .client import Client
 from .schedules import Missed, Overlap, Schedule, ScheduleOptions
@@ -99,6 +100,10 @@ class AsyncClient:
     async def cancel(self, task: Task | str, reason: str = "") -> None:
         """Cancel a task. A task that has ended keeps its result, and this raises an error."""
         await self._call(self._task(task).cancel, reason)
+
+    async def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:
+        """Search the ended tasks, as :meth:`tenure.Client.history` does."""
+        return await self._call(self._client.history, limit=limit, **wanted)
 
     def stdout(self, task: Task | str, timeout: float | None = None) -> AsyncIterator[bytes]:
         """Yield the whole output of a command, as :meth:`tenure.Task.stdout` does."""

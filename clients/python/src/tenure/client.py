@@ -17,6 +17,7 @@ from ._forms.fields import decoded, record
 from ._http import Transport, escape
 from ._tokens import Hidden
 from .actors import Actor, Actors
+from .batch.history import History, HistoryFilter, search
 from .kv import Kv
 from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule
 from .sessions import Guard, Session
@@ -222,6 +223,14 @@ class Client:
             page = self._http.send("GET", f"/v1/tasks?{urlencode(query, quote_via=quote)}").json()
             yield from page["tasks"]
             query["after"] = page.get("next")
+
+    def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:
+        """Return the tasks that have ended last, also if their records have expired, and the gaps in the history.
+
+        ``task`` is an id, and ``job``, ``schedule`` and ``kind`` are names. ``state`` is one or several of ``done``,
+        ``failed``, ``cancelled`` and ``lost``. ``since`` and ``until`` bound the end by a date or a time before now.
+        """
+        return search(self._http, wanted, limit)
 
     def result(self, id: str, timeout: float | None = None) -> Any:
         """Wait for a task and return its result."""

@@ -6,6 +6,7 @@ import base64
 import dataclasses
 import json
 import logging
+import re
 from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -20,9 +21,10 @@ if TYPE_CHECKING:
 R = TypeVar("R", bound="DataclassInstance")
 
 
-def record(cls: type[R], document: Mapping[str, Any]) -> R:
+def record(cls: type[R], document: Mapping[str, Any], **converted: Any) -> R:
     """Return a dataclass with the fields of a document. Missing ones are ``None``, and unknown ones are ignored."""
-    return cls(**{field.name: document.get(field.name) for field in dataclasses.fields(cls)})
+    values = {**document, **converted}
+    return cls(**{field.name: values.get(field.name) for field in dataclasses.fields(cls)})
 
 
 def decoded(document: Mapping[str, Any], field: str) -> bytes:
@@ -89,3 +91,23 @@ def moment(name: str, when: datetime | timedelta | None) -> dict[str, Any]:
     if isinstance(when, timedelta):
         return {f"{name}_in_ms": millis(max(when, timedelta()))}
     raise TypeError(f"`{name}` must be a datetime or a timedelta, not {when!r}")
+
+
+def span_of(ms: int | None) -> timedelta | None:
+    """Return the duration in a field of an answer."""
+    return None if ms is None else timedelta(milliseconds=ms)
+
+
+def date_of(text: str | None) -> datetime | None:
+    """Return the date in a field of an answer (RFC 3339)."""
+    if not text:
+        return None
+    # Python before 3.11 reads no `Z`, and only three or six decimals.
+    text = re.sub(r"\.\d+", lambda decimals: decimals[0].ljust(7, "0")[:7], text)
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+
+def check_options(options: Mapping[str, object], known: type) -> None:
+    """Raise :class:`TypeError` for a named argument that is no key of a ``TypedDict``."""
+    if unknown := options.keys() - known.__annotations__.keys():
+        raise TypeError(f"`{min(unknown)}` is not an option; use one of {', '.join(known.__annotations__)}")

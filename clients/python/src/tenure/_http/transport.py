@@ -403,6 +403,13 @@ def escape(text: str) -> str:
     return quote(text, safe="")
 
 
+def with_query(path: str, parameters: Mapping[str, object]) -> str:
+    """Return a path with the parameters that are set. ``True`` is a flag."""
+    given = {name: value for name, value in parameters.items() if value is not None and value is not False}
+    query = "&".join(name if value is True else f"{name}={escape(str(value))}" for name, value in given.items())
+    return f"{path}?{query}" if query else path
+
+
 #: The least and the most time in seconds that a repeatable request stays with a silent node.
 SHARE_MIN = 0.1
 SHARE_MAX = 4.0

@@ -1,0 +1,120 @@
+"""The history: short records of ended tasks, which the nodes keep on disk for longer than the tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Any, TypedDict
+
+from .._forms.fields import check_options, date_of, millis, record, span_of
+from .._http import Transport, with_query
+
+
+class HistoryFilter(TypedDict, total=False):
+    """The named arguments of :meth:`tenure.Client.history`."""
+
+    task: str | None
+    job: str | None
+    schedule: str | None
+    kind: str | None
+    state: str | Iterable[str] | None
+    since: datetime | timedelta | None
+    until: datetime | timedelta | None
+
+
+@dataclass(frozen=True)
+class PastTask:
+    """A task in the history."""
+
+    id: str
+    kind: str
+    #: ``done``, ``failed``, ``cancelled`` or ``lost``.
+    state: str
+    attempts: int
+    job: str | None
+    #: Its number in the job.
+    number: int | None
+    schedule: str | None
+    submitted: datetime | None
+    started: datetime | None
+    ended: datetime | None
+    #: The duration of the last attempt.
+    duration: timedelta | None
+    worker: str | None
+    exit_code: int | None
+    #: The command, or the beginning of the input.
+    input: str | None
+    #: The beginning of the reason why it has no result.
+    message: str | None
+    #: The end of stderr or of the traceback.
+    error: str | None
+
+
+@dataclass(frozen=True)
+class HistoryGap:
+    """A time in which tasks may have ended that the history lacks."""
+
+    #: A word such as ``removed`` or ``restart``.
+    cause: str
+    #: The cause in words for people.
+    text: str
+    #: ``None`` if the gap covers all earlier times.
+    since: datetime | None
+    #: ``None`` if the gap lasts.
+    until: datetime | None
+
+
+@dataclass(frozen=True)
+class History:
+    """The result of a search in the history."""
+
+    #: The task that has ended last comes first.
+    tasks: tuple[PastTask, ...]
+    gaps: tuple[HistoryGap, ...]
+    #: True if the search has stopped at its limit, so that earlier tasks may match, too.
+    has_more: bool
+
+
+def search(http: Transport, wanted: HistoryFilter, limit: int) -> History:
+    """Read pages of the history until they have ``limit`` tasks, or end."""
+    check_options(wanted, HistoryFilter)
+    if limit < 1:
+        raise ValueError(f"`limit` must be at least 1, not {limit}")
+    state = wanted.get("state")
+    query = {
+        **wanted,
+        "state": state if state is None or isinstance(state, str) else ",".join(state),
+        "since": _bound(wanted.get("since")),
+        "until": _bound(wanted.get("until")),
+    }
+    tasks: list[PastTask] = []
+    gaps: list[HistoryGap] = []
+    while True:
+        query["limit"] = min(limit - len(tasks), PAGE)
+        page = http.send("GET", with_query("/v1/tasks:history", query)).json()
+        tasks += map(_task, page["tasks"])
+        gaps += map(_gap, page["gaps"])
+        query["before"] = page.get("next")
+        if not query["before"] or len(tasks) >= limit:
+            # Two pages may report the same gap.
+            return History(tuple(tasks), tuple(dict.fromkeys(gaps)), has_more=bool(query["before"]))
+
+
+def _bound(when: datetime | timedelta | None) -> str | None:
+    if isinstance(when, datetime):
+        return when.astimezone(timezone.utc).isoformat()
+    return None if when is None else f"{millis(when)}ms"
+
+
+def _task(row: Mapping[str, Any]) -> PastTask:
+    dates = {name: date_of(row.get(f"{name}_at")) for name in ("submitted", "started", "ended")}
+    return record(PastTask, row, **dates, duration=span_of(row.get("duration_ms")))
+
+
+def _gap(row: Mapping[str, Any]) -> HistoryGap:
+    return record(HistoryGap, row, since=date_of(row.get("from")), until=date_of(row.get("until")))
+
+
+#: The greatest number of tasks in one answer.
+PAGE = 1000
