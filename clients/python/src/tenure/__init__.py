@@ -5,6 +5,7 @@ from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, S
 from .aio import AsyncClient
 from .attempts import Attempt, Fatal, Stopped, current
 from .batch.history import History, HistoryGap, PastTask
+from .batch.hooks import Failure
 from .client import Client, Counter
 from .errors import ActorFailed, Conflict, Held, Invalid, Lost, NotFound, TaskFailed, TenureError, Unavailable
 from .executor import Executor
@@ -32,6 +33,7 @@ __all__ = [
     "Counter",
     "DeadLetter",
     "Executor",
+    "Failure",
     "Fatal",
     "Guard",
     "Held",

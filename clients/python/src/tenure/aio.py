@@ -14,6 +14,7 @@ from ._http.polling import Steps, ready_in
 from .actors import Actor, ActorView
 from .attempts import Wait
 from .batch.history import History, HistoryFilter
+from .batch.hooks import Hook
 from .batch.outputs import pieces
 from .client import Client
 from .schedules import Missed, Overlap, Schedule, ScheduleOptions
@@ -133,11 +134,12 @@ class AsyncClient:
         every: float | timedelta | None = None,
         overlap: Overlap = "skip",
         missed: Missed = "once",
+        on_failure: Hook | None = None,
         **options: Unpack[RunOptions],
     ) -> Schedule:
         """Add or replace a schedule, as :meth:`tenure.Client.schedule` does."""
         dates = partial(self._client.schedule, cron=cron, tz=tz, every=every, overlap=overlap, missed=missed)
-        return await self._call(dates, name, kind, *args, **options)
+        return await self._call(dates, name, kind, *args, on_failure=on_failure, **options)
 
     def actor(self, kind: str, key: str) -> AsyncActor:
         """Return the durable actor with this kind and key."""

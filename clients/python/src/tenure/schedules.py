@@ -8,8 +8,9 @@ from datetime import datetime, timedelta, timezone, tzinfo
 from typing import Any, Literal
 
 from ._ends import Ends
-from ._forms.fields import millis
+from ._forms.fields import date_of, millis, span_of
 from ._http import escape
+from .batch.hooks import Hook, hook_of
 from .errors import NotFound
 from .submitted import RunOptions, Task
 
@@ -28,6 +29,7 @@ class ScheduleOptions(RunOptions, total=False):
     every: float | timedelta | None
     overlap: Overlap
     missed: Missed
+    on_failure: Hook | None
 
 
 @dataclass(frozen=True)
@@ -53,6 +55,15 @@ class Schedule:
     last_task: str | None
     #: The number of dates without a task, because an earlier one had not ended.
     skipped: int
+    #: The command or the kind of its failure hook.
+    on_failure: str | None = None
+    #: The id of the task that the hook has submitted last.
+    last_hook: str | None = None
+    #: The end of the last run with a result, and of the last failed one.
+    last_success: datetime | None = None
+    last_failure: datetime | None = None
+    #: The number of failed runs since the last success.
+    failures_in_a_row: int = 0
 
 
 class Schedules:
@@ -131,20 +142,25 @@ def _path(name: str) -> str:
 
 
 def _schedule(view: Mapping[str, Any]) -> Schedule:
-    dates, last, every = view.get("next"), view.get("last"), view.get("every_ms")
+    dates = view.get("next")
     return Schedule(
         name=view["name"],
         kind=view["kind"],
         cron=view.get("cron"),
         tz=view.get("zone"),
-        every=None if every is None else timedelta(milliseconds=every),
+        every=span_of(view.get("every_ms")),
         overlap=view["overlap"],
         missed=view["missed"],
         is_paused=view["is_paused"],
         next=datetime.fromisoformat(dates[0]) if dates else None,
-        last=datetime.fromisoformat(last) if last else None,
+        last=date_of(view.get("last")),
         last_task=view.get("last_task"),
         skipped=view["skipped"],
+        on_failure=hook_of(view),
+        last_hook=view.get("last_hook"),
+        last_success=date_of(view.get("last_success")),
+        last_failure=date_of(view.get("last_failure")),
+        failures_in_a_row=view.get("failures_in_a_row", 0),
     )
 
 

@@ -128,6 +128,11 @@ def describe(call: Call[Any], nodes: tuple[str, ...] = (), *, key: str | None = 
     return new
 
 
+def keyless(new: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a description without its once key, for a task that the cluster tells apart by a date or a number."""
+    return {name: value for name, value in new.items() if name != "once_key"}
+
+
 class RunOptions(TypedDict, total=False):
     """How a task runs: see :meth:`tenure.Client.submit`."""
 
