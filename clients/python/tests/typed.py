@@ -39,6 +39,16 @@ def with_a_client(client: tenure.Client) -> None:
     resize.with_args(1)  # type: ignore
 
 
+def with_a_job(job: tenure.Job) -> None:
+    assert_type(job.add(fetch, [1], retries=1, max_running=2, on_failure=resize.with_args("a"), close=True), range)
+    job.add(resize.with_args(image, width=5) for image in ["a.png"])
+    job.add("resize", [1, "a"])
+    job.configure(max_running=None, on_failure=fetch)
+    job.add(fetch, ["1"])  # type: ignore
+    job.add(fetch)  # type: ignore
+    job.configure(retries=1)  # type: ignore
+
+
 def with_an_executor(executor: tenure.Executor) -> None:
     assert_type(executor.submit(resize, "a.png", width=5), Future[bytes])
     assert_type(executor.submit(fetch, 1), Future[str])
@@ -51,3 +61,5 @@ def with_an_executor(executor: tenure.Executor) -> None:
 async def in_async_code(client: tenure.AsyncClient) -> None:
     assert_type(await (await client.submit(fetch, 1, priority=1)), str)
     await client.submit(fetch, "1")  # type: ignore
+    assert_type(await client.job("a").wait(), tenure.JobStatus)
+    await client.job("a").add(fetch, ["1"])  # type: ignore

@@ -6,6 +6,8 @@ from .aio import AsyncClient
 from .attempts import Attempt, Fatal, Stopped, current
 from .batch.history import History, HistoryGap, PastTask
 from .batch.hooks import Failure
+from .batch.jobs import Job
+from .batch.views import JobStatus, JobTask
 from .client import Client, Counter
 from .errors import ActorFailed, Conflict, Held, Invalid, Lost, NotFound, TaskFailed, TenureError, Unavailable
 from .executor import Executor
@@ -40,6 +42,9 @@ __all__ = [
     "History",
     "HistoryGap",
     "Invalid",
+    "Job",
+    "JobStatus",
+    "JobTask",
     "Kv",
     "Lost",
     "NotFound",

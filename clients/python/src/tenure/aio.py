@@ -1,4 +1,4 @@
-"""Tasks, schedules and durable actors for ``async`` code."""
+"""Tasks, jobs, schedules and durable actors for ``async`` code."""
 
 from __future__ import annotations
 
@@ -13,9 +13,11 @@ from ._fork import PerProcess
 from ._http.polling import Steps, ready_in
 from .actors import Actor, ActorView
 from .attempts import Wait
+from .batch.async_jobs import AsyncJob
 from .batch.history import History, HistoryFilter
 from .batch.hooks import Hook
 from .batch.outputs import pieces
+from .batch.views import JobStatus
 from .client import Client
 from .schedules import Missed, Overlap, Schedule, ScheduleOptions
 from .submitted import RunOptions, SubmitOptions, Task
@@ -30,7 +32,7 @@ T = TypeVar("T")
 
 
 class AsyncClient:
-    """The tasks, schedules and actors of a cluster, with the methods of :class:`tenure.Client` as coroutines.
+    """The tasks, jobs, schedules and actors of a cluster, with the methods of :class:`tenure.Client` as coroutines.
 
     None of them blocks the event loop. ``await`` a :class:`tenure.Task` for its result.
     """
@@ -140,6 +142,14 @@ class AsyncClient:
         """Add or replace a schedule, as :meth:`tenure.Client.schedule` does."""
         dates = partial(self._client.schedule, cron=cron, tz=tz, every=every, overlap=overlap, missed=missed)
         return await self._call(dates, name, kind, *args, on_failure=on_failure, **options)
+
+    def job(self, name: str) -> AsyncJob:
+        """Return a new handle for the job with this name."""
+        return AsyncJob(self, name)
+
+    async def jobs(self) -> tuple[JobStatus, ...]:
+        """Return all jobs in the order of their names."""
+        return await self._call(lambda: tuple(self._client.jobs()))
 
     def actor(self, kind: str, key: str) -> AsyncActor:
         """Return the durable actor with this kind and key."""
@@ -254,4 +264,4 @@ ACTOR_REQUESTS = 64
 #: The number of long waits and transfers that one client has in flight. Further ones take turns with them.
 WAITS = 64
 
-__all__ = ["AsyncActor", "AsyncClient", "AsyncSchedules"]
+__all__ = ["AsyncActor", "AsyncClient", "AsyncJob", "AsyncSchedules"]

@@ -1,4 +1,4 @@
-"""The client of a cluster: tasks, keys, locks, elections, sessions, counters, shards and actors."""
+"""The client of a cluster: tasks, jobs, keys, locks, elections, sessions, counters, shards and actors."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ from ._tokens import Hidden
 from .actors import Actor, Actors
 from .batch.history import History, HistoryFilter, search
 from .batch.hooks import Hook, describe_hook
+from .batch.jobs import Job
+from .batch.views import JobStatus, status_of
 from .kv import Kv
 from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule
 from .sessions import Guard, Session
@@ -262,6 +264,16 @@ class Client:
             yield from executor.map(kind, inputs, buffersize=1000)
         finally:
             executor._abandon()
+
+    # ---- jobs ----
+
+    def job(self, name: str) -> Job:
+        """Return a new handle for the job with this name. Its first ``add`` creates the job, or resumes it."""
+        return Job(self._http, name)
+
+    def jobs(self) -> Iterator[JobStatus]:
+        """Yield all jobs in the order of their names."""
+        return map(status_of, self._http.rows("/v1/jobs", "jobs"))
 
     # ---- sessions and rights ----
 

@@ -41,7 +41,7 @@ class Unavailable(TenureError):
 
 
 class NotFound(TenureError):
-    """There is no such task, key or session."""
+    """There is no such task, job, key or session."""
 
 
 class Invalid(TenureError, ValueError):
@@ -49,7 +49,7 @@ class Invalid(TenureError, ValueError):
 
 
 class Conflict(TenureError):
-    """A key is at another revision than expected."""
+    """A key is at another revision than expected, or a job has other tasks or options."""
 
 
 class Held(TenureError):

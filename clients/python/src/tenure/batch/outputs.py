@@ -8,10 +8,10 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from .._forms.fields import decoded
+from .._forms.fields import decoded, encoded, result_of
 from .._http import Transport, escape
 from .._http.polling import PATIENCE
-from ..errors import NotFound, TenureError
+from ..errors import Invalid, NotFound, TenureError
 
 
 def pieces(http: Transport, view: Mapping[str, Any], stream: str) -> Iterator[bytes]:
@@ -30,6 +30,23 @@ def pieces(http: Transport, view: Mapping[str, Any], stream: str) -> Iterator[by
         yield piece
     if digest.hexdigest() != file["sha256"]:
         raise TenureError(f"the {stream} of {view['id']} is damaged", code="compacted", hint="run the task again")
+
+
+def whole_result(http: Transport, view: Mapping[str, Any]) -> Any:
+    """Return the result of an ended task. That of a command gets the content of its files."""
+    result, report = result_of(view), _report(view)
+    for stream in ("stdout", "stderr"):
+        if file := report.get(f"{stream}_file"):
+            if file["bytes"] > LOADED_MAX:
+                hint = f"read it in pieces with client.task({view['id']!r}).{stream}()"
+                raise Invalid(f"the {stream} of {view['id']} has {file['bytes']} bytes", code="invalid", hint=hint)
+            del result[f"{stream}_file"]
+            result[f"{stream}_encoding"] = "utf-8"
+            result.update(encoded(b"".join(pieces(http, view, stream)), stream))
+            cut = {**result.pop("cut", {}), f"{stream}_bytes": 0}
+            if any(cut.values()):
+                result["cut"] = cut
+    return result
 
 
 def _piece(http: Transport, path: str, patience: float) -> bytes:
@@ -54,6 +71,9 @@ def _report(view: Mapping[str, Any]) -> dict[str, Any]:
 
 #: Size of one piece, in bytes. It exceeds the size of a result.
 PIECE = 2 * 1024 * 1024
+
+#: Size of the largest file that becomes a part of a result, in bytes.
+LOADED_MAX = 64 * 1024 * 1024
 
 #: Time in seconds for which the node with a file may be away, as during a restart.
 ABSENCE_MAX = 15.0

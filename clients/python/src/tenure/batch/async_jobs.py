@@ -1,0 +1,81 @@
+"""Jobs for ``async`` code."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from ..attempts import Wait
+from ..tasks import Call
+from .uploads import AddOptions, JobSettings
+from .views import JobStatus, JobTask
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from ..aio import AsyncClient
+
+A = TypeVar("A")
+
+
+class AsyncJob:
+    """A job, with the methods of :class:`tenure.Job` as coroutines. A cancelled change may still take effect."""
+
+    def __init__(self, client: AsyncClient, name: str) -> None:
+        self.name = name
+        self._job = client._client.job(name)
+        self._call = client._call
+        self._ready = client._ready
+
+    @overload
+    async def add(self, calls: Iterable[Call[Any]], /, **options: Unpack[AddOptions]) -> range: ...
+
+    @overload
+    async def add(
+        self, kind: str | Callable[[A], object], inputs: Iterable[A], /, **options: Unpack[AddOptions]
+    ) -> range: ...
+
+    async def add(self, kind: Any, inputs: Iterable[Any] | None = None, /, **options: Unpack[AddOptions]) -> range:
+        """Add tasks, and return their numbers. Await each call before the next, so that each run has one order."""
+        arguments = [kind] if inputs is None else [kind, inputs]
+        return await self._call(lambda: self._job.add(*arguments, **options))
+
+    async def close(self) -> JobStatus:
+        """Declare that this handle has added all tasks."""
+        return await self._call(self._job.close)
+
+    async def configure(self, **settings: Unpack[JobSettings]) -> JobStatus:
+        """Change settings at once. ``None`` restores the default."""
+        return await self._call(self._job.configure, **settings)
+
+    async def status(self) -> JobStatus:
+        """Return the progress and the settings."""
+        return await self._call(self._job.status)
+
+    async def wait(self, timeout: float | None = None) -> JobStatus:
+        """Wait until the job has ended, with or without failures."""
+        with Wait():
+            [status] = [status async for status in self._ready(self._job._end(timeout))]
+        return status
+
+    async def results(self, timeout: float | None = None, *, return_exceptions: bool = False) -> AsyncIterator[Any]:
+        """Yield the results in the order of the tasks, each as soon as it is there."""
+        with Wait():
+            async for result in self._ready(self._job._results(timeout, return_exceptions)):
+                yield result
+
+    def tasks(self, *, failed: bool = False) -> AsyncIterator[JobTask]:
+        """Yield all tasks in their order, or only the failed and lost ones."""
+        return self._ready(self._job.tasks(failed=failed))
+
+    async def retry(self, numbers: Iterable[int] | None = None, *, lost: bool = False) -> int:
+        """Run the failed and cancelled tasks again, or those with these numbers. Returns how many they are."""
+        return await self._call(self._job.retry, numbers, lost=lost)
+
+    async def cancel(self) -> JobStatus:
+        """Cancel the tasks that have not ended."""
+        return await self._call(self._job.cancel)
+
+    async def remove(self) -> bool:
+        """Cancel the job and remove it with its results. Returns false if it did not exist."""
+        return await self._call(self._job.remove)

@@ -1,0 +1,243 @@
+"""Named jobs: numbered tasks that the cluster runs and keeps without the program that has added them."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain, islice
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from .._forms.fields import check_options, record, state_of
+from .._http import Transport, escape, with_query
+from .._http.polling import PATIENCE, Steps, end_of, poll, ready
+from ..attempts import Wait
+from ..errors import NotFound, TenureError, Unavailable
+from ..submitted import describe, keyless
+from ..tasks import Call
+from . import uploads
+from .outputs import whole_result
+from .uploads import AddOptions, JobSettings, NewTask
+from .views import JobStatus, JobTask, status_of
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+A = TypeVar("A")
+
+
+class Job:
+    """A handle for a job. :meth:`add` creates the job, and the other methods raise :class:`NotFound` until then.
+
+    Each handle numbers its tasks from 1. So a program that runs again resumes the job: the cluster skips the tasks that
+    it has, and refuses different ones. If another client replaces the job, the handle raises :class:`Conflict`.
+    """
+
+    def __init__(self, http: Transport, name: str) -> None:
+        if not name:
+            raise ValueError("a job needs a name")
+        self.name = name
+        self._http = http
+        self._path = f"/v1/jobs/{escape(name)}"
+        #: Held while tasks get their numbers.
+        self._adding = threading.RLock()
+        self._reset()
+
+    def _reset(self) -> None:
+        #: The id of the job, from the first answer.
+        self._id: int | None = None
+        #: The signature with which this handle has opened the job.
+        self._signature: str | None = None
+        self._added = 0
+        self._is_closed = False
+
+    def __repr__(self) -> str:
+        return f"Job({self.name!r})"
+
+    @overload
+    def add(self, calls: Iterable[Call[Any]], /, **options: Unpack[AddOptions]) -> range: ...
+
+    @overload
+    def add(
+        self, kind: str | Callable[[A], object], inputs: Iterable[A], /, **options: Unpack[AddOptions]
+    ) -> range: ...
+
+    def add(self, kind: Any, inputs: Iterable[Any] | None = None, /, **options: Unpack[AddOptions]) -> range:
+        """Add a task for each input, or for each :class:`tenure.Call`, and return their numbers. They start at once.
+
+        ``close=True`` also closes the job. In the first call, it lets the cluster refuse a job that is too large before
+        any task starts. The settings of :meth:`configure` hold from the start of a new job. An existing job gets them
+        when it has accepted the tasks. The other options are those of :meth:`tenure.Client.submit`, and are the same
+        for the whole job.
+
+        Raises :class:`Conflict` if the job has other tasks or options. After any error, the call can be repeated.
+        """
+        check_options(options, AddOptions)
+        nodes = self._http.place.nodes
+        settings, shared = uploads.describe_settings(options, nodes), uploads.shared_fields(options)
+        signature, closes = uploads.signature_of(shared), options.get("close", False)
+        calls = uploads.calls_of(kind, inputs)
+        tasks: Iterator[NewTask] = (keyless(describe(call, nodes)) | shared for call in calls)
+        with self._adding:
+            if self._signature is None:
+                known = list(tasks if closes else islice(tasks, 1))
+                self._open(signature, settings["set"], known, is_all=closes)
+                tasks = chain(known, tasks)
+            elif signature != self._signature:
+                raise ValueError(f"all tasks of the job `{self.name}` need the options of its first `add`")
+            numbers = self._upload(tasks)
+            # The job may end as soon as it is closed, so it needs its hook first.
+            if any(settings.values()):
+                self._post("settings", settings)
+            if closes:
+                self._post("close", {"total": numbers.stop - 1})
+            self._added += len(numbers)
+            return numbers
+
+    def close(self) -> JobStatus:
+        """Declare that this handle has added all tasks, so that the job can end. :class:`Conflict` if it has more."""
+        with self._adding:
+            return self._post("close", {"total": self._added})
+
+    def configure(self, **settings: Unpack[JobSettings]) -> JobStatus:
+        """Change settings at once. ``None`` restores the default, and a setting that is not named stays.
+
+        At most ``max_running`` tasks run at a time. After ``max_failures`` failed or lost tasks, the waiting ones are
+        cancelled. The job stays for the time ``keep`` after its end, by default three days. ``on_failure`` is submitted
+        if it ends with failures.
+        """
+        check_options(settings, JobSettings)
+        try:
+            return self._post("settings", uploads.describe_settings(settings, self._http.place.nodes))
+        except NotFound as error:
+            raise NotFound(error.message, code=error.code, hint="give the settings of a new job to `add`") from None
+
+    def status(self) -> JobStatus:
+        """Return the progress and the settings."""
+        return self._seen(self._http.send("GET", self._target()).json())
+
+    def wait(self, timeout: float | None = None) -> JobStatus:
+        """Wait until the job has ended, with or without failures. :class:`TimeoutError` after ``timeout`` seconds."""
+        with Wait():
+            return next(ready(self._end(timeout)))
+
+    def results(self, timeout: float | None = None, *, return_exceptions: bool = False) -> Iterator[Any]:
+        """Yield the results in the order of the tasks, each as soon as it is there. They stay in the cluster.
+
+        A task without a result raises :class:`TaskFailed`, and an output that cannot be read another
+        :class:`TenureError`. With ``return_exceptions``, the error is yielded instead. ``timeout`` is for all results.
+        """
+        with Wait():
+            yield from ready(self._results(timeout, return_exceptions))
+
+    def tasks(self, *, failed: bool = False) -> Iterator[JobTask]:
+        """Yield all tasks in their order, or only the failed and lost ones. This does not wait for them."""
+        first = 1
+        while first:
+            page = self._http.send("GET", self._page(first, brief=True, failed=failed)).json()
+            self._seen(page["job"])
+            yield from (record(JobTask, view, state=state_of(view)) for view in page["tasks"])
+            first = page.get("next")
+
+    def retry(self, numbers: Iterable[int] | None = None, *, lost: bool = False) -> int:
+        """Run the failed and cancelled tasks again, and return how many they are.
+
+        ``numbers`` chooses at most 1000 ended tasks instead, also with a result. ``lost`` includes tasks that may have
+        run, and were submitted to run at most once.
+        """
+        body = {"id": self._id, "lost": lost, **({} if numbers is None else {"numbers": list(numbers)})}
+        # A second request would also run the tasks that have failed since the first, so this is not repeated.
+        answer = self._http.send("POST", f"{self._path}/retry", body, timeout=RETRY_TIMEOUT).json()
+        self._seen(answer["job"])
+        return int(answer["retried"])
+
+    def cancel(self) -> JobStatus:
+        """Cancel the tasks that have not ended. The results stay, and :meth:`retry` continues the job."""
+        return self._post("cancel", {})
+
+    def remove(self) -> bool:
+        """Cancel the job and remove it with its results. Returns false if it did not exist.
+
+        The next :meth:`add` creates a new job.
+        """
+        existed = True
+        try:
+            self._http.send("DELETE", self._target())
+        except NotFound:
+            existed = False
+        with self._adding:
+            self._reset()
+        return existed
+
+    def _open(self, signature: str, settings: Mapping[str, Any], known: list[NewTask], *, is_all: bool) -> None:
+        new = {"signature": signature, "description": known[0]["kind"] if known else "", "settings": settings}
+        self._write("PUT", self._path, {**new, **uploads.announced(known)} if is_all else new)
+        self._signature = signature
+
+    def _upload(self, tasks: Iterable[NewTask]) -> range:
+        first = end = self._added + 1
+        for part in uploads.parts_of(tasks):
+            self._post("tasks", {"first": end, "tasks": part})
+            end += len(part)
+        return range(first, end)
+
+    def _end(self, timeout: float | None) -> Steps[JobStatus]:
+        end = end_of(timeout)
+        self._prepare_wait()
+        status = self._seen((yield from poll(self._http, self._target(), itemgetter("has_ended"), end)))
+        if not status.has_ended:
+            raise TimeoutError(f"job `{self.name}` is still {status.state}: {status.done} of {status.total} are done")
+        yield status
+
+    def _results(self, timeout: float | None, return_exceptions: bool) -> Steps[Any]:
+        first, end = 1, end_of(timeout)
+        self._prepare_wait()
+        while first:
+            page = yield from poll(self._http, self._page(first, ended=True), _has_news, end)
+            if not _has_news(page):
+                raise TimeoutError(f"task {first} of the job `{self.name}` has not ended")
+            for view in page["tasks"]:
+                try:
+                    yield whole_result(self._http, view)
+                except TenureError as error:
+                    if not return_exceptions or isinstance(error, Unavailable):
+                        raise
+                    yield error
+            first = page.get("next")
+        if not page["job"]["is_closed"]:
+            hint = "call retry(), and run the program that adds them again"
+            raise TenureError(f"the job `{self.name}` has ended before it had all its tasks", code="ended", hint=hint)
+
+    def _prepare_wait(self) -> None:
+        """Learn the id of the job, and refuse a wait that only this handle could end."""
+        if self._id is None:
+            self.status()
+        if self._signature and self._is_open:
+            raise RuntimeError(f"the job `{self.name}` cannot end while it is open; call close() first")
+
+    def _target(self) -> str:
+        return with_query(self._path, {"id": self._id})
+
+    def _page(self, first: int, **flags: bool) -> str:
+        return with_query(f"{self._path}/tasks", {"id": self._id, "from": first, "limit": PAGE, **flags})
+
+    def _post(self, verb: str, body: Mapping[str, Any]) -> JobStatus:
+        return self._write("POST", f"{self._path}/{verb}", {"id": self._id, **body})
+
+    def _write(self, method: str, path: str, body: dict[str, Any]) -> JobStatus:
+        return self._seen(self._http.send(method, path, body, repeatable=True, timeout=PATIENCE, patient=True).json())
+
+    def _seen(self, view: Mapping[str, Any]) -> JobStatus:
+        self._id, self._is_open = view["id"], view["state"] == "open"
+        return status_of(view)
+
+
+def _has_news(page: Mapping[str, Any]) -> bool:
+    return bool(page["tasks"]) or not page.get("next")
+
+
+#: Time in seconds for a retry. The node answers when it has written all new tasks.
+RETRY_TIMEOUT = 180.0
+
+#: The greatest number of tasks in one answer.
+PAGE = 1000

@@ -1,0 +1,103 @@
+"""The requests that create a job. The same program makes the same ones in each run, so that it can resume."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
+from typing import Any, TypedDict
+
+from .._forms.fields import millis
+from ..submitted import RunOptions, running
+from ..tasks import Call
+from .hooks import Hook, describe_hook
+
+#: The description of a new task.
+NewTask = dict[str, Any]
+
+
+class JobSettings(TypedDict, total=False):
+    """The named arguments of :meth:`tenure.Job.configure`."""
+
+    max_running: int | None
+    max_failures: int | None
+    keep: float | timedelta | None
+    on_failure: Hook | None
+
+
+class AddOptions(RunOptions, JobSettings, total=False):
+    """The named arguments of :meth:`tenure.Job.add`."""
+
+    close: bool
+
+
+def describe_settings(given: JobSettings, nodes: tuple[str, ...]) -> dict[str, Any]:
+    """Return the change that sets the given settings, and clears those that are ``None``."""
+    fields = {name: value for name, value in given.items() if name in ("max_running", "max_failures")}
+    if "keep" in given:
+        fields["keep_ms"] = None if given["keep"] is None else millis(given["keep"])
+    if "on_failure" in given:
+        fields["on_failure"] = None if given["on_failure"] is None else describe_hook(given["on_failure"], nodes)
+    return {
+        "set": {name: value for name, value in fields.items() if value is not None},
+        "clear": [name for name, value in fields.items() if value is None],
+    }
+
+
+def shared_fields(options: RunOptions) -> dict[str, Any]:
+    """Return the fields that all tasks of a job have. Their records stay as long as the job."""
+    fields = running({**options, "keep": None})
+    fields.get("limits", []).sort()  # They may come from a set.
+    return fields
+
+
+def signature_of(shared: Mapping[str, Any]) -> str:
+    """Return a hash of the shared fields. Of a task, the cluster compares only the kind and the input."""
+    return hashlib.sha256(json.dumps(shared, sort_keys=True).encode()).hexdigest()
+
+
+def calls_of(kind: Any, inputs: Iterable[Any] | None) -> Iterator[Call[Any]]:
+    """Yield the calls for the positional arguments of :meth:`tenure.Job.add`."""
+    items = kind if inputs is None else inputs
+    if isinstance(items, (set, frozenset)):
+        raise TypeError("a set has another order in each run, so the job could not be resumed; use sorted(…)")
+    if isinstance(items, (str, bytes, Mapping)) or not isinstance(items, Iterable):
+        raise TypeError(f"{_USAGE}, not one `{type(items).__name__}`")
+    for item in items:
+        if inputs is None and not isinstance(item, Call):
+            raise TypeError(f"{_USAGE}, not a list of `{type(item).__name__}` alone")
+        yield item if inputs is None else Call(kind, [item])
+
+
+def parts_of(tasks: Iterable[NewTask]) -> Iterator[list[NewTask]]:
+    """Yield the tasks in parts that each fit into a request."""
+    part: list[NewTask] = []
+    size = 0
+    for task in tasks:
+        own = len(json.dumps(task))
+        if part and (len(part) == PART_TASKS or size + own > PART_BYTES):
+            yield part
+            part, size = [], 0
+        part.append(task)
+        size += own
+    if part:
+        yield part
+
+
+def announced(tasks: Sequence[NewTask]) -> dict[str, int]:
+    """Return the fields by which the cluster reserves quota for all tasks of a job."""
+    size = sum(
+        len(task["kind"]) + len(task["payload_text"]) + len(task["payload_text"][:SUMMARY_MAX]) for task in tasks
+    )
+    return {"expected_tasks": len(tasks), "expected_bytes": size}
+
+
+_USAGE = "`add` takes a function and a list of inputs, or a list of calls"
+
+#: The limits of one request: the number of tasks, and their size in bytes above which no further one is added.
+PART_TASKS = 1000
+PART_BYTES = 512 * 1024
+
+#: Bytes of an input that the cluster stores a second time, for lists.
+SUMMARY_MAX = 256

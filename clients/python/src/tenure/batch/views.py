@@ -1,0 +1,73 @@
+"""Jobs and their tasks, as they were when the cluster answered."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any
+
+from .._forms.fields import date_of, record, span_of
+from .hooks import hook_of
+
+
+@dataclass(frozen=True)
+class JobStatus:
+    """The progress and the settings of a job."""
+
+    name: str
+    #: The command or the kind of its first task.
+    description: str
+    #: ``open``, ``running`` or ``stopping``; at the end ``done``, ``failed`` or ``cancelled``.
+    state: str
+    is_closed: bool
+    has_ended: bool
+    #: The reason why the job was cancelled or has stopped.
+    message: str | None
+    #: The number of its tasks. Each of them is in one of the next six numbers.
+    total: int
+    waiting: int
+    running: int
+    done: int
+    failed: int
+    cancelled: int
+    lost: int
+    #: The number of tasks that end in a second, if it is known.
+    per_second: float | None
+    time_left: timedelta | None
+    created: datetime | None
+    ended: datetime | None
+    #: The date at which the ended job is removed with its results.
+    expires: datetime | None
+    max_running: int | None
+    max_failures: int | None
+    keep: timedelta
+    #: The command or the kind of its failure hook.
+    on_failure: str | None
+    #: The id of the task that the hook has submitted last.
+    last_hook: str | None
+
+
+@dataclass(frozen=True)
+class JobTask:
+    """A task of a job."""
+
+    #: Its number in the job, counted from 1.
+    number: int
+    #: The id for :meth:`tenure.Client.task`. A retry changes it.
+    id: str
+    kind: str
+    #: ``waiting``, ``running``, ``done``, ``failed``, ``cancelled`` or ``lost``.
+    state: str
+    attempts: int
+    #: Its command or input in short. ``None`` if the token may not read inputs.
+    summary: str | None
+    #: The reason why it has no result.
+    message: str | None
+
+
+def status_of(view: Mapping[str, Any]) -> JobStatus:
+    """Return the status in an answer."""
+    dates = {name: date_of(view.get(f"{name}_at")) for name in ("created", "ended", "expires")}
+    spans = {"time_left": span_of(view.get("left_ms")), "keep": span_of(view["keep_ms"])}
+    return record(JobStatus, view, **dates, **spans, on_failure=hook_of(view))
