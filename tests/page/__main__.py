@@ -21,6 +21,7 @@ import access
 import dead_tasks
 import fleet
 import keys
+import named_jobs
 import overview
 import tasks
 import views
@@ -45,6 +46,7 @@ def main(binary: str, pictures: Path) -> None:
         keys.check(browser, node)
         fleet.check(browser, node)
         overview.check(browser, node)
+        named_jobs.check(browser, node)
 
         overview.lose_quorum(browser, cluster)
         master = cluster.master()

@@ -217,9 +217,10 @@ export function clearCaches() {
  * @param {string} method
  * @param {string} path
  * @param {unknown} [body]
+ * @param {number} [wait] the time that the node may need, in milliseconds
  * @returns {Promise<any>}
  */
-export const change = async (method, path, body) => (await ask(path, { method, body })).json();
+export const change = async (method, path, body, wait) => (await ask(path, { method, body, wait })).json();
 
 /** Reads the permissions of the client. */
 export async function readAccess() {

@@ -4,6 +4,7 @@ import { actors } from "./actors.js";
 import * as api from "./api.js";
 import { byId, h, show } from "./dom.js";
 import { events } from "./events.js";
+import { jobs } from "./jobs.js";
 import { keys } from "./keys.js";
 import { countVoters, overview } from "./overview.js";
 import { kinds, schedules } from "./plans.js";
@@ -28,8 +29,8 @@ import { workers } from "./workers.js";
 
 /** @type {Record<string, [string, View]>} */
 const VIEWS = {
-  overview: ["Overview", overview], tasks: ["Tasks", tasks], workers: ["Workers", workers], keys: ["Keys", keys],
-  rights: ["Locks", rights], actors: ["Actors", actors], schedules: ["Schedules", schedules],
+  overview: ["Overview", overview], tasks: ["Tasks", tasks], jobs: ["Jobs", jobs], workers: ["Workers", workers],
+  keys: ["Keys", keys], rights: ["Locks", rights], actors: ["Actors", actors], schedules: ["Schedules", schedules],
   kinds: ["Kinds and limits", kinds], events: ["Events", events],
 };
 /** Shortest time between two refreshes, in milliseconds. */

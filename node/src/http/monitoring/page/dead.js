@@ -99,18 +99,29 @@ async function item(context, group) {
   const isOpen = query.get("group") === keyOf(group);
   const toggle = address("tasks", { ...Object.fromEntries(query), before: "", group: isOpen ? "" : keyOf(group) });
   const newest = tasks[tasks.length - 1];
-  const error = (tasks.length > 1 && group.pattern) || group.example;
   const label = `Replay ${tasks.length > 1 ? `all ${number(tasks.length)}` : newest}`;
   return h("li", { "data-key": keyOf(group) },
     h("strong", {}, counted(tasks.length, "task")),
     h("div", {},
-      h("p", { class: "error" }, error || (state === "lost" ? "The worker was lost." : "No error was reported.")),
-      tasks.length > 1 && group.pattern.includes("…") && h("small", {}, `such as ${group.example}`),
+      errorOf(group, tasks.length),
       h("small", {}, badge(state), ` · ${kind} · `, now > 0 && `last ${span(now - group.ended_ms)} ago · `,
         "newest ", taskLink(newest), " · ",
         h("a", { class: "whole", href: toggle }, `${isOpen ? "Hide" : "Show"} inputs`)),
       isOpen && await inputs(group, query)),
     mayReplay(kind) && !running && button(label, () => start(context, group)));
+}
+
+/**
+ * Returns the error that the tasks of a group share.
+ * @param {Pick<Group, "state" | "pattern" | "example">} group
+ * @param {number} count the number of its tasks
+ */
+export function errorOf({ state, pattern, example }, count) {
+  const error = (count > 1 && pattern) || example;
+  return [
+    h("p", { class: "error" }, error || (state === "lost" ? "The worker was lost." : "No error was reported.")),
+    count > 1 && pattern.includes("…") && h("small", {}, `such as ${example}`),
+  ];
 }
 
 /** Returns one page of the tasks of a group, newest first. @param {Group} group @param {URLSearchParams} query */

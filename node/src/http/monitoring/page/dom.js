@@ -192,6 +192,12 @@ export const chip = (text, href, isChosen) => h("a", { class: "chip", href, "ari
 /** @param {string} id */
 export const taskLink = (id) => h("a", { class: "whole", href: `#/tasks/${id}` }, id);
 
+/** Returns a link to a job or a schedule. @param {string} view @param {string} name */
+export const namedLink = (view, name) => h("a", { href: `#/${view}/${encodeURIComponent(name)}` }, name);
+
+/** Returns the link from one item to its list. @param {string} view */
+export const back = (view) => h("p", { class: "back" }, h("a", { href: `#/${view}` }, `← All ${view}`));
+
 /**
  * Returns the address of a view, with the parameters that are set.
  * @param {string} view

@@ -2,10 +2,7 @@
 
 import { change, enc, may, read } from "./api.js";
 import { button, h, section, table, taskLink } from "./dom.js";
-import { badge, date, number, relative, shortened, span } from "./words.js";
-
-/** Maximum length of a shown command, in characters. Its tooltip has more. */
-const COMMAND_MAX = 60;
+import { badge, command, date, number, relative, span } from "./words.js";
 
 /** @type {import("./app.js").View} */
 export async function schedules({ act }) {
@@ -18,8 +15,7 @@ export async function schedules({ act }) {
         `${text} ${schedule.name}`);
     return [
       schedule.name,
-      [schedule.kind, schedule.command &&
-        h("small", { title: schedule.command }, h("code", {}, shortened(schedule.command, COMMAND_MAX)))],
+      [schedule.kind, command(schedule.command)],
       schedule.cron ? `${schedule.cron} (${schedule.zone})` : `every ${span(schedule.every_ms)}`,
       schedule.is_paused ? badge("paused") : schedule.next[0] ? next(schedule.next[0]) : "–",
       schedule.last_task ? [taskLink(schedule.last_task), " ", state && badge(state)] : "–", skipped(schedule),

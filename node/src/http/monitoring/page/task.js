@@ -3,7 +3,7 @@
 import { Refused, change, enc, may, read } from "./api.js";
 import { durationOf, timeline } from "./attempts.js";
 import { LOST_WARNING, mayReplay } from "./dead.js";
-import { block, button, chip, facts, h, progress, prose, remark, section, taskLink } from "./dom.js";
+import { back, block, button, chip, facts, h, namedLink, progress, prose, remark, section, taskLink } from "./dom.js";
 import { outputOf } from "./output.js";
 import { TEXT_MAX, exitOf, indented, inputOf } from "./payload.js";
 import { badge, counted, date, relative, span } from "./words.js";
@@ -16,6 +16,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  *   deadline_at?: string, progress?: {fraction: number | null, text: string}, message?: string, output?: string,
  *   output_encoding?: string, replay?: string, replay_of?: string, after?: string[], tenant?: string,
  *   once_key: string | null, options?: TaskOptions, is_held?: boolean, awaits?: string, warning?: string,
+ *   job?: string, number?: number, summary?: string,
  * }} Task
  * @typedef {{
  *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,
@@ -32,19 +33,18 @@ const ATTEMPTS_MAX = 20;
 
 /** @param {Context} context @param {string} id */
 export async function oneTask({ query, now, act }, id) {
-  const back = h("p", { class: "back" }, h("a", { href: "#/tasks" }, "← All tasks"));
   /** @type {Task} */
   let task;
   try {
     task = await read(`/v1/tasks/${enc(id)}`);
   } catch (error) {
     if (!(error instanceof Refused) || error.status !== 404) throw error;
-    return [back, h("h1", {}, id), h("section", {}, remark(error.message))];
+    return [back("tasks"), h("h1", {}, id), h("section", {}, remark(error.message))];
   }
   const attempt = Math.min(Number(query.get("attempt")) || task.attempts, task.attempts);
   const [why, given, printed] = await Promise.all([reasons(task), input(task), attempt > 0 && output(task, attempt)]);
   return [
-    back,
+    back("tasks"),
     h("div", { class: "row spread" },
       h("div", {}, h("h1", {}, `${id} · ${task.kind} · `, badge(task.state)), summary(task, now)), action(task, act)),
     task.warning && section("Warning", h("p", { class: "error" }, task.warning)),
@@ -63,6 +63,7 @@ export const submitted = (task, now) =>
 /** @param {Task} task @param {number} now */
 const summary = (task, now) => h("p", { class: "dim summary" }, "Submitted ", submitted(task, now),
   task.attempts > 0 && ` · ${task.attempts > 1 ? counted(task.attempts, "attempt") : `ran ${durationOf(task, now)}`}`,
+  task.job && [` · #${task.number} of the job `, namedLink("jobs", task.job)],
   task.awaits && [" · waits for ", taskLink(task.awaits)],
   task.replay_of && [" · replays ", taskLink(task.replay_of)],
   task.replay && [" · replayed as ", taskLink(task.replay)]);
@@ -141,7 +142,10 @@ function result({ id, kind, output: whole = "", output_encoding: wholeEncoding }
 
 /** @param {Task} task */
 async function input(task) {
-  if (task.state === "done") return section("Input", remark("The input of a task is removed when the task is done."));
+  if (task.state === "done") {
+    const row = task.job && h("a", { href: `#/jobs/${enc(task.job)}?from=${task.number}` }, "See it in the job");
+    return section("Input", row || remark("The input of a task is removed when the task is done."));
+  }
   const { text, note, raw } = await inputOf(task.id, task.kind);
   return section("Input", text && block("Input", text), note && remark(note),
     raw && h("details", {}, h("summary", {}, "As it was submitted"), block("Submitted input", raw)));

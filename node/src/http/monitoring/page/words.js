@@ -1,7 +1,7 @@
 // Numbers, times and states as people read them.
 
 import { clock } from "./api.js";
-import { h } from "./dom.js";
+import { h, taskLink } from "./dom.js";
 
 /** Returns a whole number with separators. @param {number} value */
 export const number = (value) => value.toLocaleString("en");
@@ -11,6 +11,18 @@ export const counted = (value, noun) => `${number(value)} ${noun}${value === 1 ?
 
 /** Returns the beginning of a long text. @param {string} text @param {number} length */
 export const shortened = (text, length) => (text.length > length ? `${text.slice(0, length)}…` : text);
+
+/** Maximum length of a command in a list, in characters. Its tooltip has more. */
+const COMMAND_MAX = 60;
+
+/** Returns a command as a line below a name. @param {string | undefined} text */
+export const command = (text) => text && h("small", { title: text }, h("code", {}, shortened(text, COMMAND_MAX)));
+
+/** @typedef {{on_failure?: {kind: string, command?: string} | null, last_hook?: string | null}} Hooked */
+
+/** Returns the failure hook of a job or a schedule, with its last task. @param {Hooked} owner */
+export const hookOf = ({ on_failure: hook, last_hook: task }) =>
+  hook && [h("code", {}, hook.command ?? hook.kind), task && " · last ", task && taskLink(task)];
 
 /**
  * Returns a duration in words.
@@ -57,6 +69,7 @@ const STATES = {
   cancelled: ["⊘", "dim"], alive: ["●", "good"], suspect: ["◐", "odd"], unreachable: ["✕", "bad"], left: ["○", "dim"],
   master: ["★", "good"], open: ["●", "good"], paused: ["❚❚", "odd"], draining: ["↓", "odd"], drained: ["↓", "odd"],
   "taken back": ["↻", "odd"], failing: ["⚠", "odd"], "no-session": ["⚠", "odd"], "other-cluster": ["⚠", "odd"],
+  stopping: ["↓", "odd"],
 };
 
 /**

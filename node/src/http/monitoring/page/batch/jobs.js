@@ -1,0 +1,165 @@
+// Jobs with their progress, and one job with its failures and its tasks. Each read is bounded, however large the job is.
+
+import { Cached, change, enc, fitsPath, may, optional, read } from "./api.js";
+import { durationOf } from "./attempts.js";
+import { LOST_WARNING, errorOf } from "./dead.js";
+import {
+  address, back, button, chip, facts, field, h, namedLink, pages, progress, remark, section, table, taskLink, tooOld,
+} from "./dom.js";
+import { badge, command, counted, date, hookOf, number, relative, shortened, span } from "./words.js";
+
+/**
+ * A job as `/v1/jobs` describes it.
+ * @typedef {Record<typeof STATES[number], number> & import("./words.js").Hooked & {
+ *   name: string, id: number, description: string, state: string, has_ended: boolean, is_closed: boolean,
+ *   message: string | null, total: number, expected_tasks: number | null, per_second: number | null,
+ *   left_ms: number | null, created_at: string | null, ended_at: string | null, expires_at: string | null,
+ *   max_running: number | null, max_failures: number | null, keep_ms: number,
+ * }} Job
+ * @typedef {{job: Job, tasks: import("./task.js").Task[], next: number | null}} Members
+ * @typedef {{state: string, pattern: string, example: string, task: string, count: number, numbers: number[]}} Group
+ * @typedef {import("./app.js").Context} Context
+ */
+
+const STATES = /** @type {const} */ (["done", "failed", "lost", "cancelled", "running", "waiting"]);
+/** The first cluster version that has jobs. */
+const SINCE = 8;
+/** Maximum number of rows. */
+const PAGE = 50;
+/** Maximum number of shown groups of failures. */
+const GROUPS_MAX = 10;
+/** Maximum length of an error in a row, in characters. */
+const ERROR_MAX = 120;
+/** Time for a change of a job, in milliseconds. The node answers a retry when it has written all new tasks. */
+const CHANGE_MAX = 120_000;
+
+/** @type {Cached<{groups: Group[], others: number}>} The node examines up to 10,000 tasks for them. */
+const grouped = new Cached(3000, 60_000);
+
+/** @type {import("./app.js").View} */
+export async function jobs(context) {
+  const { path: [name], query, status } = context;
+  const title = h("h1", {}, "Jobs");
+  if ((status.version ?? SINCE) < SINCE) return [title, remark(`Jobs need cluster version ${SINCE}.`)];
+  if (name) return [back("jobs"), ...await oneJob(context, name)];
+  /** @type {{jobs: Job[], next: string | null} | null} */
+  const page = await optional(read(`/v1/jobs?limit=${PAGE}&after=${enc(query.get("after") ?? "")}`));
+  if (!page) return [title, tooOld("list jobs")];
+  const rows = page.jobs.map((job) => [
+    [namedLink("jobs", job.name), command(job.description)], badge(job.state), [bar(job), h("small", {}, counts(job))],
+    pace(job) || "–", job.created_at ? relative(job.created_at) : "–",
+  ]);
+  return [title, h("section", { class: "jobs" },
+    table(["Job", "State", "Progress", "Speed", "Created"], rows, "There is no job."),
+    pages("#/jobs", query, "after", page.next))];
+}
+
+/** @param {Context} context @param {string} name */
+async function oneJob(context, name) {
+  const { query } = context;
+  const absent = (/** @type {string} */ why) => [h("h1", {}, name), h("section", {}, remark(why))];
+  if (!fitsPath(name)) return absent("A browser cannot ask for this name. Use the command line.");
+  const range = `from=${enc(query.get("from") || "1")}&limit=${PAGE}${query.has("failed") ? "&failed" : ""}`;
+  /** @type {Members | null} */
+  const page = await optional(read(`/v1/jobs/${enc(name)}/tasks?brief&${range}`));
+  if (!page) return absent("There is no such job. It may have expired or been removed.");
+  const { job } = page;
+  return [
+    h("div", { class: "row spread" }, h("h1", {}, `${name} · `, badge(job.state)), actions(job, context)),
+    section("Progress",
+      job.description && h("p", {}, h("code", {}, job.description)),
+      bar(job), h("p", {}, counts(job)), pace(job) && h("p", {}, pace(job)),
+      job.message && h("p", { class: "odd" }, `⚠ The job starts no more tasks: ${job.message}.`),
+      job.state === "open" && remark("The job can end only after its client has added all tasks and closed it.")),
+    // The place stays when the first task fails, so the form below keeps what a user has typed.
+    h("div", {}, job.failed + job.lost > 0 && await failures(job)),
+    members(page, context),
+    details(job),
+  ];
+}
+
+/** @param {Job} job */
+function bar(job) {
+  const ended = job.done + job.failed + job.lost;
+  const total = job.is_closed ? job.total : job.expected_tasks;
+  const text = `${number(ended)} of ${number(total ?? job.total)}${total === null ? " so far" : ""}`;
+  return progress(total ? ended / total : null, text);
+}
+
+/** @param {Job} job */
+const counts = (job) => STATES.filter((state) => job[state]).flatMap((state, place) =>
+  [place > 0 && " · ", h("span", { class: "whole" }, badge(state), ` ${number(job[state])}`)]);
+
+/** Returns the rate and the time that is left, as far as they are known. @param {Job} job */
+function pace({ per_second: rate, left_ms: left, has_ended: hasEnded }) {
+  if (!rate || hasEnded) return "";
+  const speed = rate < 1 ? `one per ${span(1000 / rate)}` : `${number(Number(rate.toPrecision(3)))}/s`;
+  return left === null ? speed : `${speed}, ${span(left)} left`;
+}
+
+/** @param {Job} job @param {Context} context */
+function actions({ name, id, failed, cancelled, lost, has_ended: hasEnded }, { act }) {
+  const post = (/** @type {string} */ verb, fields = {}) =>
+    change("POST", `/v1/jobs/${enc(name)}/${verb}`, { id, ...fields }, CHANGE_MAX);
+  const cancel = () => confirm(`Cancel the job ${name}?`) && act(`${name} is cancelled`, () => post("cancel"));
+  /** @param {boolean} withLost */
+  const retry = (withLost) => {
+    let retried = 0;
+    const tasks = counted(failed + cancelled + (withLost ? lost : 0), "task");
+    return confirm(`Run ${tasks} again? ${withLost ? LOST_WARNING : ""}`) &&
+      act(() => `${counted(retried, "task")} retried`, async () => ({ retried } = await post("retry", { lost: withLost })));
+  };
+  return may("submitter") && h("div", { class: "row" },
+    failed + cancelled > 0 && button("Retry", () => retry(false)),
+    lost > 0 && button("Retry with lost tasks", () => retry(true)),
+    !hasEnded && button("Cancel the job", cancel));
+}
+
+/** @param {Job} job */
+async function failures({ name, id, state }) {
+  // The progress stays visible if this search takes too long.
+  const found = await grouped.read(`${id} ${state}`, () => read(`/v1/jobs/${enc(name)}/failures`))
+    .catch((/** @type {Error} */ error) => error);
+  if (found instanceof Error) return section("Failures", remark(`They could not be grouped: ${found.message}`));
+  const others = found.groups.slice(GROUPS_MAX).reduce((sum, { count }) => sum + count, found.others);
+  const link = (/** @type {number} */ from) =>
+    [" ", h("a", { href: address(`jobs/${enc(name)}`, { failed: "1", from: String(from) }) }, `#${from}`)];
+  const items = found.groups.slice(0, GROUPS_MAX).map((group) => h("li", {},
+    h("strong", {}, counted(group.count, "task")),
+    h("div", {}, errorOf(group, group.count),
+      h("small", {}, badge(group.state), " · first ", taskLink(group.task), " ·", group.numbers.flatMap(link),
+        group.count > group.numbers.length && " …"))));
+  return h("section", { class: "alarm" }, h("h2", {}, "Failures"), h("ul", { class: "items" }, items),
+    others > 0 && remark(`Not counted in these groups: ${counted(others, "task")}.`));
+}
+
+/** @param {Members} page @param {Context} context */
+function members({ job, tasks, next }, { query, now, go }) {
+  const [view, isFiltered] = [`jobs/${enc(job.name)}`, query.has("failed")];
+  const hasAll = isFiltered && tasks.length === job.failed + job.lost;
+  const jump = (/** @type {Event} */ event) => go(address(view, { from: field(event, "from") }));
+  const rows = tasks.map((task) => [
+    `#${task.number}`, taskLink(task.id), badge(task.state), durationOf(task, now),
+    [task.summary ? h("code", {}, task.summary) : task.kind,
+      task.message && h("small", {}, shortened(task.message, ERROR_MAX))],
+  ]);
+  return h("section", { class: "tasks" },
+    h("div", { class: "row spread" },
+      h("div", { class: "row" }, h("h2", {}, "Tasks"),
+        chip("all", `#/${view}`, !isFiltered), chip("failed or lost", address(view, { failed: "1" }), isFiltered)),
+      h("form", { class: "row", onsubmit: jump },
+        h("input", { name: "from", type: "number", min: 1, placeholder: "number", "aria-label": "Number of a task" }),
+        h("button", {}, "Go"))),
+    table(["Number", "Task", "State", "Duration", "Input"], rows, "No such tasks."),
+    pages(`#/${view}`, query, "from", next && !hasAll ? String(next) : null));
+}
+
+/** @param {Job} job */
+const details = (job) => section("Details", facts([
+  ["Created", job.created_at && date(job.created_at)],
+  ["Ended", job.ended_at && date(job.ended_at)],
+  ["Kept", job.expires_at ? `until ${date(job.expires_at)}` : `${span(job.keep_ms)} after its end`],
+  ["At once", job.max_running],
+  ["Stops after", job.max_failures && counted(job.max_failures, "failure")],
+  ["On failure", hookOf(job)],
+]));

@@ -1,0 +1,70 @@
+"""A job shows its progress, its failures by their error, and the command of each task."""
+
+from __future__ import annotations
+
+import json
+
+from browser import Browser
+from cluster import MARKUP, NAME, post, send
+
+JOB = f"/v1/jobs/{NAME}"
+
+
+def check(browser: Browser, node: str) -> None:
+    prepare(node)
+    browser.open(f"http://{node}/ui#/jobs")
+    read(browser)
+    enlarge(browser)
+    browser.open(f"http://{node}/ui#/jobs/{NAME}")
+    change(browser, node)
+    browser.go("jobs")
+    browser.check_console("404 (Not Found)")
+
+
+def prepare(node: str) -> None:
+    """Create a job of 60 tasks. One is done, three fail with two errors, and the others wait."""
+    scripts = [f"echo '{MARKUP}'", *(f"echo 'no frame {number}' >&2; exit 3" for number in (2, 3))]
+    scripts.append(f"echo '{MARKUP}' >&2; exit 4")
+    tasks = [{"kind": "exec", "payload": {"command": ["sh", "-c", script]}, "retries": 0} for script in scripts]
+    tasks += [{"kind": "idle", "queue": True, "payload": f"line {number}"} for number in range(5, 61)]
+    send(node, "PUT", JOB, json.dumps({"description": MARKUP}).encode())
+    post(node, f"{JOB}/tasks", first=1, tasks=tasks)
+    post(node, f"{JOB}/close", total=len(tasks))
+
+
+def read(browser: Browser) -> None:
+    browser.expect(MARKUP, "4 of 60", "failed 3", "waiting 56")
+    browser.run("document.querySelector('main td a').click()")
+    browser.expect("2 tasks", "no frame …", MARKUP, within=".items")
+    browser.expect("sh -c", MARKUP, within=".tasks tbody tr")
+    browser.click("Next page")
+    browser.expect("line 51", within=".tasks tbody tr")
+    browser.submit(**{"from": "60"})
+    browser.expect("line 60", within=".tasks tbody tr")
+    browser.click("failed or lost")
+    browser.wait("document.querySelectorAll('.tasks tbody tr').length === 3")
+    browser.run("document.querySelector('.tasks td a').click()")
+    browser.expect("#2 of the job")
+
+
+def enlarge(browser: Browser) -> None:
+    """The numbers of a large job fit on a phone, and it has one page of rows."""
+    counts = {"total": 300_000, "done": 123_456, "failed": 20_000, "running": 544, "waiting": 156_000}
+    large = json.dumps({**counts, "per_second": 260.44, "left_ms": 601_000})
+    changed = f"(key, value) => value?.total ? {{ ...value, ...{large} }} : key === 'others' ? 19_997 : value"
+    browser.intercept("/v1/jobs", f"Response.json(JSON.parse(await (await real()).text(), {changed}))")
+    for view, picture in (("jobs", "jobs"), (f"jobs/{NAME}", "job")):
+        browser.go(view)
+        browser.expect("47 %", "143,456 of 300,000", "260/s, 10 min left")
+        browser.look(picture)
+    browser.expect("Not counted in these groups: 19,997 tasks")
+    assert browser.count(".tasks tbody tr") == 50
+
+
+def change(browser: Browser, node: str) -> None:
+    browser.click("Retry")
+    browser.expect("✓ 3 tasks retried", within="#notice")
+    browser.click("Cancel the job")
+    browser.expect("cancelled", within="h1")
+    send(node, "DELETE", JOB)
+    browser.expect("There is no such job")
