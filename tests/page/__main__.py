@@ -20,6 +20,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 import access
 import dead_tasks
 import fleet
+import history
 import keys
 import named_jobs
 import overview
@@ -47,6 +48,7 @@ def main(binary: str, pictures: Path) -> None:
         fleet.check(browser, node)
         overview.check(browser, node)
         named_jobs.check(browser, node)
+        history.check(browser, node)
 
         overview.lose_quorum(browser, cluster)
         master = cluster.master()

@@ -82,7 +82,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const INDEX: File = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
 /// The names have no folders, so a script imports each other one as `./NAME`.
-const FILES: [File; 24] = [
+const FILES: [File; 25] = [
     ("style.css", "text/css; charset=utf-8", include_str!("page/assets/style.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/assets/icon.svg")),
     ("app.js", SCRIPT, include_str!("page/app.js")),
@@ -100,6 +100,7 @@ const FILES: [File; 24] = [
     ("output.js", SCRIPT, include_str!("page/output.js")),
     ("dead.js", SCRIPT, include_str!("page/dead.js")),
     ("jobs.js", SCRIPT, include_str!("page/batch/jobs.js")),
+    ("history.js", SCRIPT, include_str!("page/batch/history.js")),
     ("workers.js", SCRIPT, include_str!("page/workers.js")),
     ("keys.js", SCRIPT, include_str!("page/keys.js")),
     ("rights.js", SCRIPT, include_str!("page/rights.js")),

@@ -87,6 +87,7 @@ function target({ code, subject, task }) {
     case "quota": return ["Keys", "#/keys"];
     case "backlog": case "paused": case "draining": return ["Kinds", "#/kinds"];
     case "schedule-skips": return ["Schedules", "#/schedules"];
+    case "failing-schedule": return ["Its runs", `#/schedules/${enc(subject)}`];
     case "held-tasks": return ["Held tasks", "#/tasks?state=held"];
     case "dead-tasks": return ["Dead tasks", "#/tasks?state=dead"];
     case "no-host": case "mailbox-full": return ["Actors", "#/actors"];

@@ -1,11 +1,13 @@
 // Schedules, kinds of task, and limits.
 
-import { change, enc, may, read } from "./api.js";
-import { button, h, section, table, taskLink } from "./dom.js";
-import { badge, command, date, number, relative, span } from "./words.js";
+import { change, enc, fitsPath, may, optional, read } from "./api.js";
+import { back, button, facts, h, namedLink, remark, section, table, taskLink } from "./dom.js";
+import { lastRuns } from "./history.js";
+import { badge, command, hookOf, moment, number, span } from "./words.js";
 
 /** @type {import("./app.js").View} */
-export async function schedules({ act }) {
+export async function schedules({ path: [chosen], query, act }) {
+  if (chosen) return oneSchedule(chosen, query);
   const { schedules: all } = await read("/v1/schedules?limit=500");
   const rows = all.map((/** @type {any} */ schedule) => {
     const state = schedule.last_task_state;
@@ -14,11 +16,11 @@ export async function schedules({ act }) {
       button(text, () => act(`${schedule.name} ${done}`, () => change("POST", `${path}/${name}`)),
         `${text} ${schedule.name}`);
     return [
-      schedule.name,
+      namedLink("schedules", schedule.name),
       [schedule.kind, command(schedule.command)],
-      schedule.cron ? `${schedule.cron} (${schedule.zone})` : `every ${span(schedule.every_ms)}`,
-      schedule.is_paused ? badge("paused") : schedule.next[0] ? next(schedule.next[0]) : "–",
-      schedule.last_task ? [taskLink(schedule.last_task), " ", state && badge(state)] : "–", skipped(schedule),
+      dates(schedule), next(schedule),
+      schedule.last_task ? [taskLink(schedule.last_task), " ", state && badge(state), failing(schedule)] : "–",
+      skipped(schedule),
       may("operator") ? [
         verb("run", "Run now", "was started"), " ",
         schedule.is_paused ? verb("resume", "Resume", "is resumed") : verb("pause", "Pause", "is paused"),
@@ -32,8 +34,35 @@ export async function schedules({ act }) {
   ];
 }
 
-/** @param {string} text */
-const next = (text) => [relative(text), h("small", {}, date(text))];
+/** The runs of a removed schedule stay in the history. @param {string} name @param {URLSearchParams} query */
+async function oneSchedule(name, query) {
+  const [schedule, runs] =
+    await Promise.all([fitsPath(name) && optional(read(`/v1/schedules/${enc(name)}`)), lastRuns(name, query)]);
+  return [
+    back("schedules"),
+    h("h1", {}, name),
+    schedule === null && remark("There is no such schedule."),
+    schedule && h("section", {}, facts([
+      ["Kind", [schedule.kind, command(schedule.command)]],
+      ["Dates", dates(schedule)],
+      ["Next", next(schedule)],
+      ["Last success", [moment(schedule.last_success), failing(schedule)].flat()],
+      ["Skipped", schedule.skipped && skipped(schedule)],
+      ["On failure", hookOf(schedule)],
+    ]), schedule.has_hook_failed && h("p", { class: "bad" }, "✕ The hook has failed.")),
+    runs,
+  ];
+}
+
+/** @param {{cron?: string, zone?: string, every_ms?: number}} schedule */
+const dates = ({ cron, zone, every_ms: every }) => (cron ? `${cron} (${zone})` : `every ${span(every)}`);
+
+/** @param {{is_paused: boolean, next: string[]}} schedule */
+const next = (schedule) => (schedule.is_paused ? badge("paused") : moment(schedule.next[0]));
+
+/** @param {{failures_in_a_row?: number}} schedule */
+const failing = ({ failures_in_a_row: count = 0 }) =>
+  count > 0 && h("small", { class: "bad" }, `${number(count)} failed in a row`);
 
 /** @type {Record<string, string>} The reasons why a schedule skips a date. */
 const SKIPS = {

@@ -4,6 +4,7 @@ import { Refused, change, enc, may, read } from "./api.js";
 import { durationOf, timeline } from "./attempts.js";
 import { LOST_WARNING, mayReplay } from "./dead.js";
 import { back, block, button, chip, facts, h, namedLink, progress, prose, remark, section, taskLink } from "./dom.js";
+import { expiredTask } from "./history.js";
 import { outputOf } from "./output.js";
 import { TEXT_MAX, exitOf, indented, inputOf } from "./payload.js";
 import { badge, counted, date, relative, span } from "./words.js";
@@ -16,7 +17,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  *   deadline_at?: string, progress?: {fraction: number | null, text: string}, message?: string, output?: string,
  *   output_encoding?: string, replay?: string, replay_of?: string, after?: string[], tenant?: string,
  *   once_key: string | null, options?: TaskOptions, is_held?: boolean, awaits?: string, warning?: string,
- *   job?: string, number?: number, summary?: string,
+ *   job?: string, number?: number, summary?: string, schedule?: string,
  * }} Task
  * @typedef {{
  *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,
@@ -39,7 +40,7 @@ export async function oneTask({ query, now, act }, id) {
     task = await read(`/v1/tasks/${enc(id)}`);
   } catch (error) {
     if (!(error instanceof Refused) || error.status !== 404) throw error;
-    return [back("tasks"), h("h1", {}, id), h("section", {}, remark(error.message))];
+    return [back("tasks"), h("h1", {}, id), await expiredTask(id, error.message)];
   }
   const attempt = Math.min(Number(query.get("attempt")) || task.attempts, task.attempts);
   const [why, given, printed] = await Promise.all([reasons(task), input(task), attempt > 0 && output(task, attempt)]);
@@ -64,6 +65,7 @@ export const submitted = (task, now) =>
 const summary = (task, now) => h("p", { class: "dim summary" }, "Submitted ", submitted(task, now),
   task.attempts > 0 && ` · ${task.attempts > 1 ? counted(task.attempts, "attempt") : `ran ${durationOf(task, now)}`}`,
   task.job && [` · #${task.number} of the job `, namedLink("jobs", task.job)],
+  task.schedule && [" · run of ", namedLink("schedules", task.schedule)],
   task.awaits && [" · waits for ", taskLink(task.awaits)],
   task.replay_of && [" · replays ", taskLink(task.replay_of)],
   task.replay && [" · replayed as ", taskLink(task.replay)]);

@@ -54,6 +54,9 @@ export function relative(text) {
   return h("time", { datetime: text, title: date(text) }, words);
 }
 
+/** Returns the same, with the date below it. @param {string | undefined} text */
+export const moment = (text) => (text ? [relative(text), h("small", {}, date(text))] : "–");
+
 /** The states of tasks that have another name for people than in JSON. */
 const WORDS = new Map([["pending", "waiting"], ["assigned", "running"]]);
 
