@@ -135,7 +135,8 @@ function result({ id, kind, output: whole = "", output_encoding: wholeEncoding }
   const [text, encoding] = exit ? [exit.stdout, exit.stdout_encoding] : [whole, wholeEncoding];
   return section("Result",
     text ? block("Result", indented(text.slice(0, TEXT_MAX))) : remark("The result is empty."),
-    exit && !!exit.cut && remark(`The output is cut. \`tenure task get ${id}\` says what is missing.`),
+    exit && !!exit.cut && remark(exit.stdout_file ? `This is the end. See all with \`tenure task wait ${id}\`.`
+      : `The output is cut. \`tenure task get ${id}\` says what is missing.`),
     encoding === "base64" && remark("The result is not text, so it is shown as base64."),
     text.length > TEXT_MAX && remark(`This is the beginning. See all with \`tenure task get ${id} -o json\`.`),
     exit && exit.stderr && h("details", {}, h("summary", {}, "stderr"),
