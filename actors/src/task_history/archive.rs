@@ -5,6 +5,8 @@
 //! * Ages are in cluster time, which never runs faster than real time. So a wrong date removes nothing.
 //! * Only the largest series loses files for lack of space. So each one can use a third of the space, whatever the
 //!   others do.
+//! * A short disk leaves the space of one segment for each series. The log would gain little from it, and the night in
+//!   which a disk fills has failures to look up.
 
 use std::io;
 use std::path::Path;
@@ -23,6 +25,8 @@ pub(super) struct Archive {
     series: Vec<Series>,
     keep_ms: u64,
     bytes_max: u64,
+    /// The length of the records at which a segment is closed, in bytes.
+    segment_max: u64,
     now: ClusterTime,
 }
 
@@ -30,10 +34,12 @@ impl Archive {
     /// Opens the files in a folder. The folder is created with the first file.
     pub(super) fn open(folder: &Path, settings: HistorySettings, position: Position) -> io::Result<Self> {
         let series = Class::ALL.into_iter().map(|class| Series::open(folder, class, position));
+        let bytes_max = settings.bytes.max(PARTS * BLOCK_BYTES);
         Ok(Self {
             series: series.collect::<io::Result<_>>()?,
             keep_ms: u64::try_from(settings.keep.as_millis()).unwrap_or(u64::MAX),
-            bytes_max: settings.bytes.max(PARTS * BLOCK_BYTES),
+            bytes_max,
+            segment_max: SEGMENT_MAX.min(bytes_max / PARTS),
             now: position.time,
         })
     }
@@ -46,7 +52,7 @@ impl Archive {
     pub(super) fn add(&mut self, task: &PastTask) {
         for series in &mut self.series {
             series.add(task, self.now);
-            if series.open.len >= SEGMENT_MAX.min(self.bytes_max / PARTS) {
+            if series.open.len >= self.segment_max {
                 series.rotate(self.now);
             }
         }
@@ -66,11 +72,15 @@ impl Archive {
     /// Removes the segments that are beyond the bounds, and as many as free `missing_bytes` of the disk.
     pub(super) fn trim(&mut self, missing_bytes: u64) -> io::Result<()> {
         self.expire()?;
-        let allowed = self.bytes_max.min(self.space().saturating_sub(missing_bytes));
+        let least = (self.segment_max + BLOCK_BYTES) * Class::ALL.len() as u64;
+        let allowed = self.space().saturating_sub(missing_bytes).clamp(least, self.bytes_max);
         while self.space() > allowed {
             let largest = self.series.iter_mut().max_by_key(|series| series.space()).expect("there are three");
             if !largest.remove_oldest()? {
                 break;
+            }
+            if missing_bytes > 0 {
+                tracing::warn!("the disk is short of space, so a file is removed from the task history");
             }
         }
         Ok(())

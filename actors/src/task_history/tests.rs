@@ -157,6 +157,16 @@ fn a_flood_stays_within_the_size_and_evicts_only_its_own_class() {
 }
 
 #[test]
+fn a_short_disk_leaves_the_runs_of_yesterday() {
+    let (_data, mut archive) = fresh();
+    write(&mut archive, 1..=600);
+    archive.set_time(ClusterTime(DAY_MS));
+    archive.trim(u64::MAX).unwrap();
+    assert_eq!(find(&archive, |it| it.schedule = Some("nightly".into())).0.len(), 12);
+    assert!(find(&archive, |it| it.task = Some(TaskId(1))).0.is_empty());
+}
+
+#[test]
 fn age_removes_tasks_and_a_wrong_date_does_not() {
     let (_data, mut archive) = fresh();
     write(&mut archive, 1..=1);
