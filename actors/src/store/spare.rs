@@ -299,6 +299,22 @@ mod tests {
     }
 
     #[test]
+    fn the_history_gives_way_after_the_output_and_its_scheduled_runs_last() {
+        let data = with_output(&["t1-1-0"]);
+        let (folder, names) = (data.path().join(HISTORY), ["common-0", "scheduled-0", "unknown"]);
+        fs::create_dir(&folder).unwrap();
+        for name in names {
+            File::create(folder.join(name)).and_then(|file| platform::system().allocate(&file, HISTORY_STEP)).unwrap();
+        }
+        let obstacles = [data.path().join(OUTPUT).join("t1-1-0"), folder.join(names[0]), folder.join(names[1])];
+        for (removed, obstacle) in obstacles.iter().enumerate() {
+            let write = || if obstacle.exists() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
+            with_room(data.path(), write).unwrap();
+            assert_eq!(left(&folder), &names[removed..]);
+        }
+    }
+
+    #[test]
     fn only_a_full_disk_costs_output_and_retries() {
         let data = with_output(&["t1-1-0"]);
         for (kind, tries, files) in [(io::ErrorKind::Other, 1, 1), (io::ErrorKind::StorageFull, RETRIES + 1, 0)] {
