@@ -80,7 +80,7 @@ impl<'a> Scan<'a> {
             ErrorKind::NotFound => GapCause::Removed,
             _ => GapCause::Disk,
         })?;
-        let (bodies, len) = segment::split(&records);
+        let (bodies, _) = segment::split(&records);
         let is_due = |body: &&[u8]| {
             let task = segment::decode::<PastTask>(body);
             self.search.before.zip(task).is_none_or(|(before, task)| task.serial < before)
@@ -97,7 +97,7 @@ impl<'a> Scan<'a> {
                 self.tasks.push(task);
             }
         }
-        if len == segment.len { Ok(()) } else { Err(GapCause::Damage) }
+        if segment.is_whole(&bodies) { Ok(()) } else { Err(GapCause::Damage) }
     }
 
     /// Adds a gap, unless it is empty or outside the search.

@@ -72,7 +72,7 @@ impl Segment {
         self.len += append_frame(task, records) as u64;
     }
 
-    /// Returns the head for the intact beginning of these records.
+    /// Returns the head for these records, up to the last intact one.
     pub(super) fn repaired(self, records: &[u8]) -> Self {
         let (bodies, len) = split(records);
         if len == self.len {
@@ -82,6 +82,11 @@ impl Segment {
             Some(task) => Self { last: Mark::from(&task), len, ..self },
             None => Self { last: self.after, len: 0, ..self },
         }
+    }
+
+    /// Returns true if these are the bodies of all its records.
+    pub(super) fn is_whole(&self, bodies: &[&[u8]]) -> bool {
+        bodies.iter().map(|body| body.len() as u64 + FRAME_BYTES).sum::<u64>() == self.len
     }
 
     /// Returns true if a search must read the records.
@@ -98,26 +103,32 @@ impl Segment {
     }
 }
 
-/// Returns the bodies of the frames up to the first damaged one, and the length of those frames in bytes.
+/// Returns the bodies of the intact frames, and the position behind the last of them.
+///
+/// A damaged frame is skipped by its length. Searching for the next one could mistake the input of a task for a frame.
 pub(super) fn split(bytes: &[u8]) -> (Vec<&[u8]>, u64) {
-    let (mut bodies, mut rest) = (Vec::new(), bytes);
-    while let Some((body, after)) = first_frame(rest) {
-        bodies.push(body);
+    let (mut bodies, mut end, mut rest) = (Vec::new(), 0, bytes);
+    while let Some((body, sum, after)) = first_frame(rest) {
+        if crc32c::crc32c(body) == sum {
+            bodies.push(body);
+            end = bytes.len() - after.len();
+        }
         rest = after;
     }
-    (bodies, (bytes.len() - rest.len()) as u64)
+    (bodies, end as u64)
 }
 
 pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
     wire::decode(body, BODY_MAX).ok()
 }
 
-fn first_frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+/// Returns the body and the checksum of the first frame, and the bytes after it.
+fn first_frame(bytes: &[u8]) -> Option<(&[u8], u32, &[u8])> {
     let (len, rest) = bytes.split_first_chunk()?;
     let (body, rest) = rest.split_at_checked(u16::from_le_bytes(*len).into())?;
     let (sum, rest) = rest.split_first_chunk()?;
     // The checksum of nothing is zero, so a hole in the file would pass for empty frames.
-    (!body.is_empty() && crc32c::crc32c(body) == u32::from_le_bytes(*sum)).then_some((body, rest))
+    (!body.is_empty()).then_some((body, u32::from_le_bytes(*sum), rest))
 }
 
 /// Appends a value with its length and its checksum. Returns the number of added bytes.
@@ -149,6 +160,9 @@ pub(super) const BLOCK_BYTES: u64 = 4_096;
 
 /// The room for the head, in bytes. It lies within one sector, which a disk writes as a whole.
 const HEAD_BYTES: u64 = 256;
+
+/// The size of the length and the checksum of a frame, in bytes.
+const FRAME_BYTES: u64 = 6;
 
 /// The longest body of a frame, in bytes.
 const BODY_MAX: usize = u16::MAX as usize;

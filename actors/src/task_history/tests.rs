@@ -119,6 +119,21 @@ fn the_log_mends_a_torn_record_and_adds_no_duplicates() {
 }
 
 #[test]
+fn a_damaged_record_costs_no_other_one() {
+    let (data, mut archive) = fresh();
+    write(&mut archive, 1..=3);
+    let file = &files(&data)[0];
+    let mut bytes = fs::read(file).unwrap();
+    let first_input = bytes.windows(8).position(|part| part == b"xxxxxxxx").unwrap();
+    bytes[first_input] = b'y';
+    fs::write(file, bytes).unwrap();
+
+    let mut archive = open(&data, 1, 3);
+    write(&mut archive, 4..=4);
+    assert_eq!(find(&archive, |_| {}), (vec![4, 3, 2], vec![gap(GapCause::Damage, None, 4)]));
+}
+
+#[test]
 fn gaps_keep_their_causes_and_another_cluster_begins_anew() {
     let (data, mut archive) = fresh();
     archive.skip(mark(10), GapCause::Restart);
