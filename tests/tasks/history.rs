@@ -5,6 +5,7 @@ use std::process::Output;
 
 use api::tasks::history::{GapCause, TaskHistory};
 use api::types::Part;
+use serde_json::{Value, json};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, tenure};
@@ -64,6 +65,9 @@ fn a_failed_run_outlives_its_record_a_failing_disk_and_a_crash() {
     assert_eq!(ask(&cluster, &["task", "get", "t99"]).status.code(), Some(5));
     let schedule = out(&ask(&cluster, &["schedule", "get", "nightly"]));
     assert!(Vec::from_iter(schedule.split_whitespace()).ends_with(&["3", "no", "space"]), "{schedule}");
+    let schedule = out(&ask(&cluster, &["schedule", "get", "nightly", "-o", "json"]));
+    let schedule: Value = serde_json::from_str(&schedule).expect("one document");
+    assert_eq!((&schedule["runs"][0]["exit_code"], &schedule["gaps"]), (&json!(3), &json!([])));
     let page = cluster.wait(cluster.library().task_history(&tenure::HistorySearch::new(9))).expect("it answers");
     assert_eq!(page.tasks.len(), 2);
 }

@@ -5,11 +5,11 @@ use api::diagnostic::Diagnostic;
 use api::parse;
 use api::tasks::history::{self, HistoryGap, PastTask, TaskHistory, TaskHistoryQuery};
 use api::text::truncated;
-use api::types::{Document, TaskState};
+use api::types::{Document, Schedule, TaskState};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::{TaskId, UnixTime};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
@@ -98,14 +98,9 @@ pub(super) async fn show_expired(
     Ok(())
 }
 
-/// Prints the last runs below the description of a schedule. That is useful without them, so a failure is only noted.
+/// Prints the last runs below the description of a schedule.
 pub(super) async fn show_runs(cluster: &Cluster, schedule: &str, output: &Output) {
-    if !matches!(output.format(), Format::Table | Format::Wide) {
-        return;
-    }
-    let query = TaskHistoryQuery { schedule: Some(schedule.to_owned()), ..TaskHistoryQuery::default() };
-    let mut runs = Vec::new();
-    let coverage = read(cluster, query, RUNS, |tasks| runs.extend(tasks)).await;
+    let Some((runs, coverage)) = last_runs(cluster, schedule, output).await else { return };
     if !runs.is_empty() {
         let cells = |run: &Document<PastTask>| {
             let [id, _, _, state, ended, duration, exit, error, ..] = row(run, output);
@@ -114,10 +109,27 @@ pub(super) async fn show_runs(cluster: &Cluster, schedule: &str, output: &Output
         output.line("");
         output.table(RUN_COLUMNS, &Vec::from_iter(runs.iter().map(cells)));
     }
-    match coverage {
-        Ok(coverage) => coverage.gaps_in_words().take(GAPS_MAX).for_each(|gap| output.note(gap)),
-        Err(error) => output.note(unreadable(&error)),
+    coverage.gaps_in_words().take(GAPS_MAX).for_each(|gap| output.note(gap));
+}
+
+/// Returns the JSON of a schedule, with its last runs and their gaps.
+pub(super) async fn with_runs(cluster: &Cluster, schedule: &Document<Schedule>, output: &Output) -> Value {
+    let mut json = schedule.json.clone();
+    if let Some((runs, coverage)) = last_runs(cluster, &schedule.name, output).await
+        && let Some(fields) = json.as_object_mut()
+    {
+        fields.insert("runs".into(), json!(runs));
+        fields.insert("gaps".into(), json!(coverage.gaps));
     }
+    json
+}
+
+/// Reads the last runs of a schedule. Its description is useful without them, so a failure is only noted.
+async fn last_runs(cluster: &Cluster, schedule: &str, output: &Output) -> Option<(Vec<Document<PastTask>>, Coverage)> {
+    let query = TaskHistoryQuery { schedule: Some(schedule.to_owned()), ..TaskHistoryQuery::default() };
+    let mut runs = Vec::new();
+    let coverage = read(cluster, query, RUNS, |tasks| runs.extend(tasks)).await;
+    Some((runs, coverage.inspect_err(|error| output.note(unreadable(error))).ok()?))
 }
 
 /// Passes the tasks of each page to `take`.

@@ -24,7 +24,6 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::tasks::hooks::HookArgs;
 use crate::tasks::options::{TaskOptions, command_task, folder};
-use crate::tasks::past_tasks::show_runs;
 
 /// The verbs under `schedule`.
 #[derive(Debug, clap::Subcommand)]
@@ -142,8 +141,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         }
         Verb::Ls => list(&cluster, frame).await?,
         Verb::Get { name } => {
-            show_details(&cluster.fetch(schedules::GET.document().at(&name)).await?, output);
-            show_runs(&cluster, &name, output).await;
+            show_details(&cluster, &cluster.fetch(schedules::GET.document().at(&name)).await?, output).await;
         }
         Verb::Next { name, count } => {
             let schedule = cluster.call(schedules::GET.document(), &name, &ScheduleQuery { next: Some(count) }).await?;

@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
+use crate::tasks::past_tasks::{show_runs, with_runs};
 use crate::tasks::shown_options::options_in_words;
 use crate::tasks::states;
 
@@ -35,14 +36,15 @@ pub(super) fn show(schedule: &Document<Schedule>, frame: &Frame) {
     }
 }
 
-pub(super) fn show_details(schedule: &Document<Schedule>, output: &Output) {
+pub(super) async fn show_details(cluster: &Cluster, schedule: &Document<Schedule>, output: &Output) {
     match output.format() {
-        Format::Json | Format::Jsonl => output.json(schedule),
+        Format::Json | Format::Jsonl => output.json(with_runs(cluster, schedule, output).await),
         Format::Name => output.line(&schedule.name),
         Format::Table | Format::Wide => {
             for (name, value) in details(schedule, output) {
                 output.line(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
             }
+            show_runs(cluster, &schedule.name, output).await;
         }
     }
 }
