@@ -62,7 +62,9 @@ fn a_failed_run_outlives_its_record_a_failing_disk_and_a_crash() {
 
     let shown = out(&ask(&cluster, &["task", "get", &run]));
     assert!(shown.contains("schedule nightly") && shown.ends_with("2000\nno space"), "{shown}");
-    assert_eq!(ask(&cluster, &["task", "get", "t99"]).status.code(), Some(5));
+    assert!(err(&ask(&cluster, &["task", "wait", &run])).contains(&format!("/v1/tasks:history?task={run}")));
+    let unknown = ask(&cluster, &["task", "get", "t99"]);
+    assert_eq!((unknown.status.code(), err(&unknown).contains("never recorded")), (Some(5), true));
     let schedule = out(&ask(&cluster, &["schedule", "get", "nightly"]));
     assert!(Vec::from_iter(schedule.split_whitespace()).ends_with(&["3", "no", "space"]), "{schedule}");
     let schedule = out(&ask(&cluster, &["schedule", "get", "nightly", "-o", "json"]));

@@ -78,6 +78,8 @@ pub(super) async fn show_expired(
     missing: Diagnostic,
     output: &Output,
 ) -> Result<(), Diagnostic> {
+    // The node's hint points to this command.
+    let missing = missing.hint("it was never recorded, or its record has expired");
     let (query, mut found) = (TaskHistoryQuery { task: Some(id), ..TaskHistoryQuery::default() }, Vec::new());
     let coverage = match read(cluster, query, 1, |tasks| found.extend(tasks)).await {
         Ok(coverage) => coverage,

@@ -302,8 +302,9 @@ pub(crate) fn task_id(text: &str) -> Result<TaskId, Diagnostic> {
 
 pub(crate) fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
     match diagnostic.code {
-        Code::NotFound => Diagnostic { message: format!("no task {id}"), ..diagnostic }
-            .hint("it was never recorded, or its record has expired"),
+        Code::NotFound => Diagnostic { message: format!("no task {id}"), ..diagnostic }.hint(format!(
+            "if its record has expired, ask the history: `tenure task get {id}`, or `GET /v1/tasks:history?task={id}`"
+        )),
         Code::Ended => Diagnostic { message: format!("{id} has ended already"), ..diagnostic }
             .hint(format!("`tenure task get {id}` shows how it ended")),
         _ => diagnostic,
