@@ -82,6 +82,7 @@ fn member(kind: &str, input: &str, words: &Words) -> JobTask {
     let spec = TaskSpec { delivery, retries: 0, once_key: text("key"), ..TaskSpec::new(kind, input.to_owned()) };
     let mut task = TaskDefinition::from(spec);
     task.plan.limits.one_per = text("one-per");
+    task.plan.limits.names.extend(text("limit"));
     JobTask::new(task, input)
 }
 

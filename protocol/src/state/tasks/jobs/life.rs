@@ -55,6 +55,13 @@ impl Tasks {
             status.has_new_failure = false;
         }
         self.jobs.edit(id, |stored| *stored = status);
+        self.share_room(id);
+    }
+
+    /// Tells the limits how many further members of a job may start (J13).
+    pub(super) fn share_room(&mut self, id: JobId) {
+        let room = self.jobs.room.get(&id).filter(|_| self.jobs.statuses[&id].ended.is_none());
+        self.permits.set_room(id, room.copied());
     }
 
     /// Submits the hook of a job that is ending, if the job has failed (J9).

@@ -43,7 +43,7 @@ impl Tasks {
             }
             JobItem::Member(key, member) => self.restore_member(key, member),
         };
-        self.jobs.changed.clear();
+        std::mem::take(&mut self.jobs.changed).into_iter().for_each(|id| self.share_room(id));
         is_sound
     }
 

@@ -115,9 +115,10 @@ impl Tasks {
         let fits = match (self.stage(id), task.stage) {
             (_, stage) if self.stopping.has(id) => stage == Stage::Running,
             (Some(TaskStage::Pending), Stage::Planned) => is_planned,
-            (Some(TaskStage::Pending), Stage::Later(_) | Stage::InLine | Stage::Admitted | Stage::Paused) => {
-                !is_planned
-            }
+            (
+                Some(TaskStage::Pending),
+                Stage::Later(_) | Stage::InLine | Stage::Admitted | Stage::Paused | Stage::Parked,
+            ) => !is_planned,
             (Some(TaskStage::Assigned), Stage::Running) => true,
             (_, Stage::Dead) => self.is_repeatable(id),
             _ => false,

@@ -10,7 +10,7 @@
 //! Of the tasks with the same key ([`TaskLimits::one_per`]), one runs at a time. Only the first of them stands in the
 //! lines of the limits, and none while one of them runs. So a busy key holds no other tasks up.
 //!
-//! `recall` takes permits back from tasks that still wait for a worker.
+//! `recall` takes permits back from tasks that still wait for a worker. `gates` keeps them from members of a full job.
 //!
 //! # Invariants
 //!
@@ -20,6 +20,7 @@
 //! * The starts of one window, and the permits for starts that have not happened, are together at most the rate. So it
 //!   is not exceeded if many tasks wait for a worker that comes later. Only a lower limit makes an exception.
 
+mod gates;
 mod needs;
 mod obstacles;
 mod recall;
@@ -32,6 +33,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use self::gates::Gates;
 use self::needs::Needs;
 use self::recall::Recalls;
 pub(in crate::state) use self::turns::PermitSeat;
@@ -42,7 +44,7 @@ use crate::state::bounds::{LIMIT_BYTES, page_len};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::tasks::waiting::{Need, Place};
-use crate::types::{ClusterTime, TaskId};
+use crate::types::{ClusterTime, JobId, TaskId};
 
 /// A task that names limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +62,9 @@ pub(in crate::state) struct LimitedTask {
     /// The tenant of the task, from its record.
     #[serde(skip)]
     tenant: Arc<str>,
+    /// The job of the task, from its record. A task that has only a key needs no gate, and has none here.
+    #[serde(skip)]
+    job: Option<JobId>,
 }
 
 /// The stage of a task that names limits.
@@ -79,6 +84,8 @@ pub(in crate::state) enum Stage {
     Dead,
     /// It would have its permits, but its need is blocked. It is in no line.
     Paused,
+    /// It would have its permits, but its job has no room. It is only in the line of its key.
+    Parked,
 }
 
 /// The starts that count for a rate.
@@ -120,6 +127,7 @@ pub(in crate::state::tasks) struct Permits {
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
     needs: Needs,
     recalls: Recalls,
+    gates: Gates,
     /// Size of the tasks that have not ended, in bytes.
     backlog: u64,
     /// Size of everything else, in bytes.
@@ -131,11 +139,12 @@ impl LimitedTask {
     pub(in crate::state::tasks) fn new(limits: &TaskLimits, priority: i32) -> Self {
         let names = limits.names.iter().map(|name| name.as_str().into()).collect();
         let (one_per, stage) = (limits.one_per.as_deref().map(Into::into), Stage::Planned);
-        Self { names, one_per, priority, stage, seat: None, need: Arc::default(), tenant: Arc::default() }
+        Self { names, one_per, priority, stage, seat: None, need: Arc::default(), tenant: Arc::default(), job: None }
     }
 
     /// Takes the facts that the record of the task has.
-    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, tenant, .. }: Need) {
+    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, tenant, job, .. }: Need) {
+        self.job = job.filter(|_| !self.names.is_empty());
         self.need = Arc::new(Need { kind, labels, ..Need::default() });
         if !tenant.is_empty() {
             self.tenant = tenant.into();
@@ -154,6 +163,13 @@ impl LimitedTask {
 
     fn weight(&self) -> u64 {
         weight(self.names.iter().map(|name| name.len()), self.one_per.as_deref())
+    }
+}
+
+impl Stage {
+    /// Returns true if the task has a seat, and waits for its permits.
+    fn is_waiting(self) -> bool {
+        matches!(self, Self::InLine | Self::Parked)
     }
 }
 
@@ -238,7 +254,9 @@ impl Permits {
 
     /// Returns true if the task waits for its permits, or for the time at which it lines up for them.
     pub(in crate::state::tasks) fn holds_back(&self, id: TaskId) -> bool {
-        self.tasks.get(&id).is_some_and(|task| matches!(task.stage, Stage::Later(_) | Stage::InLine | Stage::Paused))
+        self.tasks
+            .get(&id)
+            .is_some_and(|task| matches!(task.stage, Stage::Later(_) | Stage::InLine | Stage::Paused | Stage::Parked))
     }
 
     /// Returns all tasks for which [`Permits::holds_back`] returns true.
@@ -248,7 +266,7 @@ impl Permits {
 
     /// Returns the time at which there is something to admit, to recall or to advance.
     pub(in crate::state::tasks) fn next_time(&self) -> Option<ClusterTime> {
-        if !self.ready.is_empty() || self.recalls.has_work() {
+        if !self.ready.is_empty() || self.recalls.has_work() || self.gates.has_work() {
             return Some(ClusterTime(0));
         }
         let later = self.later.get_min().map(|(time, _)| *time);
@@ -279,7 +297,7 @@ impl Permits {
         match task.stage {
             Stage::Planned | Stage::Dead | Stage::Paused => {}
             Stage::Later(time) => drop(self.later.insert((time, id))),
-            Stage::InLine => self.stand(id, &task),
+            Stage::InLine | Stage::Parked => self.stand(id, &task),
             Stage::Admitted | Stage::Running => self.take(id, &task),
         }
     }
@@ -302,14 +320,14 @@ impl Permits {
     }
 
     /// Handles one thing whose time has come: a window ends, a task lines up again, or it leaves the line because its
-    /// need is blocked. Returns false if there is none.
+    /// need is blocked or its job is full. Returns false if there is none.
     pub(in crate::state::tasks) fn advance(&mut self, now: ClusterTime) -> bool {
         if let Some((_, name)) = self.used_up.get_min().filter(|(end, _)| *end <= now).cloned() {
             self.change(&name, |account| account.window = None);
             return true;
         }
         let due = self.later.get_min().filter(|(time, _)| *time <= now).map(|&(_, id)| id);
-        due.is_some_and(|id| self.line_up(id)) || self.follow_pauses()
+        due.is_some_and(|id| self.line_up(id)) || self.follow_pauses() || self.follow_jobs()
     }
 
     /// Gives the next task its permits, and returns it.
@@ -408,7 +426,7 @@ impl Permits {
 
     /// Returns the limits for which a task waits in line.
     pub(in crate::state::tasks) fn wait_of(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
-        let task = self.tasks.get(&id).filter(|task| task.stage == Stage::InLine)?;
+        let task = self.tasks.get(&id).filter(|task| task.stage.is_waiting())?;
         Some(LimitWait {
             limits: task.names.iter().filter_map(|name| self.view(name, now)).collect(),
             one_per: task.one_per.as_deref().map(str::to_owned),
@@ -449,7 +467,7 @@ impl Permits {
         match before {
             Stage::Planned | Stage::Dead | Stage::Paused => {}
             Stage::Later(time) => drop(self.later.remove(&(time, id))),
-            Stage::InLine => self.step_out(id, task),
+            Stage::InLine | Stage::Parked => self.step_out(id, task),
             Stage::Admitted | Stage::Running => {
                 let queued = u64::from(before == Stage::Admitted);
                 for name in &task.names {
@@ -489,7 +507,7 @@ impl Permits {
         let place = task.place(id);
         match &task.one_per {
             Some(key) => self.change_key(key, |permits| drop(permits.keyed.insert((key.clone(), place)))),
-            None => self.join_lines(task.position(id)),
+            None => self.set_waiting(task.position(id), true),
         }
     }
 
@@ -499,7 +517,7 @@ impl Permits {
         let place = task.place(id);
         match &task.one_per {
             Some(key) => self.change_key(key, |permits| drop(permits.keyed.remove(&(key.clone(), place)))),
-            None => self.leave_lines(task.position(id)),
+            None => self.set_waiting(task.position(id), false),
         }
     }
 
@@ -509,8 +527,8 @@ impl Permits {
         change(self);
         let after = self.candidate(key);
         if before != after {
-            before.into_iter().for_each(|place| self.leave_lines(place));
-            after.into_iter().for_each(|place| self.join_lines(place));
+            before.into_iter().for_each(|place| self.set_waiting(place, false));
+            after.into_iter().for_each(|place| self.set_waiting(place, true));
         }
         self.compare_key(key);
     }
@@ -525,7 +543,9 @@ impl Permits {
     }
 
     fn join_lines(&mut self, place: Position) {
-        let Some(task) = self.tasks.get(&place.task).cloned() else { return };
+        let Some(task) = self.tasks.get(&place.task).filter(|task| task.stage != Stage::Parked).cloned() else {
+            return;
+        };
         for name in &task.names {
             // The task that was first may have been ready. It is not if this one comes before it.
             if let Some(next) = first(&self.lines, name).filter(|next| place < *next) {
@@ -587,7 +607,7 @@ impl Permits {
 }
 
 /// Returns the first task in one of the lines.
-fn first(lines: &OrdSet<(Arc<str>, Position)>, line: &Arc<str>) -> Option<Position> {
+fn first<L: Clone + Ord>(lines: &OrdSet<(L, Position)>, line: &L) -> Option<Position> {
     let begin = (line.clone(), Position::before(i32::MAX));
     lines.get_next(&begin).filter(|(found, _)| found == line).map(|(_, position)| *position)
 }

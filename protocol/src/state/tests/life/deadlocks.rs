@@ -6,7 +6,7 @@ use super::*;
 use crate::dice::Dice;
 
 /// Returns a cluster with the limits `one` and `two`, which let so many tasks run at once.
-fn limited() -> World {
+pub(super) fn limited() -> World {
     let mut world = World::dated();
     world.upgrade();
     world.allow("one", 1);
@@ -14,7 +14,7 @@ fn limited() -> World {
     world
 }
 
-fn under(names: &[&str]) -> TaskPlan {
+pub(super) fn under(names: &[&str]) -> TaskPlan {
     let names = names.iter().map(|name| (*name).to_owned()).collect();
     TaskPlan { limits: TaskLimits { names, one_per: None }, ..TaskPlan::default() }
 }
@@ -25,12 +25,12 @@ impl World {
         self.client(Operation::Limit(LimitOperation::Set { name: name.into(), limit }));
     }
 
-    fn begin(&mut self, plan: TaskPlan) -> (TaskId, Fence) {
+    pub(super) fn begin(&mut self, plan: TaskPlan) -> (TaskId, Fence) {
         let task = self.submit_with(task(), plan);
         (task, self.assign(task, 1))
     }
 
-    fn wait_for(&mut self, (task, fence): (TaskId, Fence), other: Option<TaskId>) {
+    pub(super) fn wait_for(&mut self, (task, fence): (TaskId, Fence), other: Option<TaskId>) {
         assert_eq!(self.client(Operation::Report { task, fence, report: AttemptReport::Awaits(other) }), Answer::Ok);
     }
 
@@ -39,7 +39,7 @@ impl World {
         self.wait_for(parent, Some(child));
     }
 
-    fn causes(&self) -> Vec<DeadlockCause> {
+    pub(super) fn causes(&self) -> Vec<DeadlockCause> {
         self.state.stalls("").deadlocks.into_iter().map(|found| found.cause).collect()
     }
 }

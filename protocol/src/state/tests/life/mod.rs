@@ -4,6 +4,7 @@
 mod dates;
 mod deadlocks;
 mod doubts;
+mod jobs;
 mod lineages;
 mod offers;
 mod options;

@@ -1,13 +1,13 @@
 //! The rule of the lines as edges of a wait-for graph, for `deadlocks`.
 
-use super::{Permits, Stage, first, first_of_key};
+use super::{Permits, first, first_of_key};
 use crate::state::tasks::survey::deadlocks::Vertex;
 use crate::types::TaskId;
 
 impl Permits {
     /// Returns the things that may keep a task in line: its key, its limits, and the first tasks of their lines.
     pub(in crate::state::tasks) fn obstacles(&self, id: TaskId) -> Vec<Vertex<'_>> {
-        let Some(task) = self.tasks.get(&id).filter(|task| task.stage == Stage::InLine) else { return Vec::new() };
+        let Some(task) = self.tasks.get(&id).filter(|task| task.stage.is_waiting()) else { return Vec::new() };
         let key = task.one_per.as_deref().filter(|key| self.turn_of_key(key) != Some(id));
         let heads = task.names.iter().filter_map(|name| first(&self.lines, name));
         let ahead = heads.filter(|head| *head < task.position(id)).map(|head| Vertex::Task(head.task));

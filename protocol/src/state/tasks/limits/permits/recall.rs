@@ -1,11 +1,12 @@
 //! Permits that are taken back from tasks that still wait for a worker.
 //!
-//! There are two reasons:
+//! There are three reasons:
 //!
 //! * The task cannot start, because its need is **blocked** (`needs`). With its permits, it would hold up other tasks
 //!   for as long. A task that is ready in line leaves it, too. Both line up again when the need is no longer blocked.
 //! * A task with a higher **priority** is first in line for one of the permits. It would wait until a worker has room
 //!   for the other task, which can take long, because that one has a low priority. The other task lines up again.
+//! * The task's **job** has no room for it any more (`gates`). It lines up again.
 //!
 //! # Invariants
 //!
@@ -99,7 +100,7 @@ impl Permits {
         }
         let by_limit = self.recalls.overtaken.get_min().and_then(|name| last(&self.recalls.by_limit, name));
         let by_key = self.recalls.overtaken_keys.get_min().and_then(|key| self.busy.get(key).copied());
-        let id = by_limit.map(|position| position.task).or(by_key)?;
+        let id = by_limit.map(|position| position.task).or(by_key).or_else(|| self.gates.surplus())?;
         self.line_up(id);
         Some(id)
     }
@@ -120,6 +121,7 @@ impl Permits {
 
     /// Adds a task to the indexes of its stage, or removes it.
     pub(super) fn index(&mut self, id: TaskId, task: &LimitedTask, stage: Stage, is_new: bool) {
+        self.gates.index(id, task, stage, is_new);
         let entry = (task.need.clone(), id);
         match (stage, is_new) {
             (Stage::Admitted, true) => {
@@ -165,11 +167,12 @@ impl Permits {
     }
 }
 
-fn set(names: &mut OrdSet<Arc<str>>, name: &Arc<str>, is_member: bool) {
+/// Adds an entry to an index, or removes it.
+pub(super) fn set<T: Clone + Ord>(index: &mut OrdSet<T>, entry: &T, is_member: bool) {
     if is_member {
-        names.insert(name.clone());
+        index.insert(entry.clone());
     } else {
-        names.remove(name);
+        index.remove(entry);
     }
 }
 

@@ -1,0 +1,88 @@
+//! Members of jobs beside the other rules for tasks.
+
+use super::deadlocks::{limited, under};
+use super::*;
+use crate::dice::Dice;
+
+impl World {
+    fn change_job(&mut self, action: JobAction) -> Answer {
+        self.client(Operation::Job(JobRef::new("job", None), action))
+    }
+
+    /// Creates a closed job with a member for each plan.
+    fn start_job(&mut self, setting: JobSetting, plans: Vec<TaskPlan>) {
+        let total = plans.len() as u64;
+        let member =
+            |plan| JobTask::new(TaskDefinition { plan, ..TaskDefinition::from(TaskSpec { retries: 0, ..task() }) }, "");
+        self.change_job(JobAction::Open(Box::new(NewJob { settings: vec![setting], ..NewJob::new() })));
+        self.change_job(JobAction::Add { first: 1, tasks: plans.into_iter().map(member).collect() });
+        assert!(JobView::try_from(self.change_job(JobAction::Close { total })).is_ok());
+    }
+
+    /// Returns the ids of the tasks that wait only for a worker.
+    fn with_permits(&mut self) -> Vec<u64> {
+        self.expire();
+        (1..=30).filter(|id| self.state.tasks.is_queued(TaskId(*id))).collect()
+    }
+}
+
+fn at_most(members: u32) -> JobSetting {
+    JobSetting::MaxRunning(Some(members))
+}
+
+#[test]
+fn a_full_job_leaves_the_permits_to_others() {
+    let mut world = limited();
+    world.start_job(at_most(2), vec![under(&["two"]); 3]);
+    assert_eq!(world.with_permits(), [1, 2]);
+    world.change_job(JobAction::Configure(vec![at_most(1)]));
+    assert_eq!(world.with_permits(), [1]);
+
+    let fence = world.assign(TaskId(1), 1);
+    world.begin(under(&["two"]));
+    world.reload();
+    world.finish(TaskId(1), fence, done(""));
+    assert_eq!(world.with_permits(), [2]);
+}
+
+#[test]
+fn members_that_wait_for_a_limit_or_a_key_take_no_place_in_their_job() {
+    let mut with_key = under(&["free"]);
+    with_key.limits.one_per = Some("k".into());
+    for plan in [under(&["one"]), with_key] {
+        let mut world = limited();
+        world.start_job(at_most(2), vec![plan.clone(), plan.clone(), plan, under(&["free"])]);
+        assert_eq!(world.with_permits(), [1, 4]);
+    }
+}
+
+#[test]
+fn any_job_under_limits_ends_and_takes_no_permits_beyond_its_room() {
+    let draw = |dice: &mut Dice| {
+        let names = ["one", "two", "free"];
+        let mut plan = under(&[(); 2].map(|()| names[dice.below(3) as usize]));
+        plan.limits.one_per = (dice.below(3) == 0).then(|| "k".into());
+        plan
+    };
+    for seed in 0..30 {
+        let (mut world, mut dice, mut running) = (limited(), Dice(seed), Vec::<(TaskId, Fence)>::new());
+        world.start_job(at_most(1), (0..12).map(|_| draw(&mut dice)).collect());
+        for _ in 0..6 {
+            world.submit_with(TaskSpec { priority: dice.below(3) as i32 - 1, ..task() }, draw(&mut dice));
+        }
+        // Each step starts or finishes one of the 18 tasks.
+        for _ in 0..36 {
+            let most = 1 + dice.below(3);
+            let job = JobView::try_from(world.change_job(JobAction::Configure(vec![at_most(most as u32)]))).unwrap();
+            let queued = world.with_permits();
+            let members = queued.iter().filter(|id| **id <= 12).count() as u64;
+            assert!(members <= most.saturating_sub(job.counts.running), "seed {seed}: {queued:?}");
+            if let Some(&id) = queued.first().filter(|_| running.is_empty() || dice.below(2) == 0) {
+                running.push((TaskId(id), world.assign(TaskId(id), 1)));
+            } else {
+                let (task, fence) = running.pop().unwrap_or_else(|| panic!("seed {seed} is stuck"));
+                world.finish(task, fence, done(""));
+            }
+        }
+    }
+}
