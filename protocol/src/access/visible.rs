@@ -194,7 +194,8 @@ impl Access {
     }
 
     fn hide_in_deadlock(&self, deadlock: &mut Deadlock) {
-        if let DeadlockCause::Limit(name) | DeadlockCause::OnePer(name) = &mut deadlock.cause {
+        if let DeadlockCause::Limit(name) | DeadlockCause::OnePer(name) | DeadlockCause::Job(name) = &mut deadlock.cause
+        {
             self.hide(name);
         }
     }

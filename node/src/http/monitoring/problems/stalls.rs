@@ -40,6 +40,10 @@ fn deadlock(Deadlock { task, kind, awaited, cause, .. }: &Deadlock) -> ClusterPr
             format!("a waiting task holds the one-per value `{}`", key.escape_debug()),
             format!("{cancel}; give parents and children different values"),
         ),
+        DeadlockCause::Job(name) => (
+            format!("waiting tasks take all places of the job `{}`", name.escape_debug()),
+            format!("raise the job's limit of running tasks with `tenure job set NAME`, or {cancel}"),
+        ),
         _ => (format!("it needs the end of {task}"), cancel),
     };
     let message = format!("deadlock: {task} of the kind `{}` waits for {awaited}, but {why}", kind.escape_debug());

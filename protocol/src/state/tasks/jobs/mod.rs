@@ -101,15 +101,28 @@ impl Jobs {
         self.by_task.contains_key(&task)
     }
 
+    /// Returns the job whose member this task is.
+    pub(super) fn of(&self, task: TaskId) -> Option<JobId> {
+        self.by_task.get(&task).map(|((id, _), _)| *id)
+    }
+
+    pub(super) fn name(&self, id: JobId) -> &str {
+        &self.records[&id].name
+    }
+
+    pub(super) fn max_running(&self, id: JobId) -> Option<u32> {
+        self.records[&id].settings.max_running
+    }
+
     /// Returns true if the task's job lets no further member start (J4, J5).
     pub(super) fn holds_back(&self, task: TaskId) -> bool {
-        self.by_task.get(&task).and_then(|((id, _), _)| self.room.get(id)).is_some_and(|room| *room <= 0)
+        self.of(task).and_then(|id| self.room.get(&id)).is_some_and(|room| *room <= 0)
     }
 
     /// Returns the limit of the task's job, if the task waits and the job has reached it.
     pub(super) fn reached_limit(&self, task: TaskId) -> Option<u32> {
         let ((id, _), phase) = self.by_task.get(&task)?;
-        self.records[id].settings.max_running.filter(|_| *phase == Phase::Pending && self.holds_back(task))
+        self.max_running(*id).filter(|_| *phase == Phase::Pending && self.holds_back(task))
     }
 
     /// Returns the room of the jobs that have a limit or a stop. The copy is cheap.

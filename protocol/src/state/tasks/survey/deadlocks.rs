@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::state::tasks::Tasks;
-use crate::types::TaskId;
+use crate::types::{JobId, TaskId};
 
 /// A cycle of waits, described by one of its running tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -42,6 +42,8 @@ pub enum DeadlockCause {
     Limit(String),
     /// A waiting task holds this [key](crate::state::tasks::TaskLimits::one_per).
     OnePer(String),
+    /// All members that this job lets run are waiting.
+    Job(String),
 }
 
 /// The result of a search for one prefix.
@@ -57,6 +59,7 @@ pub(in crate::state::tasks) enum Vertex<'a> {
     Task(TaskId),
     Limit(&'a str),
     Key(&'a str),
+    Job(JobId),
 }
 
 /// The vertices for which one vertex waits.
@@ -104,9 +107,10 @@ impl Tasks {
     /// Returns the reduced graph of the waiting attempts, and of the vertices in `open`.
     fn stuck_graph<'a>(&'a self, mut open: Vec<Vertex<'a>>) -> Graph<'a> {
         // Only a holder that waits can be stuck.
-        let mut holders = BTreeMap::<&str, Vec<Vertex<'_>>>::new();
+        let mut holders = BTreeMap::<Vertex<'_>, Vec<Vertex<'_>>>::new();
         for task in self.reports.waiters().take(EDGES_MAX) {
-            self.permits.names_of(task).for_each(|name| holders.entry(name).or_default().push(Vertex::Task(task)));
+            let held = self.permits.names_of(task).map(Vertex::Limit).chain(self.jobs.of(task).map(Vertex::Job));
+            held.for_each(|held| holders.entry(held).or_default().push(Vertex::Task(task)));
             open.push(Vertex::Task(task));
         }
         let (mut graph, mut seen, mut followed) = (Graph::default(), BTreeSet::new(), 0);
@@ -114,14 +118,15 @@ impl Tasks {
             if !seen.insert(vertex) {
                 continue;
             }
+            let mut held_by = |most: Option<u32>| {
+                (holders.remove(&vertex).unwrap_or_default(), most.map_or(usize::MAX, |most| most as usize))
+            };
             // The vertex is stuck if `needed` of the others are.
             let (to, needed) = match vertex {
                 Vertex::Task(task) => (self.obstacles(task), 1),
                 Vertex::Key(key) => (self.permits.turn_of_key(key).map(Vertex::Task).into_iter().collect(), 1),
-                Vertex::Limit(name) => {
-                    let at_once = self.permits.limit(name).and_then(|limit| limit.at_once);
-                    (holders.remove(name).unwrap_or_default(), at_once.map_or(usize::MAX, |most| most as usize))
-                }
+                Vertex::Limit(name) => held_by(self.permits.limit(name).and_then(|limit| limit.at_once)),
+                Vertex::Job(job) => held_by(self.jobs.max_running(job)),
             };
             if let Some(spare) = to.len().checked_sub(needed) {
                 followed += to.len();
@@ -138,7 +143,8 @@ impl Tasks {
     fn obstacles(&self, task: TaskId) -> Vec<Vertex<'_>> {
         let earlier = self.plan_of(task).into_iter().flat_map(|plan| plan.after);
         let tasks = self.reports.awaited_by(task).into_iter().chain(earlier).map(Vertex::Task);
-        tasks.chain(self.permits.obstacles(task)).collect()
+        let job = self.jobs.reached_limit(task).and(self.jobs.of(task)).map(Vertex::Job);
+        tasks.chain(self.permits.obstacles(task)).chain(job).collect()
     }
 
     fn deadlock_of(&self, cycle: &[Vertex<'_>], prefix: &str) -> Option<Deadlock> {
@@ -146,6 +152,7 @@ impl Tasks {
             Vertex::Task(_) => None,
             Vertex::Limit(name) => Some(DeadlockCause::Limit(name.into())),
             Vertex::Key(key) => Some(DeadlockCause::OnePer(key.into())),
+            Vertex::Job(job) => Some(DeadlockCause::Job(self.jobs.name(job).into())),
         });
         let (task, awaited, kind) = cycle.iter().find_map(|vertex| {
             let (task, kind) = self.task_within(*vertex, prefix)?;

@@ -86,3 +86,14 @@ fn any_job_under_limits_ends_and_takes_no_permits_beyond_its_room() {
         }
     }
 }
+
+#[test]
+fn a_member_that_waits_for_another_one_of_its_full_job_is_a_deadlock() {
+    let mut world = limited();
+    world.start_job(at_most(1), vec![TaskPlan::default(); 2]);
+    let fence = world.assign(TaskId(1), 1);
+    world.wait_for((TaskId(1), fence), Some(TaskId(2)));
+    assert_eq!(world.causes(), [DeadlockCause::Job("job".into())]);
+    world.change_job(JobAction::Configure(vec![at_most(2)]));
+    assert_eq!(world.causes(), []);
+}
