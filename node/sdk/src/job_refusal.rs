@@ -24,8 +24,8 @@ pub enum JobRefusal {
     /// The job was cancelled before it was closed.
     #[error("the job was cancelled before it had all its tasks")]
     Cancelled,
-    /// The request can succeed as soon as a cancellation or a removal is complete.
-    #[error("tasks of a job are still being cancelled or removed")]
+    /// The request can succeed as soon as a stop or a removal is complete.
+    #[error("tasks of a job are still being stopped or removed")]
     Busy,
 }
 

@@ -12,9 +12,9 @@ use super::records::{Member, MemberKey, Phase, Status};
 use super::{JobMembership, JobRetry, Jobs, PORTION, Retried, require};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{check_size, fitting_page};
-use crate::state::compat::PackedOptions;
+use crate::state::compat::{PackedOptions, replayed_task};
 use crate::state::tasks::{Doubt, Tasks};
-use crate::state::{Options, Pauses, RefusalCode, Refused, Step, TaskDefinition, TaskSpec, replay_key};
+use crate::state::{Options, Pauses, RefusalCode, Refused, Step, TaskDefinition, TaskSpec};
 use crate::types::{JobId, TaskId};
 
 impl Tasks {
@@ -50,22 +50,20 @@ impl Tasks {
         Ok(Retried { count: portion.len() as u64, next: portion.last().copied().filter(|_| !rest.is_empty()) })
     }
 
+    /// Refuses the replay of a member whose attempt is stopping. It could not take the member's place yet.
+    pub(in crate::state::tasks) fn check_replays(&self, specs: &[TaskSpec]) -> Result<(), Refused> {
+        let mut members = specs.iter().filter_map(|spec| self.replayed_member(spec));
+        require(members.all(|(_, phase)| phase != Phase::Stopping), RefusalCode::JOB_BUSY, 0)
+    }
+
     /// Returns the member that a new task replays, if there is one, and adds it to the task's options.
     pub(in crate::state::tasks) fn inherit_member(
         &self,
         spec: &TaskSpec,
         options: &mut PackedOptions,
     ) -> Option<JobMembership> {
-        let once_key = spec.once_key.as_ref()?;
-        let dead = options.unpack().replay_of?;
-        let &(key, phase) = self.jobs.by_task.get(&dead)?;
-        let record = self.record_of_member(key);
-        // Any client can name a task in `replay_of`, but only one that may use its kind can repeat its work.
-        let is_replay = record.has_work_of(spec) && *once_key == replay_key(&spec.kind, dead);
-        if !is_replay || !Phase::DEAD.contains(&phase) || self.jobs.statuses[&key.0].is_removed {
-            return None;
-        }
-        let member = record.options.job().cloned();
+        let (key, _) = self.replayed_member(spec).filter(|(_, phase)| phase.is_final() && *phase != Phase::Done)?;
+        let member = self.record_of_member(key).options.job().cloned();
         *options = Options { job: member.clone(), ..options.unpack() }.into();
         member
     }
@@ -77,6 +75,13 @@ impl Tasks {
         }
         let old = self.release_member(member.key());
         self.jobs.insert_member(member.key(), Member { task, ..old }, Phase::Pending);
+    }
+
+    fn replayed_member(&self, spec: &TaskSpec) -> Option<(MemberKey, Phase)> {
+        let &(key, phase) = self.jobs.by_task.get(&replayed_task(&spec.kind, spec.once_key.as_deref())?)?;
+        // Any client can name a task, but only one that may use its kind can repeat its work.
+        let is_replay = self.record_of_member(key).has_work_of(spec);
+        (is_replay && !self.jobs.statuses[&key.0].is_removed).then_some((key, phase))
     }
 
     /// Returns the next task of a member. Like a replay, it keeps the limits and has no start time or deadline.
