@@ -137,7 +137,7 @@ groups:
           severity: warning
         annotations:
           summary: "a hook in {{ $labels.cluster }} has failed, so a failure may be unreported"
-          description: "`tenure status` names the schedule and the task."
+          description: "`tenure status` names the schedule or the job, and the task."
 
       # All warnings without an alert of their own, also those of later releases.
       - alert: TenureNeedsAttention

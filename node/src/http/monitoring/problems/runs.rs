@@ -1,7 +1,8 @@
-//! The check for schedules whose last run or hook has failed.
+//! The check for schedules whose last run or hook has failed, and for jobs whose hook has.
 
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
+use protocol::TaskId;
 use protocol::state::ScheduleRuns;
 use sdk::client::Client;
 use sdk::error::Error;
@@ -18,8 +19,10 @@ pub(super) async fn failures(client: &Client, report: &Report) -> Result<(), Err
         report.unchecked(NAME, "there are too many to look at all");
     }
     for schedule in survey.schedules.iter().filter(|schedule| !schedule.is_paused) {
-        failed_run(schedule).into_iter().chain(failed_hook(schedule)).for_each(|problem| report.add(problem));
+        let hook = schedule.runs.failed_hook.map(|task| failed_hook("schedule", &schedule.name, task));
+        failed_run(schedule).into_iter().chain(hook).for_each(|problem| report.add(problem));
     }
+    survey.failed_job_hooks.iter().for_each(|(name, task)| report.add(failed_hook("job", name, *task)));
     Ok(())
 }
 
@@ -31,9 +34,8 @@ fn failed_run(ScheduleRuns { name, runs, .. }: &ScheduleRuns) -> Option<ClusterP
     Some(ClusterProblem { task: Some(task.to_string()), ..warning(ProblemCode::FailingSchedule, name, message, hint) })
 }
 
-fn failed_hook(ScheduleRuns { name, runs, .. }: &ScheduleRuns) -> Option<ClusterProblem> {
-    let task = runs.failed_hook?;
-    let message = format!("the hook of the schedule `{}` has failed", name.escape_debug());
+fn failed_hook(owner: &str, name: &str, task: TaskId) -> ClusterProblem {
+    let message = format!("the hook of the {owner} `{}` has failed", name.escape_debug());
     let hint = format!("`tenure task get {task}` shows why; replay that task, or change the hook");
-    Some(ClusterProblem { task: Some(task.to_string()), ..warning(ProblemCode::FailedHook, name, message, hint) })
+    ClusterProblem { task: Some(task.to_string()), ..warning(ProblemCode::FailedHook, name, message, hint) }
 }

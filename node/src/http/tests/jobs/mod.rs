@@ -191,3 +191,22 @@ async fn an_old_cluster_refuses_jobs() {
         check_refusal(rig.send(method, "", Value::Null).await, Code::Invalid, "needs cluster version 8");
     }
 }
+
+#[tokio::test]
+async fn a_failed_hook_is_a_problem_until_its_replay_succeeds_or_it_changes() {
+    let rig = Rig::new();
+    let is_reported = async || rig.fixture.get("/v1/problems").await.to_string().contains("the hook of the job `a/b`");
+    rig.upload(&["x"]).await;
+    rig.post("/settings", json!({ "set": { "on_failure": { "kind": "tenure.echo" } } })).await.unwrap();
+    (1..=2).for_each(|task| rig.finish(task, Err("no")));
+    assert!(is_reported().await);
+    rig.fixture.once(Request::new(Method::POST, "/v1/tasks:replay").json(&json!({ "tasks": ["t2"] }))).await.unwrap();
+    rig.finish(3, Ok(""));
+    assert!(!is_reported().await);
+
+    rig.post("/retry", Value::Null).await.unwrap();
+    (4..=5).for_each(|task| rig.finish(task, Err("no")));
+    assert!(is_reported().await);
+    rig.post("/settings", json!({ "clear": ["on_failure"] })).await.unwrap();
+    assert!(!is_reported().await);
+}

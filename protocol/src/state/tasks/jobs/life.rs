@@ -80,6 +80,16 @@ impl Tasks {
 }
 
 impl Jobs {
+    /// Records that a task of a job's hook, or its replay, is done or dead (N3).
+    pub(in crate::state::tasks) fn follow_hook(&mut self, name: &str, task: TaskId, is_dead: bool) {
+        let Some(&id) = self.names.get(name) else { return };
+        // An earlier task may belong to a removed job with this name.
+        if self.statuses[&id].hook_task.is_some_and(|last| last <= task) {
+            let has_failed = is_dead && self.records[&id].settings.on_failure.is_some();
+            self.edit(id, |status| status.failed_hook = has_failed.then_some(task));
+        }
+    }
+
     /// Cancels a job, unless it has ended.
     pub(super) fn stop(&mut self, id: JobId, why: JobStop) {
         if self.statuses[&id].ended.is_none() {

@@ -96,6 +96,10 @@ impl Tasks {
 }
 
 impl Jobs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
     /// Returns true if this is the present task of a member.
     pub(super) fn has(&self, task: TaskId) -> bool {
         self.by_task.contains_key(&task)

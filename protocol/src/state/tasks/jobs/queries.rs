@@ -8,7 +8,7 @@ use crate::numbered::Numbered as _;
 use crate::state::bounds::{fitting_page, page_len};
 use crate::state::tasks::Tasks;
 use crate::state::{Refused, TaskStage, TaskState};
-use crate::types::JobId;
+use crate::types::{JobId, TaskId};
 
 impl Tasks {
     pub(in crate::state) fn query_jobs(&self, query: &JobQuery) -> Result<JobAnswer, Refused> {
@@ -74,10 +74,22 @@ impl Jobs {
         }
     }
 
+    /// Returns the jobs whose names begin with the prefix, each with the task of its hook if that has failed.
+    pub(in crate::state::tasks) fn hooks<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, Option<TaskId>)> {
+        self.listed(prefix, "").map(move |id| (self.name(id), self.statuses[&id].failed_hook))
+    }
+
     fn page(&self, prefix: &str, after: &str, limit: u32) -> Vec<JobView> {
+        let ids = self.listed(prefix, after).take(page_len(limit));
+        fitting_page(ids, |id| self.records[id].bytes() as usize).map(|id| self.view(id)).collect()
+    }
+
+    fn listed<'a>(&'a self, prefix: &'a str, after: &'a str) -> impl Iterator<Item = JobId> {
         let begin = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
         let names = self.names.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
-        let ids = names.take_while(|(name, _)| name.starts_with(prefix)).take(page_len(limit)).map(|(_, id)| *id);
-        fitting_page(ids, |id| self.records[id].bytes() as usize).map(|id| self.view(id)).collect()
+        names.take_while(move |(name, _)| name.starts_with(prefix)).map(|(_, id)| *id)
     }
 }

@@ -45,6 +45,8 @@ pub(in crate::state) struct Status {
     /// True if a member has died since the last end.
     pub(super) has_new_failure: bool,
     pub(super) hook_task: Option<TaskId>,
+    /// The last dead task of the hook, until a later one is done or the hook changes.
+    pub(super) failed_hook: Option<TaskId>,
     /// The quota for the members that are still expected, in bytes.
     pub(super) reserve: u64,
     #[serde(skip)]

@@ -75,6 +75,7 @@ impl Jobs {
         // A full cluster must still let a user slow a job down.
         if job.settings.on_failure != old.settings.on_failure {
             self.check_room(job.bytes().saturating_sub(old.bytes()), allowance)?;
+            self.edit(id, |status| status.failed_hook = None);
         }
         self.redefine(id, job);
         Ok(())

@@ -43,7 +43,9 @@ numbered! {
 pub struct RunSurvey {
     /// At most 1,000 schedules. Those whose last run or hook has failed come first.
     pub schedules: Vec<ScheduleRuns>,
-    /// True if such a schedule may be missing.
+    /// At most 1,000 jobs whose hook has failed, each with that task.
+    pub failed_job_hooks: Vec<(String, TaskId)>,
+    /// True if such a schedule or job may be missing.
     pub is_cut: bool,
 }
 
@@ -62,41 +64,50 @@ pub struct ScheduleRuns {
 }
 
 impl State {
-    /// Tells the schedules of the tasks that a command has ended. Its changes begin at the index `first`.
+    /// Tells schedules and jobs of the tasks that a command has ended. Its changes begin at the index `first`.
     pub(in crate::state) fn follow_runs(&mut self, first: usize, changes: &mut Vec<ClusterChange>) {
-        if self.schedules.records.is_empty() {
+        if self.schedules.records.is_empty() && self.tasks.jobs.is_empty() {
             return;
         }
         for index in first..changes.len() {
-            if let ClusterChange::Ended { task, .. } = changes[index] {
+            if let ClusterChange::Ended { task, .. } = changes[index]
+                && !self.tasks.jobs.has(task)
+            {
                 self.schedules.on_end(task);
                 self.follow_run(task, changes);
             }
         }
     }
 
-    /// Returns the runs of the schedules whose names begin with the prefix.
+    /// Returns the runs of the schedules, and the failed hooks of the jobs, whose names begin with the prefix.
     pub(in crate::state) fn survey_runs(&self, prefix: &str) -> RunSurvey {
         let mut all = self.schedules.with_prefix(prefix);
         let (failing, others): (Vec<_>, Vec<_>) =
             all.by_ref().take(VISITED_MAX).partition(|(_, record)| record.runs.has_failure());
-        let is_cut = failing.len() > MAX_PAGE || all.next().is_some();
+        let mut jobs = self.tasks.jobs.hooks(prefix);
+        let failed =
+            jobs.by_ref().take(VISITED_MAX).filter_map(|(name, task)| task.map(|task| (name.to_owned(), task)));
+        let failed_job_hooks = failed.take(MAX_PAGE).collect();
+        let is_cut = failing.len() > MAX_PAGE || all.next().is_some() || jobs.next().is_some();
         let schedules = failing.into_iter().chain(others).take(MAX_PAGE).map(|(name, record)| ScheduleRuns {
             name: name.to_owned(),
             is_paused: record.is_paused,
             last_tick: record.last_tick,
             runs: record.runs.clone(),
         });
-        RunSurvey { schedules: schedules.collect(), is_cut }
+        RunSurvey { schedules: schedules.collect(), failed_job_hooks, is_cut }
     }
 
-    /// Records the end of a task, if it is a run or a hook of a schedule.
+    /// Records the end of a task, if it is a run of a schedule or a hook.
     fn follow_run(&mut self, task: TaskId, changes: &mut Vec<ClusterChange>) {
         let Some(stored) = self.tasks.records.get(&task).filter(|it| it.stage() != TaskStage::Cancelled) else {
             return;
         };
         let (ended, is_dead) = (stored.record(), stored.stage().is_dead());
         let Options { schedule, hook_for, .. } = ended.options.unpack();
+        if let Some(job) = hook_for.as_ref().and_then(|notice| notice.job.as_deref()) {
+            return self.tasks.jobs.follow_hook(job, task, is_dead);
+        }
         let is_hook = hook_for.is_some() && !is_on(Bug::HookStartsHook);
         let Some(name) = hook_for.map_or(schedule, |notice| notice.schedule) else { return };
         let Ok(mut record) = self.schedules.record(&name) else { return };
