@@ -11,7 +11,7 @@ use crate::types::{Delivery, Encoding, Schema, encoded, millis};
 endpoints! {
     group "tasks";
 
-    /// Read the input of a task that is not done.
+    /// Read the input of a task that is not done, or belongs to a job.
     INPUT: Endpoint<Name, (), TaskInput> = GET "/v1/tasks/{id}/input", "getTaskInput";
 }
 

@@ -17,7 +17,10 @@ pub(super) async fn read_input(
     output: &Output,
 ) -> Result<Option<TaskInput>, Diagnostic> {
     // A node that shows no options has no route for inputs.
-    if task.state == TaskState::Done || task.options.is_none() || output.format() == Format::Name {
+    if (task.state == TaskState::Done && task.job.is_none())
+        || task.options.is_none()
+        || output.format() == Format::Name
+    {
         return Ok(None);
     }
     match cluster.fetch(description::INPUT.at(&task.id)).await {

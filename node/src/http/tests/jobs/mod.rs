@@ -210,3 +210,11 @@ async fn a_failed_hook_is_a_problem_until_its_replay_succeeds_or_it_changes() {
     rig.post("/settings", json!({ "clear": ["on_failure"] })).await.unwrap();
     assert!(!is_reported().await);
 }
+
+#[tokio::test]
+async fn a_done_member_still_has_its_input() {
+    let rig = Rig::new();
+    rig.upload(&["x"]).await;
+    rig.finish(1, Ok("X"));
+    assert_eq!(rig.fixture.get("/v1/tasks/t1/input").await["input"], "x");
+}
