@@ -41,7 +41,7 @@ fn a_job_submits_only_what_its_client_may_submit() {
 
 #[test]
 fn a_team_sees_neither_the_jobs_nor_the_members_of_another() {
-    let open = |job| on(job, JobAction::Open(Box::default()));
+    let open = |job| on(job, JobAction::Open(Box::new(NewJob { description: "b/command".into(), ..NewJob::new() })));
     let state = state_after([open("a/job"), open("b/job"), on("a/job", add("b/x")), on("b/job", add("a/x"))]);
     let ask = |query| read(&state, &team("a/"), query).0;
 

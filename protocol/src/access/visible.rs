@@ -165,10 +165,10 @@ impl Access {
     }
 
     fn hide_in_job(&self, job: &mut JobView) {
-        self.hide_among(&mut job.kinds);
-        if self.role == ClientRole::Observer {
+        if self.role == ClientRole::Observer || !job.kinds.iter().all(|kind| self.covers(kind)) {
             job.description.clear();
         }
+        self.hide_among(&mut job.kinds);
         if let Some(hook) = &mut job.settings.on_failure {
             if self.role == ClientRole::Observer || !self.covers(&hook.task.spec.kind) {
                 hook.task.spec.payload.clear();
