@@ -1,5 +1,6 @@
 //! The words for the codes with which the cluster refuses requests.
 
+use protocol::state::bounds::QUOTAS;
 use protocol::state::{Refusal, RefusalCode};
 
 pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> String {
@@ -23,6 +24,7 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> 
             "a task with `survive_outage` may run twice at a time, so its schedule needs `--overlap parallel`".into()
         }
         RefusalCode::LONG_OUTAGE => "`survive_outage` must be at most 24h".into(),
+        RefusalCode::JOB_QUOTA if quota > QUOTAS.end() => "the job is too large for any quota; split it".into(),
         RefusalCode::JOB_QUOTA => {
             let mib = quota.div_ceil(1 << 20);
             format!("the job needs a quota of at least {mib} MiB; use `tenure quota {mib}MiB`, or remove other jobs")

@@ -56,7 +56,8 @@ fn problem(capacity: &Capacity) -> ClusterProblem {
         Resource::Tasks => (
             share("the records of tasks"),
             "tasks",
-            "remove ended tasks with `tenure task purge --ended`, keep tasks for a shorter time",
+            "remove ended tasks with `tenure task purge --ended` and jobs with `tenure job rm NAME`, keep tasks for a \
+             shorter time",
         ),
         Resource::Keys => (
             (ProblemCode::Quota, format!("the quota of {mib} MiB is used up")),

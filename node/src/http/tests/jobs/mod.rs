@@ -79,6 +79,7 @@ fn check_refusal(answer: Result<Value, Diagnostic>, code: Code, words: &str) {
 async fn an_upload_is_repeated_and_a_changed_one_is_refused() {
     let rig = Rig::new();
     check_refusal(rig.add(1, &["x"]).await, Code::NotFound, "there is no job `a/b`");
+    check_refusal(rig.open(json!({ "expected_tasks": u64::MAX })).await, Code::Quota, "any quota");
     check_refusal(rig.open(json!({ "expected_tasks": 1_000_000 })).await, Code::Quota, "`tenure quota 1");
     rig.open(json!({ "signature": "v1", "settings": { "max_running": 2 } })).await.unwrap();
     rig.add(1, &["x", "y"]).await.unwrap();
