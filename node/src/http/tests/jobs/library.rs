@@ -1,6 +1,8 @@
 //! Tests of the library's handle to a job, on the same state machine.
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use protocol::state::PauseOperation;
+use sdk::client::ClientInternals as _;
 
 use super::*;
 use crate::http::tests::two_teams::unlimited;
@@ -53,4 +55,27 @@ async fn a_handle_notices_an_incomplete_job_and_a_replaced_one() {
     assert_eq!(job.wait().await, Err(Error::NotFound));
     client.job("a").close().await.unwrap();
     assert_eq!(job.wait().await, Err(Error::Job(JobRefusal::Replaced)));
+}
+
+#[tokio::test]
+async fn a_retry_waits_for_a_cancellation_and_says_how_far_it_came() {
+    let rig = Rig::new();
+    let (client, toy) = (unlimited(&rig.fixture), &rig.fixture.toy);
+    let mut job = client.job("a");
+    let kinds = std::iter::repeat_n("tenure.echo", 1_024).chain(["draining"]);
+    job.add(kinds.map(|kind| client.submit_raw(kind, ""))).await.unwrap();
+    job.cancel().await.unwrap();
+    client.write(Operation::Pause(PauseOperation::DrainKind("draining".into()))).await.unwrap();
+
+    let writes = || toy.state.lock().unwrap().2;
+    let before = writes();
+    let cancel_after_a_refusal = async {
+        while writes() == before {
+            tokio::task::yield_now().await;
+        }
+        (0..2).for_each(|_| toy.pass(Duration::ZERO));
+    };
+    let (retried, ()) = tokio::join!(job.retry(), cancel_after_a_refusal);
+    assert!(matches!(retried, Err(Error::PartlyRetried { count: 1_024, .. })), "{retried:?}");
+    assert_eq!(job.status().await.unwrap().counts.cancelled, 1);
 }
