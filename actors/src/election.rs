@@ -9,7 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 
 use protocol::effects::{Authority, Event, Local, Part, Role};
-use protocol::replica::{HEAVY_COST, Input, Job, Replica, Stats, Status};
+use protocol::replica::{Errand, HEAVY_COST, Input, Replica, Stats, Status};
 use protocol::state::WorkerList;
 use protocol::{ClusterId, Epoch, NodeId};
 use security::audit;
@@ -117,7 +117,7 @@ impl Election {
         if history_feed.is_some() {
             driver.machine.follow_tasks();
         }
-        driver.machine.use_jobs_above(HEAVY_COST);
+        driver.machine.offload_above(HEAVY_COST);
         // With the value zero, the first election shows as an increase.
         metrics::counter!("tenure_elections_won_total").increment(0);
         Self { driver, views, voters: BTreeSet::new(), tree_feed: None, history_feed }
@@ -133,29 +133,29 @@ impl Election {
         for line in self.driver.machine.take_warnings() {
             tracing::warn!(target: "actors::election", "{line}");
         }
-        while let Some(job) = self.driver.machine.take_job() {
-            self.start_job(job);
+        while let Some(errand) = self.driver.machine.take_errand() {
+            self.start_errand(errand);
         }
         self.note_voters();
     }
 
-    /// Runs a job on a new thread. Jobs are rare and long, so no thread waits for them.
-    fn start_job(&self, job: Job) {
+    /// Runs an errand on a new thread. Errands are rare and long, so no thread waits for them.
+    fn start_errand(&self, errand: Errand) {
         let (outbound, fatal) = (self.driver.outbound.clone(), self.views.fatal.clone());
-        let run = move |job: Job| {
-            if let Some(applied) = fatal.catch("the thread for a heavy entry", || job.run()).flatten() {
+        let run = move |errand: Errand| {
+            if let Some(applied) = fatal.catch("the thread for a heavy entry", || errand.run()).flatten() {
                 outbound.deliver(Local::Replica(Input::Applied(applied)));
             }
         };
-        // A thread that cannot start drops its closure, so the job follows through a channel.
-        let (sender, receiver) = mpsc::channel::<Job>();
+        // A thread that cannot start drops its closure, so the errand follows through a channel.
+        let (sender, receiver) = mpsc::channel::<Errand>();
         let run_there = run.clone();
         let builder = thread::Builder::new().name("tenure-apply".into());
         match builder.spawn(move || receiver.into_iter().for_each(run_there)) {
-            Ok(_) => assert!(sender.send(job).is_ok(), "the thread waits for its job"),
+            Ok(_) => assert!(sender.send(errand).is_ok(), "the thread waits for its errand"),
             Err(error) => {
                 tracing::warn!(target: "actors::election", %error, "no thread for a heavy entry: heartbeats wait for it");
-                run(job);
+                run(errand);
             }
         }
     }

@@ -40,7 +40,7 @@ pub enum Input {
     },
     /// The store has finished work on an image.
     ImageDone(image::Done),
-    /// A [`Job`](super::Job) has applied a heavy entry.
+    /// An [`Errand`](super::Errand) has applied a heavy entry.
     Applied(Box<AppliedEntry>),
     /// The node at an address of the join list is known. It may be this node.
     Resolved {

@@ -37,7 +37,7 @@ mod wall_clock;
 mod warnings;
 
 pub use self::batch::WAITING_MAX;
-pub use heavy::{AppliedEntry, HEAVY_COST, Job};
+pub use heavy::{AppliedEntry, Errand, HEAVY_COST};
 pub use history::task_news::{HistoryQuestion, TaskNews};
 pub use history::tree_news::TreeNews;
 pub use input::{Fetching, Input, Status};

@@ -156,10 +156,10 @@ pub struct Options {
     pub zookeeper: Option<usize>,
     /// The load on shards, a singleton and durable actors. Without it, the run has none of them.
     pub actors: Option<ActorLoad>,
-    /// The cost above which a job applies an entry. Without it, the replicas apply all entries themselves.
+    /// The cost above which an errand applies an entry. Without it, the replicas apply all entries themselves.
     pub heavy: Option<usize>,
-    /// Maximum duration of the few jobs that take long.
-    pub slow_job: u64,
+    /// Maximum duration of the few errands that take long.
+    pub slow_errand: u64,
     /// The end of the faults.
     pub faults: u64,
     /// The end of the run.
@@ -230,7 +230,7 @@ impl Options {
             zookeeper: None,
             actors: None,
             heavy: None,
-            slow_job: MS,
+            slow_errand: MS,
             faults: 10 * SECOND,
             end: 40 * SECOND,
         }

@@ -229,10 +229,10 @@ impl Stage {
                 let fence = self.world.check.oracle.task(task).and_then(|task| task.live).expect("a running task");
                 self.world.toggle_lending(at, fence);
             }
-            "slow-job" => {
+            "slow-errand" => {
                 for name in all() {
                     let at = self.host(name);
-                    self.world.next_jobs.insert(at, span(words.named["for"]));
+                    self.world.next_errands.insert(at, span(words.named["for"]));
                 }
             }
             "crowd" => self.world.set_crowd(words.number("nodes", 0)),

@@ -12,8 +12,8 @@
 mod application;
 mod crowds;
 mod endings;
+mod errands;
 mod inside;
-mod jobs;
 mod offers;
 pub mod programs;
 
@@ -87,7 +87,7 @@ pub struct World {
     /// Returns true for a message that is lost on purpose. Its arguments are the sender, the receiver and the message.
     pub lose: fn(usize, usize, &Body) -> bool,
     /// The duration of the next heavy entry on some hosts, as a script has set it.
-    pub next_jobs: BTreeMap<usize, u64>,
+    pub next_errands: BTreeMap<usize, u64>,
     /// The ends of tasks, as the replicas have told them.
     pub endings: endings::Endings,
     pub(crate) setup: Setup,
@@ -224,7 +224,7 @@ impl World {
             is_idle: false,
             seen: None,
             lose: |_, _, _| false,
-            next_jobs: BTreeMap::new(),
+            next_errands: BTreeMap::new(),
             endings: endings::Endings::default(),
             setup: Setup {
                 join,
@@ -431,7 +431,7 @@ impl World {
         }
         self.hosts[at].start(&self.setup, self.time, seed);
         self.tell(at, || "starts".into());
-        self.use_jobs(at);
+        self.use_errands(at);
         if let Some(replica) = self.hosts[at].replica_mut() {
             self.endings.start(at, replica);
         }
@@ -491,7 +491,7 @@ impl World {
             self.trace = mix(mix(self.trace, self.time), (counts | effects.publish.len() | at << 40) as u64);
             if part == Part::Replica {
                 self.feed_gateway(at, now);
-                self.run_jobs(at);
+                self.run_errands(at);
             }
             self.carry_out(at, part, &mut effects);
             if part == Part::Replica {

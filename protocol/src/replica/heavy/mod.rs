@@ -3,9 +3,9 @@
 //! 1. The replica adds up the costs of the entries that it applies in one step. The entry with which the sum exceeds
 //!    the limit is heavy. So a long row of ordinary entries is interrupted, too.
 //! 2. Consensus counts that entry and all later ones as not applied. It still replicates, commits and votes.
-//! 3. A [`Job`] applies the entry to a copy of the state. Meanwhile the leader proposes only urgent commands, and
+//! 3. An [`Errand`] applies the entry to a copy of the state. Meanwhile the leader proposes only urgent commands, and
 //!    confirms the renewals of workers and clients as soon as they are committed.
-//! 4. The replica adopts the copy in one step, and continues with the next entry. Another job frees the old state.
+//! 4. The replica adopts the copy in one step, and continues with the next entry. Another errand frees the old state.
 //!
 //! # Invariants
 //!
@@ -13,9 +13,9 @@
 //! * State, answers, events and changes are the same on either thread. So nodes need not agree on what is heavy.
 //! * A heavy entry is committed, so no change of the leader makes its result void.
 
-mod job;
+mod errand;
 
-pub use job::{AppliedEntry, Job};
+pub use errand::{AppliedEntry, Errand};
 
 use std::mem;
 
@@ -27,17 +27,17 @@ use crate::master;
 use crate::state::{Answer, ClusterChange, Command, Renewals, State};
 use crate::types::{Index, Nanos};
 
-use job::Work;
+use errand::Work;
 
 /// The progress of a replica with heavy entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Heavy {
-    /// The greatest cost that the replica applies itself in one step. `None` if the caller runs no jobs.
+    /// The greatest cost that the replica applies itself in one step. `None` if the caller runs no errands.
     limit: Option<usize>,
     /// The commit index at the start of the process.
     replayed: Index,
-    /// The jobs that the caller has not taken yet.
-    jobs: Vec<Job>,
+    /// The errands that the caller has not taken yet.
+    errands: Vec<Errand>,
     /// The result for the next entry, during the step in which it arrives.
     applied: Option<Box<AppliedEntry>>,
     /// The contexts of reads that consensus has confirmed in the step that met the heavy entry.
@@ -52,7 +52,7 @@ impl Heavy {
         self.limit.is_some_and(|limit| cost > limit)
     }
 
-    /// Returns the result for the next entry, if a job has applied it.
+    /// Returns the result for the next entry, if an errand has applied it.
     pub(super) fn take_applied(&mut self) -> Option<Box<AppliedEntry>> {
         self.applied.take()
     }
@@ -65,20 +65,20 @@ impl Heavy {
     /// Frees a state that a snapshot has replaced.
     pub(super) fn discard(&mut self, state: State) {
         if self.limit.is_some() {
-            self.jobs.push(Job(Work::FreeState(Box::new(state))));
+            self.errands.push(Errand(Work::FreeState(Box::new(state))));
         }
     }
 }
 
 impl Replica {
-    /// Leaves work above this cost to jobs. Call it before the first step, and [`Replica::take_job`] after each one.
-    pub fn use_jobs_above(&mut self, cost: usize) {
+    /// Leaves work above this cost to errands. Call it before the first step, and [`Replica::take_errand`] after each one.
+    pub fn offload_above(&mut self, cost: usize) {
         (self.heavy.limit, self.heavy.replayed) = (Some(cost), self.consensus.commit());
     }
 
-    /// Returns a job that the caller must run on another thread. Jobs may run in any order.
-    pub fn take_job(&mut self) -> Option<Job> {
-        self.heavy.jobs.pop()
+    /// Returns an errand that the caller must run on another thread. Errands may run in any order.
+    pub fn take_errand(&mut self) -> Option<Errand> {
+        self.heavy.errands.pop()
     }
 
     /// Returns the cost of an entry. The replay after a restart counts for nothing: the node must not serve an older
@@ -90,17 +90,17 @@ impl Replica {
         self.state.cost_of_all(commands) + entry.payload.command_bytes() / BYTES_PER_RECORD
     }
 
-    /// Gives an entry to a job, and applies nothing until it returns.
+    /// Gives an entry to an errand, and applies nothing until it returns.
     pub(super) fn apply_aside(&mut self, entry: &Entry, commands: Vec<Command>, effects: &mut Effects) {
         self.consensus.pause_applying(entry.id.index);
         self.heavy.confirmed.take_if(|(last, ahead)| *last < entry.id.index || ahead.lacks_session_of(&self.state));
         if self.heavy.confirmed.is_none() {
             self.confirm_renewals_in(entry, &commands, effects);
         }
-        self.heavy.jobs.push(Job::apply(entry, commands, self.state.clone(), self.change_history.clone()));
+        self.heavy.errands.push(Errand::apply(entry, commands, self.state.clone(), self.change_history.clone()));
     }
 
-    /// Continues with the result of a job.
+    /// Continues with the result of an errand.
     pub(super) fn on_applied(&mut self, now: Nanos, applied: Box<AppliedEntry>, effects: &mut Effects) {
         let reads = mem::take(&mut self.heavy.reads);
         self.heavy.applied = Some(applied);
@@ -120,7 +120,7 @@ impl Replica {
 
     /// Replaces the state with the one after this entry, and tells all that wait for it.
     pub(super) fn adopt_applied(&mut self, entry: &Entry, mut applied: Box<AppliedEntry>, effects: &mut Effects) {
-        assert_eq!(applied.id, entry.id, "the state has moved on during a job");
+        assert_eq!(applied.id, entry.id, "the state has moved on during an errand");
         let before = self.change_history.newest();
         mem::swap(&mut self.state, &mut applied.state);
         mem::swap(&mut self.change_history, &mut applied.history);
@@ -134,7 +134,7 @@ impl Replica {
             self.repeat_watches(&subject, before, effects);
         }
         self.conclude(entry, &mut applied.changes_beside_keys, effects);
-        self.heavy.jobs.push(Job(Work::FreeEntry(applied)));
+        self.heavy.errands.push(Errand(Work::FreeEntry(applied)));
     }
 
     /// Confirms the committed renewals that wait behind a heavy entry. Otherwise workers and clients would get no

@@ -1,4 +1,4 @@
-//! Tests of entries that a job applies.
+//! Tests of entries that an errand applies.
 
 use super::*;
 use crate::consensus::{Append, Message};
@@ -14,25 +14,25 @@ fn write(session: SessionId, seq: u64, operation: Operation) -> RequestBody {
 /// Returns a node with a session that owns more keys than one step may remove.
 fn with_owner() -> (Alone, SessionId) {
     let mut alone = Alone::new();
-    alone.replica.use_jobs_above(100);
+    alone.replica.offload_above(100);
     let owner = alone.open_session();
     for seq in 1..=100 {
         let put = Put { owner: Some(owner), ..Put::new(format!("k/{seq}"), "v") };
         let answer = alone.ask(2, write(owner, seq, Operation::Put(put)));
-        assert!(matches!(answer, Some(Answer::Written(_))), "an ordinary entry needs no job: {answer:?}");
+        assert!(matches!(answer, Some(Answer::Written(_))), "an ordinary entry needs no errand: {answer:?}");
     }
     (alone, owner)
 }
 
 #[test]
-fn the_end_of_a_large_session_shows_at_once_and_as_without_a_job() {
+fn the_end_of_a_large_session_shows_at_once_and_as_without_an_errand() {
     let (mut alone, owner) = with_owner();
     let operator = alone.open_session();
     let before = alone.replica.state.clone();
     let read = |query| RequestBody::Read { query, consistency: Consistency::Linearizable };
     assert_eq!(alone.ask(3, read(Query::Watch(Watch { prefix: "k/7".into(), after: before.revision() }))), None);
     let mut direct = Alone { replica: alone.replica.clone(), now: alone.now };
-    direct.replica.use_jobs_above(usize::MAX);
+    direct.replica.offload_above(usize::MAX);
 
     let end = write(operator, 1, Operation::EndSession { session: owner, cause: ClientEnd::Killed });
     let mut expected = Vec::new();
@@ -46,7 +46,7 @@ fn the_end_of_a_large_session_shows_at_once_and_as_without_a_job() {
     assert_eq!(alone.replica.state, before);
     assert!(alone.replica.next_deadline() > alone.now, "the replica does not poll");
 
-    let applied = alone.replica.take_job().and_then(Job::run).expect("the entry is heavy");
+    let applied = alone.replica.take_errand().and_then(Errand::run).expect("the entry is heavy");
     assert_eq!(alone.step(Input::Applied(applied)), expected);
     assert_eq!(alone.replica.state, direct.replica.state);
     assert_eq!(alone.replica.change_history, direct.replica.change_history);
@@ -61,7 +61,7 @@ fn a_renewal_is_answered_once_and_early_even_if_the_heavy_entry_ends_one_of_its_
     assert_eq!(alone.ask(3, end), None);
     let renew = RequestBody::Renew { sessions: vec![owner, other], heard: None };
     assert_eq!(alone.ask(4, renew), Some(Answer::Renewed { ended: vec![owner] }));
-    let applied = run_job(&mut alone);
+    let applied = run_errand(&mut alone);
     assert_eq!(alone.step(applied).iter().map(|response| response.origin.number).collect::<Vec<_>>(), [3]);
 }
 
@@ -153,7 +153,7 @@ fn a_release_costs_as_much_as_it_grants() {
 /// Returns a node that follows another leader, and for which every further entry is heavy.
 fn follower() -> Alone {
     let mut alone = Alone::new();
-    alone.replica.use_jobs_above(0);
+    alone.replica.offload_above(0);
     append(&mut alone, 0, true);
     alone
 }
@@ -171,8 +171,8 @@ fn append(alone: &mut Alone, count: usize, are_committed: bool) {
     alone.step(Input::Consensus { from: NodeId(2), message });
 }
 
-fn run_job(alone: &mut Alone) -> Input {
-    Input::Applied(alone.replica.take_job().and_then(Job::run).expect("an entry is heavy"))
+fn run_errand(alone: &mut Alone) -> Input {
+    Input::Applied(alone.replica.take_errand().and_then(Errand::run).expect("an entry is heavy"))
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_follower_far_behind_takes_only_heartbeats_until_it_has_caught_up() {
     }
     assert_eq!(alone.replica.consensus.leader(), Some(NodeId(2)));
 
-    let applied = run_job(&mut alone);
+    let applied = run_errand(&mut alone);
     alone.step(applied);
     append(&mut alone, 1, true);
     assert_eq!(alone.replica.consensus.last().index, last.next());
@@ -201,7 +201,7 @@ fn a_follower_holds_a_read_for_one_heavy_entry_only() {
     assert_eq!(alone.ask(1, read), None);
     append(&mut alone, 2, true);
     alone.replica.heavy.hold_read(alone.replica.next_context);
-    let applied = run_job(&mut alone);
+    let applied = run_errand(&mut alone);
     assert_eq!(alone.step(applied).pop().map(|response| response.result), Some(Err(Denied::NotMaster)));
 }
 
@@ -221,6 +221,6 @@ fn a_new_leader_shows_no_lease_before_an_inherited_heavy_entry_is_applied() {
     append(&mut alone, 1, false);
     alone.now = alone.now + Duration::from_secs(5);
     assert!(!shows_lease(&mut alone, Input::Tick));
-    let applied = run_job(&mut alone);
+    let applied = run_errand(&mut alone);
     assert!(shows_lease(&mut alone, applied));
 }

@@ -1,4 +1,4 @@
-//! Jobs: the long computations of a replica. Each one owns its data, so any thread can run it.
+//! Errands: the long computations of a replica. Each one owns its data, so any thread can run it.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::types::{ClusterTime, LogId};
 
 /// A computation that would delay the heartbeats of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Job(pub(super) Work);
+pub struct Errand(pub(super) Work);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Work {
@@ -41,8 +41,8 @@ pub struct AppliedEntry {
     pub(super) keys: Vec<Arc<str>>,
 }
 
-impl Job {
-    /// Creates the job that applies an entry to copies of the state and of the history before it.
+impl Errand {
+    /// Creates the errand that applies an entry to copies of the state and of the history before it.
     pub(super) fn apply(entry: &Entry, commands: Vec<Command>, state: State, history: ChangeHistory) -> Self {
         let begun = AppliedEntry {
             id: entry.id,
