@@ -10,6 +10,7 @@ use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 use tempfile::TempDir;
 
+use crate::command_line::{ask, err};
 use crate::support::{BINARY, TestCluster, Turn, shell, skipped, tenure, write_script};
 
 #[test]
@@ -253,6 +254,19 @@ fn the_files_of_tasks_give_way_to_the_log() {
     cluster.until("its progress has given way", || free() > 6 << 20);
     let log = fs::read_to_string(cluster.processes.log(0)).expect("it has a log");
     assert!(log.contains("short of space") && !log.contains("disk full"), "{log}");
+}
+
+#[test]
+fn printed_outputs_give_way_to_new_ones_and_unread_ones_stay() {
+    let Some((_tools, wrapper)) = with_small_disk("n1", 48) else { return };
+    let cluster = TestCluster::with(|settings| (settings.program, settings.nodes) = (wrapper, 1));
+    let (unread, sizes) = (cluster.submit_script("head -c 1000000 /dev/zero"), cluster.ledger("sizes"));
+    assert_eq!(cluster.ended(&unread).state, TaskState::Done);
+    fs::write(sizes.path(), "6000000\n".repeat(8)).expect("the folder is there");
+    let input = format!("--input={}", sizes.path().display());
+    let printed = ask(&cluster, &["map", "-j1", &input, "--", "head", "-c", "{}", "/dev/zero"]);
+    assert_eq!((printed.status.code(), printed.stdout.len()), (Some(0), 48_000_000), "{}", err(&printed));
+    assert_eq!(ask(&cluster, &["task", "wait", &unread]).stdout.len(), 1_000_000);
 }
 
 /// Flips a bit in every copy of the test value, because it is not known which one the log uses.

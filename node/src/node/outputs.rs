@@ -1,14 +1,14 @@
 //! The stored outputs of a running node: it answers questions about them, passes on those about other nodes, and
-//! removes the files of tasks that the cluster has forgotten.
+//! removes the files of tasks that the cluster has forgotten. On a short disk, those of acknowledged tasks go, too.
 //!
 //! # Invariants
 //!
-//! * A file is removed only after a linearizable read has not found its task. The task was recorded before the file
-//!   was created, so a node that is behind or cut off removes nothing.
+//! * A file is removed only after a linearizable read has not found its task, or has found it acknowledged. The task
+//!   was recorded before the file was created, so a node that is behind or cut off removes nothing.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use actors::links::cluster::Output;
 use api::types::short;
@@ -29,6 +29,15 @@ pub(super) struct Outputs {
     exchange: Option<Output>,
 }
 
+/// The occasion for a check of all files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sweep {
+    /// The files of forgotten tasks go, at a slow pace.
+    Routine,
+    /// A writer waits for room. The files of acknowledged tasks go, too.
+    Shortage,
+}
+
 impl Outputs {
     /// Answers the questions of other processes until the result is dropped.
     pub(super) fn serve(store: Arc<OutputStore>, membership: Membership, exchange: Option<Output>) -> Arc<Self> {
@@ -40,12 +49,25 @@ impl Outputs {
         outputs
     }
 
-    /// Removes the files of forgotten tasks, for as long as the node runs.
+    /// Removes needless files, for as long as the node runs. After an error, the next round tries again.
     pub(super) async fn sweep(self: Arc<Self>, client: Client) {
+        tokio::join!(self.sweep_regularly(&client), self.sweep_for_room(&client));
+    }
+
+    async fn sweep_regularly(&self, client: &Client) {
         loop {
             sleep(ROUND_PAUSE).await;
-            // After an error, the next round tries again.
-            let _ = sweep_once(self.store.clone(), &client).await;
+            let _ = sweep_once(self.store.clone(), client, Sweep::Routine).await;
+        }
+    }
+
+    async fn sweep_for_room(&self, client: &Client) {
+        loop {
+            self.store.shortage().await;
+            let begin = Instant::now();
+            let _ = sweep_once(self.store.clone(), client, Sweep::Shortage).await;
+            // A shortage may last, and must not keep the master busy.
+            sleep(begin.elapsed() * 3).await;
         }
     }
 
@@ -76,7 +98,7 @@ pub(super) async fn ask(outputs: Weak<Outputs>, holder: NodeId, question: Stored
 }
 
 /// Checks each file once, page by page. Returns `None` if the cluster does not answer.
-async fn sweep_once(store: Arc<OutputStore>, client: &Client) -> Option<()> {
+async fn sweep_once(store: Arc<OutputStore>, client: &Client, sweep: Sweep) -> Option<()> {
     let mut files = spawn_blocking(move || store.files()).await.ok()?;
     loop {
         let listed = spawn_blocking(move || {
@@ -90,11 +112,15 @@ async fn sweep_once(store: Arc<OutputStore>, client: &Client) -> Option<()> {
         files = rest;
         let records = client.describe(&tasks).await.ok()?;
         let removal = spawn_blocking(move || {
-            let forgotten = paths.iter().zip(records).filter(|(_, record)| record.is_none());
-            forgotten.filter(|(path, _)| std::fs::remove_file(path).is_ok()).count()
+            let needless = paths.iter().zip(records).filter(|(_, record)| {
+                record.as_ref().is_none_or(|task| sweep == Sweep::Shortage && task.is_acknowledged)
+            });
+            needless.filter(|(path, _)| std::fs::remove_file(path).is_ok()).count()
         });
         let kept = tasks.len() - removal.await.ok()?;
-        sleep(PAUSE_PER_KEPT * kept as u32).await;
+        if sweep == Sweep::Routine {
+            sleep(PAUSE_PER_KEPT * kept as u32).await;
+        }
     }
 }
 
@@ -121,7 +147,7 @@ mod tests {
         let file = data.path().join(FOLDER).join("t7-1.stdout");
         std::fs::create_dir(data.path().join(FOLDER)).and_then(|()| std::fs::write(&file, "text")).unwrap();
         let store = Arc::new(OutputStore::new(Some(data.path().to_owned())));
-        assert_eq!(sweep_once(store, &crate::fixtures::idle_client()).await, None);
+        assert_eq!(sweep_once(store, &crate::fixtures::idle_client(), Sweep::Shortage).await, None);
         assert!(file.exists());
     }
 }

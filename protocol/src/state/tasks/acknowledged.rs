@@ -56,6 +56,10 @@ impl Rank {
 }
 
 impl Acknowledged {
+    pub(super) fn has(&self, id: TaskId, stage: TaskStage) -> bool {
+        self.tasks.contains(&(Rank::of(stage), id))
+    }
+
     /// Notes that the record of a task was removed.
     pub(super) fn forget(&mut self, id: TaskId, stage: TaskStage) {
         if self.tasks.remove(&(Rank::of(stage), id)).is_some() {

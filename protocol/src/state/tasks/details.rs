@@ -50,6 +50,8 @@ numbered! {
         14, V8 => pub cancelled_output: Option<Bytes>,
         /// The limit of its job, if it waits and so many members run.
         20, V8 => pub job_limit: Option<u32>,
+        /// True if a client has received its outcome, so that it may give way.
+        25, V8 => pub is_acknowledged: bool,
     }
 }
 
@@ -100,6 +102,7 @@ impl Tasks {
             warning: notes.warning.filter(|_| stage == TaskStage::Done),
             awaits: notes.awaits,
             job_limit: self.jobs.reached_limit(task),
+            is_acknowledged: self.acknowledged.has(task, stage),
             is_held,
             ..TaskDetails::new(task, stage, definition)
         };

@@ -80,7 +80,7 @@ impl Draft {
             Some(file) => file,
             none => none.insert(self.store.create(self.attempt, self.stream)?),
         };
-        self.store.make_room(bytes.len() as u64)?;
+        self.store.make_room(self.stream, bytes.len() as u64)?;
         file.write_all(bytes)?;
         self.hash.update(bytes);
         if is_last {

@@ -5,10 +5,12 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 use actors::store::spare::stored::{self, FOLDER};
 use api::parse;
 use protocol::{Attempt, TaskId};
+use tokio::sync::Notify;
 
 use super::temporary::TemporaryFolder;
 use super::{StoredAnswer, StoredQuestion, Stream};
@@ -21,13 +23,14 @@ pub struct OutputStore {
     temporary: OnceLock<TemporaryFolder>,
     /// Set when this process has made the name of the folder durable.
     is_durable: OnceLock<()>,
+    shortage: Notify,
 }
 
 impl OutputStore {
     /// Returns the store of a node with this data folder, or of an ephemeral one. Touches no file.
     #[must_use]
     pub fn new(data: Option<PathBuf>) -> Self {
-        Self { data, temporary: OnceLock::new(), is_durable: OnceLock::new() }
+        Self { data, temporary: OnceLock::new(), is_durable: OnceLock::new(), shortage: Notify::new() }
     }
 
     /// Answers a question about the files.
@@ -48,6 +51,11 @@ impl OutputStore {
         entries.filter_map(|entry| Some((task_of(entry.file_name().to_str()?)?, entry.path())))
     }
 
+    /// Waits until a writer lacks room.
+    pub async fn shortage(&self) {
+        self.shortage.notified().await;
+    }
+
     /// Creates an empty file. Removes those of the last attempts, because no result can name them any more.
     pub(super) fn create(&self, attempt: Attempt, stream: Stream) -> io::Result<File> {
         if self.root().is_err() {
@@ -65,9 +73,18 @@ impl OutputStore {
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(self.path(attempt, stream)?)
     }
 
-    /// Returns an error unless the disk has room for so many more bytes.
-    pub(super) fn make_room(&self, adding: u64) -> io::Result<()> {
-        if stored::make_room(self.root()?, adding) { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
+    /// Returns an error unless the disk has room for so many more bytes. Stdout, whose loss fails the attempt, first
+    /// waits for other files to give way.
+    pub(super) fn make_room(&self, stream: Stream, adding: u64) -> io::Result<()> {
+        let begin = Instant::now();
+        while !stored::make_room(self.root()?, adding) {
+            self.shortage.notify_one();
+            if stream == Stream::Stderr || begin.elapsed() >= ROOM_TIMEOUT {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            std::thread::sleep(ROOM_INTERVAL);
+        }
+        Ok(())
     }
 
     /// Makes a file and its name durable.
@@ -113,6 +130,12 @@ fn task_of(name: &str) -> Option<TaskId> {
 
 /// Maximum number of bytes that are read at a time.
 const PART_MAX: u64 = 512 << 10;
+
+/// Time for which a writer waits for room.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Pause between two of its checks.
+const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Number of earlier attempts whose files a new one removes.
 const EARLIER_MAX: usize = 16;
