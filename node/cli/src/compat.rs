@@ -13,10 +13,26 @@ use protocol::version::Version;
 use sdk::handler::exec::Order;
 use sdk::tasks::attached;
 
+/// The later fields of an [`Order`] that all workers of a cluster accept.
+pub(crate) struct KnownFields {
+    /// See [`knows_places`].
+    pub(crate) places: bool,
+    pub(crate) short_result: bool,
+}
+
+impl KnownFields {
+    pub(crate) async fn of(cluster: &Cluster) -> Result<Self, Diagnostic> {
+        let version = cluster.fetch(status::STATUS.at(())).await?.version;
+        Ok(Self {
+            places: version.is_none_or(|version| version >= Version::V5.0),
+            short_result: version.is_some_and(|version| version >= Version::V8.0),
+        })
+    }
+}
+
 /// Returns true if all nodes know the fields of an [`Order`] for home folders, preferred folders and the background.
 pub(crate) async fn knows_places(cluster: &Cluster) -> Result<bool, Diagnostic> {
-    let status = cluster.fetch(status::STATUS.at(())).await?;
-    Ok(status.version.is_none_or(|version| version >= Version::V5.0))
+    Ok(KnownFields::of(cluster).await?.places)
 }
 
 /// Returns a command without the fields that nodes before cluster version 5 refuse.

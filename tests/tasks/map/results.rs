@@ -19,6 +19,8 @@ fn large_outputs_arrive_whole_even_if_their_files_are_lost() {
     });
     assert!(printed.status.success() && text(&printed.stdout) == seq(1) + &seq(200_000), "{}", err(&printed));
     assert!(err(&printed).contains("line 2 runs again") && runs.lines().len() == 3, "{}", err(&printed));
+    let result = cluster.task("t3").output.expect("it is the second run of the large line");
+    assert!(result.len() < 8_000 && result.contains("stdout_file"), "{} bytes are in the log", result.len());
 
     let folder = cluster.processes.folder().join("results");
     let args = ["--results", folder.to_str().unwrap(), "--retries=0", "--", "sh", "-c", "seq $0; [ $0 != 1 ]"];

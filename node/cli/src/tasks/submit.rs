@@ -14,7 +14,7 @@ use protocol::state::When;
 use protocol::{TaskId, UnixTime};
 use sdk::handler::exec;
 
-use crate::compat::{is_given_up, knows_places};
+use crate::compat::{KnownFields, is_given_up};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
@@ -109,7 +109,8 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let command = args.command(frame.is_last_literal)?;
     let cluster = frame.cluster()?;
     let task = if let Some(command) = command {
-        command_task(&order(command, None, knows_places(&cluster).await?)?, &settings)
+        let KnownFields { places, short_result } = KnownFields::of(&cluster).await?;
+        command_task(&exec::Order { short_result, ..order(command, None, places)? }, &settings)
     } else if let Some(payload) = args.read_payload(frame.is_last_literal)? {
         payload_task(&payload, settings)
     } else {

@@ -125,6 +125,7 @@ impl Lines {
 /// Returns the memory that a result takes, estimated generously.
 fn bytes(result: &Ended) -> usize {
     let output = result.output.report.stdout.len() + result.output.report.stderr.len();
+    let output = if result.output.has_files() { output.max(FILE_BYTES) } else { output };
     let failure = result.failure.as_ref().map_or(0, String::len);
     RESULT_BYTES + result.task.line.text.len() + result.task.line.payload.len() + output + failure
 }
@@ -135,6 +136,9 @@ fn held(result: &Ended) -> usize {
 
 /// Size of the waiting results above which no further line begins: enough for 100,000 lines with short outputs.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The least size for which an output in a file counts. It limits the files that wait for a slow line.
+const FILE_BYTES: usize = 700 * 1024;
 
 /// Memory of a result without its texts.
 const RESULT_BYTES: usize = 512;

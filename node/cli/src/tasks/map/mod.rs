@@ -70,6 +70,7 @@ use tokio_util::sync::CancellationToken;
 use waiter::Waiter;
 use work::{Open, Submitter};
 
+use crate::compat::KnownFields;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
@@ -158,11 +159,12 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let asked = frame.cluster()?;
     let mut waiting = Waiting::begin();
     // Only here is an unreachable cluster an error. Later, the run waits for it.
-    if let Err(error) = asked.send(status::STATUS.at(())).await
-        && error.code == Code::Unreachable
-    {
-        return Err(error);
-    }
+    let input = match KnownFields::of(&asked).await {
+        Err(error) if error.code == Code::Unreachable => return Err(error),
+        // Of a large output, JSON shows only the part in the result.
+        Ok(known) if known.short_result && !frame.output.is_json() => input.with_short_results(),
+        _ => input,
+    };
     let output = frame.output.clone();
     let timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
     let cluster = asked.clone().timeout(timeout).patient().noting(move |note| output.note(note));

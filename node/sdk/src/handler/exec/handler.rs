@@ -138,7 +138,7 @@ impl RawHandler for ExecHandler {
                 cx.cancelled().await;
                 cx.grace() / 5 * 4
             };
-            let written = self.store.as_ref().map(|store| Written::stored_in(store, cx)).unwrap_or_default();
+            let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &order)).unwrap_or_default();
             let work =
                 self.runner.execute(order, command, Io { input, written, log: cx.reports().log().clone() }, stop);
             let end = tokio::select! {

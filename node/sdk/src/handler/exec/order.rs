@@ -45,6 +45,9 @@ pub struct Order {
     /// The name of the crontab that the command was imported from. It is empty for a crontab without a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crontab: Option<String>,
+    /// True if the result needs only the last lines of a stdout that is in a file. Needs cluster version 8.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub short_result: bool,
 }
 
 impl Order {

@@ -8,7 +8,7 @@ use protocol::text::abridged;
 use protocol::wire::MAX_VALUE;
 
 use super::tail::{NOTE_MAX, OUTPUT_MAX, Tail};
-use super::{Cut, Report};
+use super::{Cut, Order, Report};
 use crate::client::ClientInternals as _;
 use crate::handler::outputs::{OutputFiles, OutputStore, Spool, Stream};
 use crate::handler::task_cx::TaskCx;
@@ -21,6 +21,8 @@ pub(super) struct Written {
     pub(super) stderr: Tail,
     /// True for a member of a job, whose result must be small.
     is_member: bool,
+    /// See [`Order::short_result`].
+    has_short_result: bool,
 }
 
 /// The output of a command that has ended.
@@ -38,13 +40,14 @@ pub(super) struct Printed {
 impl Written {
     /// Prepares the output of an attempt on a node. Only a member of a job has so little room for stderr that it needs
     /// a file.
-    pub(super) fn stored_in(store: &Arc<OutputStore>, cx: &TaskCx) -> Self {
+    pub(super) fn stored_in(store: &Arc<OutputStore>, cx: &TaskCx, order: &Order) -> Self {
         let node = cx.client().backend().host().map_or(NodeId(0), |host| host.node);
         let spool = |stream| Spool::new(store.clone(), node, cx.attempt(), stream);
         Self {
             stdout: Tail::new(Some(spool(Stream::Stdout))),
             stderr: Tail::new(cx.is_member.then(|| spool(Stream::Stderr))),
             is_member: cx.is_member,
+            has_short_result: order.short_result,
         }
     }
 
@@ -56,6 +59,8 @@ impl Written {
         if self.is_member {
             report = self.small_report(status, cut);
             failure = abridged(&failure, MEMBER_MESSAGE_MAX).into_owned();
+        } else if self.has_short_result && cut.stdout_bytes > 0 {
+            report = self.report(status, (SHORT_END_MAX, OUTPUT_MAX), cut);
         }
         let stdout = if cut.stdout_bytes > 0 { self.stdout.store().await } else { Ok(None) };
         // Without its file, stderr is cut. That is no reason to repeat the work.
@@ -99,6 +104,9 @@ type Status = (Option<i32>, Option<i32>);
 
 /// Maximum for stdout in a result, in bytes.
 pub(super) const STDOUT_MAX: usize = 700 * 1024;
+
+/// Maximum for the end of a stored stdout in a short result, in bytes.
+const SHORT_END_MAX: usize = 4 * 1024;
 
 /// Maximum size of the result of a member of a job, in bytes, encoded. A job keeps the results of all its members.
 const MEMBER_RESULT_MAX: usize = 1024;

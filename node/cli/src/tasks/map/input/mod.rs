@@ -35,6 +35,7 @@ pub(crate) struct Input {
     source: Box<dyn Read + Send>,
     /// The folder of the commands. Tasks of another kind have none.
     folder: Option<Word>,
+    short_result: bool,
     output: Output,
 }
 
@@ -55,7 +56,12 @@ impl Input {
     pub(crate) fn open(args: InputArgs, output: &Output) -> Result<Self, Diagnostic> {
         let source = lines::open(args.input.as_deref())?;
         let folder = if args.kind.is_none() { Some(Word(folder(args.folder.as_deref())?.into())) } else { None };
-        Ok(Self { args, source, folder, output: output.clone() })
+        Ok(Self { args, source, folder, short_result: false, output: output.clone() })
+    }
+
+    /// Lets the commands keep their large outputs out of the log.
+    pub(crate) fn with_short_results(self) -> Self {
+        Self { short_result: true, ..self }
     }
 
     /// Returns the kind of all tasks.
@@ -93,9 +99,9 @@ impl Input {
 
     /// Passes item after item to `take`, as long as it returns true.
     fn for_each(self, mut take: impl FnMut(Item) -> bool) -> Result<(), Diagnostic> {
-        let Self { args, source, folder, output } = self;
+        let Self { args, source, folder, short_result, output } = self;
         let Some(dialect) = args.dialect() else {
-            let payloads = payloads(&args, folder, &[], &output)?;
+            let payloads = payloads(&args, folder, short_result, &[], &output)?;
             let take = |line: Line| take(Item::new(Row { cells: vec![line.text.clone()], line }, &payloads));
             return lines::for_each(source, args.null, |text| output.warning(text), take);
         };
@@ -103,7 +109,7 @@ impl Input {
         if args.header && !table.read_header()? {
             return Ok(());
         }
-        let (payloads, mut has_warned) = (payloads(&args, folder, &table.header, &output)?, false);
+        let (payloads, mut has_warned) = (payloads(&args, folder, short_result, &table.header, &output)?, false);
         while let Some(row) = table.next_row()? {
             let item = Item::new(row, &payloads);
             if !has_warned && item.refusal.is_none() && str::from_utf8(&item.text).is_err() {
@@ -137,6 +143,7 @@ impl Item {
 fn payloads(
     args: &InputArgs,
     folder: Option<Word>,
+    short_result: bool,
     header: &[String],
     output: &Output,
 ) -> Result<Payloads, Diagnostic> {
@@ -144,7 +151,7 @@ fn payloads(
         (Some(folder), syntax) => {
             let template = Template::parse(&args.command, syntax, header)?;
             template.hint.iter().for_each(|hint| output.note(hint));
-            Ok(Payloads::Command { template, folder })
+            Ok(Payloads::Command { template, folder, short_result })
         }
         (None, Syntax::Line | Syntax::Paths) => Ok(Payloads::Line),
         (None, Syntax::Numbers) => Ok(Payloads::Array),

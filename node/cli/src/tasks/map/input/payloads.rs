@@ -11,7 +11,7 @@ use crate::tasks::map::template::{Template, index};
 /// The way in which cells become the input of a task.
 pub(super) enum Payloads {
     /// A command for the kind `exec`.
-    Command { template: Template, folder: Word },
+    Command { template: Template, folder: Word, short_result: bool },
     /// The unchanged line.
     Line,
     /// A JSON array of strings.
@@ -33,7 +33,13 @@ impl Payloads {
     /// Returns the input for these cells, or the reason why they have none.
     pub(super) fn of(&self, cells: &[Vec<u8>]) -> Result<Vec<u8>, String> {
         let json = match self {
-            Self::Command { template, folder } => json!({ "command": template.command(cells)?, "folder": folder }),
+            Self::Command { template, folder, short_result } => {
+                let mut order = json!({ "command": template.command(cells)?, "folder": folder });
+                if *short_result {
+                    order["short_result"] = Value::Bool(true);
+                }
+                order
+            }
             Self::Line => return Ok(cells.concat()),
             Self::Array => Value::Array(strings(cells)?),
             Self::Object(names) if cells.len() < names.len() => {
