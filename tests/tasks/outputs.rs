@@ -64,3 +64,15 @@ fn a_large_output_survives_the_death_of_its_node_and_goes_with_its_record() {
     assert!(ask(&cluster, &["task", "purge", "--ended", "--all"]).status.success());
     cluster.until("the file has gone with its record", || !file.exists());
 }
+
+#[test]
+fn a_job_shows_what_a_cancelled_command_has_printed() {
+    let cluster = TestCluster::of_any_size();
+    let (lines, runs) = (cluster.ledger("lines"), cluster.ledger("runs"));
+    fs::write(lines.path(), format!("echo part; {}; exec sleep 600", runs.append("begun"))).unwrap();
+    let input = format!("--input={}", lines.path().display());
+    assert!(ask(&cluster, &["map", "--job=cut", "--detach", &input, "--", "sh", "-c"]).status.success());
+    cluster.until("it has printed", || !runs.lines().is_empty());
+    assert!(ask(&cluster, &["job", "cancel", "cut"]).status.success());
+    cluster.until("the job has the output", || ask(&cluster, &["job", "attach", "cut"]).stdout == b"part\n");
+}

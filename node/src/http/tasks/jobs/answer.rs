@@ -1,6 +1,6 @@
 //! Conversion of a job and its members from the form of the cluster into their answers.
 
-use api::types::{Job, JobState, Schema, Task, millis};
+use api::types::{Job, JobState, Schema, Task, encoded, millis};
 use protocol::state::{Calendar, JobSettings, JobStop, JobView, MemberView};
 
 use crate::cluster::node_access::NodeAccess;
@@ -48,6 +48,9 @@ pub(super) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar
         warning: view.warning,
         ..task_answer::task(&view.task, own)
     };
+    if let Some(output) = view.cancelled_output {
+        (task.output, task.output_encoding) = encoded(&output);
+    }
     add_dates(&mut task, calendar);
     task
 }

@@ -38,9 +38,11 @@ impl Tasks {
     /// Returns a member, and an upper bound of its size in an answer.
     fn member_view(&self, key: MemberKey, with_output: bool) -> (MemberView, usize) {
         let record = self.record_of_member(key);
+        let notes = self.reports.notes_of(record.id());
         let mut member = MemberView {
             summary: self.jobs.members[&key].summary.to_string(),
-            warning: self.reports.notes_of(record.id()).warning.filter(|_| record.state().stage() == TaskStage::Done),
+            warning: notes.warning.filter(|_| record.state().stage() == TaskStage::Done),
+            cancelled_output: notes.output.filter(|_| with_output),
             ..MemberView::new(key.1, record.view())
         };
         let mut bytes = record.shown_bytes() + member.fields().size();

@@ -142,6 +142,8 @@ numbered! {
         1, V8 => pub summary: String,
         /// The worker's warning about the result, if the task is done.
         2, V8 => pub warning: Option<String>,
+        /// Its output until it was cancelled, if outputs were asked for.
+        15, V8 => pub cancelled_output: Option<Bytes>,
     }
 }
 
@@ -202,6 +204,7 @@ impl MemberView {
     pub(crate) fn redact(&mut self, text: &str) {
         (self.summary, self.warning) = (text.into(), None);
         (self.task.kind, self.task.once_key, self.task.history) = (text.into(), None, Vec::new());
+        self.cancelled_output = None;
         match &mut self.task.state {
             TaskState::Done { output, .. } => output.clear(),
             TaskState::Failed { message, output, .. } => (*message, *output) = (text.into(), Bytes::new()),
