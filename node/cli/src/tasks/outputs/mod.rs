@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
+use api::compat::is_unknown_path;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::outputs::{OutputQuery, PIECE_MAX, STDERR, STDOUT};
 use bytes::Bytes;
@@ -40,7 +41,7 @@ pub(crate) struct Outputs {
 pub(crate) enum OutputError {
     /// Its node or its file is lost. Another run of the command can make it again.
     Missing(Diagnostic),
-    /// The receiver has a part that cannot be completed.
+    /// The receiver has at most a part, and another run would not complete it.
     Incomplete(Diagnostic),
     /// The cluster or the receiver has failed, so other outputs would fail, too.
     Other(Diagnostic),
@@ -150,10 +151,7 @@ impl Outputs {
                     return Ok(reply.body);
                 }
                 Err(error) if error.code == Code::NotFound && self.may_return(file, &error) => {}
-                Err(error) if matches!(error.code, Code::NotFound | Code::Compacted) => {
-                    return Err(OutputError::Missing(error));
-                }
-                Err(error) => return Err(OutputError::Other(error)),
+                Err(error) => return Err(OutputError::of_request(error)),
             }
             tokio::time::sleep(PAUSE).await;
             // The asked node may be too old for the route, or the only one that is cut off from the file.
@@ -178,6 +176,17 @@ fn request(it: &CommandOutput, stream: Stream, offset: u64, limit: u64) -> Reque
     endpoint.request(it.task.as_str(), &OutputQuery { offset: Some(offset), limit: Some(limit) }).waits(RELAY_WAIT)
 }
 
+impl OutputError {
+    /// Classifies the last error of the requests for a piece.
+    fn of_request(error: Diagnostic) -> Self {
+        if is_unknown_path(&error) {
+            let why = "the asked node is too old to send a large output; name one of release 0.8.0 with --node";
+            return Self::Incomplete(Diagnostic::new(Code::TaskFailed, format!("{why} ({})", error.message)));
+        }
+        if matches!(error.code, Code::NotFound | Code::Compacted) { Self::Missing(error) } else { Self::Other(error) }
+    }
+}
+
 impl From<OutputError> for Diagnostic {
     fn from(error: OutputError) -> Self {
         match error {
@@ -200,3 +209,15 @@ const RELAY_WAIT: Duration = Duration::from_secs(5);
 
 /// Time limit for one piece, unless its transfer makes progress.
 const TIMEOUT: Duration = Duration::from_secs(15);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_node_is_no_reason_to_run_a_command_again() {
+        let of = |message: &str| OutputError::of_request(Diagnostic::new(Code::NotFound, message));
+        assert!(matches!(of("no such path: /v1/tasks/t3/stdout"), OutputError::Incomplete(_)));
+        assert!(matches!(of("the stdout of t3 is missing"), OutputError::Missing(_)));
+    }
+}
