@@ -9,7 +9,7 @@ use api::parse;
 use tenure::{Client, Error};
 
 use crate::command_line::{ask, err};
-use crate::support::{Running, TestCluster, command};
+use crate::support::{Running, TestCluster, command, tenure};
 
 async fn read(client: &Client, task: &str) -> Result<Vec<u8>, Error> {
     let (mut reader, mut whole) = (client.stdout(parse::task(task).unwrap()).await?, Vec::new());
@@ -75,4 +75,19 @@ fn a_job_shows_what_a_cancelled_command_has_printed() {
     cluster.until("it has printed", || !runs.lines().is_empty());
     assert!(ask(&cluster, &["job", "cancel", "cut"]).status.success());
     cluster.until("the job has the output", || ask(&cluster, &["job", "attach", "cut"]).stdout == b"part\n");
+}
+
+#[test]
+fn a_recovered_node_finds_its_earlier_outputs() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let task = cluster.submit_script("head -c 1000000 /dev/zero");
+    cluster.ended(&task);
+    cluster.stop(0);
+    let data = format!("--data={}", cluster.processes.folder().join(cluster.processes.label(0)).display());
+    let recovered = tenure(&["node", "recover", &data, "--yes"], cluster.processes.folder());
+    assert!(recovered.status.success(), "{}", err(&recovered));
+    cluster.processes.restart_alone(0).expect("it starts again");
+    cluster.until("it is ready", || cluster.is_ready(0));
+    let printed = ask(&cluster, &["task", "wait", &task]);
+    assert_eq!(printed.stdout.len(), 1_000_000, "{}", err(&printed));
 }

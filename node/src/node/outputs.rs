@@ -74,11 +74,14 @@ impl Outputs {
     async fn answer(&self, holder: NodeId, question: StoredQuestion) -> Result<StoredAnswer, String> {
         let view = self.membership.members();
         if holder == view.me.node {
-            let store = self.store.clone();
-            return spawn_blocking(move || store.answer(question)).await.map_err(|_| STOPPED.to_owned());
+            return self.answer_here(question).await;
         }
         let Some(member) = view.members.get(&holder).map(member_tags::row) else {
-            return Err(format!("its node {} is not in the cluster", short(holder)));
+            // A recovery gives a node another id, and leaves its files. No id of a task is used twice.
+            return match self.answer_here(question).await? {
+                part @ StoredAnswer::Part(_) => Ok(part),
+                _ => Err(format!("its node {} is not in the cluster", short(holder))),
+            };
         };
         match (member.presence, &self.exchange) {
             (Presence::Left, _) => Err(format!("its node {} has left the cluster", member.name)),
@@ -88,6 +91,11 @@ impl Outputs {
                 answer.map_err(|why| format!("its node {} does not answer: {why}", member.name))
             }
         }
+    }
+
+    async fn answer_here(&self, question: StoredQuestion) -> Result<StoredAnswer, String> {
+        let store = self.store.clone();
+        spawn_blocking(move || store.answer(question)).await.map_err(|_| STOPPED.to_owned())
     }
 }
 
