@@ -49,6 +49,12 @@ fn run_there(cluster: &TestCluster) {
     cluster.until("a member reads its output", || out(&ask(cluster, &["task", "logs", &task])) == "there");
 }
 
+/// Reads an output that stays on the worker. A member fetches it over TLS.
+fn read_large_output(cluster: &TestCluster) {
+    let printed = ask(cluster, &["submit", "exec", "--needs=place=edge", "--wait", "--", "seq", "300000"]);
+    assert_eq!((printed.status.code(), printed.stdout.len()), (Some(0), 1_988_895), "{}", err(&printed));
+}
+
 /// Waits until a node has ended by itself, without an error.
 fn ends(cluster: &TestCluster, mut node: Running) {
     cluster.until("the node ends", || node.0.try_wait().expect("it is our child").is_some());
@@ -78,6 +84,7 @@ fn a_worker_without_the_secret_works_until_it_is_removed() {
     let flag = format!("--join-token={}", file.display());
     let worker = machine.start(&[&flag]);
     run_there(&cluster);
+    read_large_output(&cluster);
 
     let second = ["node", "--ephemeral", "--cluster=test", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", &flag];
     let second = tenure(&second, folder.path());
