@@ -31,6 +31,7 @@ mod offers;
 mod order;
 mod outside;
 mod placement;
+mod result_wait;
 mod sessions;
 mod stops;
 #[cfg(test)]

@@ -8,6 +8,7 @@ mod loss;
 mod offers;
 mod placement;
 mod reconciliation;
+mod result_wait;
 mod results;
 mod sessions;
 mod setbacks;
@@ -201,7 +202,9 @@ impl Bench {
         self.said()
             .into_iter()
             .filter_map(|(to, message)| match message {
-                ToWorker::Dispatch { grant, .. } => Some((to, grant.attempt.task)),
+                ToWorker::Dispatch { grant, .. } | ToWorker::DispatchWith { grant, .. } => {
+                    Some((to, grant.attempt.task))
+                }
                 _ => None,
             })
             .collect()
