@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use encoding_rs::Encoding;
 
-use super::table::{Dialect, is_separator};
+use super::table::{Dialect, Quoting, is_separator};
 use crate::tasks::map::template::Syntax;
 
 /// Flags for the input of `map`, and its command.
@@ -16,7 +16,7 @@ pub(crate) struct InputArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) input: Option<PathBuf>,
     /// Read lines that end with NUL instead of a newline, as `find -print0` writes them
-    #[arg(short = '0', long, conflicts_with_all = ["csv", "tsv", "colsep", "header", "encoding"])]
+    #[arg(short = '0', long, conflicts_with_all = ["csv", "tsv", "colsep", "no_quotes", "header", "encoding"])]
     pub(super) null: bool,
     /// Replace `{.}` by the line without its extension, `{/}` by the file name, `{//}` by the folder, and `{/.}` by
     /// the file name without its extension
@@ -26,11 +26,14 @@ pub(crate) struct InputArgs {
     #[arg(long, group = "table")]
     csv: bool,
     /// Read a table with tabs
-    #[arg(long, group = "table", conflicts_with_all = ["csv", "colsep"])]
+    #[arg(long, group = "table", conflicts_with = "colsep")]
     tsv: bool,
     /// Read a table with this character between its columns
     #[arg(long, group = "table", value_parser = separator, value_name = "CHAR")]
     colsep: Option<u8>,
+    /// Take quotes as plain text, with --tsv or --colsep. Each line is then a row, and each separator ends a cell
+    #[arg(long, requires = "table", conflicts_with = "csv")]
+    no_quotes: bool,
     /// Take the first row of the table as the names of its columns, for placeholders such as `{city}`
     #[arg(long, requires = "table")]
     pub(super) header: bool,
@@ -55,7 +58,12 @@ impl InputArgs {
     /// Returns the dialect of the input, if it is a table.
     pub(super) fn dialect(&self) -> Option<Dialect> {
         let separator = self.colsep.or(self.tsv.then_some(b'\t'));
-        (self.csv || separator.is_some()).then_some(Dialect { separator, encoding: self.encoding })
+        let quoting = match (self.csv, self.no_quotes) {
+            (true, _) => Quoting::Certain,
+            (false, false) => Quoting::Assumed,
+            (false, true) => Quoting::Off,
+        };
+        (self.csv || separator.is_some()).then_some(Dialect { separator, quoting, encoding: self.encoding })
     }
 
     pub(super) fn syntax(&self) -> Syntax {

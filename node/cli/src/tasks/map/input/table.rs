@@ -22,6 +22,8 @@ use crate::tasks::map::lines::{Entries, LINE_MAX, Line, unreadable};
 pub(super) struct Table<R> {
     lines: Lines<R>,
     parser: Reader,
+    separator: u8,
+    quoting: Quoting,
     /// The names of the columns, if they were read.
     pub(super) header: Vec<String>,
 }
@@ -30,7 +32,18 @@ pub(super) struct Table<R> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Dialect {
     pub(super) separator: Option<u8>,
+    pub(super) quoting: Quoting,
     pub(super) encoding: Option<&'static Encoding>,
+}
+
+/// The use of quotes to enclose cells. Spreadsheets write them with every separator, but `cut` and most databases do not.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Quoting {
+    #[default]
+    Certain,
+    /// Quotes enclose cells, but a cell that looks like several rows is an error.
+    Assumed,
+    Off,
 }
 
 /// A row with its text.
@@ -46,7 +59,8 @@ impl<R: Read> Table<R> {
         let mut lines = Lines::new(source, dialect.encoding)?;
         let declared = lines.read_declaration()?;
         let separator = dialect.separator.or(declared).map_or_else(|| lines.find_separator(), Ok)?;
-        Ok(Self { lines, parser: ReaderBuilder::new().delimiter(separator).build(), header: Vec::new() })
+        let parser = ReaderBuilder::new().delimiter(separator).quoting(dialect.quoting != Quoting::Off).build();
+        Ok(Self { lines, parser, separator, quoting: dialect.quoting, header: Vec::new() })
     }
 
     /// Takes the next row as the header. Returns false if there is none.
@@ -108,9 +122,14 @@ impl<R: Read> Table<R> {
     fn refusal(&self, row: &Row) -> Result<Option<String>, Diagnostic> {
         let (cells, columns) = (row.cells.len(), self.header.len());
         let is_wider = columns > 0 && !row.cells.iter().skip(columns).all(|cell| is_blank(cell));
-        match misquoted(row) {
+        let has_rows = |cell: &Vec<u8>| has_line_end(cell) && cell.contains(&self.separator);
+        if self.quoting == Quoting::Assumed && row.cells.iter().any(has_rows) {
+            return Err(invalid(row.line.number, "its quotes enclose what may be several rows")
+                .hint("add --no-quotes if quotes are plain text, or --csv if this is one cell"));
+        }
+        match misquoted(row).filter(|_| self.quoting != Quoting::Off) {
             // A quote of a later row has probably closed the cell.
-            Some(_) if row.line.text.iter().any(|byte| b"\r\n".contains(byte)) => Err(unclosed(row.line.number)),
+            Some(_) if has_line_end(&row.line.text) => Err(unclosed(row.line.number)),
             Some(index) => Ok(Some(format!("cell {} has text outside its quotes; {QUOTING}", index + 1))),
             None => Ok(is_wider.then(|| format!("it has {cells} cells, but the header has {columns}"))),
         }
@@ -235,6 +254,10 @@ pub(super) fn is_separator(byte: u8) -> bool {
     byte != b'"' && (byte.is_ascii_punctuation() || b" \t".contains(&byte))
 }
 
+fn has_line_end(text: &[u8]) -> bool {
+    text.iter().any(|byte| b"\r\n".contains(byte))
+}
+
 fn is_blank(text: &[u8]) -> bool {
     text.iter().all(|byte| byte.is_ascii_whitespace() || *byte == END_OF_FILE)
 }
@@ -249,7 +272,7 @@ fn unclosed(number: u64) -> Diagnostic {
 
 pub(super) const NOT_UTF8: &str = "it is not UTF-8; name its encoding, for example --encoding windows-1252";
 
-const QUOTING: &str = "put the whole cell in quotes, and double those within it";
+const QUOTING: &str = "quote the whole cell and double the quotes within it, or use --no-quotes with --tsv or --colsep";
 
 /// Ctrl-Z, which some programs of Windows write after the last row.
 const END_OF_FILE: u8 = 0x1a;

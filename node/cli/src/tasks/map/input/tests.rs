@@ -36,7 +36,7 @@ fn read(flags: &str, file: &[u8]) -> Vec<String> {
 }
 
 fn rows(file: &[u8], separator: Option<u8>) -> Result<Vec<Row>, Diagnostic> {
-    let mut table = Table::open(file, Dialect { separator, encoding: None })?;
+    let mut table = Table::open(file, Dialect { separator, ..Dialect::default() })?;
     std::iter::from_fn(|| table.next_row().transpose()).collect()
 }
 
@@ -112,6 +112,15 @@ fn an_open_quote_ends_the_input() {
         let found = read("--csv -- echo", format!("a\n\n\"b{rest}").as_bytes());
         assert_eq!(found, ["1 echo a", "cannot read line 3: a quote is not closed at the end of its cell"]);
     }
+}
+
+#[test]
+fn stray_quotes_do_not_join_the_rows_of_a_plain_table() {
+    let file = b"a\t\"open\nb\t12\"\n";
+    assert_eq!(read("--tsv -- echo", file), ["cannot read line 1: its quotes enclose what may be several rows"]);
+    assert_eq!(read("--tsv --no-quotes -- echo", file), ["1 echo a '\"open'", "2 echo b '12\"'"]);
+    assert_eq!(read("--tsv --csv -- echo {1}", file), ["1 echo a"]);
+    assert_eq!(read("--tsv -- echo {3}", b"a\t\"two\nlines\"\tb"), ["1 echo b"]);
 }
 
 #[test]
