@@ -14,7 +14,7 @@ use sdk::handler::word::Word;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Template {
     words: Vec<Vec<Piece>>,
-    /// A note about the first text that a flag would turn into a placeholder.
+    /// A note about the first text that looks like a placeholder and is none.
     pub(super) hint: Option<String>,
 }
 
@@ -34,6 +34,8 @@ enum Piece {
     Row(Part),
     /// A part of the cell with this index.
     Cell(usize, Part),
+    /// The same, counted from the last cell.
+    CellFromEnd(usize, Part),
 }
 
 /// A function that returns a part of a path.
@@ -71,6 +73,9 @@ impl Template {
             let (before, inner) = (&word[done..open], String::from_utf8_lossy(&word[open + 1..close]));
             let (column, part) = split(&inner, header);
             let is_variable = before.ends_with(b"$") && !inner.is_empty();
+            if !is_variable && ["#", "%"].contains(&&*inner) && header.iter().all(|name| name != column) {
+                self.hint.get_or_insert_with(|| unchanged(&inner, "for a unique name, use $TENURE_TASK in a shell"));
+            }
             let Some(needed) = Syntax::of(&inner, column, header).filter(|_| !is_variable) else { continue };
             if needed > syntax {
                 self.hint = self.hint.take().or_else(|| syntax.hint(needed, &inner));
@@ -78,8 +83,11 @@ impl Template {
                 pieces.push(Piece::Text([before, &word[open + 1..close]].concat()));
                 done = close + 1;
             } else {
-                let place =
-                    if column.is_empty() { Piece::Row(part) } else { Piece::Cell(index(column, header)?, part) };
+                let place = match index_from_end(column) {
+                    Some(index) if header.iter().all(|name| name != column) => Piece::CellFromEnd(index, part),
+                    _ if column.is_empty() => Piece::Row(part),
+                    _ => Piece::Cell(index(column, header)?, part),
+                };
                 pieces.extend([Piece::Text(before.to_vec()), place]);
                 done = close + 1;
             }
@@ -99,6 +107,7 @@ impl Syntax {
             () if inner.is_empty() => Some(Self::Line),
             () if column.is_empty() => Some(Self::Paths),
             () if column.bytes().all(|byte| byte.is_ascii_digit()) => Some(Self::Numbers),
+            () if index_from_end(column).is_some() => Some(Self::Numbers),
             () => (is_name || header.iter().any(|name| name == column)).then_some(Self::Names),
         }
     }
@@ -111,20 +120,28 @@ impl Syntax {
             (Self::Names, Self::Numbers) => "for a named column, add --header",
             _ => return None,
         };
-        Some(format!("hint: `{{{inner}}}` is passed on unchanged; {advice}"))
+        Some(unchanged(inner, advice))
     }
 }
 
 impl Piece {
     fn text(&self, cells: &[Vec<u8>]) -> Result<Vec<u8>, String> {
+        let missing = |sign: &str, index: usize| {
+            format!("it has {}, but the command uses column {sign}{}", counted(cells.len(), "cell"), index + 1)
+        };
         match self {
             Self::Text(text) => Ok(text.clone()),
             Self::Row(part) => Ok(cells.iter().map(|cell| part(cell)).collect::<Vec<_>>().join(&b' ')),
-            Self::Cell(index, part) => cells.get(*index).map(|cell| part(cell).to_vec()).ok_or_else(|| {
-                format!("it has {}, but the command uses column {}", counted(cells.len(), "cell"), index + 1)
-            }),
+            Self::Cell(index, part) => Ok(part(cells.get(*index).ok_or_else(|| missing("", *index))?).to_vec()),
+            Self::CellFromEnd(index, part) => {
+                Ok(part(cells.iter().nth_back(*index).ok_or_else(|| missing("-", *index))?).to_vec())
+            }
         }
     }
+}
+
+fn unchanged(inner: &str, advice: &str) -> String {
+    format!("hint: `{{{inner}}}` is passed on unchanged; {advice}")
 }
 
 /// Returns the positions of the pairs of braces that have no others between them.
@@ -165,6 +182,11 @@ pub(super) fn index(column: &str, header: &[String]) -> Result<usize, Diagnostic
             .cause(known)
             .hint("if the braces are meant as text, double them")
     })
+}
+
+/// Returns 0 for the column `-1`, and so on.
+fn index_from_end(column: &str) -> Option<usize> {
+    column.strip_prefix('-')?.parse::<usize>().ok()?.checked_sub(1)
 }
 
 fn whole(path: &[u8]) -> &[u8] {
@@ -263,6 +285,8 @@ mod tests {
     fn columns_have_numbers_and_names() {
         let words = fill("{2} {1/.}-{No.} {file//} <{}> {}", Syntax::Names, &["a/b.c", "{1}"]);
         assert_eq!(words, ["{1}", "b-{1}", "a", "<a/b.c {1}>", "a/b.c", "{1}"]);
+        assert_eq!(fill("{-1} {-2/}", Syntax::Numbers, &["a", "b/c", "d"]), ["d", "c"]);
+        assert!(parse("{-2}", Syntax::Numbers).unwrap().command(&[Vec::new()]).unwrap_err().ends_with("column -2"));
         for wrong in ["{flie}", "{twin}", "{0}", "{5}", "{99999999999999999999}"] {
             assert!(parse(wrong, Syntax::Names).is_err(), "{wrong}");
         }
@@ -279,6 +303,7 @@ mod tests {
         let hint = |command, syntax| parse(command, syntax).unwrap().hint.unwrap_or_default();
         assert!(hint("{/.}", Syntax::Line).contains("--paths") && hint("{2.}", Syntax::Paths).contains("--csv"));
         assert!(hint("{file}", Syntax::Numbers).contains("--header"));
-        assert_eq!(hint("{print} ${1} {}", Syntax::Line), "");
+        assert!(hint("out-{#}", Syntax::Line).contains("TENURE_TASK"));
+        assert_eq!(hint("{print} ${1} ${#} {}", Syntax::Line), "");
     }
 }
