@@ -53,6 +53,8 @@ fn the_words_after_the_dashes_are_a_command_unless_they_are_json() {
     let submit = |words: &[&str]| ask(&cluster, &[&["submit", "--wait"], words].concat());
     assert_eq!(out(&submit(&["exec", "--", "printf", "%s,", "a b", "--key", "{}"])), "a b,--key,{},");
     assert_eq!(out(&submit(&["exec", "--", r#"{"command": ["echo", "a"]}"#])), "a");
+    assert_eq!(out(&submit(&["exec", "--", "\u{feff}{\"command\": [\"echo\", \"a\"]}"])), "a");
+    assert!(submit(&["exec", "--", "[", "a", "]"]).status.success());
     assert_eq!(submit(&["tenure.echo", "--", "a", "b"]).status.code(), Some(2));
 }
 

@@ -79,9 +79,12 @@ pub struct Args {
 }
 
 impl Args {
-    /// Returns the words of `submit exec -- COMMAND`. A JSON object after `--` is an input, and no program.
+    /// Returns the words of `submit exec -- COMMAND`. JSON after `--` is an input, and no program.
     fn command(&self, is_literal: bool) -> Result<Option<Vec<OsString>>, Diagnostic> {
-        let is_program = |word: &OsString| !word.as_encoded_bytes().trim_ascii_start().starts_with(b"{");
+        let is_program = |word: &OsString| {
+            // `[` alone is a program.
+            !matches!(parse::text_of_file(word.as_encoded_bytes()).trim_ascii_start(), [b'{', ..] | [b'[', _, ..])
+        };
         if is_literal && self.kind == exec::KIND && self.payload.as_ref().is_some_and(is_program) {
             return Ok(Some(self.payload.iter().chain(&self.arguments).cloned().collect()));
         }
