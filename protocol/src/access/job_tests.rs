@@ -2,14 +2,15 @@
 
 use super::team_tests::{read, state_after, team};
 use super::*;
-use crate::state::{JobQuery, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewJob};
+use crate::state::{JobQuery, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewJob, SourceLine};
 
 fn on(job: &str, action: JobAction) -> Operation {
     Operation::Job(JobRef::new(job, None), action)
 }
 
 fn add(kind: &str) -> JobAction {
-    JobAction::Add { first: 1, tasks: vec![JobTask::new(TaskSpec::new(kind, "input").into(), "summary")] }
+    let task = JobTask::new(TaskSpec::new(kind, "input").into(), "summary");
+    JobAction::Add { first: 1, tasks: vec![JobTask { source: Some(SourceLine::new(2, kind.to_owned())), ..task }] }
 }
 
 /// Returns each action that makes the state submit a task of this kind.
@@ -65,5 +66,6 @@ fn an_observer_sees_no_commands() {
         let (answer, _) = read(&state, &Access { role, prefix: String::new() }, query.clone());
         let (job, members) = <(JobView, Vec<MemberView>)>::try_from(answer).unwrap();
         assert_eq!((job.description.as_str(), members[0].summary.as_str()), expected);
+        assert_eq!(members[0].source.as_ref().unwrap().text.is_empty(), role == ClientRole::Observer);
     }
 }

@@ -158,6 +158,7 @@ impl Access {
                 members.iter_mut().filter(|it| !self.covers(&it.task.kind)).for_each(|it| it.redact(HIDDEN));
                 if self.role == ClientRole::Observer {
                     members.iter_mut().for_each(|member| member.summary.clear());
+                    members.iter_mut().filter_map(|member| member.source.as_mut()).for_each(|line| line.text.clear());
                 }
             }
             JobAnswer::Retried(_) => {}

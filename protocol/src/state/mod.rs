@@ -89,7 +89,7 @@ pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
 pub use tasks::jobs::{
     JobAction, JobAnswer, JobCounts, JobMembership, JobPace, JobQuery, JobRef, JobRetry, JobSetting, JobSettings,
-    JobStop, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewJob, Retried,
+    JobStop, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewJob, Retried, SourceLine,
 };
 pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use tasks::schedules::{

@@ -46,6 +46,7 @@ fn the_commands_for_jobs_do_what_they_say() {
     let cluster = &mut TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 2));
     only_the_same_command_resumes_and_changes_settings(cluster);
     failures_stop_a_job_and_a_retry_completes_it(cluster);
+    a_job_names_its_lines_as_a_plain_run_does(cluster);
     missing_outputs_are_named_and_made_again(cluster);
     a_running_job_is_cancelled_before_it_is_removed(cluster);
     a_refused_job_leaves_nothing(cluster);
@@ -84,6 +85,22 @@ fn failures_stop_a_job_and_a_retry_completes_it(cluster: &mut TestCluster) {
     mended.open();
     expect(job(cluster, "retry bad"), 0, "3 tasks will run again");
     assert_eq!(out(&expect(job(cluster, "attach bad"), 0, "")), "abcd");
+}
+
+fn a_job_names_its_lines_as_a_plain_run_does(cluster: &mut TestCluster) {
+    let lines = ["", "a", "", "bad", "c", "x".repeat(5_000).as_str()].map(String::from);
+    let args = ["--job=gaps", "--retries=0", "--", "sh", "-c", "printf %.1s $0; [ $0 != bad ]"];
+    expect(map(cluster, &args[1..], &lines, |_, _| {}), 1, "line 4 `bad`");
+    expect(map(cluster, &args, &lines, |_, _| {}), 1, "line 4 `bad`");
+    expect(map(cluster, &args, &lines[1..], |_, _| {}), 6, "other numbers");
+    assert!(out(&job(cluster, "get gaps")).lines().last().unwrap().contains(" 4 "));
+    expect(job(cluster, "retry gaps 3"), 2, "no task for line 3");
+    expect(job(cluster, "retry gaps 5"), 0, "1 task will run again");
+    assert_eq!(out(&job(cluster, "attach gaps --from 3")), "bcx");
+
+    let folder = cluster.processes.folder().join("gaps");
+    expect(job(cluster, &format!("attach gaps -o jsonl --results {}", folder.display())), 1, r#""input":"c""#);
+    assert!(["2.out", "4.failed", "5.out", "6.out"].iter().all(|name| folder.join(name).exists()));
 }
 
 fn missing_outputs_are_named_and_made_again(cluster: &mut TestCluster) {

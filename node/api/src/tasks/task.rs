@@ -454,6 +454,15 @@ pub struct Task {
     /// The beginning of the command or the input. Only in the list of a job's tasks, and not for observers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
+    /// The number of the line from which the task was made, if its job has lines. Only in the list of a job's tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line: Option<u64>,
+    /// The text of that line. Not for observers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line_text: Option<String>,
+    /// The encoding of `line_text`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line_text_encoding: Option<Encoding>,
     /// The output of the task. It may also exist if the task has failed or was cancelled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<String>,

@@ -155,4 +155,6 @@ pub struct JobFailureGroup {
     pub count: u64,
     /// The numbers of the first tasks in the job, at most 10.
     pub numbers: Vec<u64>,
+    /// The line of each of these tasks, or its number if it has none.
+    pub lines: Vec<u64>,
 }

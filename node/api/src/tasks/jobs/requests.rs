@@ -4,7 +4,7 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::NewTask;
+use crate::types::{Encoding, NewTask};
 
 /// A job to create, or to continue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -89,6 +89,23 @@ pub struct NewJobTasks {
     pub first: u64,
     /// The tasks, at least 1 and at most 1000.
     pub tasks: Vec<NewTask>,
+    /// If the tasks are made from a file: the line of each. The command line names the tasks by them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<NewJobLine>,
+}
+
+/// The line of a file from which a task is made.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewJobLine {
+    /// Its number in the file, counted from 1. A later task has a later line.
+    pub number: u64,
+    /// Its text, at most 4096 bytes.
+    pub text: String,
+    /// The encoding of `text`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub text_encoding: Option<Encoding>,
 }
 
 /// The end of the upload of a job.

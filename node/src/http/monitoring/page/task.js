@@ -17,7 +17,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  *   deadline_at?: string, progress?: {fraction: number | null, text: string}, message?: string, output?: string,
  *   output_encoding?: string, replay?: string, replay_of?: string, after?: string[], tenant?: string,
  *   once_key: string | null, options?: TaskOptions, is_held?: boolean, awaits?: string, warning?: string,
- *   job?: string, number?: number, summary?: string, schedule?: string,
+ *   job?: string, number?: number, line?: number, summary?: string, schedule?: string,
  * }} Task
  * @typedef {{
  *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,

@@ -19,7 +19,7 @@ pub(crate) const TASK: Shape = Object(&[
     ("limits", List(Count::new(MAX_TASK_LIMITS, "limits for one task", TooLarge), &Plain)),
 ]);
 
-pub(crate) const BATCH: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "tasks in one batch", Invalid), &TASK))]);
+pub(crate) const BATCH: Shape = Object(&[("tasks", TASKS)]);
 
 pub(crate) const TASK_IDS: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "tasks", Usage), &Plain))]);
 
@@ -52,6 +52,9 @@ pub(crate) const JOB: Shape = Object(&[("settings", JOB_SETTINGS)]);
 pub(crate) const JOB_CHANGE: Shape =
     Object(&[("set", JOB_SETTINGS), ("clear", List(Count::new(JobSetting::WORDS.len(), "settings", Invalid), &Plain))]);
 
+pub(crate) const JOB_TASKS: Shape =
+    Object(&[("tasks", TASKS), ("lines", List(Count::new(TASKS_MAX, "lines", Invalid), &Plain))]);
+
 pub(crate) const JOB_RETRY: Shape = Object(&[("numbers", List(Count::new(TASKS_MAX, "numbers", Invalid), &Plain))]);
 
 pub(crate) const FENCES: Shape =
@@ -61,6 +64,8 @@ pub(crate) const DEAD_LETTERS: Shape = Object(&[("ids", List(Count::new(MAX_ACTO
 
 pub(crate) const FOUNDING: Shape =
     Object(&[("without", List(Count::new(ADDRESSES_MAX, "addresses", Invalid), &Plain))]);
+
+const TASKS: Shape = List(Count::new(TASKS_MAX, "tasks in one batch", Invalid), &TASK);
 
 const JOB_SETTINGS: Shape = Object(&[("on_failure", TASK)]);
 

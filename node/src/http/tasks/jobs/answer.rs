@@ -41,10 +41,15 @@ pub(super) fn job(view: JobView, calendar: &Calendar) -> Job {
 }
 
 pub(super) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar: &Calendar) -> Task {
+    let shown = view.source.as_ref().filter(|_| hooks::sees_inputs());
+    let (line_text, line_text_encoding) = shown.map(|line| encoded(&line.text)).unwrap_or_default();
     let mut task = Task {
         job: Some(job.to_owned()),
         number: Some(view.number),
         summary: hooks::sees_inputs().then_some(view.summary),
+        line: view.source.map(|line| line.number),
+        line_text,
+        line_text_encoding,
         warning: view.warning,
         ..task_answer::task(&view.task, own)
     };

@@ -66,7 +66,7 @@ pub(super) async fn failures(state: HttpState, headers: HeaderMap, name: Name, (
 struct Groups(BTreeMap<(types::TaskState, String), JobFailureGroup>);
 
 impl Groups {
-    fn add(&mut self, MemberView { number, task, .. }: &MemberView) {
+    fn add(&mut self, MemberView { number, task, source, .. }: &MemberView) {
         let error = if let TaskState::Failed { message, .. } = &task.state { message.as_str() } else { "" };
         let key = ((&task.state).into(), shortened(&pattern_of(error)));
         let group = self.0.entry(key).or_insert_with_key(|(state, pattern)| JobFailureGroup {
@@ -79,6 +79,7 @@ impl Groups {
         group.count += 1;
         if group.numbers.len() < NUMBERS_MAX {
             group.numbers.push(*number);
+            group.lines.push(source.as_ref().map_or(*number, |line| line.number));
         }
     }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
-use api::types::{self, CloseJob, ConfigureJob, Job, NewJob, NewJobSettings, NewJobTasks};
+use api::types::{self, CloseJob, ConfigureJob, Job, NewJob, NewJobLine, NewJobSettings, NewJobTasks, given};
 use axum::http::HeaderMap;
-use protocol::state::{JobAction, JobSetting};
+use protocol::state::{JobAction, JobSetting, JobTask, SourceLine};
 use sdk::tasks::jobs::member_of;
 
 use super::NamedJob;
@@ -42,16 +42,28 @@ pub(super) async fn configure(
 }
 
 pub(super) async fn add(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewJobTasks>) -> Answer<Job> {
-    let NewJobTasks { id, first, tasks } = parsed(body::counted(body, &shapes::BATCH)?).map_err(|why| {
+    let NewJobTasks { id, first, tasks, lines } = parsed(body::counted(body, &shapes::JOB_TASKS)?).map_err(|why| {
         why.hint(r#"send for example {"first": 1, "tasks": [{"kind": "tenure.echo", "payload": 1}]}"#)
     })?;
-    let tasks = state.definitions(tasks).await?.into_iter().map(member_of).collect();
+    let mut tasks: Vec<JobTask> = state.definitions(tasks).await?.into_iter().map(member_of).collect();
+    add_sources(&mut tasks, lines).map_err(|why| Diagnostic::new(Code::Invalid, format!("`lines`: {why}")))?;
     NamedJob::new(&state, &headers, name, id).change(JobAction::Add { first, tasks }).await
 }
 
 pub(super) async fn close(state: HttpState, headers: HeaderMap, name: Name, body: Body<CloseJob>) -> Answer<Job> {
     let CloseJob { id, total } = parsed(body).map_err(|why| why.hint(r#"send for example {"total": 100}"#))?;
     NamedJob::new(&state, &headers, name, id).change(JobAction::Close { total }).await
+}
+
+/// Gives each task its line, if the request has lines.
+fn add_sources(tasks: &mut [JobTask], lines: Vec<NewJobLine>) -> Result<(), String> {
+    if !lines.is_empty() && lines.len() != tasks.len() {
+        return Err("send one for each task, or none".to_owned());
+    }
+    for (task, line) in tasks.iter_mut().zip(lines) {
+        task.source = Some(SourceLine::new(line.number, given(line.text, line.text_encoding.as_ref())?));
+    }
+    Ok(())
 }
 
 /// Returns the settings that a request sets or clears.

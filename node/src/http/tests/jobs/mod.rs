@@ -128,6 +128,20 @@ async fn results_come_in_order_and_a_reader_waits_for_the_next() {
 }
 
 #[tokio::test]
+async fn a_task_keeps_its_line() {
+    let rig = Rig::new();
+    rig.open(Value::Null).await.unwrap();
+    let tasks = json!([{ "kind": "tenure.echo", "payload": 1 }]);
+    let add = |lines: Value| rig.post("/tasks", json!({ "first": 1, "tasks": tasks, "lines": lines }));
+    let line = json!({ "number": 3, "text": "/w==", "text_encoding": "base64" });
+    check_refusal(add(json!([line, line])).await, Code::Invalid, "one for each task");
+    assert_eq!(add(json!([{ "number": 3, "text": "x".repeat(4097) }])).await.unwrap_err().code, Code::TooLarge);
+    add(json!([line])).await.unwrap();
+    let expected = json!({ "number": 1, "line": 3, "line_text": "/w==", "line_text_encoding": "base64" });
+    check_fields(rig.get("/tasks").await["tasks"][0].clone(), expected);
+}
+
+#[tokio::test]
 async fn failures_are_grouped_and_retried() {
     let rig = Rig::new();
     rig.upload(&["w", "x", "y", "z"]).await;

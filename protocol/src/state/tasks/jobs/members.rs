@@ -55,7 +55,8 @@ impl Tasks {
         let is_sound = key.1 == status.counts.total() + 1
             && record.options.job().map(JobMembership::key) == Some(key)
             && (status.ended.is_none() || phase.is_final())
-            && member.summary.len() <= MAX_LINE;
+            && member.summary.len() <= MAX_LINE
+            && member.source.as_ref().is_none_or(|line| line.check().is_ok());
         if is_sound {
             if let Some(end) = record.end() {
                 self.ended.remove(&(end, member.task));

@@ -19,6 +19,7 @@ mod queries;
 mod records;
 mod requests;
 mod retry;
+mod source_line;
 mod upload;
 mod views;
 
@@ -32,6 +33,7 @@ use self::records::{Member, MemberKey, Phase, Status};
 pub use self::requests::{
     JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, MemberFilter, MemberRange, NewJob,
 };
+pub use self::source_line::SourceLine;
 pub(in crate::state) use self::upload::Allowance;
 pub use self::views::{
     JobAnswer, JobCounts, JobMembership, JobPace, JobSettings, JobStop, JobView, MemberView, Retried,

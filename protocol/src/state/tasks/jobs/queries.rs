@@ -41,6 +41,7 @@ impl Tasks {
         let notes = self.reports.notes_of(record.id());
         let mut member = MemberView {
             summary: self.jobs.members[&key].summary.to_string(),
+            source: self.jobs.members[&key].source.as_deref().cloned(),
             warning: notes.warning.filter(|_| record.state().stage() == TaskStage::Done),
             cancelled_output: notes.output.filter(|_| with_output),
             ..MemberView::new(key.1, record.view())

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobCounts, JobPace, JobSettings, JobStop};
+use super::{JobCounts, JobPace, JobSettings, JobStop, SourceLine};
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::bounds::MIN_KEEP;
 use crate::state::digest::Tag;
@@ -64,6 +64,7 @@ pub(super) type MemberKey = (JobId, u64);
 pub(in crate::state) struct Member {
     pub(super) task: TaskId,
     pub(super) summary: Arc<str>,
+    pub(super) source: Option<Arc<SourceLine>>,
 }
 
 /// The stage of a member's task, with regard to stopping attempts.
@@ -212,7 +213,7 @@ impl Row for Member {
     const TAG: Tag = Tag::JobMember;
 
     fn weight(&self, _: &MemberKey) -> u64 {
-        MEMBER_BYTES + self.summary.len() as u64
+        MEMBER_BYTES + self.summary.len() as u64 + self.source.as_deref().map_or(0, SourceLine::weight)
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::SourceLine;
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::bounds::{MAX_KEY, MAX_PACKED, TASK_BYTES, check_size};
 use crate::state::tasks::record::spec_weight;
@@ -90,6 +91,8 @@ pub struct JobTask {
     pub definition: TaskDefinition,
     /// Its command or input in short. It is cut to 256 bytes.
     pub summary: String,
+    /// The line from which a client has made it.
+    pub source: Option<SourceLine>,
 }
 
 numbered! {
@@ -188,13 +191,13 @@ impl JobTask {
     /// Joins a task and its command or input in short.
     #[must_use]
     pub fn new(definition: TaskDefinition, summary: impl Into<String>) -> Self {
-        Self { definition, summary: summary.into() }
+        Self { definition, summary: summary.into(), source: None }
     }
 
     /// Returns an upper bound of the size in the log, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
-        5 + self.definition.size() + self.summary.len()
+        6 + self.definition.size() + self.summary.len() + self.source.as_ref().map_or(0, SourceLine::size)
     }
 
     /// Returns the quota that it needs beyond what every member needs, in bytes. For most tasks, this is the length of
@@ -204,7 +207,8 @@ impl JobTask {
         let TaskDefinition { spec, plan, options } = &self.definition;
         let saved = if spec.payload.len() <= MAX_PACKED { TASK_BYTES } else { 0 };
         let plan = if *plan == TaskPlan::default() { 0 } else { plan.weight() };
-        spec_weight(spec) - saved + plan + (options.size() + self.summary.len()) as u64
+        let source = self.source.as_ref().map_or(0, SourceLine::weight);
+        spec_weight(spec) - saved + plan + source + (options.size() + self.summary.len()) as u64
     }
 }
 

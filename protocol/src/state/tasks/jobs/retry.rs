@@ -95,7 +95,7 @@ impl Tasks {
     fn replace_task(&mut self, key: MemberKey, task: TaskDefinition, step: &mut Step<'_>) {
         let is_in_doubt = self.doubts.has(Doubt::Replay, self.jobs.members[&key].task);
         let old = self.discard_member(key);
-        let task = self.record_member(key, task, old.summary, step);
+        let task = self.record_member(key, task, old.summary, old.source, step);
         if is_in_doubt {
             self.add_doubt(task, Doubt::Start);
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::records::{Job, MEMBER_BYTES, Member, MemberKey, Phase, RESULT_BYTES, Status};
-use super::{JobMembership, JobSetting, JobSettings, JobTask, Jobs, NewJob, require};
+use super::{JobMembership, JobSetting, JobSettings, JobTask, Jobs, NewJob, SourceLine, require};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{
     MAX_BATCH, MAX_KEEP, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut,
@@ -124,6 +124,7 @@ impl Tasks {
         require(total + count <= most, RefusalCode::JOB_TOTAL, most)?;
         require(!status.is_cancelled(), RefusalCode::JOB_CANCELLED, 0)?;
 
+        fresh.iter().filter_map(|task| task.source.as_ref()).try_for_each(SourceLine::check)?;
         let members = (total + 1..).zip(fresh).map(|(number, task)| job.member((id, number), &task.definition));
         let members = members.collect::<Result<Vec<_>, _>>()?;
         self.check_drains(&members, allowance.pauses)?;
@@ -134,8 +135,8 @@ impl Tasks {
 
         let before = self.bytes();
         self.jobs.redefine(id, job);
-        for ((number, task), JobTask { summary, .. }) in (total + 1..).zip(members).zip(fresh) {
-            self.record_member((id, number), task, cut(summary, MAX_LINE).into(), step);
+        for ((number, task), JobTask { summary, source, .. }) in (total + 1..).zip(members).zip(fresh) {
+            self.record_member((id, number), task, cut(summary, MAX_LINE).into(), source.clone().map(Arc::new), step);
         }
         let used = self.bytes().saturating_sub(before);
         self.jobs.edit(id, |status| status.reserve = status.reserve.saturating_sub(used));
@@ -148,10 +149,11 @@ impl Tasks {
         key: MemberKey,
         TaskDefinition { spec, plan, options }: TaskDefinition,
         summary: Arc<str>,
+        source: Option<Arc<SourceLine>>,
         step: &mut Step<'_>,
     ) -> TaskId {
         let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
-        self.jobs.insert_member(key, Member { task, summary }, Phase::Pending);
+        self.jobs.insert_member(key, Member { task, summary, source }, Phase::Pending);
         task
     }
 

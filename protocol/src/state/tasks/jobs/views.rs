@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::SourceLine;
 use crate::numbered::numbered;
 use crate::state::{Hook, TaskState, TaskView};
 use crate::types::{ClusterTime, JobId, TaskId};
@@ -142,6 +143,8 @@ numbered! {
         1, V8 => pub summary: String,
         /// The worker's warning about the result, if the task is done.
         2, V8 => pub warning: Option<String>,
+        /// The line from which a client has made it.
+        3, V8 => pub source: Option<SourceLine>,
         /// Its output until it was cancelled, if outputs were asked for.
         15, V8 => pub cancelled_output: Option<Bytes>,
     }
@@ -202,7 +205,7 @@ impl JobCounts {
 impl MemberView {
     /// Replaces everything but the numbers, the stage and the times, for a client that may not read tasks of this kind.
     pub(crate) fn redact(&mut self, text: &str) {
-        (self.summary, self.warning) = (text.into(), None);
+        (self.summary, self.warning, self.source) = (text.into(), None, None);
         (self.task.kind, self.task.once_key, self.task.history) = (text.into(), None, Vec::new());
         self.cancelled_output = None;
         match &mut self.task.state {

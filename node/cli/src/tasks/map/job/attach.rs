@@ -1,6 +1,6 @@
 //! The outputs of a job, printed in the order of its lines while it runs.
 //!
-//! The position is the number of the next line, so any node can continue. One page of results is in memory.
+//! The position is the number of the next task, so any node can continue. One page of results is in memory.
 
 use std::cell::RefCell;
 
@@ -11,12 +11,11 @@ use futures_util::stream::{self, StreamExt as _};
 use sdk::handler::exec::Waiting;
 
 use super::handle::JobHandle;
-use super::{retry, view};
+use super::{numbering, retry, view};
 use crate::shell::exit::Exit;
 use crate::shell::signals::unread;
 use crate::tasks::map::counts::{Counts, ProgressLine};
 use crate::tasks::map::ended::Ended;
-use crate::tasks::map::input::Item;
 use crate::tasks::map::printer::{FETCHES_MAX, Printer};
 use crate::tasks::map::progress;
 use crate::tasks::map::work::{Open, Task};
@@ -27,6 +26,8 @@ pub(super) struct Attachment<'a> {
     job: &'a JobHandle,
     printer: &'a Printer,
     if_missing: IfMissing,
+    /// The line at which the outputs begin.
+    from: u64,
     next: NextLine,
     counts: Counts,
     /// True if a line was reported because its output is missing.
@@ -44,14 +45,18 @@ pub(super) enum IfMissing {
 /// The first line that is not printed completely.
 #[derive(Default)]
 struct NextLine {
+    /// The number of its task.
     number: u64,
+    /// The line after the last printed one.
+    line: u64,
     copied: Copied,
     remakes: u32,
 }
 
 impl<'a> Attachment<'a> {
     pub(super) fn new(job: &'a JobHandle, printer: &'a Printer, if_missing: IfMissing, from: u64) -> Self {
-        Self { job, printer, if_missing, next: NextLine::at(from), counts: Counts::default(), has_missed: false }
+        let next = NextLine { line: from, ..NextLine::default() };
+        Self { job, printer, if_missing, from, next, counts: Counts::default(), has_missed: false }
     }
 
     /// Prints all lines and a summary, and returns the exit code.
@@ -64,7 +69,7 @@ impl<'a> Attachment<'a> {
             () = progress::follow(cluster.clone(), &awaited, &reported, output) => unreachable!("it never ends"),
             () = progress::name_first(&awaited, &mut waiting) => unreachable!("it never ends"),
         };
-        let job = printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.number)))?;
+        let job = printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
         let exit = self.counts.finish(output);
         view::note_retry(&job, output);
         if self.has_missed {
@@ -77,6 +82,8 @@ impl<'a> Attachment<'a> {
     /// that it has `reported`.
     async fn print_all(&mut self, awaited: &Open, reported: &RefCell<Option<String>>) -> Result<Job, Diagnostic> {
         let mut line = ProgressLine::default();
+        let (job, from) = (self.job, self.from);
+        self.next.number = job.answer(|| numbering::first_from(job, from)).await?;
         loop {
             let page = self.job.ended_tasks(self.next.number).await?;
             let is_printed = self.print_page(&page).await?;
@@ -94,10 +101,14 @@ impl<'a> Attachment<'a> {
     async fn print_page(&mut self, page: &JobTasks) -> Result<bool, Diagnostic> {
         let (job, printer) = (self.job, self.printer);
         let may_remake = self.if_missing == IfMissing::Remake && page.job.message.is_none();
-        let mut lines = stream::iter(&page.tasks).map(|task| fetch(task, printer)).buffered(FETCHES_MAX);
-        for task in &page.tasks {
+        // A job that was still being uploaded may have got lines before the first wanted one.
+        let unwanted = page.tasks.iter().take_while(|task| numbering::line_of(task).number < self.from).count();
+        self.next.number += unwanted as u64;
+        let tasks = &page.tasks[unwanted..];
+        let mut lines = stream::iter(tasks).map(|task| fetch(task, printer)).buffered(FETCHES_MAX);
+        for task in tasks {
             let (mut ended, fetched) = lines.next().await.expect("one for each task");
-            let number = ended.task.line.number;
+            let number = self.next.number;
             ended.remakes = self.next.remakes;
             let may_remake = may_remake && ended.may_be_remade();
             if is_unstarted(task) {
@@ -105,14 +116,15 @@ impl<'a> Attachment<'a> {
             } else if let Some(why) = self.print(&mut ended, fetched, may_remake).await? {
                 printer.note_remake(&ended, &why);
                 // A node takes many outputs with it, and their lines shall run side by side.
-                let later = page.tasks.iter().filter(|task| task.number > Some(number));
+                let later = tasks.iter().filter(|task| task.number > Some(number));
                 let missing = retry::missing(later, &printer.outputs).await?;
                 let numbers: Vec<u64> = missing.iter().filter_map(|task| task.number).chain([number]).collect();
                 job.answer(|| job.retry(Some(numbers.clone()), false)).await?;
                 self.next.remakes += 1;
                 return Ok(false);
             }
-            self.next = NextLine::at(number + 1);
+            let line = ended.task.line.number.saturating_add(1);
+            self.next = NextLine { number: number + 1, line, ..NextLine::default() };
         }
         Ok(true)
     }
@@ -143,16 +155,8 @@ impl<'a> Attachment<'a> {
     }
 }
 
-impl NextLine {
-    fn at(number: u64) -> Self {
-        Self { number, ..Self::default() }
-    }
-}
-
 async fn fetch(task: &types::Task, printer: &Printer) -> (Ended, Result<(), OutputError>) {
-    let text = task.summary.clone().unwrap_or_default().into_bytes();
-    let line = Item { number: task.number.unwrap_or_default(), text, ..Item::default() };
-    let mut ended = Ended::new(Task { line, id: task.id.clone() }, task);
+    let mut ended = Ended::new(Task { line: numbering::line_of(task), id: task.id.clone() }, task);
     let fetched = if is_unstarted(task) { Ok(()) } else { printer.fetch(&mut ended).await };
     (ended, fetched)
 }

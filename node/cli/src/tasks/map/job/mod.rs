@@ -8,6 +8,7 @@
 
 mod attach;
 mod handle;
+mod numbering;
 mod retry;
 mod settings;
 mod spool;

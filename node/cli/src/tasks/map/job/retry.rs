@@ -7,6 +7,7 @@ use api::types::{Delivery, RetriedJob, Task, TaskState};
 use futures_util::stream::{self, StreamExt as _};
 
 use super::handle::{JobHandle, PAGE, TIMEOUT};
+use super::numbering;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::map::printer::FETCHES_MAX;
@@ -19,9 +20,9 @@ pub struct Retry {
     name: String,
     /// Run these lines instead, even if they are done; at most 1000
     #[arg(value_name = "LINE")]
-    numbers: Vec<u64>,
+    lines: Vec<u64>,
     /// Run the tasks instead that are done, but whose output is missing or cut
-    #[arg(long, conflicts_with = "numbers")]
+    #[arg(long, conflicts_with = "lines")]
     missing: bool,
     /// Include at-most-once tasks, although they may have run
     #[arg(long)]
@@ -36,11 +37,11 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
         let left_out = retry_missing(&handle, args.lost, &mut answer).await;
         left_out
             .map_err(|error| error.cause(format!("retried before this error: {}", counted(answer.retried, "task"))))?
-    } else if args.numbers.is_empty() {
+    } else if args.lines.is_empty() {
         answer = handle.retry(None, args.lost).await?;
         if args.lost { 0 } else { answer.job.lost }
     } else {
-        answer = handle.retry(Some(args.numbers), args.lost).await?;
+        answer = handle.retry(Some(numbering::numbers_of(&handle, &args.lines).await?), args.lost).await?;
         0
     };
     match output.format() {

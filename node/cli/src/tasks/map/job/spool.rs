@@ -1,4 +1,4 @@
-//! The payloads of all lines, in a temporary file.
+//! All lines with their payloads, in a temporary file.
 //!
 //! A pipe can be read only once. But the size and the hash of an input must be known before its first line is sent.
 
@@ -6,56 +6,71 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, Write as _};
 
 use api::diagnostic::{Code, Diagnostic};
+use protocol::state::SourceLine;
 use protocol::text::hex;
 use sha2::{Digest as _, Sha256};
 
-/// A file that takes payloads. Each is stored after its length.
+/// A file that takes lines. Each is stored as its number, its text and its payload, the last two after their lengths.
 pub(super) struct Spool {
     file: BufWriter<File>,
-    hash: Sha256,
+    payloads: Sha256,
+    numbers: Sha256,
     pub(super) lines: u64,
     bytes: u64,
 }
 
+/// A line and its payload.
+type Entry = (SourceLine, Vec<u8>);
+
 impl Spool {
     pub(super) fn create() -> Result<Self, Diagnostic> {
         let file = BufWriter::new(tempfile::tempfile().map_err(failure)?);
-        Ok(Self { file, hash: Sha256::new(), lines: 0, bytes: 0 })
+        Ok(Self { file, payloads: Sha256::new(), numbers: Sha256::new(), lines: 0, bytes: 0 })
     }
 
-    pub(super) fn push(&mut self, payload: &[u8]) -> Result<(), Diagnostic> {
-        let len = payload.len() as u64;
-        (self.lines, self.bytes) = (self.lines + 1, self.bytes + len);
+    pub(super) fn push(&mut self, line: &SourceLine, payload: &[u8]) -> Result<(), Diagnostic> {
+        let (text_len, len) = (line.text.len() as u64, payload.len() as u64);
+        (self.lines, self.bytes) = (self.lines + 1, self.bytes + text_len + len);
         if self.lines > LINES_MAX || self.bytes > BYTES_MAX {
-            let why = format!("a job can have at most {LINES_MAX} lines, and {} GiB of commands", BYTES_MAX >> 30);
+            let why =
+                format!("a job can have at most {LINES_MAX} lines, and {} GiB with their commands", BYTES_MAX >> 30);
             return Err(Diagnostic::new(Code::TooLarge, why).hint("split the input, or run it without --job"));
         }
-        for part in [&len.to_le_bytes()[..], payload] {
-            self.hash.update(part);
-            self.file.write_all(part).map_err(failure)?;
-        }
-        Ok(())
+        let [number, text_len, len] = [line.number, text_len, len].map(u64::to_le_bytes);
+        self.numbers.update(number);
+        self.payloads.update(len);
+        self.payloads.update(payload);
+        let parts = [&number[..], &text_len[..], &line.text[..], &len[..], payload];
+        parts.into_iter().try_for_each(|part| self.file.write_all(part)).map_err(failure)
     }
 
-    /// Returns the hash of the payloads.
-    pub(super) fn hash(&self) -> String {
-        hex(&self.hash.clone().finalize()[..16])
+    /// Returns the hash of the payloads, and that of the numbers of their lines.
+    pub(super) fn hashes(&self) -> [String; 2] {
+        [&self.payloads, &self.numbers].map(|hash| hex(&Sha256::clone(hash).finalize()[..16]))
     }
 
-    /// Returns the payloads in their order.
-    pub(super) fn read(self) -> Result<impl Iterator<Item = Result<Vec<u8>, Diagnostic>>, Diagnostic> {
+    /// Returns the lines in their order.
+    pub(super) fn read(self) -> Result<impl Iterator<Item = Result<Entry, Diagnostic>>, Diagnostic> {
         let mut file = BufReader::new(self.file.into_inner().map_err(|error| failure(error.into_error()))?);
         file.rewind().map_err(failure)?;
-        Ok((0..self.lines).map(move |_| read_payload(&mut file).map_err(failure)))
+        Ok((0..self.lines).map(move |_| read_entry(&mut file).map_err(failure)))
     }
 }
 
-fn read_payload(file: &mut BufReader<File>) -> io::Result<Vec<u8>> {
-    let mut len = [0; 8];
-    file.read_exact(&mut len)?;
-    let mut payload = vec![0; u64::from_le_bytes(len) as usize];
-    file.read_exact(&mut payload)?;
-    Ok(payload)
+fn read_entry(file: &mut BufReader<File>) -> io::Result<Entry> {
+    Ok((SourceLine::new(read_number(file)?, read_bytes(file)?), read_bytes(file)?))
+}
+
+fn read_bytes(file: &mut BufReader<File>) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; read_number(file)? as usize];
+    file.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn read_number(file: &mut BufReader<File>) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    file.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
 }
 
 fn failure(error: io::Error) -> Diagnostic {
@@ -74,14 +89,17 @@ mod tests {
 
     fn spool(payloads: &[&str]) -> Spool {
         let mut spool = Spool::create().unwrap();
-        payloads.iter().for_each(|payload| spool.push(payload.as_bytes()).unwrap());
+        payloads.iter().for_each(|payload| spool.push(&SourceLine::new(7, "text"), payload.as_bytes()).unwrap());
         spool
     }
 
     #[test]
     fn payloads_come_back_as_they_were_and_their_borders_count() {
         let read: Vec<_> = spool(&["a\n", "", "b"]).read().unwrap().map(Result::unwrap).collect();
-        assert_eq!(read, [b"a\n".to_vec(), Vec::new(), b"b".to_vec()]);
-        assert_ne!(spool(&["ab", "c"]).hash(), spool(&["a", "bc"]).hash());
+        assert_eq!(
+            read,
+            [b"a\n".to_vec(), Vec::new(), b"b".to_vec()].map(|payload| (SourceLine::new(7, "text"), payload))
+        );
+        assert_ne!(spool(&["ab", "c"]).hashes(), spool(&["a", "bc"]).hashes());
     }
 }

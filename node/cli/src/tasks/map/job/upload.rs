@@ -1,14 +1,16 @@
 //! The upload of `tenure map --job`: it creates the job or finds it again, and sends the lines that it lacks.
 //!
-//! The signature of the job has three hashes: of the command, of the options of the tasks, and of the whole input. So the
-//! cluster refuses a change even in a line that it has not got yet, and the lines that it has are not sent again.
+//! The signature of the job has four hashes: of the command, of the options of the tasks, of all payloads, and of the
+//! numbers of their lines. So the cluster refuses a change even in a line that it has not got yet, and the lines that it
+//! has are not sent again.
 
 use std::ops::RangeInclusive;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::jobs::{self, JobIdQuery};
-use api::text::{counted, quoted};
-use api::types::{CloseJob, ConfigureJob, Job, NewJob, NewJobSettings, NewJobTasks, NewTask};
+use api::text::{counted, quoted, truncated};
+use api::types::{CloseJob, ConfigureJob, Job, NewJob, NewJobLine, NewJobSettings, NewJobTasks, NewTask, encoded};
+use protocol::state::SourceLine;
 use protocol::text::hex;
 use protocol::wire::MAX_VALUE;
 use sdk::tasks::jobs::weight_of;
@@ -19,7 +21,7 @@ use super::settings;
 use super::spool::Spool;
 use crate::shell::frame::Frame;
 use crate::tasks::map::counts::ProgressLine;
-use crate::tasks::map::input::Input;
+use crate::tasks::map::input::{Input, Item};
 use crate::tasks::map::work::BATCH_BYTES;
 use crate::tasks::options::payload_task;
 
@@ -49,10 +51,11 @@ impl<'a> Upload<'a> {
             if item.payload.len() > MAX_VALUE {
                 return Err(unfit(format!("the input of its task is larger than {MAX_VALUE} bytes")));
             }
-            bytes += weight_of(&item.task(&task)).map_err(|error| unfit(error.message))?;
-            spool.push(&item.payload)?;
+            let line = source_line(&item);
+            bytes += line.weight() + weight_of(&item.task(&task)).map_err(|error| unfit(error.message))?;
+            spool.push(&line, &item.payload)?;
         }
-        let signature = [command, hash_of_options(&task), spool.hash()].join(":");
+        let signature = [command, hash_of_options(&task), spool.hashes().join(":")].join(":");
         let job = NewJob {
             signature,
             description,
@@ -90,23 +93,25 @@ impl<'a> Upload<'a> {
 
     /// Sends the lines with these numbers, in batches. The cluster only compares those that it has.
     async fn add(self, job: &JobHandle, numbers: RangeInclusive<u64>) -> Result<(), Diagnostic> {
-        let mut batch = NewJobTasks { id: Some(job.id), first: *numbers.start(), tasks: Vec::new() };
+        let mut batch = NewJobTasks { id: Some(job.id), first: *numbers.start(), ..NewJobTasks::default() };
         let (last, mut size, mut progress) = (*numbers.end(), 0, ProgressLine::default());
         let around = self.task.definition()?.size() + ADDED_BYTES;
         let mut lines = (1..=last).zip(self.spool.read()?).peekable();
-        while let Some((number, payload)) = lines.next() {
-            let payload = payload?;
+        while let Some((number, entry)) = lines.next() {
+            let (line, payload) = entry?;
             if number < batch.first {
                 continue;
             }
-            size += payload.len() + around;
+            size += line.size() + payload.len() + around;
+            let (text, text_encoding) = encoded(&line.text);
+            batch.lines.push(NewJobLine { number: line.number, text: text.unwrap_or_default(), text_encoding });
             // The first line finds a misspelt kind. The others must not be refused while the workers restart.
             batch.tasks.push(payload_task(&payload, NewTask { queue: number > 1, ..self.task.clone() }));
-            let next_fits = matches!(lines.peek(), Some((_, Ok(next))) if size + next.len() <= BATCH_BYTES);
+            let next_fits = matches!(lines.peek(), Some((_, Ok((_, next)))) if size + next.len() <= BATCH_BYTES);
             if !next_fits || batch.tasks.len() == PAGE as usize {
                 job.answer(|| job.cluster.call(jobs::ADD, &job.name, &batch)).await?;
                 progress.show(&format!("{number} of {last} lines sent"), &job.output);
-                (batch.first, batch.tasks, size) = (number + 1, Vec::new(), 0);
+                (batch.first, batch.tasks, batch.lines, size) = (number + 1, Vec::new(), Vec::new(), 0);
             }
         }
         Ok(())
@@ -122,6 +127,7 @@ impl<'a> Upload<'a> {
         let (what, detail) = match equal_hashes {
             0 => ("another command or folder", format!("the job runs: {}", job.description)),
             1 => ("other options", "flags such as --retries and --needs must stay the same".to_owned()),
+            3 => ("another input", "its lines have other numbers; empty lines count, too".to_owned()),
             _ if expected != lines => {
                 ("another input", format!("the job has {}, and this input has {lines}", counted(expected, "line")))
             }
@@ -137,6 +143,14 @@ impl<'a> Upload<'a> {
         let hint = format!("choose another name, or remove the job with `tenure job rm {}`", quoted(name));
         Ok(Diagnostic::new(Code::Conflict, format!("the job {name} exists with {what}")).cause(detail).hint(hint))
     }
+}
+
+/// Returns the line of an item as a job stores it. A text that is too long ends with `...`.
+fn source_line(item: &Item) -> SourceLine {
+    if item.text.len() <= SourceLine::TEXT_MAX {
+        return SourceLine::new(item.number, item.text.clone());
+    }
+    SourceLine::new(item.number, truncated(&String::from_utf8_lossy(&item.text), SourceLine::TEXT_MAX - "...".len()))
 }
 
 /// Removes a job whose first lines were refused, so that the corrected command can have its name. Returns true if so.

@@ -130,7 +130,7 @@ fn cells(job: &Job, output: &Output) -> Vec<String> {
 }
 
 fn failure_cells(group: &JobFailureGroup, output: &Output) -> Vec<String> {
-    let mut numbers: Vec<String> = group.numbers.iter().take(NUMBERS_MAX).map(u64::to_string).collect();
+    let mut numbers: Vec<String> = group.lines.iter().take(NUMBERS_MAX).map(u64::to_string).collect();
     if group.count > numbers.len() as u64 {
         numbers.push("...".to_owned());
     }

@@ -139,7 +139,8 @@ function members({ job, tasks, next }, { query, now, go }) {
   const hasAll = isFiltered && tasks.length === job.failed + job.lost;
   const jump = (/** @type {Event} */ event) => go(address(view, { from: field(event, "from") }));
   const rows = tasks.map((task) => [
-    `#${task.number}`, taskLink(task.id), badge(task.state), durationOf(task, now),
+    task.line && task.line !== task.number ? `#${task.number}, line ${task.line}` : `#${task.number}`,
+    taskLink(task.id), badge(task.state), durationOf(task, now),
     [task.summary ? h("code", {}, task.summary) : task.kind,
       task.message && h("small", {}, shortened(task.message, ERROR_MAX))],
   ]);
