@@ -116,12 +116,15 @@ fn missing_outputs_are_named_and_made_again(cluster: &mut TestCluster) {
 }
 
 fn a_running_job_is_cancelled_before_it_is_removed(cluster: &mut TestCluster) {
-    expect(run(cluster, "--job=slow --detach", "exec sleep 600", "a b c"), 0, "");
+    // The retry of so many lines takes two portions.
+    expect(run(cluster, "--job=slow --detach", "exec sleep 600", &seq(1_100)), 0, "");
     expect(job(cluster, "wait slow --timeout 200ms"), 124, "the job goes on");
     expect(job(cluster, "rm slow"), 6, "still running");
     expect(job(cluster, "cancel slow"), 0, "");
-    expect(job(cluster, "wait slow"), 1, "3 cancelled");
-    expect(job(cluster, "rm slow"), 0, "is removed");
+    expect(job(cluster, "wait slow"), 1, "1100 cancelled");
+    expect(job(cluster, "retry slow"), 0, "1100 tasks will run again");
+    expect(job(cluster, "rm same"), 0, "is removed");
+    expect(job(cluster, "rm slow --force"), 0, "is removed");
     expect(job(cluster, "attach slow"), 5, "");
 }
 

@@ -145,11 +145,15 @@ class Job:
         ``numbers`` chooses at most 1000 ended tasks instead, also with a result. ``lost`` includes tasks that may have
         run, and were submitted to run at most once.
         """
-        body = {"id": self._id, "lost": lost, **({} if numbers is None else {"numbers": list(numbers)})}
-        # A second request would also run the tasks that have failed since the first, so this is not repeated.
-        answer = self._http.send("POST", f"{self._path}/retry", body, timeout=RETRY_TIMEOUT).json()
-        self._seen(answer["job"])
-        return int(answer["retried"])
+        body = {"lost": lost, **({} if numbers is None else {"numbers": list(numbers)})}
+        retried, after = 0, 0
+        while True:
+            # A second request would also run the tasks that have failed since the first, so this is not repeated.
+            answer = self._http.send("POST", f"{self._path}/retry", {**body, "id": self._id, "after": after}).json()
+            self._seen(answer["job"])
+            retried, after = retried + answer["retried"], answer.get("next", 0)
+            if not after:
+                return retried
 
     def cancel(self) -> JobStatus:
         """Cancel the tasks that have not ended. The results stay, and :meth:`retry` continues the job."""
@@ -235,9 +239,6 @@ class Job:
 def _has_news(page: Mapping[str, Any]) -> bool:
     return bool(page["tasks"]) or not page.get("next")
 
-
-#: Time in seconds for a retry. The node answers when it has written all new tasks.
-RETRY_TIMEOUT = 180.0
 
 #: The greatest number of tasks in one answer.
 PAGE = 1000

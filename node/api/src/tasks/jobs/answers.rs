@@ -105,6 +105,9 @@ pub struct RetriedJob {
     pub schema: Schema,
     /// The number of tasks that run again.
     pub retried: u64,
+    /// The value of `after` for the next portion, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<u64>,
     /// The job.
     pub job: Job,
 }

@@ -134,6 +134,10 @@ pub struct RetryJob {
     /// Only the tasks with these numbers, even if they are done. At most 1000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub numbers: Option<Vec<u64>>,
+    /// Retries only a portion of the tasks after this number. Begin with 0, and go on with `next` of the answer. Without
+    /// it, the request lasts until all tasks are written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<u64>,
 }
 
 /// The cancellation of a job.

@@ -83,18 +83,28 @@ impl JobCalls {
 
     /// Runs ended members again, portion by portion, and returns their number.
     pub async fn retry(&self, with_lost: bool, numbers: Option<BTreeSet<u64>>) -> Result<u64, Error> {
-        let mut retry = JobRetry::new(self.status().await?.kinds);
-        (retry.with_lost, retry.numbers) = (with_lost, numbers);
-        let mut count = 0;
+        let (mut after, mut count) = (0, 0);
         loop {
-            let portion: Retried = match self.write(JobAction::Retry(Box::new(retry.clone()))).await {
+            let portion = match self.retry_portion(with_lost, numbers.clone(), after).await {
                 Err(why) if count > 0 => return Err(Error::PartlyRetried { count, why: Box::new(why) }),
-                answer => answer?.try_into()?,
+                portion => portion?,
             };
             count += portion.count;
             let Some(next) = portion.next else { return Ok(count) };
-            retry.after = next;
+            after = next;
         }
+    }
+
+    /// Runs a portion of the ended members after a number again.
+    pub async fn retry_portion(
+        &self,
+        with_lost: bool,
+        numbers: Option<BTreeSet<u64>>,
+        after: u64,
+    ) -> Result<Retried, Error> {
+        let mut retry = JobRetry::new(self.status().await?.kinds);
+        (retry.with_lost, retry.numbers, retry.after) = (with_lost, numbers, after);
+        Ok(self.write(JobAction::Retry(Box::new(retry))).await?.try_into()?)
     }
 
     /// Removes the job.

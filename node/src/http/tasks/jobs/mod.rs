@@ -52,12 +52,16 @@ async fn show(state: HttpState, headers: HeaderMap, name: Name, query: JobQuery)
 }
 
 async fn retry(state: HttpState, headers: HeaderMap, name: Name, body: Body<RetryJob>) -> Answer<RetriedJob> {
-    let RetryJob { id, lost, numbers } = parsed_or_default(body::counted(body, &shapes::JOB_RETRY)?)
+    let RetryJob { id, lost, numbers, after } = parsed_or_default(body::counted(body, &shapes::JOB_RETRY)?)
         .map_err(|why| why.hint(r#"send no body, or for example {"numbers": [7]}"#))?;
     let job = NamedJob::new(&state, &headers, name, id);
-    let retried = job.answer(job.calls.retry(lost, numbers.map(BTreeSet::from_iter))).await?;
+    let numbers = numbers.map(BTreeSet::from_iter);
+    let (retried, next) = match after {
+        Some(after) => job.answer(job.calls.retry_portion(lost, numbers, after)).await.map(|it| (it.count, it.next))?,
+        None => (job.answer(job.calls.retry(lost, numbers)).await?, None),
+    };
     let view = job.answer(job.calls.status()).await.map_err(|why| why.maybe_applied(true))?;
-    Ok(RetriedJob { schema: Schema, retried, job: job.shown(view).await })
+    Ok(RetriedJob { schema: Schema, retried, next, job: job.shown(view).await })
 }
 
 async fn cancel(state: HttpState, headers: HeaderMap, name: Name, body: Body<CancelJob>) -> Answer<Job> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::jobs::{self, JobQuery, JobTasksQuery};
+use api::text::counted;
 use api::types::{Job, JobTasks, RetriedJob, RetryJob};
 use sdk::handler::exec::Waiting;
 
@@ -66,10 +67,22 @@ impl JobHandle {
         self.cluster.call(jobs::TASKS, &self.name, &self.query(from, limit)).await
     }
 
-    /// Runs the tasks with these numbers again, or else the failed and the cancelled ones.
+    /// Runs the tasks with these numbers again, or else the failed and the cancelled ones. Each portion is a request.
     pub(super) async fn retry(&self, numbers: Option<Vec<u64>>, lost: bool) -> Result<RetriedJob, Diagnostic> {
-        let wait = if numbers.is_some() { WAIT } else { RETRY_WAIT };
-        self.cluster.poll(jobs::RETRY.request(&self.name, &RetryJob { id: Some(self.id), lost, numbers }), wait).await
+        let mut request = RetryJob { id: Some(self.id), lost, numbers, after: Some(0) };
+        let (mut retried, mut progress) = (0_u64, ProgressLine::default());
+        loop {
+            let so_far = format!("{} will run again", counted(retried, "task"));
+            progress.show(&so_far, &self.output);
+            let portion = match self.cluster.poll(jobs::RETRY.request(&self.name, &request), WAIT).await {
+                Err(error) if retried > 0 => return Err(error.cause(format!("{so_far}; retry again for the others"))),
+                portion => portion?,
+            };
+            (retried, request.after) = (retried + portion.retried, portion.next);
+            if portion.next.is_none() {
+                return Ok(RetriedJob { retried, ..portion });
+            }
+        }
     }
 
     fn query(&self, from: u64, limit: u32) -> JobTasksQuery {
@@ -98,6 +111,3 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time that a request waits at a node. The progress is no older than this.
 const WAIT: Duration = Duration::from_secs(2);
-
-/// Time for the retry of a whole job, which takes many entries of the log.
-const RETRY_WAIT: Duration = Duration::from_secs(120);

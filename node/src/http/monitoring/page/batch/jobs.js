@@ -30,8 +30,8 @@ const PAGE = 50;
 const GROUPS_MAX = 10;
 /** Maximum length of an error in a row, in characters. */
 const ERROR_MAX = 120;
-/** Time for a change of a job, in milliseconds. The node answers a retry when it has written all new tasks. */
-const CHANGE_MAX = 120_000;
+/** Time for a change of a job, in milliseconds. A retry waits for a cancellation that is under way. */
+const CHANGE_MAX = 30_000;
 
 /** @type {Cached<{groups: Group[], others: number}>} The node examines up to 10,000 tasks for them. */
 const grouped = new Cached(3000, 60_000);
@@ -105,9 +105,15 @@ function actions({ name, id, failed, cancelled, lost, has_ended: hasEnded }, { a
   /** @param {boolean} withLost */
   const retry = (withLost) => {
     let retried = 0;
+    /** @param {number} after @returns {Promise<void>} */
+    const retryAfter = async (after) => {
+      const portion = await post("retry", { lost: withLost, after });
+      retried += portion.retried;
+      if (portion.next) await retryAfter(portion.next);
+    };
     const tasks = counted(failed + cancelled + (withLost ? lost : 0), "task");
     return confirm(`Run ${tasks} again? ${withLost ? LOST_WARNING : ""}`) &&
-      act(() => `${counted(retried, "task")} retried`, async () => ({ retried } = await post("retry", { lost: withLost })));
+      act(() => `${counted(retried, "task")} retried`, () => retryAfter(0));
   };
   return may("submitter") && h("div", { class: "row" },
     failed + cancelled > 0 && button("Retry", () => retry(false)),
