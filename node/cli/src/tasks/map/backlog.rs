@@ -9,6 +9,7 @@
 //! * No line begins if the expected outputs of the lines in flight would take more than half of the quota.
 //!   Results with a file on a node count, too, because their records may have to stay until they are printed.
 //! * The first unfinished line never waits for these limits.
+//! * No more lines have a task than `--jobs` allows, even if an ended line returns because its output is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -31,6 +32,8 @@ pub(super) struct Backlog {
 #[derive(Debug, Default)]
 struct Lines {
     in_flight: BTreeSet<u64>,
+    /// The lines in flight that wait for their turn to get another task.
+    returning: BTreeSet<u64>,
     results: BTreeMap<u64, Ended>,
     /// Size of the results, in bytes.
     bytes: usize,
@@ -60,11 +63,19 @@ impl Backlog {
         self.allows(&lines, lines.in_flight.len())
     }
 
-    /// Returns true if a line in flight may be submitted again. Earlier lines go first.
-    pub(super) fn may_repeat(&self, number: u64) -> bool {
-        let lines = self.lines.borrow();
-        let earlier = lines.in_flight.range(..number).count();
-        earlier == 0 || self.allows(&lines, earlier)
+    /// Asks for the turn of a line in flight to be submitted again, and returns true if it has it. Earlier lines go first.
+    pub(super) fn take_turn(&self, number: u64) -> bool {
+        let mut has_turn = false;
+        self.lines.send_modify(|lines| {
+            lines.returning.insert(number);
+            let (earlier, active) =
+                (lines.in_flight.range(..number).count(), lines.in_flight.len() - lines.returning.len());
+            has_turn = active < self.window && (earlier == 0 || self.allows(lines, earlier));
+            if has_turn {
+                lines.returning.remove(&number);
+            }
+        });
+        has_turn
     }
 
     /// Counts a line as in flight.
@@ -177,12 +188,23 @@ mod tests {
     }
 
     #[test]
+    fn a_line_that_returns_waits_for_a_free_place() {
+        let backlog = Backlog::new(NonZeroU32::new(1), u64::MAX);
+        backlog.begin(2);
+        backlog.begin(1);
+        // Line 2 runs at first. Then its output is missing, too.
+        assert_eq!([1, 2, 1, 2].map(|number| backlog.take_turn(number)), [false, false, true, false]);
+        backlog.add(result(1, 0));
+        assert!(!backlog.has_room() && backlog.take_turn(2));
+    }
+
+    #[test]
     fn only_the_first_line_goes_on_while_the_waiting_results_are_too_large() {
         let backlog = Backlog::new(None, u64::MAX);
         (1..=3).for_each(|number| backlog.begin(number));
         backlog.add(result(3, BYTES_MAX));
         assert!(!backlog.has_room() && !backlog.has_next());
-        assert_eq!([1, 2].map(|number| backlog.may_repeat(number)), [true, false]);
+        assert_eq!([1, 2].map(|number| backlog.take_turn(number)), [true, false]);
         (1..=2).for_each(|number| backlog.add(result(number, 0)));
         assert!(std::iter::from_fn(|| backlog.pop()).map(|result| result.task.line.number).eq(1..=3));
         assert!(backlog.has_room());

@@ -75,7 +75,7 @@ impl Submitter {
 
     /// Records another task for a line, and returns its id.
     pub(super) async fn repeat(&self, task: &Task) -> Result<String, Diagnostic> {
-        while !self.backlog.may_repeat(task.line.number) {
+        while !self.backlog.take_turn(task.line.number) {
             self.check_running()?;
             tokio::time::sleep(TURN_INTERVAL).await;
         }
