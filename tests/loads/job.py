@@ -30,9 +30,9 @@ class Job:
     def upload(self) -> None:
         run(self.cluster.command("map", "--detach", *self.arguments), self.source, [])
 
-    def call(self, verb: str) -> tuple[int, str]:
-        """Run `tenure job VERB`, and return the size and the hash of its output."""
-        return run(self.cluster.command("job", verb, self.name), self.source, [])
+    def call(self, *words: str) -> tuple[int, str]:
+        """Run `tenure job WORDS NAME`, and return the size and the hash of its output."""
+        return run(self.cluster.command("job", *words, self.name), self.source, [])
 
     def until(self, is_so: Callable[[Any], bool], pause_s: float = 0.05) -> Any:
         """Return the first status with a property. Give up if the counts stand still. A missing job has no fields."""

@@ -1,4 +1,4 @@
-"""Times the status of a large job beside a small one, then cancels and removes it. An election is an error."""
+"""Times the status of a large job and a small one, then cancels, retries and removes it. An election is an error."""
 
 import statistics
 import time
@@ -13,6 +13,8 @@ from options import positive
 # One task runs for a day, and the others wait for it.
 ENDLESS = ["-j1", "--", "sleep", "1d"]
 SMALL = 100
+# The quota that clients and a running task may take meanwhile.
+SLACK_BYTES = 100_000
 
 
 def add_options(parser: ArgumentParser) -> None:
@@ -24,6 +26,7 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
     with Workers(options.binary) as cluster:
         small, large = Job(cluster, "small", SMALL, ENDLESS), Job(cluster, "large", options.tasks, ENDLESS)
         small.upload()
+        taken_before = taken_bytes(cluster.master())
         began = time.monotonic()
         large.upload()
         yield {"step": "upload", "seconds": round(time.monotonic() - began, 1), "resident_mib": cluster.resident_mib()}
@@ -34,16 +37,25 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
         for tasks, times in zip((SMALL, options.tasks), zip(*pairs, strict=True), strict=True):
             yield {"step": "status", "tasks": tasks, "median_ms": round(statistics.median(times), 3)}
 
-        ends = {"cancel": lambda status: status["cancelled"] == options.tasks, "rm": lambda status: not status}
+        # After the retry, the removal finds all tasks unfinished. The name is free at once, and the tasks go later.
+        ends = {
+            "cancel": lambda status: status["has_ended"] and status["cancelled"] == options.tasks,
+            "retry": lambda status: status["waiting"] + status["running"] == options.tasks,
+            "rm --force": lambda status: not status and taken_bytes(master) < taken_before + SLACK_BYTES,
+        }
         for verb, has_ended in ends.items():
             began = time.monotonic()
-            large.call(verb)
+            large.call(*verb.split())
             large.until(has_ended)
             seconds = round(time.monotonic() - began, 1)
             elections = max(cluster.epoch(Client(port)) for port in cluster.http_ports) - epoch
             yield {"step": verb, "seconds": seconds, "elections": elections}
             if elections:
                 raise SystemExit(f"there was an election during `tenure job {verb}`")
+
+
+def taken_bytes(client: Client) -> int:
+    return int(client.get("/v1/quota")["taken_bytes"])
 
 
 def status_ms(client: Client, job: Job) -> float:
