@@ -21,6 +21,7 @@ mod visible;
 use serde::{Deserialize, Serialize};
 
 pub use self::reading::Reading;
+pub use self::visible::HIDDEN;
 use crate::client::{RequestBody, Work};
 use crate::state::compat::schedule_of;
 pub use crate::state::compat::{ATTACHED, attached_to};

@@ -234,4 +234,4 @@ impl Access {
 
 /// The text in the place of a name that the client may not see. For example, an administrator may put a task of the
 /// client under a limit of another team.
-const HIDDEN: &str = "(hidden)";
+pub const HIDDEN: &str = "(hidden)";

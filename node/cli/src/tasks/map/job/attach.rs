@@ -4,10 +4,11 @@
 
 use std::cell::RefCell;
 
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use api::text::quoted;
 use api::types::{self, Job, JobTasks, TaskState};
 use futures_util::stream::{self, StreamExt as _};
+use protocol::access::HIDDEN;
 use sdk::handler::exec::Waiting;
 
 use super::handle::JobHandle;
@@ -105,6 +106,7 @@ impl<'a> Attachment<'a> {
         let unwanted = page.tasks.iter().take_while(|task| numbering::line_of(task).number < self.from).count();
         self.next.number += unwanted as u64;
         let tasks = &page.tasks[unwanted..];
+        tasks.iter().try_for_each(check_visible)?;
         let mut lines = stream::iter(tasks).map(|task| fetch(task, printer)).buffered(FETCHES_MAX);
         for task in tasks {
             let (mut ended, fetched) = lines.next().await.expect("one for each task");
@@ -161,7 +163,28 @@ async fn fetch(task: &types::Task, printer: &Printer) -> (Ended, Result<(), Outp
     (ended, fetched)
 }
 
+/// Refuses a task whose output the cluster has left out, because it would pass for an empty one.
+fn check_visible(task: &types::Task) -> Result<(), Diagnostic> {
+    if task.kind != HIDDEN {
+        return Ok(());
+    }
+    Err(Diagnostic::new(Code::Forbidden, format!("the kind of {} is outside the prefix of the token", task.id))
+        .hint("use a token without a prefix to read its output"))
+}
+
 /// Returns true if a task was cancelled before it ran. Such lines are only counted, because they may be most of a job.
 fn is_unstarted(task: &types::Task) -> bool {
     task.state == TaskState::Cancelled && task.attempts == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hidden_output_is_not_an_empty_one() {
+        let check = |kind: &str| check_visible(&types::Task { kind: kind.into(), ..types::Task::default() });
+        assert!(check("exec").is_ok());
+        assert_eq!(check(HIDDEN).unwrap_err().code, Code::Forbidden);
+    }
 }
