@@ -59,9 +59,19 @@ pub(super) fn note_retry(job: &Job, output: &Output) {
     if let Some(why) = job.message.as_ref().filter(|_| job.state != JobState::Done) {
         output.note(format!("the job has stopped: {why}"));
     }
-    if job.failed + job.cancelled > 0 {
-        output.note(format!("`tenure job retry {}` runs the failed and the cancelled lines again", quoted(&job.name)));
-    }
+    retry_hints(job).for_each(|hint| output.note(hint));
+}
+
+fn retry_hints(job: &Job) -> impl Iterator<Item = String> {
+    let name = quoted(&job.name);
+    let hints = [
+        (
+            job.failed + job.cancelled,
+            format!("`tenure job retry {name}` runs the failed and the cancelled lines again"),
+        ),
+        (job.lost, format!("`tenure job retry --lost {name}` includes the lost lines, although they may have run")),
+    ];
+    hints.into_iter().filter(|(count, _)| *count > 0).map(|(_, hint)| hint)
 }
 
 /// Returns the counts of a job, with its rate and the time left.
@@ -172,6 +182,12 @@ const NUMBERS_MAX: usize = 3;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lost_lines_get_the_command_that_runs_them() {
+        let job = Job { name: "frames".into(), lost: 1, ..Job::default() };
+        assert!(retry_hints(&job).collect::<String>().starts_with("`tenure job retry --lost frames`"));
+    }
 
     #[test]
     fn the_progress_has_the_counts_the_rate_and_the_time_left() {
