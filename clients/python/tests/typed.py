@@ -40,7 +40,7 @@ def with_a_client(client: tenure.Client) -> None:
 
 
 def with_a_job(job: tenure.Job) -> None:
-    assert_type(job.add(fetch, [1], retries=1, max_running=2, on_failure=resize.with_args("a"), close=True), range)
+    assert_type(job.add(fetch, [1], retries=1, max_running=2, on_failure=tenure.Hook("mail"), close=True), range)
     job.add(resize.with_args(image, width=5) for image in ["a.png"])
     job.add("resize", [1, "a"])
     job.configure(max_running=None, on_failure=fetch)

@@ -5,7 +5,7 @@ from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, S
 from .aio import AsyncClient
 from .attempts import Attempt, Fatal, Stopped, current
 from .batch.history import History, HistoryGap, PastTask
-from .batch.hooks import Failure
+from .batch.hooks import Failure, Hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, JobTask
 from .client import Client, Counter
@@ -41,6 +41,7 @@ __all__ = [
     "Held",
     "History",
     "HistoryGap",
+    "Hook",
     "Invalid",
     "Job",
     "JobStatus",

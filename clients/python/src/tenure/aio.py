@@ -15,7 +15,6 @@ from .actors import Actor, ActorView
 from .attempts import Wait
 from .batch.async_jobs import AsyncJob
 from .batch.history import History, HistoryFilter
-from .batch.hooks import Hook
 from .batch.outputs import pieces
 from .batch.views import JobStatus
 from .client import Client
@@ -136,12 +135,11 @@ class AsyncClient:
         every: float | timedelta | None = None,
         overlap: Overlap = "skip",
         missed: Missed = "once",
-        on_failure: Hook | None = None,
         **options: Unpack[RunOptions],
     ) -> Schedule:
         """Add or replace a schedule, as :meth:`tenure.Client.schedule` does."""
         dates = partial(self._client.schedule, cron=cron, tz=tz, every=every, overlap=overlap, missed=missed)
-        return await self._call(dates, name, kind, *args, on_failure=on_failure, **options)
+        return await self._call(dates, name, kind, *args, **options)
 
     def job(self, name: str) -> AsyncJob:
         """Return a new handle for the job with this name."""

@@ -18,7 +18,7 @@ from ._http import Transport, escape
 from ._tokens import Hidden
 from .actors import Actor, Actors
 from .batch.history import History, HistoryFilter, search
-from .batch.hooks import Hook, describe_hook
+from .batch.hooks import describe_hook, pop_hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, status_of
 from .kv import Kv
@@ -195,21 +195,23 @@ class Client:
         every: float | timedelta | None = None,
         overlap: Overlap = "skip",
         missed: Missed = "once",
-        on_failure: Hook | None = None,
         **options: Unpack[RunOptions],
     ) -> Schedule:
         """Submit a task again and again. This replaces the schedule with the same name.
 
         The dates are a ``cron`` expression in the time zone ``tz``, by default UTC, or have the interval ``every``.
         ``overlap`` is the effect of a date while the task of an earlier one has not ended. ``missed`` is the effect of
-        dates at which there was no master. ``on_failure`` is submitted when a run has failed for good; without it, the
-        schedule loses the hook that it had. The other arguments are those of :meth:`submit`.
+        dates at which there was no master. The other arguments are those of :meth:`submit`.
+
+        A task function or a :class:`tenure.Hook` in ``on_failure`` is submitted when a run has failed for good. Without
+        one, the schedule loses the hook that it had.
         """
         kwargs = {name: value for name, value in options.items() if name not in RunOptions.__annotations__}
+        hook = pop_hook(kind, kwargs)
         task = keyless(describe(call_of(kind, args, kwargs), self.nodes))
         new = describe_schedule({**task, **running(options)}, cron, tz, every)
-        if on_failure is not None:
-            new["on_failure"] = describe_hook(on_failure, self.nodes)
+        if hook is not None:
+            new["on_failure"] = describe_hook(hook, self.nodes)
         return self.schedules._set(name, {**new, "overlap": overlap, "missed": missed})
 
     def task(self, id: str) -> Task:

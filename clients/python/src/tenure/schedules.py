@@ -10,7 +10,7 @@ from typing import Any, Literal
 from ._ends import Ends
 from ._forms.fields import date_of, millis, span_of
 from ._http import escape
-from .batch.hooks import Hook, hook_of
+from .batch.hooks import OnFailure, hook_of
 from .errors import NotFound
 from .submitted import RunOptions, Task
 
@@ -29,7 +29,7 @@ class ScheduleOptions(RunOptions, total=False):
     every: float | timedelta | None
     overlap: Overlap
     missed: Missed
-    on_failure: Hook | None
+    on_failure: OnFailure | None
 
 
 @dataclass(frozen=True)

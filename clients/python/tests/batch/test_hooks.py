@@ -7,7 +7,7 @@ import unittest
 
 from real_cluster import RealCluster, shell
 
-import tenure
+import tenure.testing
 from tenure.batch.hooks import describe_hook
 
 
@@ -21,13 +21,24 @@ def mail_to(address: str, text: str) -> None:
     pass
 
 
+@tenure.task
+def sweep(on_failure: str | None = "stop") -> str | None:
+    return on_failure
+
+
+@tenure.task
+def sweep_with(**options: str | None) -> str | None:
+    return options.get("on_failure", "stop")
+
+
 class Hooks(RealCluster):
     def test_the_hook_of_a_schedule_gets_the_failure_and_can_be_removed(self) -> None:
         self.worker("--processes", "1")
+        hook = tenure.Hook("same", retries=1)
 
         async def main() -> tenure.Schedule:
             async with tenure.AsyncClient(self.client) as client:
-                return await client.schedule("nightly", shell("exit 3"), every=3600, retries=0, on_failure="same")
+                return await client.schedule("nightly", shell("exit 3"), every=3600, retries=0, on_failure=hook)
 
         assert asyncio.run(main()).on_failure == "same"
         run = self.client.schedules.run("nightly")
@@ -41,7 +52,22 @@ class Hooks(RealCluster):
 
 
 class Descriptions(unittest.TestCase):
+    def test_a_scheduled_function_keeps_its_own_argument(self) -> None:
+        with tenure.testing.cluster(sweep, sweep_with) as client:
+            for function in (sweep, sweep_with):
+                for given, hook, argument in (("skip", None, "skip"), (None, None, None), (mail, "mail", "stop")):
+                    assert client.schedule("a", function, every=3600, on_failure=given).on_failure == hook
+                    assert client.schedules.run("a").result(60) == argument
+            assert client.schedule("a", mail, {}, every=3600, on_failure=None).on_failure is None
+            self.assertRaisesRegex(TypeError, "tenure.Hook", client.schedule, "a", mail, {}, every=60, on_failure="b")
+
+    def test_a_hook_has_options(self) -> None:
+        for task in (mail, "mail", shell("true")):
+            new = describe_hook(tenure.Hook(task, needs={"mail": "yes"}, retries=1), ())
+            assert (new["needs"], new["retries"]) == ({"mail": "yes"}, 1)
+        self.assertRaisesRegex(TypeError, "`key` is not an option", tenure.Hook, mail, key="a")
+
     def test_a_hook_takes_the_failure_or_has_its_own_arguments(self) -> None:
         assert describe_hook(mail, ()) == {"kind": "mail", "retries": 7, "queue": True}
-        assert describe_hook(mail_to.with_args("a", "b"), ())["payload_text"].rstrip() == '["a", "b"]'
+        assert describe_hook(tenure.Hook(mail_to.with_args("a", "b")), ())["payload_text"].rstrip() == '["a", "b"]'
         self.assertRaisesRegex(TypeError, "text", describe_hook, mail_to, ())

@@ -61,7 +61,7 @@ class Jobs(RealCluster):
     def test_no_setting_is_ignored(self) -> None:
         job = self.client.job("idle")
         self.assertRaisesRegex(tenure.NotFound, "to `add`", job.configure, max_running=1)
-        assert job.add(IDLE, [1, 2], max_running=2, on_failure="mail") == range(1, 3)
+        assert job.add(IDLE, [1, 2], max_running=2, on_failure=tenure.Hook("mail")) == range(1, 3)
         assert job.add(IDLE, [3], keep=3600) == range(3, 4)
         self.assertRaisesRegex(ValueError, "options of its first", job.add, IDLE, [4], priority=1)
         self.assertRaisesRegex(RuntimeError, "call close", job.wait)
@@ -77,7 +77,8 @@ class Jobs(RealCluster):
     def test_failures_are_reported_and_run_again(self) -> None:
         self.worker("--processes", "1")
         job = self.client.job("commands")
-        job.add(map(shell, ["seq 2000", f"cat {self.folder}/open"]), retries=0, on_failure="same", close=True)
+        calls = map(shell, ["seq 2000", f"cat {self.folder}/open"])
+        job.add(calls, retries=0, on_failure=tenure.Hook("same"), close=True)
         status = job.wait(60)
         assert (status.state, status.done, status.failed) == ("failed", 1, 1)
         failure = self.client.result(status.last_hook, 60)

@@ -64,6 +64,13 @@ class Parameters:
             raise ValueError(error) from None
         return args, kwargs
 
+    def takes_name(self, name: str) -> bool:
+        """Return true if the function or its decorator takes an argument with this name."""
+        signatures = filter(None, (self._signature, self._outer))
+        return any(
+            one.name == name or one.kind is one.VAR_KEYWORD for it in signatures for one in it.parameters.values()
+        )
+
     def _bind(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> inspect.BoundArguments | None:
         """Return the arguments by their parameters, or ``None`` if they fit only a decorator."""
         try:

@@ -3,13 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypedDict, Union
+from typing import TYPE_CHECKING, Any, TypedDict, Union
 
-from ..submitted import describe, keyless
+from .._forms.fields import check_options
+from ..submitted import RunOptions, describe, keyless, running
 from ..tasks import Call, TaskFunction
 
-#: A function or a kind of task, which gets a :class:`Failure`, or a call with arguments of its own.
-Hook = Union[TaskFunction[Any, Any], str, Call[Any]]
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class Hook:
+    """A task for ``on_failure``, with options of :meth:`tenure.Client.submit` such as ``needs``.
+
+    A function or a kind gets a :class:`Failure`. A function in a :class:`Call` gets its own arguments instead.
+    """
+
+    def __init__(self, task: TaskFunction[Any, Any] | str | Call[Any], /, **options: Unpack[RunOptions]) -> None:
+        check_options(options, RunOptions)
+        self._task = task
+        self._fields = running(options)
+
+
+#: A hook, or only its function. Neither has a JSON form, so neither can be meant as the argument of a task.
+OnFailure = Union[Hook, TaskFunction[Any, Any]]
 
 
 class Failure(TypedDict):
@@ -29,13 +46,25 @@ class Failure(TypedDict):
     total: int
 
 
-def describe_hook(hook: Hook, nodes: tuple[str, ...]) -> dict[str, Any]:
+def describe_hook(hook: object, nodes: tuple[str, ...]) -> dict[str, Any]:
     """Return the description of a hook. Raises :class:`TypeError` for a function that cannot take the failure."""
-    if isinstance(hook, Call):
-        return keyless(describe(hook, nodes))
-    new = keyless(describe(Call(hook, [{}]), nodes))
+    if isinstance(hook, TaskFunction):
+        hook = Hook(hook)
+    if not isinstance(hook, Hook):
+        raise TypeError(f"`on_failure` takes a function with @tenure.task or a tenure.Hook(…), not {hook!r}")
+    if isinstance(hook._task, Call):
+        return keyless(describe(hook._task, nodes)) | hook._fields
+    new = keyless(describe(Call(hook._task, [{}]), nodes)) | hook._fields
     del new["payload_text"]  # The node gives the failure to a hook without an input.
     return new
+
+
+def pop_hook(kind: object, kwargs: dict[str, Any]) -> object:
+    """Remove ``on_failure`` from named arguments and return it, unless it is an argument of the scheduled function."""
+    is_hook = isinstance(kwargs.get("on_failure"), (Hook, TaskFunction))
+    if not is_hook and isinstance(kind, TaskFunction) and kind._parameters.takes_name("on_failure"):
+        return None
+    return kwargs.pop("on_failure", None)
 
 
 def hook_of(view: Mapping[str, Any]) -> str | None:

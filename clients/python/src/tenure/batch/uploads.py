@@ -11,7 +11,7 @@ from typing import Any, TypedDict
 from .._forms.fields import millis
 from ..submitted import RunOptions, running
 from ..tasks import Call
-from .hooks import Hook, describe_hook
+from .hooks import OnFailure, describe_hook
 
 #: The description of a new task.
 NewTask = dict[str, Any]
@@ -23,7 +23,7 @@ class JobSettings(TypedDict, total=False):
     max_running: int | None
     max_failures: int | None
     keep: float | timedelta | None
-    on_failure: Hook | None
+    on_failure: OnFailure | None
 
 
 class AddOptions(RunOptions, JobSettings, total=False):
