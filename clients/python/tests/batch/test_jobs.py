@@ -15,6 +15,7 @@ from test_cluster import Cluster, double
 
 import tenure
 from tenure.batch import uploads
+from tenure.submitted import describe
 
 PROGRAM = """import os, sys, tenure
 tenure.batch.uploads.PART_TASKS = 4
@@ -137,6 +138,13 @@ class Uploads(Cluster):
         job = {"id": 1, "state": "failed", "is_closed": False, "keep_ms": 1}
         cluster.fault = lambda method, path: (200, {"job": job, "tasks": []} if "/tasks" in path else job)
         self.assertRaisesRegex(tenure.TenureError, "before it had all its tasks", list, client.job("a").results())
+
+    def test_only_a_job_sorts_sets(self) -> None:
+        calls = [tenure.Call("a", [[{frozenset(items)}]]) for items in ([0, 8], [8, 0])]
+        assert uploads.describe_member(calls[0], ()) == uploads.describe_member(calls[1], ())
+        assert "[2, 11]" in describe(double.with_args({2, 11}))["payload_text"]
+        marked = double.with_args([{1}, "ü", 0.1])
+        assert uploads.describe_member(marked, ())["payload_text"] == describe(marked)["payload_text"]
 
     def test_parts_have_all_tasks_and_keep_their_limits(self) -> None:
         for seed in range(100):

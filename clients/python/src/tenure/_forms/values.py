@@ -13,7 +13,7 @@ import base64
 import dataclasses
 import json
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -75,6 +75,17 @@ def from_json(data: Any, text: bytes) -> Any:
         raise
     except Exception as error:
         raise ValueError(f"{type(error).__name__}: {error}") from error
+
+
+def with_sorted_sets(text: str) -> str:
+    """Return a JSON text whose sets have the same order in every process. The white space after it stays."""
+
+    def sort(data: dict[str, Any]) -> dict[str, Any]:
+        if data.get(TAG) in ("set", "frozenset"):
+            data["value"].sort(key=json.dumps)
+        return data
+
+    return json.dumps(json.loads(text, object_hook=sort)) + text[len(text.rstrip()) :] if TAG in text else text
 
 
 def module_name(name: str) -> str:
@@ -221,11 +232,6 @@ def _base64(data: bytes | bytearray) -> str:
     return base64.b64encode(data).decode()
 
 
-def _in_order(items: Iterable[Any]) -> list[Any]:
-    """Return the items of a set in the same order in every process, so that the cluster can compare two inputs."""
-    return sorted(items, key=lambda item: json.dumps(_to_json(item, is_exact=True)))
-
-
 _SCALARS = (str, int, float, bool, type(None))
 
 _BY_CLASS: dict[type, _Type] = {
@@ -237,8 +243,8 @@ _BY_CLASS: dict[type, _Type] = {
     UUID: _Type("uuid", str, UUID),
     bytes: _Type("bytes", _base64, base64.b64decode),
     bytearray: _Type("bytearray", _base64, lambda text: bytearray(base64.b64decode(text))),
-    set: _Type("set", _in_order, set),
-    frozenset: _Type("frozenset", _in_order, frozenset),
+    set: _Type("set", list, set),
+    frozenset: _Type("frozenset", list, frozenset),
 }
 _BY_NAME = {known.name: known for known in _BY_CLASS.values()}
 

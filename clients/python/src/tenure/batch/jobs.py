@@ -13,7 +13,6 @@ from .._http import Transport, escape, with_query
 from .._http.polling import PATIENCE, Steps, end_of, poll, ready
 from ..attempts import Wait
 from ..errors import NotFound, TenureError, Unavailable
-from ..submitted import describe, keyless
 from ..tasks import Call
 from . import uploads
 from .outputs import whole_result
@@ -77,7 +76,7 @@ class Job:
         settings, shared = uploads.describe_settings(options, nodes), uploads.shared_fields(options)
         signature, closes = uploads.signature_of(shared), options.get("close", False)
         calls = uploads.calls_of(kind, inputs)
-        tasks: Iterator[NewTask] = (keyless(describe(call, nodes)) | shared for call in calls)
+        tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes) | shared for call in calls)
         with self._adding:
             if self._signature is None:
                 known = list(tasks if closes else islice(tasks, 1))

@@ -9,7 +9,8 @@ from datetime import timedelta
 from typing import Any, TypedDict
 
 from .._forms.fields import millis
-from ..submitted import RunOptions, running
+from .._forms.values import with_sorted_sets
+from ..submitted import RunOptions, describe, keyless, running
 from ..tasks import Call
 from .hooks import OnFailure, describe_hook
 
@@ -68,6 +69,12 @@ def calls_of(kind: Any, inputs: Iterable[Any] | None) -> Iterator[Call[Any]]:
         if inputs is None and not isinstance(item, Call):
             raise TypeError(f"{_USAGE}, not a list of `{type(item).__name__}` alone")
         yield item if inputs is None else Call(kind, [item])
+
+
+def describe_member(call: Call[Any], nodes: tuple[str, ...]) -> NewTask:
+    """Return the description of a task of a job. The cluster compares its input byte by byte."""
+    new = keyless(describe(call, nodes))
+    return {**new, "payload_text": with_sorted_sets(new["payload_text"])}
 
 
 def parts_of(tasks: Iterable[NewTask]) -> Iterator[list[NewTask]]:
