@@ -13,7 +13,7 @@ from real_cluster import RealCluster, shell
 
 import tenure
 from tenure._http import Reply
-from tenure.batch.outputs import PIECE, pieces
+from tenure.batch.outputs import PIECE, pieces, whole_result
 
 
 class Outputs(RealCluster):
@@ -36,7 +36,7 @@ class Outputs(RealCluster):
 class Faults(unittest.TestCase):
     def read(self, *answers: bytes | Exception) -> bytes:
         """Read the file ``abcd`` from a node that gives these answers."""
-        report = {"stdout_file": {"bytes": 4, "sha256": hashlib.sha256(b"abcd").hexdigest()}}
+        report = {"stdout_file": {"node": "n1", "bytes": 4, "sha256": hashlib.sha256(b"abcd").hexdigest()}}
         http = mock.Mock()
         http.send.side_effect = [
             Reply(200, {}, answer, "n1", 0) if isinstance(answer, bytes) else answer for answer in answers
@@ -51,3 +51,12 @@ class Faults(unittest.TestCase):
     def test_other_bytes_are_an_error(self) -> None:
         for rest in (b"", b"cx", b"cde"):
             self.assertRaisesRegex(tenure.TenureError, "stdout of t1 is damaged", self.read, b"ab", rest)
+
+    def test_results_keep_the_end_of_a_missing_stderr_and_wait_once_for_its_node(self) -> None:
+        report = {"stdout": "a", "stderr": "d", "stderr_file": {"node": "n1", "bytes": 4}, "cut": {"stderr_bytes": 3}}
+        view, absences = {"id": "t1", "kind": "exec", "state": "done", "output": json.dumps(report)}, {}
+        http = mock.Mock(**{"send.side_effect": tenure.NotFound("away")})
+        with mock.patch("tenure.batch.outputs.time") as time, self.assertLogs("tenure") as logs:
+            time.monotonic.side_effect = range(0, 1000, 20)
+            assert [whole_result(http, view, absences) for _ in range(3)] == [report] * 3
+        assert time.sleep.call_count == 1 and "only the end of its stderr: away" in logs.output[2]

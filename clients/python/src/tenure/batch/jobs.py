@@ -15,7 +15,7 @@ from ..attempts import Wait
 from ..errors import NotFound, TenureError, Unavailable
 from ..tasks import Call
 from . import uploads
-from .outputs import whole_result
+from .outputs import Absences, whole_result
 from .uploads import AddOptions, JobSettings, NewTask
 from .views import JobStatus, JobTask, status_of
 
@@ -123,7 +123,7 @@ class Job:
     def results(self, timeout: float | None = None, *, return_exceptions: bool = False) -> Iterator[Any]:
         """Yield the results in the order of the tasks, each as soon as it is there. They stay in the cluster.
 
-        A task without a result raises :class:`TaskFailed`, and an output that cannot be read another
+        A task without a result raises :class:`TaskFailed`, and a stdout that cannot be read another
         :class:`TenureError`. With ``return_exceptions``, the error is yielded instead. ``timeout`` is for all results.
         """
         with Wait():
@@ -194,6 +194,7 @@ class Job:
 
     def _results(self, timeout: float | None, return_exceptions: bool) -> Steps[Any]:
         first, end = 1, end_of(timeout)
+        absences: Absences = {}
         self._prepare_wait()
         while first:
             page = yield from poll(self._http, self._page(first, ended=True), _has_news, end)
@@ -201,7 +202,7 @@ class Job:
                 raise TimeoutError(f"task {first} of the job `{self.name}` has not ended")
             for view in page["tasks"]:
                 try:
-                    yield whole_result(self._http, view)
+                    yield whole_result(self._http, view, absences)
                 except TenureError as error:
                     if not return_exceptions or isinstance(error, Unavailable):
                         raise

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 import time
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -13,18 +14,22 @@ from .._http import Transport, escape
 from .._http.polling import PATIENCE
 from ..errors import Invalid, NotFound, TenureError
 
+#: The times of the monotonic clock since which nodes are away. A reader of many files waits once for each node.
+Absences = dict[str, float]
 
-def pieces(http: Transport, view: Mapping[str, Any], stream: str) -> Iterator[bytes]:
+
+def pieces(http: Transport, view: Mapping[str, Any], stream: str, absences: Absences | None = None) -> Iterator[bytes]:
     """Yield ``stdout`` or ``stderr`` of an ended task. Each piece is a request, which any node can answer."""
     path = f"/v1/tasks/{escape(view['id'])}/{stream}?limit={PIECE}"
     file = _report(view).get(f"{stream}_file")
     if not file:
         # The node knows if the result has all of it.
-        if whole := _piece(http, path, 0.0):
+        if whole := _piece(http, path):
             yield whole
         return
+    absences = {} if absences is None else absences
     offset, digest = 0, hashlib.sha256()
-    while offset < file["bytes"] and (piece := _piece(http, f"{path}&offset={offset}", ABSENCE_MAX)):
+    while offset < file["bytes"] and (piece := _stored_piece(http, f"{path}&offset={offset}", file["node"], absences)):
         offset += len(piece)
         digest.update(piece)
         yield piece
@@ -32,32 +37,48 @@ def pieces(http: Transport, view: Mapping[str, Any], stream: str) -> Iterator[by
         raise TenureError(f"the {stream} of {view['id']} is damaged", code="compacted", hint="run the task again")
 
 
-def whole_result(http: Transport, view: Mapping[str, Any]) -> Any:
+def whole_result(http: Transport, view: Mapping[str, Any], absences: Absences) -> Any:
     """Return the result of an ended task. That of a command gets the content of its files."""
     result, report = result_of(view), _report(view)
-    for stream in ("stdout", "stderr"):
-        if file := report.get(f"{stream}_file"):
-            if file["bytes"] > LOADED_MAX:
-                hint = f"read it in pieces with client.task({view['id']!r}).{stream}()"
-                raise Invalid(f"the {stream} of {view['id']} has {file['bytes']} bytes", code="invalid", hint=hint)
-            del result[f"{stream}_file"]
-            result[f"{stream}_encoding"] = "utf-8"
-            result.update(encoded(b"".join(pieces(http, view, stream)), stream))
-            cut = {**result.pop("cut", {}), f"{stream}_bytes": 0}
-            if any(cut.values()):
-                result["cut"] = cut
+    if report.get("stdout_file"):
+        _load(result, view["id"], "stdout", pieces(http, view, "stdout", absences))
+    if report.get("stderr_file"):
+        try:
+            _load(result, view["id"], "stderr", pieces(http, view, "stderr", absences))
+        except TenureError as error:
+            logging.getLogger("tenure").warning("%s has only the end of its stderr: %s", view["id"], error)
     return result
 
 
-def _piece(http: Transport, path: str, patience: float) -> bytes:
-    end = time.monotonic() + patience
+def _load(result: dict[str, Any], task: str, stream: str, content: Iterator[bytes]) -> None:
+    """Replace the end of a stream by the content of its file. An error leaves the result as it was."""
+    size = result[f"{stream}_file"]["bytes"]
+    if size > LOADED_MAX:
+        hint = f"read it in pieces with client.task({task!r}).{stream}()"
+        raise Invalid(f"the {stream} of {task} has {size} bytes", code="invalid", hint=hint)
+    result.update({f"{stream}_encoding": "utf-8", **encoded(b"".join(content), stream)})
+    del result[f"{stream}_file"]
+    cut = {**result.pop("cut", {}), f"{stream}_bytes": 0}
+    if any(cut.values()):
+        result["cut"] = cut
+
+
+def _piece(http: Transport, path: str) -> bytes:
+    return http.send("GET", path, timeout=PATIENCE, patient=True).body
+
+
+def _stored_piece(http: Transport, path: str, node: str, absences: Absences) -> bytes:
     while True:
         try:
-            return http.send("GET", path, timeout=PATIENCE, patient=True).body
+            piece = _piece(http, path)
         except NotFound:
-            if time.monotonic() >= end:
+            now = time.monotonic()
+            if now - absences.setdefault(node, now) >= ABSENCE_MAX:
                 raise
             time.sleep(0.2)
+        else:
+            absences.pop(node, None)
+            return piece
 
 
 def _report(view: Mapping[str, Any]) -> dict[str, Any]:
