@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import os
 import random
@@ -58,6 +59,18 @@ class Jobs(RealCluster):
         successor.add([], close=True)
         assert list(successor.results(60)) == []
         self.assertRaises(tenure.Conflict, job.remove)
+
+    def test_a_job_beyond_the_quota_is_refused_before_it_has_a_task(self) -> None:
+        job, name = self.client.job("large"), "x" * 200
+        for options in ({"needs": {name: name}}, {"limits": "a"}, {"one_per": "a"}):
+            with self.assertRaisesRegex(tenure.TenureError, "quota"):
+                job.add(IDLE, [1], total=350_000, **options)
+        self.assertRaisesRegex(tenure.TenureError, "quota", job.add, IDLE, itertools.repeat("x" * 5000), total=70_000)
+        assert not list(self.client.jobs())
+        job.add(IDLE, [1], total=350_000)
+        assert job.add(IDLE, [2], total=350_000) == range(2, 3)
+        self.assertRaisesRegex(ValueError, "only the first", job.add, IDLE, [3], total=3)
+        self.assertRaises(tenure.Conflict, job.close)
 
     def test_no_setting_is_ignored(self) -> None:
         job = self.client.job("idle")

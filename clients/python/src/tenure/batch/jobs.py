@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import chain, islice
+from itertools import chain
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -47,8 +47,10 @@ class Job:
         self._id: int | None = None
         #: The signature with which this handle has opened the job.
         self._signature: str | None = None
+        #: The number of tasks that it has announced.
+        self._total: int | None = None
         self._added = 0
-        self._is_closed = False
+        self._is_open = False
 
     def __repr__(self) -> str:
         return f"Job({self.name!r})"
@@ -64,10 +66,11 @@ class Job:
     def add(self, kind: Any, inputs: Iterable[Any] | None = None, /, **options: Unpack[AddOptions]) -> range:
         """Add a task for each input, or for each :class:`tenure.Call`, and return their numbers. They start at once.
 
-        ``close=True`` also closes the job. In the first call, it lets the cluster refuse a job that is too large before
-        any task starts. The settings of :meth:`configure` hold from the start of a new job. An existing job gets them
-        when it has accepted the tasks. The other options are those of :meth:`tenure.Client.submit`, and are the same
-        for the whole job.
+        ``close=True`` also closes the job. ``total`` is the exact number of tasks of all calls together. With either in
+        the first call, the cluster refuses a job that is too large before any task starts.
+
+        The settings of :meth:`configure` hold from the start of a new job. An existing job gets them when it has
+        accepted the tasks. The other options are those of :meth:`tenure.Client.submit`, and the same for the whole job.
 
         Raises :class:`Conflict` if the job has other tasks or options. After any error, the call can be repeated.
         """
@@ -79,11 +82,13 @@ class Job:
         tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes) | shared for call in calls)
         with self._adding:
             if self._signature is None:
-                known = list(tasks if closes else islice(tasks, 1))
-                self._open(signature, settings["set"], known, is_all=closes)
-                tasks = chain(known, tasks)
+                sample, total = uploads.sample_of(tasks, options)
+                self._open(signature, settings["set"], sample, total)
+                tasks = chain(sample, tasks)
             elif signature != self._signature:
                 raise ValueError(f"all tasks of the job `{self.name}` need the options of its first `add`")
+            elif options.get("total") not in (None, self._total):
+                raise ValueError(f"only the first `add` can set the `total` of the job `{self.name}`")
             numbers = self._upload(tasks)
             # The job may end as soon as it is closed, so it needs its hook first.
             if any(settings.values()):
@@ -172,10 +177,10 @@ class Job:
             self._reset()
         return existed
 
-    def _open(self, signature: str, settings: Mapping[str, Any], known: list[NewTask], *, is_all: bool) -> None:
-        new = {"signature": signature, "description": known[0]["kind"] if known else "", "settings": settings}
-        self._write("PUT", self._path, {**new, **uploads.announced(known)} if is_all else new)
-        self._signature = signature
+    def _open(self, signature: str, settings: Mapping[str, Any], sample: list[NewTask], total: int | None) -> None:
+        new = {"signature": signature, "description": sample[0]["kind"] if sample else "", "settings": settings}
+        self._write("PUT", self._path, new if total is None else {**new, **uploads.announced(sample, total)})
+        self._signature, self._total = signature, total
 
     def _upload(self, tasks: Iterable[NewTask]) -> range:
         first = end = self._added + 1

@@ -6,6 +6,7 @@ import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
+from itertools import islice
 from typing import Any, TypedDict
 
 from .._forms.fields import millis
@@ -31,6 +32,7 @@ class AddOptions(RunOptions, JobSettings, total=False):
     """The named arguments of :meth:`tenure.Job.add`."""
 
     close: bool
+    total: int | None
 
 
 def describe_settings(given: JobSettings, nodes: tuple[str, ...]) -> dict[str, Any]:
@@ -92,12 +94,28 @@ def parts_of(tasks: Iterable[NewTask]) -> Iterator[list[NewTask]]:
         yield part
 
 
-def announced(tasks: Sequence[NewTask]) -> dict[str, int]:
-    """Return the fields by which the cluster reserves quota for all tasks of a job."""
-    size = sum(
-        len(task["kind"]) + len(task["payload_text"]) + len(task["payload_text"][:SUMMARY_MAX]) for task in tasks
-    )
-    return {"expected_tasks": len(tasks), "expected_bytes": size}
+def sample_of(tasks: Iterator[NewTask], options: AddOptions) -> tuple[list[NewTask], int | None]:
+    """Take the first tasks of a job, and return them with the number of all, if that is known."""
+    if (total := options.get("total")) is not None:
+        return list(islice(tasks, PART_TASKS)), total
+    if options.get("close"):
+        sample = list(tasks)
+        return sample, len(sample)
+    return list(islice(tasks, 1)), None
+
+
+def announced(sample: Sequence[NewTask], total: int) -> dict[str, int]:
+    """Return the fields by which the cluster reserves quota for ``total`` tasks like these."""
+    return {"expected_tasks": total, "expected_bytes": sum(map(_weight, sample)) * total // max(len(sample), 1)}
+
+
+def _weight(task: NewTask) -> int:
+    """Return the bytes that a task needs beyond what every task needs, rounded up. See ``JobTask::weight``."""
+    size = len(task["payload_text"])
+    texts = sum(len(json.dumps(task[name])) for name in ("kind", "needs", "tenant") if name in task)
+    limits = [*task.get("limits", ()), *filter(None, [task.get("one_per")])]
+    permits = sum(PERMIT_BYTES + 2 * len(name.encode()) for name in limits) + (LIMITED_BYTES if limits else 0)
+    return size + min(size, SUMMARY_MAX) + (UNPACKED_BYTES if size > PACKED_MAX else 0) + texts + permits
 
 
 _USAGE = "`add` takes a function and a list of inputs, or a list of calls"
@@ -108,3 +126,11 @@ PART_BYTES = 512 * 1024
 
 #: Bytes of an input that the cluster stores a second time, for lists.
 SUMMARY_MAX = 256
+
+#: The largest input that the cluster packs, and the additional bytes for a larger one.
+PACKED_MAX = 4096
+UNPACKED_BYTES = 1024
+
+#: The additional bytes for a task with limits, and for each of them.
+LIMITED_BYTES = 448
+PERMIT_BYTES = 96
