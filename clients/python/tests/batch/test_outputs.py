@@ -13,7 +13,7 @@ from real_cluster import RealCluster, shell
 
 import tenure
 from tenure._http import Reply
-from tenure.batch.outputs import PIECE, pieces, whole_result
+from tenure.batch.outputs import PIECE, Absences, pieces, whole_result
 
 
 class Outputs(RealCluster):
@@ -34,17 +34,18 @@ class Outputs(RealCluster):
 
 
 class Faults(unittest.TestCase):
-    def read(self, *answers: bytes | Exception) -> bytes:
+    def read(self, *answers: bytes | Exception, absences: Absences | None = None) -> bytes:
         """Read the file ``abcd`` from a node that gives these answers."""
         report = {"stdout_file": {"node": "n1", "bytes": 4, "sha256": hashlib.sha256(b"abcd").hexdigest()}}
         http = mock.Mock()
         http.send.side_effect = [
             Reply(200, {}, answer, "n1", 0) if isinstance(answer, bytes) else answer for answer in answers
         ]
-        return b"".join(pieces(http, {"id": "t1", "kind": "exec", "output": json.dumps(report)}, "stdout"))
+        return b"".join(pieces(http, {"id": "t1", "kind": "exec", "output": json.dumps(report)}, "stdout", absences))
 
     def test_the_node_with_the_file_may_be_away_for_a_while(self) -> None:
         assert self.read(b"ab", tenure.NotFound("away"), b"cd") == b"abcd"
+        self.assertRaises(TimeoutError, self.read, tenure.NotFound("away"), absences=Absences(end=0))
         with mock.patch("tenure.batch.outputs.ABSENCE_MAX", 0):
             self.assertRaises(tenure.NotFound, self.read, b"ab", tenure.NotFound("away"))
 
@@ -54,7 +55,7 @@ class Faults(unittest.TestCase):
 
     def test_results_keep_the_end_of_a_missing_stderr_and_wait_once_for_its_node(self) -> None:
         report = {"stdout": "a", "stderr": "d", "stderr_file": {"node": "n1", "bytes": 4}, "cut": {"stderr_bytes": 3}}
-        view, absences = {"id": "t1", "kind": "exec", "state": "done", "output": json.dumps(report)}, {}
+        view, absences = {"id": "t1", "kind": "exec", "state": "done", "output": json.dumps(report)}, Absences()
         http = mock.Mock(**{"send.side_effect": tenure.NotFound("away")})
         with mock.patch("tenure.batch.outputs.time") as time, self.assertLogs("tenure") as logs:
             time.monotonic.side_effect = range(0, 1000, 20)

@@ -199,7 +199,7 @@ class Job:
 
     def _results(self, timeout: float | None, return_exceptions: bool) -> Steps[Any]:
         first, end = 1, end_of(timeout)
-        absences: Absences = {}
+        absences = Absences(end)
         self._prepare_wait()
         while first:
             page = yield from poll(self._http, self._page(first, ended=True), _has_news, end)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
+import math
 import time
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -14,8 +15,29 @@ from .._http import Transport, escape
 from .._http.polling import PATIENCE
 from ..errors import Invalid, NotFound, TenureError
 
-#: The times of the monotonic clock since which nodes are away. A reader of many files waits once for each node.
-Absences = dict[str, float]
+
+class Absences:
+    """The nodes that are away. A reader of many files waits once for each, and not beyond its deadline ``end``."""
+
+    def __init__(self, end: float = math.inf) -> None:
+        self._end = end
+        self._since: dict[str, float] = {}
+
+    def piece(self, http: Transport, path: str, node: str) -> bytes:
+        """Read a piece of a file of this node."""
+        while True:
+            try:
+                piece = _piece(http, path)
+            except NotFound as error:
+                now = time.monotonic()
+                if now - self._since.setdefault(node, now) >= ABSENCE_MAX:
+                    raise
+                if now >= self._end:
+                    raise TimeoutError(error.message) from None
+                time.sleep(0.2)
+            else:
+                self._since.pop(node, None)
+                return piece
 
 
 def pieces(http: Transport, view: Mapping[str, Any], stream: str, absences: Absences | None = None) -> Iterator[bytes]:
@@ -27,9 +49,9 @@ def pieces(http: Transport, view: Mapping[str, Any], stream: str, absences: Abse
         if whole := _piece(http, path):
             yield whole
         return
-    absences = {} if absences is None else absences
+    absences = absences or Absences()
     offset, digest = 0, hashlib.sha256()
-    while offset < file["bytes"] and (piece := _stored_piece(http, f"{path}&offset={offset}", file["node"], absences)):
+    while offset < file["bytes"] and (piece := absences.piece(http, f"{path}&offset={offset}", file["node"])):
         offset += len(piece)
         digest.update(piece)
         yield piece
@@ -45,7 +67,7 @@ def whole_result(http: Transport, view: Mapping[str, Any], absences: Absences) -
     if report.get("stderr_file"):
         try:
             _load(result, view["id"], "stderr", pieces(http, view, "stderr", absences))
-        except TenureError as error:
+        except (TenureError, TimeoutError) as error:
             logging.getLogger("tenure").warning("%s has only the end of its stderr: %s", view["id"], error)
     return result
 
@@ -65,20 +87,6 @@ def _load(result: dict[str, Any], task: str, stream: str, content: Iterator[byte
 
 def _piece(http: Transport, path: str) -> bytes:
     return http.send("GET", path, timeout=PATIENCE, patient=True).body
-
-
-def _stored_piece(http: Transport, path: str, node: str, absences: Absences) -> bytes:
-    while True:
-        try:
-            piece = _piece(http, path)
-        except NotFound:
-            now = time.monotonic()
-            if now - absences.setdefault(node, now) >= ABSENCE_MAX:
-                raise
-            time.sleep(0.2)
-        else:
-            absences.pop(node, None)
-            return piece
 
 
 def _report(view: Mapping[str, Any]) -> dict[str, Any]:
