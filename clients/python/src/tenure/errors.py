@@ -116,6 +116,9 @@ def of_problem(status: int, problem: Mapping[str, Any]) -> TenureError:
     """Return the error for a problem document (RFC 9457)."""
     code = str(problem.get("code") or "internal")
     message = str(problem.get("detail") or f"the node answered {status}")
+    hint = problem.get("hint")
+    if not hint and message.startswith("no such path: "):
+        hint = "the node may be older than this package; upgrade it"
     return _CLASSES.get(code, TenureError)(
-        message, code=code, hint=problem.get("hint"), maybe_applied=bool(problem.get("maybe_applied"))
+        message, code=code, hint=hint, maybe_applied=bool(problem.get("maybe_applied"))
     )
