@@ -13,6 +13,8 @@ from pathlib import Path
 from browser import Browser
 from nginx import nginx, running
 
+KINDS = ["ours/a", "theirs/a", "exec"]
+
 
 @contextlib.contextmanager
 def protected(binary: str, secret: Path, cluster: str) -> Iterator[tuple[str, list[str]]]:
@@ -31,7 +33,7 @@ def protected(binary: str, secret: Path, cluster: str) -> Iterator[tuple[str, li
 
 
 def log_in(browser: Browser, binary: str, secret: Path) -> None:
-    """Use a node over HTTPS, with two roles and with a prefix. The browser checks its certificate."""
+    """Use a node over HTTPS, with three roles and with a prefix. The browser checks its certificate."""
     with protected(binary, secret, "another") as (node, _):
         refusal = browser.call("Page.navigate", url=f"https://{node}/ui").get("errorText")
         assert refusal == "net::ERR_CERT_AUTHORITY_INVALID", f"a node of another authority gives {refusal}"
@@ -53,11 +55,36 @@ def log_in(browser: Browser, binary: str, secret: Path) -> None:
             ):
                 browser.go(view)
                 browser.expect(text)
+        add_cancelled_jobs(browser)
+        assert kinds_with_retry(browser) == KINDS
+        enter(browser, node, [*admin, "token", "new", "submitter", "--role", "submitter"])
+        assert kinds_with_retry(browser) == ["ours/a", "theirs/a"]
         enter(browser, node, [*admin, "token", "new", "team", "--role", "submitter", "--prefix", "ours/"])
         for view, text in (("tasks?state=dead", "No dead tasks"), ("events", "elected"), ("keys", "a/ 1 key")):
             browser.go(view)
             browser.expect(text)
         assert "theirs" not in browser.text()
+        assert kinds_with_retry(browser) == ["ours/a"]
+
+
+def add_cancelled_jobs(browser: Browser) -> None:
+    """Add a job for each kind, with the token of the page."""
+    for number, kind in enumerate(KINDS):
+        job, task = f"/v1/jobs/ours%2F{number}", {"kind": kind, "queue": True, "payload": {"command": ["true"]}}
+        tasks = {"first": 1, "tasks": [task]}
+        for request in (("PUT", job, {}), ("POST", f"{job}/tasks", tasks), ("POST", f"{job}/cancel", {})):
+            browser.run(f"import('./ui/api.js').then((api) => api.change(...{json.dumps(request)}))")
+
+
+def kinds_with_retry(browser: Browser) -> list[str]:
+    """Return the kinds whose job the page offers to retry."""
+    offered = []
+    for number, kind in enumerate(KINDS):
+        browser.go(f"jobs/ours%2F{number}")
+        browser.expect(f"ours/{number}", "cancelled 1")
+        if "Retry" in browser.text():
+            offered.append(kind)
+    return offered
 
 
 def enter(browser: Browser, node: str, command: list[str]) -> None:

@@ -2,7 +2,7 @@
 //
 // The cluster replays each task once. So a replay that was interrupted can simply be started again.
 
-import { Cached, Refused, change, enc, may, optional, read, reason } from "./api.js";
+import { Cached, Refused, change, enc, may, optional, own, read, reason } from "./api.js";
 import { sum } from "./charts.js";
 import { address, button, h, pages, progress, remark, table, taskLink } from "./dom.js";
 import { inputOf } from "./payload.js";
@@ -20,7 +20,7 @@ export const LOST_WARNING = "A lost task may have run already, and was submitted
 const ORDER_WARNING = "Replay the tasks that they need first. Otherwise they run without those results.";
 
 /** Returns true if the client may replay tasks of this kind. @param {string} kind */
-export const mayReplay = (kind) => may(kind === "exec" ? "operator" : "submitter");
+export const mayReplay = (kind) => may(kind === "exec" ? "operator" : "submitter") && kind.startsWith(own().prefix);
 
 /** Maximum number of shown groups. */
 const GROUPS_MAX = 50;

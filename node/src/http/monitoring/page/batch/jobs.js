@@ -2,7 +2,7 @@
 
 import { Cached, change, enc, fitsPath, may, optional, read } from "./api.js";
 import { durationOf } from "./attempts.js";
-import { LOST_WARNING, errorOf } from "./dead.js";
+import { LOST_WARNING, errorOf, mayReplay } from "./dead.js";
 import {
   address, back, button, chip, facts, field, h, namedLink, pages, progress, remark, section, table, taskLink, tooOld,
 } from "./dom.js";
@@ -14,7 +14,7 @@ import { badge, command, counted, date, hookOf, number, relative, shortened, spa
  *   name: string, id: number, description: string, state: string, has_ended: boolean, is_closed: boolean,
  *   message: string | null, total: number, expected_tasks: number | null, per_second: number | null,
  *   left_ms: number | null, created_at: string | null, ended_at: string | null, expires_at: string | null,
- *   max_running: number | null, max_failures: number | null, keep_ms: number,
+ *   max_running: number | null, max_failures: number | null, keep_ms: number, kinds: string[],
  * }} Job
  * @typedef {{job: Job, tasks: import("./task.js").Task[], next: number | null}} Members
  * @typedef {{state: string, pattern: string, example: string, task: string, count: number, numbers: number[]}} Group
@@ -98,7 +98,7 @@ function pace({ per_second: rate, left_ms: left, has_ended: hasEnded }) {
 }
 
 /** @param {Job} job @param {Context} context */
-function actions({ name, id, failed, cancelled, lost, has_ended: hasEnded }, { act }) {
+function actions({ name, id, kinds, failed, cancelled, lost, has_ended: hasEnded }, { act }) {
   const post = (/** @type {string} */ verb, fields = {}) =>
     change("POST", `/v1/jobs/${enc(name)}/${verb}`, { id, ...fields }, CHANGE_MAX);
   const cancel = () => confirm(`Cancel the job ${name}?`) && act(`${name} is cancelled`, () => post("cancel"));
@@ -115,9 +115,10 @@ function actions({ name, id, failed, cancelled, lost, has_ended: hasEnded }, { a
     return confirm(`Run ${tasks} again? ${withLost ? LOST_WARNING : ""}`) &&
       act(() => `${counted(retried, "task")} retried`, () => retryAfter(0));
   };
+  const mayRetry = kinds.every(mayReplay);
   return may("submitter") && h("div", { class: "row" },
-    failed + cancelled > 0 && button("Retry", () => retry(false)),
-    lost > 0 && button("Retry with lost tasks", () => retry(true)),
+    mayRetry && failed + cancelled > 0 && button("Retry", () => retry(false)),
+    mayRetry && lost > 0 && button("Retry with lost tasks", () => retry(true)),
     !hasEnded && button("Cancel the job", cancel));
 }
 
