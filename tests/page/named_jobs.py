@@ -26,7 +26,8 @@ def prepare(node: str) -> None:
     scripts = [f"echo '{MARKUP}'", *(f"echo 'no frame {number}' >&2; exit 3" for number in (2, 3))]
     scripts.append(f"echo '{MARKUP}' >&2; exit 4")
     tasks = [{"kind": "exec", "payload": {"command": ["sh", "-c", script]}, "retries": 0} for script in scripts]
-    tasks += [{"kind": "idle", "queue": True, "payload": f"line {number}"} for number in range(5, 61)]
+    tasks += [{"kind": "idle", "queue": True, "payload": f"line {number}"} for number in range(5, 60)]
+    tasks.append({"kind": "idle", "queue": True, "payload": {"$tenure": "call", "args": [], "kwargs": {"line": 60}}})
     send(node, "PUT", JOB, json.dumps({"description": MARKUP}).encode())
     post(node, f"{JOB}/tasks", first=1, tasks=tasks)
     post(node, f"{JOB}/close", total=len(tasks))
@@ -40,7 +41,7 @@ def read(browser: Browser) -> None:
     browser.click("Next page")
     browser.expect("line 51", within=".tasks tbody tr")
     browser.submit(**{"from": "60"})
-    browser.expect("line 60", within=".tasks tbody tr")
+    browser.expect("idle(line=60)", within=".tasks tbody tr")
     browser.click("failed or lost")
     browser.wait("document.querySelectorAll('.tasks tbody tr').length === 3")
     browser.run("document.querySelector('.tasks td a').click()")

@@ -83,7 +83,7 @@ const quoted = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replac
  * @param {string} raw
  * @returns {Input | null}
  */
-function call(kind, raw) {
+export function call(kind, raw) {
   const value = parsed(raw);
   if (value === undefined) return null;
   const all = tokens(raw).map((token) => PYTHON.get(token) ?? token);

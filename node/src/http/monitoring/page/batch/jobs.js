@@ -6,6 +6,7 @@ import { LOST_WARNING, errorOf, mayReplay } from "./dead.js";
 import {
   address, back, button, chip, facts, field, h, namedLink, pages, progress, remark, section, table, taskLink, tooOld,
 } from "./dom.js";
+import { call } from "./payload.js";
 import { badge, command, counted, date, hookOf, number, relative, shortened, span } from "./words.js";
 
 /**
@@ -148,7 +149,7 @@ function members({ job, tasks, next }, { query, now, go }) {
   const rows = tasks.map((task) => [
     task.line && task.line !== task.number ? `#${task.number}, line ${task.line}` : `#${task.number}`,
     taskLink(task.id), badge(task.state), durationOf(task, now),
-    [task.summary ? h("code", {}, task.summary) : task.kind,
+    [task.summary ? h("code", {}, call(task.kind, task.summary)?.text ?? task.summary) : task.kind,
       task.message && h("small", {}, shortened(task.message, ERROR_MAX))],
   ]);
   return h("section", { class: "tasks" },
