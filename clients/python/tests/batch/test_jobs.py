@@ -78,6 +78,7 @@ class Jobs(RealCluster):
         assert job.add(IDLE, [1, 2], max_running=2, on_failure=tenure.Hook("mail")) == range(1, 3)
         assert job.add(IDLE, [3], keep=3600) == range(3, 4)
         self.assertRaisesRegex(ValueError, "options of its first", job.add, IDLE, [4], priority=1)
+        self.assertRaisesRegex(tenure.TenureError, "task 4 of the job", job.add, IDLE, ["x" * 2**20])
         self.assertRaisesRegex(RuntimeError, "call close", job.wait)
         status = job.close()
         assert (status.max_running, status.keep, status.on_failure) == (2, timedelta(hours=1), "mail")

@@ -68,7 +68,7 @@ async fn submit_batch(
     body: Body<NewTasks>,
 ) -> Answer<Reply<RecordedTasks>> {
     let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
-    let definitions = state.definitions(tasks).await?;
+    let definitions = state.definitions(tasks, |place| format!("task {place} of the batch")).await?;
     let submitted = state.record(&headers, definitions).await?;
     let tasks = submitted.iter().map(|one| RecordedTask { id: one.task.to_string(), fresh: one.fresh }).collect();
     let status = if submitted.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
@@ -234,7 +234,12 @@ impl HttpState {
     }
 
     /// Checks the size of a batch and each of its tasks, and adds the defaults.
-    pub(super) async fn definitions(&self, tasks: Vec<NewTask>) -> Result<Vec<TaskDefinition>, Diagnostic> {
+    /// `name_of` turns an index into the name of that task in an error.
+    pub(super) async fn definitions(
+        &self,
+        tasks: Vec<NewTask>,
+        name_of: impl Fn(u64) -> String + Send + Sync,
+    ) -> Result<Vec<TaskDefinition>, Diagnostic> {
         if tasks.is_empty() {
             let why = format!("a batch must have 1 to {} tasks, not 0", shapes::TASKS_MAX);
             return Err(Diagnostic::new(Code::Invalid, why));
@@ -244,7 +249,7 @@ impl HttpState {
             let named = |why: Diagnostic| match why.code {
                 // The message names the kind, which says more than an index.
                 Code::UnknownKind => why,
-                _ => Diagnostic { message: format!("task {place} of the batch: {}", why.message), ..why },
+                _ => Diagnostic { message: format!("{}: {}", name_of(place), why.message), ..why },
             };
             definitions.push(self.definition(&task).await.map_err(named)?);
         }

@@ -45,7 +45,8 @@ pub(super) async fn add(state: HttpState, headers: HeaderMap, name: Name, body: 
     let NewJobTasks { id, first, tasks, lines } = parsed(body::counted(body, &shapes::JOB_TASKS)?).map_err(|why| {
         why.hint(r#"send for example {"first": 1, "tasks": [{"kind": "tenure.echo", "payload": 1}]}"#)
     })?;
-    let mut tasks: Vec<JobTask> = state.definitions(tasks).await?.into_iter().map(member_of).collect();
+    let name_of = |place: u64| format!("task {} of the job", first.saturating_add(place));
+    let mut tasks: Vec<JobTask> = state.definitions(tasks, name_of).await?.into_iter().map(member_of).collect();
     add_sources(&mut tasks, lines).map_err(|why| Diagnostic::new(Code::Invalid, format!("`lines`: {why}")))?;
     NamedJob::new(&state, &headers, name, id).change(JobAction::Add { first, tasks }).await
 }
