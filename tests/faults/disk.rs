@@ -232,6 +232,9 @@ fn the_files_of_tasks_give_way_to_the_log() {
     let message = cluster.ended(&endless).message.expect("it has failed");
     assert!(message.contains("cannot store stdout: the disk of the node is short of space"), "{message}");
     assert_eq!(fs::read_dir(data.join("outputs")).expect("it has tried").count(), 0);
+    let filler = fill(12 << 20);
+    cluster.until("it reports that outputs lack room", || !cluster.problems(&ProblemCode::Disk).is_empty());
+    drop(filler);
 
     talk();
     let filler = fill(1 << 20);

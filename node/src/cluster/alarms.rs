@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::store::spare::Shortage;
+use actors::store::spare::{Shortage, stored};
 use security::{Keyring, unix_time};
 use tokio::sync::watch;
 
@@ -64,7 +64,8 @@ fn disk_percent(folder: &Path) -> Option<u8> {
         |free: u64, all: u64| free.saturating_mul(100).checked_div(all).map_or(0, |free| 100 - free.min(100) as u8);
     let percent = used(disk.f_bavail, disk.f_blocks);
     let is_tight = is_nearly_full(percent, disk.f_bavail.saturating_mul(disk.f_frsize));
-    (is_tight || Shortage::of(folder, 0).exists()).then(|| percent.max(used(disk.f_favail, disk.f_files)))
+    let is_short = Shortage::of(folder, 0).exists() || stored::is_short(folder);
+    (is_tight || is_short).then(|| percent.max(used(disk.f_favail, disk.f_files)))
 }
 
 fn is_nearly_full(percent: u8, free_bytes: u64) -> bool {

@@ -11,10 +11,21 @@ use super::{MARGIN, Shortage, named, remove_output};
 /// old task logs to make that room.
 #[must_use]
 pub fn make_room(data: &Path, adding: u64) -> bool {
+    let needed = adding + reserve(data);
+    remove_output(data, Shortage::of(data, needed));
+    !Shortage::of(data, needed).exists()
+}
+
+/// Returns true if the node has stored outputs, and their room is smaller than the reserve. That room never reaches zero,
+/// because a refused output is removed.
+#[must_use]
+pub fn is_short(data: &Path) -> bool {
+    data.join(FOLDER).exists() && Shortage::of(data, 2 * reserve(data)).exists()
+}
+
+fn reserve(data: &Path) -> u64 {
     let size = statvfs(data).map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
-    let shortage = || Shortage::of(data, adding + RESERVE.min(size / 10));
-    remove_output(data, shortage());
-    !shortage().exists()
+    RESERVE.min(size / 10)
 }
 
 /// Runs a write of the log that has found the disk full although all other files have given way. Removes the oldest
