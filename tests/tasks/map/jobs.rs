@@ -59,7 +59,7 @@ fn only_the_same_command_resumes_and_changes_settings(cluster: &mut TestCluster)
         assert_eq!(out(&expect(run(cluster, flags, &script, "a b c"), 0, "")), "abc");
     }
     for (flags, script, lines, why) in [
-        ("", script.as_str(), "a x c", "task 2"),
+        ("", script.as_str(), "a x c", "line 2 differs"),
         ("", script.as_str(), "a b", "this input has 2"),
         ("", script.as_str(), "a b c d", "this input has 4"),
         ("", "true", "a b c", "another command"),
@@ -93,6 +93,8 @@ fn a_job_names_its_lines_as_a_plain_run_does(cluster: &mut TestCluster) {
     expect(map(cluster, &args[1..], &lines, |_, _| {}), 1, "line 4 `bad`");
     expect(map(cluster, &args, &lines, |_, _| {}), 1, "line 4 `bad`");
     expect(map(cluster, &args, &lines[1..], |_, _| {}), 6, "other numbers");
+    let changed = lines.clone().map(|line| line.replace("bad", "good"));
+    expect(map(cluster, &args, &changed, |_, _| {}), 6, "line 4 differs");
     assert!(out(&job(cluster, "get gaps")).lines().last().unwrap().contains(" 4 "));
     expect(job(cluster, "retry gaps 3"), 2, "no task for line 3");
     expect(job(cluster, "retry gaps 5"), 0, "1 task will run again");

@@ -7,6 +7,8 @@ use api::endpoint::{Body, Name};
 use api::types::{self, CloseJob, ConfigureJob, Job, NewJob, NewJobLine, NewJobSettings, NewJobTasks, given};
 use axum::http::HeaderMap;
 use protocol::state::{JobAction, JobSetting, JobTask, SourceLine};
+use sdk::error::Error;
+use sdk::job_refusal::JobRefusal;
 use sdk::tasks::jobs::member_of;
 
 use super::NamedJob;
@@ -47,8 +49,18 @@ pub(super) async fn add(state: HttpState, headers: HeaderMap, name: Name, body: 
     })?;
     let name_of = |place: u64| format!("task {} of the job", first.saturating_add(place));
     let mut tasks: Vec<JobTask> = state.definitions(tasks, name_of).await?.into_iter().map(member_of).collect();
+    let line_numbers: Vec<u64> = lines.iter().map(|line| line.number).collect();
     add_sources(&mut tasks, lines).map_err(|why| Diagnostic::new(Code::Invalid, format!("`lines`: {why}")))?;
-    NamedJob::new(&state, &headers, name, id).change(JobAction::Add { first, tasks }).await
+    let job = NamedJob::new(&state, &headers, name, id);
+    let added = job.calls.change(JobAction::Add { first, tasks }).await;
+    if let Err(error @ Error::Job(JobRefusal::OtherTask(number))) = &added
+        && let Some(line) = line_numbers.get(number.saturating_sub(first) as usize)
+    {
+        let message = format!("the input has changed: line {line} differs from the one that the job has");
+        return Err(Diagnostic { message, ..Diagnostic::from(error.clone()) });
+    }
+    let view = job.answer(std::future::ready(added)).await?;
+    Ok(job.shown(view).await)
 }
 
 pub(super) async fn close(state: HttpState, headers: HeaderMap, name: Name, body: Body<CloseJob>) -> Answer<Job> {

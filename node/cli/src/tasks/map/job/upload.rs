@@ -82,7 +82,7 @@ impl<'a> Upload<'a> {
             handle.answer(|| cluster.call(jobs::CONFIGURE, name, &change)).await?;
         }
         if (1..total).contains(&job.total) {
-            frame.output.note(format!("resuming the upload after line {} of {total}", job.total));
+            frame.output.note(format!("resuming the upload after {} of {total} lines", job.total));
         }
         if let Err(error) = self.add(&handle, job.total + 1..=total).await {
             return Err(if remove_if_empty(&handle).await { error } else { error.cause(RESUME) });
@@ -136,7 +136,7 @@ impl<'a> Upload<'a> {
                 let refusal = self.add(&handle, 1..=job.total).await.err();
                 (
                     "another input",
-                    refusal.map_or_else(|| format!("it differs after line {}", job.total), |why| why.message),
+                    refusal.map_or_else(|| "it differs in a line that was not sent yet".to_owned(), |why| why.message),
                 )
             }
         };
