@@ -52,6 +52,10 @@ fn a_command_may_write_more_than_a_result_holds() {
     assert!(wait.stdout == expected.as_bytes(), "{} of {} bytes", wait.stdout.len(), expected.len());
     let logs = ask(&cluster, &["task", "logs", &task]);
     assert!(logs.stdout == expected.as_bytes(), "{} of {} bytes", logs.stdout.len(), expected.len());
+    for args in [&["task", "get", task.as_str()][..], &["task", "wait", task.as_str(), "-o", "json"][..]] {
+        let said = err(&ask(&cluster, args));
+        assert!(said.contains("bytes of stdout are missing") && said.contains("prints the whole output"), "{said}");
+    }
 }
 
 #[test]
