@@ -219,7 +219,7 @@ impl Facts {
                 reasons.push(reason(ReasonCode::Limit, text));
             }
         }
-        if reasons.is_empty() {
+        if reasons.is_empty() && self.held_by_job().is_none() {
             let names: Vec<String> = limits.iter().map(|limit| format!("`{}`", limit.name.escape_debug())).collect();
             let text = format!("other tasks come first in the line for {}", names.join(", "));
             reasons.push(reason(ReasonCode::Limit, text));

@@ -166,6 +166,8 @@ fn a_task_waits_for_its_limits() {
     limits[0].taken = 4;
     facts.details.as_mut().unwrap().limit_wait = Some(LimitWait { limits, ..LimitWait::default() });
     check(&facts, &[("limit", "other tasks come first in the line for `ceph`")]);
+    facts.details.as_mut().unwrap().job_limit = Some(2);
+    check(&facts, &[("limit", "its job has reached its limit of 2 tasks at a time")]);
 }
 
 #[test]
