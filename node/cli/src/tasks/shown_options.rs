@@ -23,7 +23,11 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     let (session, key) = compat::session_and_key(task);
     words.extend(session.map(|session| format!("ends with session {session}")));
     words.extend(key.map(|key| format!("once key {key}")));
-    words.push(format!("keep {}", times::exact(*keep_ms)));
+    words.push(if task.job.is_some() {
+        "kept with its job".into()
+    } else {
+        format!("keep {}", times::exact(*keep_ms))
+    });
     words.join(", ")
 }
 
@@ -40,4 +44,15 @@ pub(super) fn as_flags(options: &TaskOptions) -> Vec<(&'static str, Option<Strin
         ("--one-per", options.one_per.clone()),
         ("--survive-outage", options.survive_outage_ms.map(times::exact)),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_of_a_job_has_no_lifetime_of_its_own() {
+        let task = Task { job: Some("frames".into()), ..Task::default() };
+        assert!(options_in_words(&task, &TaskOptions::default()).ends_with(", kept with its job"));
+    }
 }
