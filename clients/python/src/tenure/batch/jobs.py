@@ -155,7 +155,7 @@ class Job:
             # A second request would also run the tasks that have failed since the first, so this is not repeated.
             answer = self._http.send("POST", f"{self._path}/retry", {**body, "id": self._id, "after": after}).json()
             self._seen(answer["job"])
-            retried, after = retried + answer["retried"], answer.get("next", 0)
+            retried, after = retried + int(answer["retried"]), answer.get("next", 0)
             if not after:
                 return retried
 
