@@ -52,7 +52,7 @@ def before_call(_context: Any, case: Any, _arguments: Any = None) -> None:
 
 @schemathesis.check
 def no_unexpected_server_error(_context: Any, response: Any, case: Any) -> None:
-    if response.status_code >= 500 and not is_late_claim(response, case):
+    if response.status_code >= 500 and not is_late_claim(response, case) and not is_huge_job(response, case):
         raise AssertionError(f"server error {response.status_code}")
 
 
@@ -61,6 +61,12 @@ def is_late_claim(response: Any, case: Any) -> bool:
     is_claim = case.method.upper() == "POST" and case.path in CLAIMS
     waits = isinstance(case.body, dict) and "wait_ms" in case.body and not case.body.get("stay")
     return is_claim and waits and response.status_code in (503, 504) and response.json()["code"] == "no-quorum"
+
+
+def is_huge_job(response: Any, case: Any) -> bool:
+    """Returns true if a job was refused for the size that it announces. The correct answer is then `quota`."""
+    announces = case.path == "/v1/jobs/{name}" and isinstance(case.body, dict) and "expected_tasks" in case.body
+    return bool(announces and response.status_code == 507 and response.json()["code"] == "quota")
 
 
 def use_real_ids(case: Any) -> None:
