@@ -2,9 +2,9 @@
 //!
 //! # Invariants
 //!
-//! * Every answer is matched without a wildcard. So a new answer does not compile before its names are considered.
+//! * For its names, every answer is matched without a wildcard. So a new one does not compile before they are considered.
 //! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
-//! * An observer sees no inputs in jobs, with or without a prefix.
+//! * An observer sees no inputs in jobs and in the task history, with or without a prefix.
 
 use std::collections::BTreeSet;
 
@@ -19,11 +19,10 @@ impl Access {
     /// Returns the answer to an allowed request, without the names that the client may not use.
     #[must_use]
     pub fn visible(&self, mut answer: Answer) -> Answer {
-        // The inputs are for clients that may submit such tasks again.
-        if let (Answer::TaskHistory(page), ClientRole::Observer) = (&mut answer, self.role) {
-            page.tasks.iter_mut().for_each(|task| task.input.clear());
+        if self.role == ClientRole::Observer {
+            clear_inputs(&mut answer);
         }
-        if self.prefix.is_empty() && !matches!(answer, Answer::Jobs(_)) {
+        if self.prefix.is_empty() {
             return answer;
         }
         match &mut answer {
@@ -156,22 +155,18 @@ impl Access {
             JobAnswer::Members(job, members) => {
                 self.hide_in_job(job);
                 members.iter_mut().filter(|it| !self.covers(&it.task.kind)).for_each(|it| it.redact(HIDDEN));
-                if self.role == ClientRole::Observer {
-                    members.iter_mut().for_each(|member| member.summary.clear());
-                    members.iter_mut().filter_map(|member| member.source.as_mut()).for_each(|line| line.text.clear());
-                }
             }
             JobAnswer::Retried(_) => {}
         }
     }
 
     fn hide_in_job(&self, job: &mut JobView) {
-        if self.role == ClientRole::Observer || !job.kinds.iter().all(|kind| self.covers(kind)) {
+        if !job.kinds.iter().all(|kind| self.covers(kind)) {
             job.description.clear();
         }
         self.hide_among(&mut job.kinds);
         if let Some(hook) = &mut job.settings.on_failure {
-            if self.role == ClientRole::Observer || !self.covers(&hook.task.spec.kind) {
+            if !self.covers(&hook.task.spec.kind) {
                 hook.task.spec.payload.clear();
             }
             self.hide_in_task(&mut hook.task);
@@ -230,6 +225,28 @@ impl Access {
             HIDDEN.clone_into(name);
         }
     }
+}
+
+/// Removes the inputs of tasks, which are for clients that may submit such tasks again.
+fn clear_inputs(answer: &mut Answer) {
+    match answer {
+        Answer::TaskHistory(page) => page.tasks.iter_mut().for_each(|task| task.input.clear()),
+        Answer::Jobs(JobAnswer::Job(job)) => clear_inputs_of_job(job),
+        Answer::Jobs(JobAnswer::Jobs(jobs)) => jobs.iter_mut().for_each(clear_inputs_of_job),
+        Answer::Jobs(JobAnswer::Members(job, members)) => {
+            clear_inputs_of_job(job);
+            for member in members {
+                member.summary.clear();
+                member.source.iter_mut().for_each(|line| line.text.clear());
+            }
+        }
+        _ => {}
+    }
+}
+
+fn clear_inputs_of_job(job: &mut JobView) {
+    job.description.clear();
+    job.settings.on_failure.iter_mut().for_each(|hook| hook.task.spec.payload.clear());
 }
 
 /// The text in the place of a name that the client may not see. For example, an administrator may put a task of the
