@@ -15,13 +15,15 @@
 //! `reports` their checkpoints and progress, `runners` their outside workers, `unmet` what dead tasks waited for, `kinds`
 //! the numbers of each kind, `definition` what a submitter decides, `details` a task as a whole, and `types` the types of
 //! requests and answers. `doubts` has the tasks that wait for an operator after a restoration or a recovery.
-//! `acknowledged` has the records that give way when room is short. `jobs` has the numbered sets of tasks.
+//! `acknowledged` has the records that give way when room is short. `jobs` has the numbered sets of tasks, and
+//! `accounts` the sizes and hashes of all tasks.
 //!
 //! # Invariants
 //!
 //! * Every change of a task's state goes through `transit`, so counts and indexes always agree with the records.
 //! * A once key exists at least as long as the record of its task. The record of a task that has not ended is never removed.
 
+mod accounts;
 mod acknowledged;
 mod attempts;
 mod dead;
@@ -49,7 +51,7 @@ mod undo;
 mod unmet;
 mod waiting;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -97,12 +99,9 @@ pub(super) use self::unmet::Unmet;
 use self::unmet::UnmetNeeds;
 pub use self::waiting::{Need, Place, WaitingTasks};
 use super::Step;
-use super::bounds::{
-    MAX_BACKLOG, MAX_KEY, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, Share, TASK_BYTES,
-    check_batch, fitting_page, full, page_len,
-};
+use super::bounds::{MAX_KEY, Share, check_batch, fitting_page, full, page_len};
 use super::compat::{self, PackedOptions};
-use super::digest::{Sum, Tag, fingerprint};
+use super::digest::Sum;
 use super::image::{Entry, Item};
 use crate::mutants::{Bug, is_on};
 use crate::state::{ClusterChange, LiveTask, Refused, Summary};
@@ -379,102 +378,9 @@ impl Tasks {
         self.counts.cancelled
     }
 
-    /// Returns true if the backlog has room for these tasks and plans. Tasks that a once key has recorded already need no
-    /// room.
-    pub(super) fn has_room(&self, submission: Submission<'_>, quota: Quota) -> bool {
-        let fresh = self.weight_of(submission);
-        fresh == 0 || self.backlog() + fresh <= self.backlog_limit(quota)
-    }
-
-    /// Returns the size of the backlog, in bytes.
-    pub(super) fn backlog(&self) -> u64 {
-        self.backlog + self.master_bytes() + self.plans.bytes() + self.undo.bytes() + self.permits.backlog()
-    }
-
-    /// Returns the greatest size of the backlog, in bytes.
-    pub(super) fn backlog_limit(&self, quota: Quota) -> u64 {
-        match self.weights {
-            Weights::First => MAX_BACKLOG,
-            Weights::Current => quota.for_backlog(),
-        }
-    }
-
-    /// Returns the size that a submission counts for, without the tasks that are recorded already, in bytes.
-    fn weight_of(&self, Submission { tasks, plans, options }: Submission<'_>) -> u64 {
-        let is_fresh = |place: u32| tasks.get(place as usize).is_some_and(|spec| self.is_fresh(spec));
-        let fresh = || options.iter().filter(|(place, _)| is_fresh(**place)).map(|(_, options)| options);
-        // Each tenant may need a queue of its own.
-        let queues = fresh().filter_map(PackedOptions::tenant).collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
-        let options = queues + fresh().map(PackedOptions::size).sum::<usize>() as u64;
-        self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + options
-    }
-
-    /// Returns the size that these tasks count for, without those that are recorded already, in bytes.
-    fn fresh_weight(&self, specs: &[TaskSpec]) -> u64 {
-        let fresh = || specs.iter().filter(|spec| self.is_fresh(spec));
-        let queues = match self.weights {
-            Weights::First => 0,
-            Weights::Current => self.waiting.bytes_of_new(fresh()),
-        };
-        queues + fresh().map(|spec| self.weights.of_new(spec)).sum::<u64>()
-    }
-
     /// Returns true if no once key leads from this task to a recorded one.
     pub(super) fn is_fresh(&self, spec: &TaskSpec) -> bool {
         spec.once_key.as_ref().is_none_or(|key| !self.once.contains_key(key.as_str()))
-    }
-
-    /// Returns the size of all tasks, in bytes.
-    pub(super) fn bytes(&self) -> u64 {
-        let plans =
-            self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
-        self.bytes + self.master_bytes() + plans + self.permits.bytes() + self.acknowledged.bytes() + self.jobs.bytes()
-    }
-
-    /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
-    /// and a copy of each task that has had an attempt.
-    fn master_bytes(&self) -> u64 {
-        match self.weights {
-            Weights::First => 0,
-            Weights::Current => self.waiting.bytes() + RETURNED_BYTES * self.returned.len() as u64,
-        }
-    }
-
-    /// Returns the approximate size of all records in a snapshot image, in bytes. The additional memory around each
-    /// record is not included.
-    pub(super) fn image_bytes(&self) -> u64 {
-        let whole = TASK_BYTES - IMAGE_BYTES;
-        let pending = if self.weights == Weights::First { whole } else { QUEUED_BYTES };
-        let around =
-            self.counts.assigned * whole + self.counts.pending * pending + self.ended.len() as u64 * PACKED_BYTES;
-        self.bytes.saturating_sub(around) + self.undo.bytes()
-    }
-
-    /// Returns the hash of all records.
-    pub(super) fn digest(&self) -> u64 {
-        let parts = [
-            self.plans.digest(),
-            self.undo.digest(),
-            self.permits.digest(),
-            self.stopping.digest(),
-            self.unmet.digest(),
-            self.runners.digest(),
-            self.reports.digest(),
-            self.doubts.digest(),
-            self.acknowledged.digest(),
-            self.jobs.digest(),
-        ];
-        parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
-    }
-
-    /// Returns the hash without the date, which a restored cluster has anew. Backups of version 3 have it in their hash.
-    pub(super) fn lasting_digest(&self) -> u64 {
-        self.digest().wrapping_sub(if self.version < Version::V4 { 0 } else { self.plans.date_digest() })
-    }
-
-    /// Returns the hash of the last task id and of all counts.
-    pub(super) fn head(&self) -> u64 {
-        fingerprint(Tag::Head, &(self.last_id, self.counts))
     }
 
     fn record(
@@ -649,24 +555,6 @@ impl Tasks {
             self.permits.follow_offers();
         }
     }
-
-    /// Weighs all records by the rules of a cluster version.
-    pub(super) fn weigh_for(&mut self, version: Version) {
-        let weights = Weights::of(version);
-        if weights == self.weights {
-            return;
-        }
-        // The records of ended tasks weigh the same by all rules.
-        let live = self.held.values().flatten().chain(&self.returned).copied();
-        let held_back = self.plans.held_back().chain(self.permits.held_back());
-        let live = live.chain(self.waiting.ids()).chain(held_back).filter_map(|id| self.records.get(&id));
-        let (before, after) = live.fold((0, 0), |(before, after), stored| {
-            (before + stored.weight(self.weights), after + stored.weight(weights))
-        });
-        self.weights = weights;
-        self.bytes = self.bytes - before + after;
-        self.backlog = self.backlog - before + after;
-    }
 }
 
 impl Totals {
@@ -701,78 +589,4 @@ impl Counts {
 fn page<'a>(records: impl Iterator<Item = (&'a TaskId, &'a StoredTask)>, limit: u32) -> Vec<TaskView> {
     let records = records.take(page_len(limit)).map(|(_, stored)| stored.record());
     fitting_page(records, |record| record.shown_bytes()).map(|record| record.view()).collect()
-}
-
-/// Approximate size of an assigned task in a snapshot image in addition to its content, in bytes.
-const IMAGE_BYTES: u64 = 64;
-
-#[cfg(test)]
-impl Tasks {
-    /// Computes hashes, counts and indexes again from the records, and compares them.
-    pub(super) fn assert_coherent(&self) {
-        let Counts { results_recorded, results_refused, attempts, .. } = self.counts;
-        let mut fresh = Self {
-            records: self.records.clone(),
-            last_id: self.last_id,
-            counts: Counts { results_recorded, results_refused, attempts, ..Counts::default() },
-            weights: self.weights,
-            version: self.version,
-            permits: self.permits.without_tasks(),
-            ..Self::default()
-        };
-        for (&id, stored) in self.records.iter() {
-            let record = stored.record();
-            stored.assert_coherent();
-            fresh.digest.add(record.digest());
-            fresh.bytes += stored.weight(self.weights);
-            fresh.backlog += if record.is_backlog() { stored.weight(self.weights) } else { 0 };
-            fresh.counts.change(record.state(), |count| *count += 1);
-            fresh.kinds.change(&record.spec().kind, None, record.state().stage());
-            if let Some(key) = &record.spec().once_key {
-                fresh.once.insert(key.as_str().into(), id);
-            }
-            fresh.index(id, &record);
-        }
-        let plans = self
-            .stopping
-            .clone()
-            .into_items()
-            .chain(self.jobs.clone().into_items())
-            .chain(self.plans.clone().into_items());
-        let plans = plans.chain(self.runners.clone().into_items()).chain(self.reports.clone().into_items());
-        let plans = plans.chain(self.undo.clone().into_items()).chain(self.unmet.clone().into_items());
-        for item in plans.chain(self.doubts.clone().into_items()).chain(self.acknowledged.clone().into_items()) {
-            let is_sound = match item {
-                Item::Job(item) => fresh.restore_job(item),
-                Item::Stopping(stopping) => fresh.restore_stopping(stopping),
-                Item::Checkpoint(task, revision, value) => fresh.restore_checkpoint(task, revision, value),
-                Item::Progress(task, progress) => fresh.restore_progress(task, progress),
-                Item::Notes(task, notes) => fresh.restore_notes(task, notes),
-                Item::Runner(attempt, runner) => fresh.restore_runner(attempt, runner),
-                Item::Acknowledged(task) => fresh.add_acknowledged(task),
-                Item::SpentKey(task, key, end) => fresh.add_spent_key(task, key, end),
-                Item::Doubt(task, doubt) => fresh.add_doubt(task, doubt),
-                Item::Unmet(task, unmet) => fresh.restore_unmet(task, unmet),
-                Item::Plan(task, conditions, after) => fresh.restore_plan(task, conditions, &after),
-                Item::Date(ahead_ms) => fresh.restore_date(ahead_ms),
-                Item::Undoing(task, undoing) => fresh.restore_undoing(task, undoing),
-                Item::Undo(task, number, spec) => {
-                    fresh.restore_undo(task, number, TaskDefinition::verbatim(spec).into())
-                }
-                Item::UndoRecord(task, number, undo) => fresh.restore_undo(task, number, undo),
-                other => unreachable!("{other:?} is neither a plan nor an undo record"),
-            };
-            assert!(is_sound, "a plan or an undo record could not be restored");
-        }
-        for item in self.permits.clone().into_items() {
-            let is_sound = match item {
-                Item::Limit(name, limit, window) => fresh.restore_limit(&name, limit, window),
-                Item::LimitedTask(task, limited) => fresh.restore_limited(task, limited, None),
-                Item::SeatedTask(task, limited, seat) => fresh.restore_limited(task, limited, Some(seat)),
-                other => unreachable!("{other:?} is no limit"),
-            };
-            assert!(is_sound, "a limit could not be restored");
-        }
-        assert_eq!(&fresh, self, "an index, count or hash of the tasks drifted");
-    }
 }

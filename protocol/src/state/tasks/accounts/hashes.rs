@@ -1,0 +1,34 @@
+//! The hashes by which replicas compare their tasks.
+
+use crate::state::digest::{Tag, fingerprint};
+use crate::state::tasks::Tasks;
+use crate::version::Version;
+
+impl Tasks {
+    /// Returns the hash of all records.
+    pub(in crate::state) fn digest(&self) -> u64 {
+        let parts = [
+            self.plans.digest(),
+            self.undo.digest(),
+            self.permits.digest(),
+            self.stopping.digest(),
+            self.unmet.digest(),
+            self.runners.digest(),
+            self.reports.digest(),
+            self.doubts.digest(),
+            self.acknowledged.digest(),
+            self.jobs.digest(),
+        ];
+        parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
+    }
+
+    /// Returns the hash without the date, which a restored cluster has anew. Backups of version 3 have it in their hash.
+    pub(in crate::state) fn lasting_digest(&self) -> u64 {
+        self.digest().wrapping_sub(if self.version < Version::V4 { 0 } else { self.plans.date_digest() })
+    }
+
+    /// Returns the hash of the last task id and of all counts.
+    pub(in crate::state) fn head(&self) -> u64 {
+        fingerprint(Tag::Head, &(self.last_id, self.counts))
+    }
+}

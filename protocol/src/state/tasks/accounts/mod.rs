@@ -1,0 +1,6 @@
+//! Sums over all tasks: their sizes and their hashes.
+
+#[cfg(test)]
+mod audit;
+mod hashes;
+mod sizes;

@@ -1,0 +1,98 @@
+//! The sizes that tasks count for in the quota, in the backlog and in a snapshot image.
+
+use std::collections::BTreeSet;
+
+use crate::state::bounds::{MAX_BACKLOG, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, TASK_BYTES};
+use crate::state::compat::PackedOptions;
+use crate::state::tasks::stored_task::Weights;
+use crate::state::tasks::{Submission, TaskSpec, Tasks};
+use crate::version::Version;
+
+impl Tasks {
+    /// Returns true if the backlog has room for these tasks and plans. Tasks that a once key has recorded already need no
+    /// room.
+    pub(in crate::state) fn has_room(&self, submission: Submission<'_>, quota: Quota) -> bool {
+        let fresh = self.weight_of(submission);
+        fresh == 0 || self.backlog() + fresh <= self.backlog_limit(quota)
+    }
+
+    /// Returns the size of the backlog, in bytes.
+    pub(in crate::state) fn backlog(&self) -> u64 {
+        self.backlog + self.master_bytes() + self.plans.bytes() + self.undo.bytes() + self.permits.backlog()
+    }
+
+    /// Returns the greatest size of the backlog, in bytes.
+    pub(in crate::state) fn backlog_limit(&self, quota: Quota) -> u64 {
+        match self.weights {
+            Weights::First => MAX_BACKLOG,
+            Weights::Current => quota.for_backlog(),
+        }
+    }
+
+    /// Returns the size that a submission counts for, without the tasks that are recorded already, in bytes.
+    pub(in crate::state::tasks) fn weight_of(&self, Submission { tasks, plans, options }: Submission<'_>) -> u64 {
+        let is_fresh = |place: u32| tasks.get(place as usize).is_some_and(|spec| self.is_fresh(spec));
+        let fresh = || options.iter().filter(|(place, _)| is_fresh(**place)).map(|(_, options)| options);
+        // Each tenant may need a queue of its own.
+        let queues = fresh().filter_map(PackedOptions::tenant).collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
+        let options = queues + fresh().map(PackedOptions::size).sum::<usize>() as u64;
+        self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + options
+    }
+
+    /// Returns the size that these tasks count for, without those that are recorded already, in bytes.
+    fn fresh_weight(&self, specs: &[TaskSpec]) -> u64 {
+        let fresh = || specs.iter().filter(|spec| self.is_fresh(spec));
+        let queues = match self.weights {
+            Weights::First => 0,
+            Weights::Current => self.waiting.bytes_of_new(fresh()),
+        };
+        queues + fresh().map(|spec| self.weights.of_new(spec)).sum::<u64>()
+    }
+
+    /// Returns the size of all tasks, in bytes.
+    pub(in crate::state) fn bytes(&self) -> u64 {
+        let plans =
+            self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
+        self.bytes + self.master_bytes() + plans + self.permits.bytes() + self.acknowledged.bytes() + self.jobs.bytes()
+    }
+
+    /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
+    /// and a copy of each task that has had an attempt.
+    fn master_bytes(&self) -> u64 {
+        match self.weights {
+            Weights::First => 0,
+            Weights::Current => self.waiting.bytes() + RETURNED_BYTES * self.returned.len() as u64,
+        }
+    }
+
+    /// Returns the approximate size of all records in a snapshot image, in bytes. The additional memory around each
+    /// record is not included.
+    pub(in crate::state) fn image_bytes(&self) -> u64 {
+        let whole = TASK_BYTES - IMAGE_BYTES;
+        let pending = if self.weights == Weights::First { whole } else { QUEUED_BYTES };
+        let around =
+            self.counts.assigned * whole + self.counts.pending * pending + self.ended.len() as u64 * PACKED_BYTES;
+        self.bytes.saturating_sub(around) + self.undo.bytes()
+    }
+
+    /// Weighs all records by the rules of a cluster version.
+    pub(in crate::state) fn weigh_for(&mut self, version: Version) {
+        let weights = Weights::of(version);
+        if weights == self.weights {
+            return;
+        }
+        // The records of ended tasks weigh the same by all rules.
+        let live = self.held.values().flatten().chain(&self.returned).copied();
+        let held_back = self.plans.held_back().chain(self.permits.held_back());
+        let live = live.chain(self.waiting.ids()).chain(held_back).filter_map(|id| self.records.get(&id));
+        let (before, after) = live.fold((0, 0), |(before, after), stored| {
+            (before + stored.weight(self.weights), after + stored.weight(weights))
+        });
+        self.weights = weights;
+        self.bytes = self.bytes - before + after;
+        self.backlog = self.backlog - before + after;
+    }
+}
+
+/// Approximate size of an assigned task in a snapshot image in addition to its content, in bytes.
+const IMAGE_BYTES: u64 = 64;
