@@ -26,6 +26,7 @@ use crate::checks::hooks;
 use crate::checks::oracle::{Oracle, Task, token};
 use crate::dice::Dice;
 use crate::host::KINDS;
+use crate::jobs::laws::definition;
 use crate::options::{Options, SECOND};
 use crate::world::World;
 
@@ -247,6 +248,10 @@ impl Planned {
                 ..
             } => plans.get(&(place as u32))?.clone(),
             Command::Client { operation: Operation::Schedule(operation), .. } => scheduled(operation.name())?,
+            // A retry does not contain the definitions of its members.
+            Command::Client { operation: Operation::Job(..), .. } => {
+                definition(state, id).map(|task| task.plan).filter(|plan| !plan.limits.is_empty())?
+            }
             Command::Ticks(_) => {
                 let Answer::Task(task) = state.query(&Query::Task(id)) else { return None };
                 scheduled(task.once_key?.split('/').nth(1)?)?

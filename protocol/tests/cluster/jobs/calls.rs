@@ -9,6 +9,7 @@ use protocol::state::{
 };
 use protocol::version::Version;
 
+use crate::calls::orders::LIMITS;
 use crate::dice::Dice;
 use crate::host::KINDS;
 use crate::options::Options;
@@ -83,5 +84,12 @@ fn member(seed: u64) -> JobTask {
     let dice = &mut Dice(seed);
     let (delivery, retries) = dice.pick(&[(Delivery::AtMostOnce, 0), (Delivery::AtLeastOnce, 1)]);
     let (timeout, backoff) = (Duration::from_secs(1), Duration::from_millis(10));
-    JobTask::new(TaskSpec { delivery, retries, timeout, backoff, ..TaskSpec::new(dice.pick(&KINDS), "") }.into(), "")
+    let spec = TaskSpec { delivery, retries, timeout, backoff, ..TaskSpec::new(dice.pick(&KINDS), "") };
+    let mut task = TaskDefinition::from(spec);
+    // Tasks outside of jobs use the same limits and keys. Slow tasks that pass one by one would not end in time.
+    if KINDS[..2].contains(&task.spec.kind.as_str()) {
+        task.plan.limits.names = LIMITS.into_iter().filter(|_| dice.happens(500)).map(str::to_owned).collect();
+        task.plan.limits.one_per = dice.happens(200).then(|| format!("key {}", dice.between(0, 2)));
+    }
+    JobTask::new(task, "")
 }

@@ -52,6 +52,7 @@ impl Oracle {
         }
         for job in &jobs {
             self.counts_equal_members(job)?;
+            self.admits_with_room(job, changes)?;
             failed += usize::from(self.jobs.has_just_failed(job) && job.settings.on_failure.is_some());
         }
         self.jobs.views = jobs.into_iter().map(|job| (job.id, job)).collect();
@@ -78,6 +79,25 @@ impl Oracle {
             Some(most) if running > most as usize => Err(format!("J4 {running} members of {job} run, and {most} may")),
             _ => Ok(()),
         }
+    }
+
+    /// Checks that a member has got permits of named limits only if its job has room for it (J13).
+    fn admits_with_room(&self, job: &JobView, changes: &[ClusterChange]) -> Verdict {
+        let Some(most) = job.settings.max_running else { return Ok(()) };
+        let has_permits = |id: &TaskId| {
+            let plan = self.tasks[id.0 as usize - 1].plan.as_ref();
+            plan.is_some_and(|plan| !plan.limits.names.is_empty()) && !self.may_run(*id) && self.state.is_queued(*id)
+        };
+        let admitted: Vec<TaskId> = self.jobs.tasks_of(job.id).filter(has_permits).collect();
+        let has_grown = changes.iter().any(|change| match change {
+            ClusterChange::Due(id) => admitted.contains(id),
+            ClusterChange::Readmitted(task) => admitted.contains(&task.id),
+            _ => false,
+        });
+        if has_grown && admitted.len() as u64 + job.counts.running > u64::from(most) {
+            return Err(format!("J13 {admitted:?} wait with permits in {job:?}"));
+        }
+        Ok(())
     }
 
     /// Checks the counts of a job, and that it has ended exactly if they say so (J3).
