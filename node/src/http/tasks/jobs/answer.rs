@@ -34,6 +34,7 @@ pub(super) fn job(view: JobView, calendar: &Calendar) -> Job {
         keep_ms: millis(settings.keep.unwrap_or(JobSettings::KEEP)),
         on_failure: settings.on_failure.as_deref().map(hooks::shown),
         last_hook: view.hook_task.map(|task| task.to_string()),
+        first_unfinished: view.first_unfinished.map(|task| task.to_string()),
         name: view.name,
         kinds: view.kinds.into_iter().collect(),
         signature: view.signature,

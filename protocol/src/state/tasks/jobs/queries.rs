@@ -73,6 +73,7 @@ impl Jobs {
             ended: status.ended,
             pace: status.pace,
             hook_task: status.hook_task,
+            first_unfinished: self.first_task(id, &[Phase::Pending, Phase::Running]),
             ..JobView::new(id, name, status.counts, created)
         }
     }

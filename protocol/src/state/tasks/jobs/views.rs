@@ -60,6 +60,8 @@ numbered! {
         10, V8 => pub pace: JobPace,
         /// The task that its hook has submitted last.
         11, V8 => pub hook_task: Option<TaskId>,
+        /// The task of its first member that has not ended. An attempt that waits for the job reports it (D23).
+        12, V8 => pub first_unfinished: Option<TaskId>,
     }
 }
 
