@@ -153,6 +153,13 @@ def limited_parent(limit):
 
 
 @tenure.task
+def limited_job(limit):
+    job = tenure.Client().job(limit)
+    job.add(same, [7], limits=limit, close=True)
+    return len(list(job.results())) if limit == "results" else job.wait().done
+
+
+@tenure.task
 def decorated():
     """Return a coroutine, as a plain decorator around an ``async`` function does."""
     return asyncio.sleep(0, "awaited")

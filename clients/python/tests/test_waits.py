@@ -122,3 +122,13 @@ class Deadlocks(RealCluster):
         self.tenure("limit", "set", "database", "--at-once", "2")
         assert parent.result(60) == 7
         self.until(lambda: not self.deadlocks())
+
+    def test_a_parent_that_holds_the_limit_of_its_job_is_reported(self) -> None:
+        self.worker("--processes", "1")
+        for limit in ("wait", "results"):
+            self.tenure("limit", "set", limit, "--at-once", "1")
+            parent = self.client.submit("limited_job", limit, limits=limit)
+            self.until(self.deadlocks)
+            assert self.deadlocks() == [("limited_job", parent.id)]
+            self.tenure("limit", "set", limit, "--at-once", "2")
+            assert parent.result(60) == 1

@@ -180,8 +180,8 @@ class Wait:
         if self._attempt is not None:
             self._attempt._set_wait(self, lasts=True)
 
-    def __enter__(self) -> None:
-        pass
+    def __enter__(self) -> Wait:
+        return self
 
     def __exit__(self, *_: object) -> None:
         self.end()

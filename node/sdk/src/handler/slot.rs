@@ -53,14 +53,27 @@ impl Slot {
 
     /// Waits for a task or a job. Meanwhile this slot is lent, or else that of the calling handler, if there is one.
     pub(crate) async fn lend_during<T>(&self, task: Option<TaskId>, wait: impl Future<Output = T>) -> T {
-        let lender = self.0.clone().or_else(Lender::current);
-        let Some(lender) = lender else { return wait.await };
+        let Some(lender) = self.lender() else { return wait.await };
         let mut wait = pin!(wait);
         if let Ok(done) = tokio::time::timeout(SHORT_WAIT, &mut wait).await {
             return done;
         }
         let _lent = Wait::begin(lender, task);
         wait.await
+    }
+
+    /// Lends the same slot as [`Self::lend_during`], until the result is dropped.
+    pub(crate) fn lend(&self, task: Option<TaskId>) -> Option<Wait> {
+        Some(Wait::begin(self.lender()?, task))
+    }
+
+    /// Returns true if a wait of the caller lends a slot.
+    pub(crate) fn can_lend(&self) -> bool {
+        self.lender().is_some()
+    }
+
+    fn lender(&self) -> Option<Arc<Lender>> {
+        self.0.clone().or_else(Lender::current)
     }
 }
 

@@ -54,14 +54,14 @@ class AsyncJob:
 
     async def wait(self, timeout: float | None = None) -> JobStatus:
         """Wait until the job has ended, with or without failures."""
-        with Wait():
-            [status] = [status async for status in self._ready(self._job._end(timeout))]
+        with Wait() as wait:
+            [status] = [status async for status in self._ready(self._job._end(wait, timeout))]
         return status
 
     async def results(self, timeout: float | None = None, *, return_exceptions: bool = False) -> AsyncIterator[Any]:
         """Yield the results in the order of the tasks, each as soon as it is there."""
-        with Wait():
-            async for result in self._ready(self._job._results(timeout, return_exceptions)):
+        with Wait() as wait:
+            async for result in self._ready(self._job._results(wait, timeout, return_exceptions)):
                 yield result
 
     def tasks(self, *, failed: bool = False) -> AsyncIterator[JobTask]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
-from operator import itemgetter
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .._forms.fields import check_options, record, state_of
@@ -122,8 +121,8 @@ class Job:
 
     def wait(self, timeout: float | None = None) -> JobStatus:
         """Wait until the job has ended, with or without failures. :class:`TimeoutError` after ``timeout`` seconds."""
-        with Wait():
-            return next(ready(self._end(timeout)))
+        with Wait() as wait:
+            return next(ready(self._end(wait, timeout)))
 
     def results(self, timeout: float | None = None, *, return_exceptions: bool = False) -> Iterator[Any]:
         """Yield the results in the order of the tasks, each as soon as it is there. They stay in the cluster.
@@ -131,8 +130,8 @@ class Job:
         A task without a result raises :class:`TaskFailed`, and a stdout that cannot be read another
         :class:`TenureError`. With ``return_exceptions``, the error is yielded instead. ``timeout`` is for all results.
         """
-        with Wait():
-            yield from ready(self._results(timeout, return_exceptions))
+        with Wait() as wait:
+            yield from ready(self._results(wait, timeout, return_exceptions))
 
     def tasks(self, *, failed: bool = False) -> Iterator[JobTask]:
         """Yield all tasks in their order, or only the failed and lost ones. This does not wait for them."""
@@ -189,20 +188,28 @@ class Job:
             end += len(part)
         return range(first, end)
 
-    def _end(self, timeout: float | None) -> Steps[JobStatus]:
+    def _end(self, wait: Wait, timeout: float | None) -> Steps[JobStatus]:
+        def has_ended(job: Mapping[str, Any]) -> bool:
+            wait.name(_obstacle(job))
+            return bool(job["has_ended"])
+
         end = end_of(timeout)
         self._prepare_wait()
-        status = self._seen((yield from poll(self._http, self._target(), itemgetter("has_ended"), end)))
+        status = self._seen((yield from poll(self._http, self._target(), has_ended, end)))
         if not status.has_ended:
             raise TimeoutError(f"job `{self.name}` is still {status.state}: {status.done} of {status.total} are done")
         yield status
 
-    def _results(self, timeout: float | None, return_exceptions: bool) -> Steps[Any]:
+    def _results(self, wait: Wait, timeout: float | None, return_exceptions: bool) -> Steps[Any]:
+        def can_go_on(page: Mapping[str, Any]) -> bool:
+            wait.name("" if _has_news(page) else _obstacle(page["job"]))
+            return _has_news(page)
+
         first, end = 1, end_of(timeout)
         absences = Absences(end)
         self._prepare_wait()
         while first:
-            page = yield from poll(self._http, self._page(first, ended=True), _has_news, end)
+            page = yield from poll(self._http, self._page(first, ended=True), can_go_on, end)
             if not _has_news(page):
                 raise TimeoutError(f"task {first} of the job `{self.name}` has not ended")
             for view in page["tasks"]:
@@ -239,6 +246,11 @@ class Job:
     def _seen(self, view: Mapping[str, Any]) -> JobStatus:
         self._id, self._is_open = view["id"], view["state"] == "open"
         return status_of(view)
+
+
+def _obstacle(job: Mapping[str, Any]) -> str:
+    """Return the task that a waiting attempt reports, so that the cluster can detect a deadlock."""
+    return job.get("first_unfinished") or ""
 
 
 def _has_news(page: Mapping[str, Any]) -> bool:

@@ -36,7 +36,8 @@ impl Job {
     ///
     /// A handler that waits here, or for [results](Self::results), lends its slot meanwhile.
     pub async fn wait(&self) -> Result<JobView, Error> {
-        until(&self.calls, |wait| self.calls.wait(wait), |job: &JobView| job.ended.is_some()).await
+        let has_ended = |job: &JobView| job.ended.is_some();
+        until(&self.calls, |wait| self.calls.wait(wait), has_ended, |job: &JobView| job.first_unfinished).await
     }
 
     /// Returns the results in the order of their numbers, and waits for each like [`Self::wait`]. The stream ends after
@@ -84,28 +85,37 @@ impl Reader {
         };
         let range = MemberRange::new(from, PAGE, MemberFilter::Ended);
         let has_moved = move |page: &MemberPage| page.next != Some(from);
-        let page = until(&self.calls, |wait| self.calls.members(range, wait), has_moved).await?;
+        let obstacle = |page: &MemberPage| page.job.first_unfinished;
+        let page = until(&self.calls, |wait| self.calls.members(range, wait), has_moved, obstacle).await?;
         Ok(Some((page.members, Self { calls: self.calls, next: page.next, is_closed: page.job.is_closed })))
     }
 }
 
-/// Repeats a waiting read until its answer is the awaited one.
+/// Repeats a waiting read until its answer is the awaited one. Meanwhile a handler reports the task that `obstacle`
+/// finds in the last answer, so that the cluster can detect a deadlock.
 async fn until<T, F: Future<Output = Result<T, Error>>>(
     calls: &JobCalls,
     read: impl Fn(Duration) -> F,
     is_awaited: impl Fn(&T) -> bool,
+    obstacle: impl Fn(&T) -> Option<TaskId>,
 ) -> Result<T, Error> {
+    let slot = &calls.client.slot;
+    let slice = if slot.can_lend() { HANDLER_SLICE } else { SLICE };
     let reading = async {
+        let mut _lent = None;
         loop {
             // The first answer has the id, which tells the job from one that takes its name during the wait.
-            let wait = if calls.knows_id() { SLICE } else { Duration::ZERO };
+            let wait = if calls.knows_id() { slice } else { Duration::ZERO };
             match read(wait).await {
                 Ok(answer) if is_awaited(&answer) => return Ok(answer),
-                Ok(_) => {}
+                Ok(answer) => _lent = slot.lend(obstacle(&answer)),
                 Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
                 Err(error) => return Err(error),
             }
         }
     };
-    calls.client.slot.lend_during(None, reading).await
+    slot.lend_during(None, reading).await
 }
+
+/// The duration of one read in a handler. The task that the handler reports is out of date for at most this time.
+const HANDLER_SLICE: Duration = Duration::from_secs(2);

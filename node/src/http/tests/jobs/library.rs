@@ -1,8 +1,10 @@
 //! Tests of the library's handle to a job, on the same state machine.
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use protocol::TaskId;
 use protocol::state::PauseOperation;
 use sdk::client::ClientInternals as _;
+use sdk::handler::slot::Slot;
 
 use super::*;
 use crate::http::tests::two_teams::unlimited;
@@ -55,6 +57,27 @@ async fn a_handle_notices_an_incomplete_job_and_a_replaced_one() {
     assert_eq!(job.wait().await, Err(Error::NotFound));
     client.job("a").close().await.unwrap();
     assert_eq!(job.wait().await, Err(Error::Job(JobRefusal::Replaced)));
+}
+
+#[tokio::test]
+async fn a_handler_that_waits_for_a_job_names_its_first_unfinished_task() {
+    let rig = Rig::new();
+    let (client, slot) = (unlimited(&rig.fixture), Slot::new(|_| {}));
+    let mut job = client.job("a");
+    job.add(["x", "y"].map(|input| client.submit_raw("tenure.echo", input))).await.unwrap();
+    job.close().await.unwrap();
+
+    let finish_the_awaited = async {
+        for task in 1..=2 {
+            while slot.awaited() != Some(TaskId(task)) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            rig.finish(task, Ok(""));
+        }
+    };
+    let both = async { tokio::join!(slot.clone().scope(job.wait()), finish_the_awaited) };
+    let (ended, ()) = tokio::time::timeout(Duration::from_secs(30), both).await.expect("each task is named");
+    assert_eq!((ended.unwrap().first_unfinished, slot.awaited()), (None, None));
 }
 
 #[tokio::test]
