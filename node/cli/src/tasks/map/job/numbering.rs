@@ -17,18 +17,18 @@ pub(super) async fn first_from(job: &JobHandle, line: u64) -> Result<u64, Diagno
     search(line, |number| line_at(job, number)).await
 }
 
-/// Returns the numbers of the tasks of these lines.
-pub(super) async fn numbers_of(job: &JobHandle, lines: &[u64]) -> Result<Vec<u64>, Diagnostic> {
-    let mut numbers = Vec::new();
+/// Returns the tasks of these lines.
+pub(super) async fn tasks_of(job: &JobHandle, lines: &[u64]) -> Result<Vec<Task>, Diagnostic> {
+    let mut tasks = Vec::new();
     for &line in lines {
-        let number = first_from(job, line).await?;
-        if line_at(job, number).await? != Some(line) {
+        let page = job.tasks(first_from(job, line).await?, 1).await?;
+        let Some(task) = page.tasks.into_iter().find(|task| line_of(task).number == line) else {
             return Err(Diagnostic::new(Code::Invalid, format!("the job {} has no task for line {line}", job.name))
                 .hint("count the lines of its input from 1, including empty ones and a header"));
-        }
-        numbers.push(number);
+        };
+        tasks.push(task);
     }
-    Ok(numbers)
+    Ok(tasks)
 }
 
 async fn line_at(job: &JobHandle, number: u64) -> Result<Option<u64>, Diagnostic> {

@@ -1,6 +1,6 @@
 //! `tenure job retry`, and the search for missing outputs.
 
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use api::tasks::{jobs, task};
 use api::text::counted;
 use api::types::{Delivery, RetriedJob, Task, TaskState};
@@ -41,7 +41,8 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
         answer = handle.retry(None, args.lost).await?;
         if args.lost { 0 } else { answer.job.lost }
     } else {
-        answer = handle.retry(Some(numbering::numbers_of(&handle, &args.lines).await?), args.lost).await?;
+        let tasks = numbering::tasks_of(&handle, &args.lines).await?;
+        answer = handle.retry(Some(numbers_to_retry(&tasks, args.lost)?), args.lost).await?;
         0
     };
     match output.format() {
@@ -58,6 +59,16 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
         ));
     }
     Ok(())
+}
+
+/// Returns the numbers of tasks. Refuses a lost one unless `lost` is set: the cluster would not name its line.
+fn numbers_to_retry(tasks: &[Task], lost: bool) -> Result<Vec<u64>, Diagnostic> {
+    if let Some(task) = tasks.iter().find(|task| task.state == TaskState::Lost && !lost) {
+        let line = numbering::line_of(task).number;
+        return Err(Diagnostic::new(Code::Invalid, format!("line {line} is lost, so no line was retried"))
+            .hint("`tenure job retry --lost` includes it, although it may have run"));
+    }
+    Ok(tasks.iter().filter_map(|task| task.number).collect())
 }
 
 /// Retries the tasks without an output, and adds them to `sum`. Returns the number of those that may not run twice.
@@ -107,4 +118,16 @@ pub(super) async fn missing<'a>(
 async fn may_run_twice(job: &JobHandle, id: &str) -> Result<bool, Diagnostic> {
     let task = job.cluster.fetch(task::GET.at(id)).await?;
     Ok(task.options.is_some_and(|options| options.delivery == Delivery::AtLeastOnce))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusal_of_a_lost_task_names_its_line() {
+        let tasks = [Task { number: Some(2), line: Some(5), state: TaskState::Lost, ..Task::default() }];
+        assert!(numbers_to_retry(&tasks, false).unwrap_err().message.starts_with("line 5 is lost"));
+        assert_eq!(numbers_to_retry(&tasks, true).unwrap(), [2]);
+    }
 }
