@@ -52,6 +52,8 @@ impl Ended {
     pub(super) fn note(&mut self, transfer: Result<(), OutputError>) -> Result<(), Diagnostic> {
         match transfer {
             Ok(()) => {}
+            // A worker that cannot store an output fails the task, and its message gives the reason.
+            Err(OutputError::Incomplete(_)) if self.failure.is_some() && self.output.check_whole().is_err() => {}
             Err(OutputError::Missing(why) | OutputError::Incomplete(why)) => self.lack = Some(why.message),
             Err(OutputError::Other(error)) => return Err(error),
         }
@@ -61,3 +63,20 @@ impl Ended {
 
 /// Maximum number of further runs for a missing output. A node may lose every file that it writes.
 const REMAKES_MAX: u32 = 2;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cut_output_of_a_failed_line_is_not_reported_as_a_second_fault() {
+        let stdout = "[tenure: the first 9 bytes of stdout are missing here, the last 3 follow]\nend";
+        let result = serde_json::json!({ "stdout": stdout, "stderr": "" }).to_string();
+        for failure in [None, Some("failed: cannot store stdout".to_owned())] {
+            let output = CommandOutput::parse("t1", result.as_bytes()).unwrap();
+            let mut ended = Ended { output, failure, ..Ended::default() };
+            ended.note(ended.output.check_whole()).unwrap();
+            assert_eq!(ended.lack.is_some(), ended.failure.is_none());
+        }
+    }
+}
