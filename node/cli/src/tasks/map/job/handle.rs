@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
+use api::parse;
 use api::tasks::jobs::{self, JobQuery, JobTasksQuery};
 use api::text::counted;
 use api::types::{Job, JobTasks, RetriedJob, RetryJob};
@@ -45,13 +46,14 @@ impl JobHandle {
 
     /// Shows the progress until the job has ended, and returns the job.
     pub(super) async fn ended(&self) -> Result<Job, Diagnostic> {
-        let (_waiting, mut progress) = (Waiting::begin(), ProgressLine::default());
+        let (mut waiting, mut progress) = (Waiting::begin(), ProgressLine::default());
         let query = JobQuery { id: Some(self.id), wait: Some(WAIT) };
         loop {
             let job = self.answer(|| self.cluster.poll(jobs::GET.request(&self.name, &query), WAIT)).await?;
             if job.has_ended {
                 return Ok(job);
             }
+            waiting.name(job.first_unfinished.as_deref().and_then(|id| parse::task(id).ok()));
             progress.show(&view::progress(&job), &self.output);
         }
     }
