@@ -21,7 +21,6 @@ use super::faults::Faults;
 use super::live_tasks::{DispatchState, LiveTasks, is_suspect};
 use super::message::{IncomingTask, ToWorker};
 use super::placement;
-use super::result_wait::ResultWait;
 use super::turns::Turns;
 use super::worker_state::{Opening, Report};
 use super::worker_table::WorkerTable;
@@ -55,7 +54,6 @@ pub(super) struct Master {
     pub(super) releases: Decisions<(TaskId, Fence), ReleaseCause>,
     /// Results to be judged, and the nodes that reported them.
     pub(super) finishes: Decisions<(TaskId, Fence), (NodeId, Outcome)>,
-    result_wait: ResultWait,
     /// Attempts that have lost their grant and may still run.
     pub(super) stopping: BTreeMap<Fence, StoppingAttempt>,
     /// The same attempts, by their workers.
@@ -112,7 +110,6 @@ impl Master {
             openings: Decisions::default(),
             releases: Decisions::default(),
             finishes: Decisions::default(),
-            result_wait: ResultWait::default(),
             stopping: BTreeMap::new(),
             stopping_at: BTreeSet::new(),
             stops: Decisions::default(),
@@ -178,10 +175,6 @@ impl Master {
                 let bytes = outcome.size();
                 // No worker of this program sends more.
                 if bytes <= MAX_RESULT {
-                    if !self.finishes.has_fresh() {
-                        self.result_wait.begin(now);
-                    }
-                    self.result_wait.on_result(now, fence, &outcome);
                     self.finishes.insert_sized((task, fence), (node, outcome), bytes);
                 }
             }
@@ -293,7 +286,6 @@ impl Master {
         let expiry = self.clock.local(self.next_expiry + TICK).max(self.expire_after);
         let next = self.clock.local(self.live_tasks.next_wake()).min(self.clock.local(late)).min(expiry);
         let next = next.min(self.renew_at.unwrap_or(Nanos::NEVER)).min(self.review_at);
-        let next = if self.finishes.has_fresh() { next.min(self.result_wait.end()) } else { next };
         let next = if self.has_fresh() { Nanos(0) } else { next };
         let next = if self.has_faults_to_note { next.min(self.note_faults_at) } else { next };
         next.max(self.hold_until).min(self.upkeep_at)
@@ -308,7 +300,6 @@ impl Master {
         match change {
             ClusterChange::Submitted(_) | ClusterChange::Due(_) | ClusterChange::Job(_) => self.has_news = true,
             ClusterChange::Assigned(task) => {
-                self.result_wait.on_granted(now, &task);
                 self.on_assigned(*task, effects);
                 self.has_news |= self.had_no_room;
             }
@@ -406,7 +397,7 @@ impl Master {
         };
         if self.takes_rights_away(now) {
             commands.extend(self.finishes.take_all_fresh().map(finish));
-        } else if now >= self.result_wait.end() {
+        } else {
             commands.extend(self.finishes.take_fresh().map(finish));
         }
         commands.extend(
@@ -541,6 +532,7 @@ impl Master {
             || self.live_tasks.has_unread()
             || self.openings.has_fresh()
             || self.releases.has_fresh()
+            || self.finishes.has_fresh()
             || self.stops.has_fresh()
             || self.endings.has_fresh()
             || self.releasing.has_fresh()

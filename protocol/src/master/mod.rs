@@ -31,7 +31,6 @@ mod offers;
 mod order;
 mod outside;
 mod placement;
-mod result_wait;
 mod sessions;
 mod stops;
 #[cfg(test)]

@@ -8,7 +8,6 @@ mod loss;
 mod offers;
 mod placement;
 mod reconciliation;
-mod result_wait;
 mod results;
 mod sessions;
 mod setbacks;
