@@ -10,7 +10,7 @@ use crate::support::{BINARY, Running, TestCluster, command, shell};
 #[test]
 fn each_way_in_which_a_command_waits_shows_its_deadlock_until_the_limit_is_raised() {
     let cluster = TestCluster::of_any_size();
-    let limits = ["map", "outside", "submit"];
+    let limits = ["map", "outside", "submit", "job"];
     let allow = |count| limits.map(|name| ask(&cluster, &["limit", "set", name, "--at-once", count]));
     allow("1");
     let child = |limit| format!("'{BINARY}' submit tenure.noop --wait --limit {limit}");
@@ -18,13 +18,15 @@ fn each_way_in_which_a_command_waits_shows_its_deadlock_until_the_limit_is_raise
     let args = ["--node", node, "worker", "exec", "parent", "--", "sh", "-c", &script];
     let _worker = Running(command(&args, cluster.processes.folder()).stderr(Stdio::null()).spawn().unwrap());
     let submit = |limit: &str, task| cluster.submit(NewTask { limits: vec![limit.into()], queue: true, ..task });
+    let short_waits = format!("for _ in $(seq 100); do '{BINARY}' job wait j --timeout 2s && exit; done");
     let parents = [
         submit("map", shell(&format!("seq 3 | '{BINARY}' map --limit map -- true"))),
         submit("outside", NewTask::new("parent", &1)),
         submit("submit", shell(&child("submit"))),
+        submit("job", shell(&format!("seq 3 | '{BINARY}' map --job j --detach --limit job -- true; {short_waits}"))),
     ];
 
-    cluster.until("all three are reported", || {
+    cluster.until("all are reported", || {
         let found = cluster.problems(&ProblemCode::Deadlock);
         parents.iter().zip(limits).all(|(parent, limit)| {
             let (begin, end) = (format!("critical: deadlock: {parent} "), format!("permits of the limit `{limit}`"));

@@ -1,6 +1,7 @@
 """The functions for the tests of workers with processes. They leave their traces in the folder of the worker."""
 
 import asyncio
+import contextlib
 import ctypes
 import io
 import logging
@@ -156,7 +157,10 @@ def limited_parent(limit):
 def limited_job(limit):
     job = tenure.Client().job(limit)
     job.add(same, [7], limits=limit, close=True)
-    return len(list(job.results())) if limit == "results" else job.wait().done
+    for _ in range(100):
+        with contextlib.suppress(TimeoutError):
+            return len(list(job.results(2))) if limit == "results" else job.wait(2).done
+    return None
 
 
 @tenure.task

@@ -186,6 +186,11 @@ class Wait:
     def __exit__(self, *_: object) -> None:
         self.end()
 
+    @property
+    def is_reported(self) -> bool:
+        """True if an attempt waits, which needs the name of the task from the start."""
+        return self._attempt is not None
+
     def name(self, task: str) -> None:
         """Note the id of the task. The future of an executor has none until its task is recorded."""
         digits = task.removeprefix("t")

@@ -114,4 +114,4 @@ impl Drop for Wait {
 }
 
 /// A shorter wait lends nothing, because each change of a worker's slots is an entry of the log.
-const SHORT_WAIT: Duration = Duration::from_millis(5);
+pub(crate) const SHORT_WAIT: Duration = Duration::from_millis(5);

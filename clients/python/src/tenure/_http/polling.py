@@ -49,13 +49,18 @@ def end_of(timeout: float | None) -> float:
     return math.inf if timeout is None else time.monotonic() + timeout
 
 
-def poll(http: Transport, path: str, is_met: Callable[[Any], object], end: float) -> Generator[Pending, None, Any]:
-    """Read a document until it meets a condition or the deadline ``end`` has passed, and return it."""
+def poll(
+    http: Transport, path: str, is_met: Callable[[Any], object], end: float, *, at_once: bool = False
+) -> Generator[Pending, None, Any]:
+    """Read a document until it meets a condition or the deadline ``end`` has passed, and return it.
+
+    With ``at_once``, the first request does not wait.
+    """
     failing: float | None = None
     while True:
         left = max(0.0, end - time.monotonic())
         # Only a cluster that has answered is waited for, so the first answer must come at once.
-        wait = min(left, WAIT) if http.has_answered else 0.0
+        wait = min(left, WAIT) if http.has_answered and not at_once else 0.0
         target = f"{path}{'&' if '?' in path else '?'}wait={int(wait * 1000)}ms"
         try:
             # Without a master, the node gives no answer. The caller gets the error soon after its own limit.
@@ -68,7 +73,7 @@ def poll(http: Transport, path: str, is_met: Callable[[Any], object], end: float
                 raise
             time.sleep(0.2)
         else:
-            failing = None
+            failing, at_once = None, False
             if is_met(document) or time.monotonic() >= end:
                 return document
         yield PENDING

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use super::Job;
 use super::calls::{JobCalls, MemberPage};
 use crate::error::Error;
+use crate::handler::slot::SHORT_WAIT;
 use crate::handler::task::TaskHandler;
 use crate::job_refusal::JobRefusal;
 use crate::tasks::search::PAGE;
@@ -100,12 +101,14 @@ async fn until<T, F: Future<Output = Result<T, Error>>>(
     obstacle: impl Fn(&T) -> Option<TaskId>,
 ) -> Result<T, Error> {
     let slot = &calls.client.slot;
-    let slice = if slot.can_lend() { HANDLER_SLICE } else { SLICE };
+    // A handler learns its obstacle as soon as it lends its slot.
+    let (mut slice, later) = if slot.can_lend() { (SHORT_WAIT, HANDLER_SLICE) } else { (SLICE, SLICE) };
     let reading = async {
         let mut _lent = None;
         loop {
             // The first answer has the id, which tells the job from one that takes its name during the wait.
             let wait = if calls.knows_id() { slice } else { Duration::ZERO };
+            slice = later;
             match read(wait).await {
                 Ok(answer) if is_awaited(&answer) => return Ok(answer),
                 Ok(answer) => _lent = slot.lend(obstacle(&answer)),

@@ -47,8 +47,10 @@ impl JobHandle {
     /// Shows the progress until the job has ended, and returns the job.
     pub(super) async fn ended(&self) -> Result<Job, Diagnostic> {
         let (mut waiting, mut progress) = (Waiting::begin(), ProgressLine::default());
-        let query = JobQuery { id: Some(self.id), wait: Some(WAIT) };
+        // The first answer comes at once, so that a short wait names its task, too.
+        let mut wait = None;
         loop {
+            let query = JobQuery { id: Some(self.id), wait: wait.replace(WAIT) };
             let job = self.answer(|| self.cluster.poll(jobs::GET.request(&self.name, &query), WAIT)).await?;
             if job.has_ended {
                 return Ok(job);
