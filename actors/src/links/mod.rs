@@ -30,6 +30,7 @@ mod envelope;
 mod inbox;
 mod link;
 pub mod memory;
+pub mod rebind;
 mod table;
 mod window;
 

@@ -12,6 +12,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use actors::links::rebind::retry_while_in_use;
 use actors::{JoinAddresses, KnownMaster, MemberUpdate, MembershipFeed};
 use membership::{Config, Event, EventStream, MemberState, Membership, Timing, View};
 use protocol::effects::Part;
@@ -63,7 +64,7 @@ pub(crate) fn start(
         keyring: settings.keyring.cloned(),
         insecure: settings.is_insecure,
     };
-    Membership::start(config).map_err(start_errors::membership)
+    retry_while_in_use(|| Membership::start(config.clone())).map_err(start_errors::membership)
 }
 
 /// Passes new addresses of the join list to membership, as long as the node runs.

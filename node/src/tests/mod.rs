@@ -279,7 +279,10 @@ async fn a_client_that_was_given_another_name_is_told_so() {
 /// Forwards the TCP connections and the datagrams that arrive at `outer` to a node at `inner`, as a router with NAT
 /// does. Answers to datagrams go to `peer`.
 async fn forward(outer: SocketAddr, inner: SocketAddr, peer: SocketAddr) {
-    let (streams, datagrams) = (TcpListener::bind(outer).await.unwrap(), UdpSocket::bind(outer).await.unwrap());
+    let streams = sdk::os::ports::listen(outer).unwrap();
+    let datagrams = actors::links::rebind::retry_while_in_use(|| std::net::UdpSocket::bind(outer)).unwrap();
+    streams.set_nonblocking(true).and_then(|()| datagrams.set_nonblocking(true)).unwrap();
+    let (streams, datagrams) = (TcpListener::from_std(streams).unwrap(), UdpSocket::from_std(datagrams).unwrap());
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = streams.accept().await {
             tokio::spawn(async move {

@@ -179,7 +179,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
     if name_length == 0 || name_length > hello::MAX_NAME {
         return Err(StartError::Name(name_length));
     }
-    let listener = listener(identity.role, listen, insecure || tls.is_some()).await?;
+    let listener = listener(identity.role, listen, insecure || tls.is_some())?;
     let bound = match &listener {
         Some(listener) => listener.local_addr().map_err(|source| StartError::Listen { addr: listen, source })?,
         None => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
@@ -378,14 +378,16 @@ impl Shared {
     }
 }
 
-async fn listener(role: Role, listen: SocketAddr, may_leave: bool) -> Result<Option<TcpListener>, StartError> {
+fn listener(role: Role, listen: SocketAddr, may_leave: bool) -> Result<Option<TcpListener>, StartError> {
     if role == Role::Client {
         return Ok(None);
     }
     if !may_leave && !listen.ip().is_loopback() {
         return Err(StartError::NotLoopback(listen));
     }
-    let listener = TcpListener::bind(listen).await.map_err(|source| StartError::Listen { addr: listen, source })?;
+    let listener = super::rebind::retry_while_in_use(|| std::net::TcpListener::bind(listen))
+        .and_then(|listener| listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)))
+        .map_err(|source| StartError::Listen { addr: listen, source })?;
     // If the kernel refuses, the default backlog stays, and callers try again.
     let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
     Ok(Some(listener))

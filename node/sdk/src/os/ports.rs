@@ -16,6 +16,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
+use actors::links::rebind::retry_while_in_use;
+
 /// A bound port, which no other program can take.
 pub struct Held {
     /// The address of both sockets.
@@ -74,7 +76,7 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     use rustix::net::{AddressFamily, SocketType, sockopt};
 
     if address.ip() != std::net::Ipv6Addr::UNSPECIFIED {
-        return TcpListener::bind(address);
+        return retry_while_in_use(|| TcpListener::bind(address));
     }
     let socket = match rustix::net::socket(AddressFamily::INET6, SocketType::STREAM, None) {
         Err(rustix::io::Errno::AFNOSUPPORT) => return listen(([0; 4], address.port()).into()),
@@ -83,7 +85,7 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
     sockopt::set_ipv6_v6only(&socket, false)?;
-    rustix::net::bind(&socket, &address)?;
+    retry_while_in_use(|| rustix::net::bind(&socket, &address).map_err(io::Error::from))?;
     rustix::net::listen(&socket, 128)?;
     Ok(socket.into())
 }
@@ -106,9 +108,9 @@ mod tests {
     #[test]
     fn a_node_that_takes_any_port_has_the_same_one_for_links_and_gossip() {
         let Held { address, datagrams, .. } = hold(Ipv4Addr::LOCALHOST.into()).unwrap();
-        let links = TcpListener::bind(address).unwrap();
+        let links = listen(address).unwrap();
         assert!(UdpSocket::bind(address).is_err(), "nobody else takes it meanwhile");
         drop(datagrams);
-        assert!(UdpSocket::bind(address).is_ok() && links.local_addr().unwrap() == address);
+        assert!(retry_while_in_use(|| UdpSocket::bind(address)).is_ok() && links.local_addr().unwrap() == address);
     }
 }
