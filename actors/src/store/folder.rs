@@ -146,6 +146,8 @@ impl Drop for Folder {
             // The word speaks of the page cache, so neither it nor its removal needs to survive a reboot.
             let _ = writeln!(self.lock, "{SYNCED}");
         }
+        // Closing is not enough: a child that another thread is starting has a copy of the file until its exec.
+        let _ = self.lock.unlock();
     }
 }
 
@@ -205,8 +207,9 @@ pub(super) fn check_unused(path: &Path) -> Result<(), StoreError> {
     };
     match lock.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Err(StoreError::InUse { path: path.to_path_buf(), pid: owner(&mut lock) }),
+        Ok(()) => lock.unlock().map_err(|cause| StoreError::io("unlock", path, cause)),
         // If the file system has no locks, [`Folder::claim`] reports that.
-        Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
+        Err(TryLockError::Error(_)) => Ok(()),
     }
 }
 
@@ -239,6 +242,13 @@ mod tests {
 
     use super::super::{DiskStore, LogStore as _};
     use super::*;
+
+    #[test]
+    fn a_copy_of_the_lock_file_in_a_starting_child_does_not_keep_the_folder() {
+        let data = tempfile::tempdir().unwrap();
+        let _copy = Folder::claim(data.path()).unwrap().lock.try_clone().unwrap();
+        Folder::claim(data.path()).unwrap();
+    }
 
     #[test]
     fn only_a_store_that_closes_without_an_error_says_that_all_is_synced() {
