@@ -20,10 +20,11 @@ SLACK_BYTES = 100_000
 def add_options(parser: ArgumentParser) -> None:
     parser.add_argument("--tasks", type=positive, default=300_000, help="number of tasks of the large job")
     parser.add_argument("--reads", type=positive, default=1000, help="number of reads of each status")
+    parser.add_argument("--profile", choices=["lan", "wan"], default="lan", help="the timers of the nodes")
 
 
 def measure(options: Namespace) -> Iterator[dict[str, object]]:
-    with Workers(options.binary) as cluster:
+    with Workers(options.binary, options.profile) as cluster:
         small, large = Job(cluster, "small", SMALL, ENDLESS), Job(cluster, "large", options.tasks, ENDLESS)
         small.upload()
         taken_before = taken_bytes(cluster.master())

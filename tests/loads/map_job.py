@@ -18,8 +18,12 @@ CHUNK_BYTES = 65_536
 
 
 class Workers(Tenure):
+    def __init__(self, binary: Path, profile: str = "lan") -> None:
+        super().__init__(binary)
+        self.profile = profile
+
     def arguments(self, index: int, data: Path) -> list[str]:
-        return [*super().arguments(index, data), "--allow-exec", "--slots=4"]
+        return [*super().arguments(index, data), "--allow-exec", "--slots=4", f"--profile={self.profile}"]
 
     def command(self, *words: str) -> list[str]:
         """Return a call of `tenure` that knows all nodes."""
