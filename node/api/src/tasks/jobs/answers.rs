@@ -65,7 +65,7 @@ pub struct Job {
     pub on_failure: Option<Hook>,
     /// The id of the task that `on_failure` has submitted last, such as `t42`.
     pub last_hook: Option<String>,
-    /// The id of the first task that has not ended.
+    /// The id of the first task that has not ended. In a page of tasks, those before `from` do not count.
     pub first_unfinished: Option<String>,
 }
 

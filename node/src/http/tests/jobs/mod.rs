@@ -128,6 +128,16 @@ async fn results_come_in_order_and_a_reader_waits_for_the_next() {
 }
 
 #[tokio::test]
+async fn a_reader_does_not_wait_for_a_retried_task_that_it_has_passed() {
+    let rig = Rig::new();
+    rig.upload(&["x", "y"]).await;
+    rig.finish(1, Err("no"));
+    rig.post("/retry", json!({})).await.unwrap();
+    assert_eq!(rig.get("").await["first_unfinished"], rig.get("/tasks").await["tasks"][0]["id"]);
+    assert_eq!(rig.get("/tasks?ended&from=2").await["job"]["first_unfinished"], "t2");
+}
+
+#[tokio::test]
 async fn a_task_keeps_its_line() {
     let rig = Rig::new();
     rig.open(Value::Null).await.unwrap();

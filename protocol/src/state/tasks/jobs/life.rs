@@ -30,7 +30,7 @@ impl Tasks {
             let (_, chore) = status.next_chore(&self.jobs.records[&id].settings).expect("it is in the index");
             match chore {
                 Chore::Cancel(phase) => {
-                    let task = self.jobs.first_task(id, &[phase]).expect("the counts agree with the index");
+                    let task = self.jobs.first_task((id, 1), &[phase]).expect("the counts agree with the index");
                     let reason = if status.is_cancelled() { CANCELLED } else { TOO_MANY_FAILURES };
                     self.cancel(task, reason, step).expect("the member has not ended");
                 }
@@ -71,7 +71,7 @@ impl Tasks {
         let cause = match status.stop {
             Some(JobStop::Cancelled) if !is_on(Bug::CancelFiresJobHook) => return None,
             Some(JobStop::Abandoned) => FailureNotice { error: ABANDONED.into(), ..FailureNotice::new() },
-            _ if status.has_new_failure => self.notice_of(self.jobs.first_task(id, &Phase::DEAD)?),
+            _ if status.has_new_failure => self.notice_of(self.jobs.first_task((id, 1), &Phase::DEAD)?),
             _ => return None,
         };
         let (failed, total) = (status.counts.dead(), status.counts.total());

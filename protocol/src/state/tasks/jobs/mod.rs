@@ -172,9 +172,9 @@ impl Jobs {
         numbers
     }
 
-    /// Returns the task of the first member in one of these phases.
-    fn first_task(&self, id: JobId, phases: &[Phase]) -> Option<TaskId> {
-        self.numbers((id, 1), phases, 1).pop().map(|number| self.members[&(id, number)].task)
+    /// Returns the task of the first member in one of these phases, from `first` on.
+    fn first_task(&self, (id, first): MemberKey, phases: &[Phase]) -> Option<TaskId> {
+        self.numbers((id, first), phases, 1).pop().map(|number| self.members[&(id, number)].task)
     }
 
     fn phase(&self, key: MemberKey) -> Option<Phase> {

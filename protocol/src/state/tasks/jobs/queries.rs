@@ -12,12 +12,12 @@ use crate::types::{JobId, TaskId};
 
 impl Tasks {
     pub(in crate::state) fn query_jobs(&self, query: &JobQuery) -> Result<JobAnswer, Refused> {
-        let view = |id| Box::new(self.jobs.view(id));
+        let view = |id, from| Box::new(self.jobs.view_from((id, from)));
         match query {
             JobQuery::Jobs { prefix, after, limit } => Ok(JobAnswer::Jobs(self.jobs.page(prefix, after, *limit))),
-            JobQuery::Job(job) | JobQuery::Await(job) => self.jobs.find(job).map(|id| JobAnswer::Job(view(id))),
+            JobQuery::Job(job) | JobQuery::Await(job) => self.jobs.find(job).map(|id| JobAnswer::Job(view(id, 1))),
             JobQuery::Members(job, range) | JobQuery::AwaitMembers(job, range) => {
-                self.jobs.find(job).map(|id| JobAnswer::Members(view(id), self.page_of_members(id, *range)))
+                self.jobs.find(job).map(|id| JobAnswer::Members(view(id, range.from), self.page_of_members(id, *range)))
             }
         }
     }
@@ -58,6 +58,11 @@ impl Tasks {
 
 impl Jobs {
     pub(super) fn view(&self, id: JobId) -> JobView {
+        self.view_from((id, 1))
+    }
+
+    /// Returns the job for a reader at this member. The reader does not wait for an earlier one that runs again.
+    fn view_from(&self, (id, from): MemberKey) -> JobView {
         let Job { name, created, signature, description, settings, kinds, expected, .. } =
             Job::clone(&self.records[&id]);
         let status = &self.statuses[&id];
@@ -73,7 +78,7 @@ impl Jobs {
             ended: status.ended,
             pace: status.pace,
             hook_task: status.hook_task,
-            first_unfinished: self.first_task(id, &[Phase::Pending, Phase::Running]),
+            first_unfinished: self.first_task((id, from), &[Phase::Pending, Phase::Running]),
             ..JobView::new(id, name, status.counts, created)
         }
     }

@@ -61,6 +61,7 @@ numbered! {
         /// The task that its hook has submitted last.
         11, V8 => pub hook_task: Option<TaskId>,
         /// The task of its first member that has not ended. An attempt that waits for the job reports it (D23).
+        /// In a page of members, those before the page do not count.
         12, V8 => pub first_unfinished: Option<TaskId>,
     }
 }
