@@ -79,7 +79,7 @@ impl<'a> Attachment<'a> {
         Ok(if job.is_closed { exit } else { Exit::FAILED })
     }
 
-    /// Prints page after page, and returns the job. Keeps a task that takes long in `awaited`, and shows the progress
+    /// Prints page after page, and returns the job. Keeps the task that it waits for in `awaited`, and shows the progress
     /// that it has `reported`.
     async fn print_all(&mut self, awaited: &Open, reported: &RefCell<Option<String>>) -> Result<Job, Diagnostic> {
         let mut line = ProgressLine::default();
@@ -91,8 +91,7 @@ impl<'a> Attachment<'a> {
             if is_printed && page.next.is_none() {
                 return Ok(page.job);
             }
-            let slow = if page.tasks.is_empty() { self.job.tasks(self.next.number, 1).await.ok() } else { None };
-            *awaited.lock() = slow.into_iter().flat_map(|page| page.tasks).map(|task| task.id).collect();
+            *awaited.lock() = page.job.first_unfinished.iter().cloned().collect();
             let first = reported.borrow().as_ref().map(|first| format!("; {first}")).unwrap_or_default();
             line.show(&(view::progress(&page.job) + &first), &self.job.output);
         }
