@@ -50,17 +50,17 @@ def end_of(timeout: float | None) -> float:
 
 
 def poll(
-    http: Transport, path: str, is_met: Callable[[Any], object], end: float, *, at_once: bool = False
+    http: Transport, path: str, is_met: Callable[[Any], object], end: float, *, soon: bool = False
 ) -> Generator[Pending, None, Any]:
     """Read a document until it meets a condition or the deadline ``end`` has passed, and return it.
 
-    With ``at_once``, the first request does not wait.
+    With ``soon``, the first request waits only for a moment.
     """
     failing: float | None = None
     while True:
         left = max(0.0, end - time.monotonic())
         # Only a cluster that has answered is waited for, so the first answer must come at once.
-        wait = min(left, WAIT) if http.has_answered and not at_once else 0.0
+        wait = min(left, MOMENT if soon else WAIT) if http.has_answered else 0.0
         target = f"{path}{'&' if '?' in path else '?'}wait={int(wait * 1000)}ms"
         try:
             # Without a master, the node gives no answer. The caller gets the error soon after its own limit.
@@ -73,7 +73,7 @@ def poll(
                 raise
             time.sleep(0.2)
         else:
-            failing, at_once = None, False
+            failing, soon = None, False
             if is_met(document) or time.monotonic() >= end:
                 return document
         yield PENDING
@@ -81,6 +81,9 @@ def poll(
 
 #: Time in seconds for which one request waits. The end of a program waits for the request of a cancelled coroutine.
 WAIT = 4.0
+
+#: The shortest wait in seconds. A node gathers results into larger pages only for a request that waits.
+MOMENT = 0.005
 
 #: Time in seconds after which a wait fails if no node answers.
 PATIENCE = 60.0

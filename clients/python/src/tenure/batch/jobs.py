@@ -195,7 +195,7 @@ class Job:
 
         end = end_of(timeout)
         self._prepare_wait()
-        status = self._seen((yield from poll(self._http, self._target(), has_ended, end, at_once=wait.is_reported)))
+        status = self._seen((yield from poll(self._http, self._target(), has_ended, end, soon=wait.is_reported)))
         if not status.has_ended:
             raise TimeoutError(f"job `{self.name}` is still {status.state}: {status.done} of {status.total} are done")
         yield status
@@ -209,7 +209,7 @@ class Job:
         absences = Absences(end)
         self._prepare_wait()
         while first:
-            page = yield from poll(self._http, self._page(first, ended=True), can_go_on, end, at_once=wait.is_reported)
+            page = yield from poll(self._http, self._page(first, ended=True), can_go_on, end, soon=wait.is_reported)
             if not _has_news(page):
                 raise TimeoutError(f"task {first} of the job `{self.name}` has not ended")
             for view in page["tasks"]:
