@@ -103,10 +103,15 @@ fn read(cluster: &TestCluster, index: usize, path: &str) -> Value {
     let mut answer: Value = serde_json::from_slice(&body).unwrap_or_else(|_| String::from_utf8_lossy(&body).into());
     match path {
         "/v1/status" => OWN_STATUS.iter().for_each(|field| answer[field] = Value::Null),
-        "/v1/events" => answer["events"].as_array_mut().into_iter().flatten().for_each(|it| it["date"] = Value::Null),
+        "/v1/events" => clear_in_each(&mut answer["events"], "date"),
+        "/v1/members" => clear_in_each(&mut answer["members"], "rtt_ms"),
         _ => {}
     }
     answer
+}
+
+fn clear_in_each(list: &mut Value, field: &str) {
+    list.as_array_mut().into_iter().flatten().for_each(|item| item[field] = Value::Null);
 }
 
 /// Routes whose answer is the asked node's own: a file with its date, and what it has observed.
