@@ -400,7 +400,9 @@ async fn a_link_that_we_close_is_no_evidence_and_comes_back() {
     let [(a, mut inbox_a), (_b, mut inbox_b)] = two().await;
     a.close(NodeId(2));
     assert_eq!(down(&mut inbox_a).await.1, Closed::BySelf);
-    assert_eq!(down(&mut inbox_b).await.1, Closed::ByPeer);
+    // The next link is another connection, so it can arrive before the end of this one.
+    let why = down(&mut inbox_b).await.1;
+    assert!(matches!(why, Closed::ByPeer | Closed::Replaced), "{why:?}");
     for inbox in [&mut inbox_a, &mut inbox_b] {
         until(inbox, |event| match event {
             LinkEvent::Evidence { .. } => panic!("evidence against the living"),
