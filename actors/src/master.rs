@@ -12,7 +12,9 @@ pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 
 /// The actor.
 pub(crate) struct Master {
-    pub(crate) driver: MachineDriver<Mastership>,
+    driver: MachineDriver<Mastership>,
+    /// The results since the last other input of this batch. Alone, the first one would get a log entry of its own.
+    results: Vec<Input>,
 }
 
 impl Recipient for Master {
@@ -20,13 +22,36 @@ impl Recipient for Master {
     const NAME: &'static str = "master";
 
     fn handle(&mut self, Message(input, _credit): Message) {
+        if input.is_result() {
+            self.results.push(input);
+        } else {
+            self.pass_results();
+            self.step(input);
+        }
+    }
+
+    fn end_batch(&mut self) {
+        self.pass_results();
+        self.driver.end_batch();
+    }
+}
+
+impl Master {
+    pub(crate) fn new(driver: MachineDriver<Mastership>) -> Self {
+        Self { driver, results: Vec::new() }
+    }
+
+    fn pass_results(&mut self) {
+        let results = std::mem::take(&mut self.results);
+        if !results.is_empty() {
+            self.step(Input::Results(results));
+        }
+    }
+
+    fn step(&mut self, input: Input) {
         self.driver.step(input, |event| match event {
             Event::Note(line) => tracing::info!("{line}"),
             other => tracing::debug!(?other, "event ignored"),
         });
-    }
-
-    fn end_batch(&mut self) {
-        self.driver.end_batch();
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use protocol::effects::{Event, Local};
 use protocol::state::Outcome;
-use protocol::worker::{AbortCause, Address, Input, News, Run, Workers as Machine};
+use protocol::worker::{AbortCause, Address, Input, Loan, News, Run, Workers as Machine};
 use protocol::{Fence, SessionId};
 use tokio::sync::watch;
 
@@ -43,7 +43,8 @@ impl Done {
     pub fn lender(&self) -> impl Fn(bool) + Send + Sync + use<> {
         let (fence, outbound) = (self.fence, self.outbound.clone());
         move |is_waiting| {
-            outbound.iter().for_each(|outbound| outbound.deliver(Local::Worker(Input::Lend { fence, is_waiting })));
+            let loan = if is_waiting { Loan::ToChildren } else { Loan::None };
+            outbound.iter().for_each(|outbound| outbound.deliver(Local::Worker(Input::Lend { fence, loan })));
         }
     }
 

@@ -79,7 +79,8 @@ fn name(options: TokenStream, signature: &Signature) -> Result<LitStr> {
         }
         let word = option.path.get_ident().map(ToString::to_string).unwrap_or_default();
         Err(option.error(match word.as_str() {
-            "retries" | "backoff" | "priority" | "key" | "keep" | "needs" | "at_most_once" | "attempt_timeout" => {
+            "retries" | "backoff" | "backoff_max" | "jitter" | "priority" | "key" | "keep" | "needs"
+            | "at_most_once" | "attempt_timeout" => {
                 format!("set this when you submit the task: `client.submit::<{ident}>(…).{word}(…)`")
             }
             "timeout" => {

@@ -109,7 +109,7 @@ pub(crate) enum Verb {
     /// List the nodes; the same as `tenure node ls`
     Members(members::Args),
     /// Submit a task
-    Submit(submit::Args),
+    Submit(Box<submit::Args>),
     /// Show tasks and their output, wait for them, cancel them, remove those that wait, replay those that failed
     #[command(subcommand)]
     Task(task_verb::Verb),

@@ -147,7 +147,7 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
         Verb::Doctor(args) => doctor::run(*args, sources, frame).await,
         Verb::Events(args) => events::run(args, frame).await,
         Verb::Members(args) => members::run(args, frame).await,
-        Verb::Submit(args) => submit::run(args, frame).await,
+        Verb::Submit(args) => submit::run(*args, frame).await,
         Verb::Task(verb) => task_verb::run(verb, frame).await,
         Verb::Explain { task } => explain::run(task, frame).await,
         Verb::Kind(verb) => kind::run(verb, frame).await,

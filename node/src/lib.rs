@@ -147,7 +147,7 @@ pub use protocol::events::{ClusterEvent, EventId, EventPage};
 pub use protocol::profile::Profile;
 pub use protocol::state::bounds::Quota;
 pub use protocol::state::{
-    Delivery, Expect, Holding, JobCounts, JobPace, JobSettings, JobStop, JobView, KindPause, KindView, Limit,
+    Delivery, Expect, Holding, Jitter, JobCounts, JobPace, JobSettings, JobStop, JobView, KindPause, KindView, Limit,
     LimitView, Missed, NodeView, Offer, Overlap, PauseView, Rate, ReleaseCause, RightId, RightKind, RightLine, Room,
     Schedule, ScheduleView, SessionView, SetLine, ShardGrant, ShardMember, ShardSet, Submitted, TaskLimits, TaskPlan,
     TaskSpec, TaskStage, TaskState, TaskView, Timing, TokenView, When,
@@ -179,6 +179,7 @@ pub use sdk::tasks::dead_tasks::DeadTasks;
 pub use sdk::tasks::hooks::{Failure, Hook};
 pub use sdk::tasks::jobs::{Job, JobOptions, JobResult};
 pub use sdk::tasks::output_reader::OutputReader;
+pub use sdk::tasks::recurring::Recurring;
 pub use sdk::tasks::search::Purge;
 pub use sdk::tasks::submit::{Handle, Submit};
 pub use security::Token;
@@ -243,6 +244,8 @@ mod guides {
     struct Once;
     #[doc = include_str!("../../docs/guide/coordination/queue.md")]
     struct Queue;
+    #[doc = include_str!("../../docs/guide/tasks/retries.md")]
+    struct Retries;
     #[doc = include_str!("../../docs/guide/coordination/rights.md")]
     struct Rights;
     #[doc = include_str!("../../docs/guide/tasks/schedules.md")]

@@ -305,6 +305,10 @@ impl Judge<'_> {
                 PauseOperation::PauseKind(kind) | PauseOperation::DrainKind(kind) | PauseOperation::ResumeKind(kind),
             ) => self.need(Operator, Scope::Name(kind)),
             Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
+            Operation::DeclareDefaults(_, defaults) => {
+                self.need(Submitter, Scope::Common)?;
+                defaults.keys().try_for_each(|kind| self.task_spec(&TaskSpec::new(kind, "")))
+            }
             Operation::Acknowledge(tasks) => self.tasks(Submitter, tasks),
             Operation::ForgetTasks(tasks) => self.tasks(Operator, tasks),
             // Only nodes know the date.
@@ -398,6 +402,8 @@ impl Judge<'_> {
             // The tasks of others are left out of the answer.
             Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),
             Query::TaskHistory(search) => search.names().try_for_each(|name| self.need(Observer, Scope::Name(name))),
+            // A task of another client's kind is left out of the answer.
+            Query::TaskWithKey(key) => self.need(Observer, Scope::Name(schedule_of(key).unwrap_or(key))),
             Query::Offering(kind) => self.need(Observer, Scope::Name(kind)),
             Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
             Query::Nodes

@@ -187,6 +187,8 @@ deliberate_bugs! {
     HookStartsHook,
     /// Releases a task that needs the result of another one when that one has failed (D10).
     FailureReleases,
+    /// Lets the record of a task expire before its follower has ended (D30).
+    PinsNothing,
     /// Takes no permit back when an attempt or a task ends (D13).
     KeepsPermits,
     /// Counts for a limit only the tasks that run, and not those that have a permit and wait for a worker (D13).
@@ -237,6 +239,12 @@ deliberate_bugs! {
     OverlooksPendingOffer,
     /// Takes the answer to an earlier request as proof that the master knows the worker's new offer (D21).
     TrustsOldWelcome,
+    /// Keeps the idle slot of a waiting parent from tasks of its own depth for ever (D41).
+    LendsOnlyToChildren,
+    /// Gives the slot of a waiting parent to the next task of its depth at once (D40).
+    IgnoresDepths,
+    /// Gives no children to a worker that is ending (D42).
+    EndsWithoutChildren,
     /// Stores the checkpoint of an attempt that was replaced (D15).
     ReportsWithoutFence,
     /// Leaves the date out of the entries, so that decisions use an old one or none (D16).

@@ -107,9 +107,14 @@ impl Operation {
         match self {
             Self::DecideHeld(..)
             | Self::Acknowledge(_)
+            | Self::DeclareDefaults(..)
             | Self::Job(..)
             | Self::Report {
-                report: AttemptReport::Awaits(_) | AttemptReport::Warning(_) | AttemptReport::Output(_),
+                report:
+                    AttemptReport::Awaits(_)
+                    | AttemptReport::Warning(_)
+                    | AttemptReport::Output(_)
+                    | AttemptReport::RetryAfter(_),
                 ..
             } => Version::V8,
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
@@ -164,6 +169,7 @@ impl Query {
             | Self::Offering(_)
             | Self::ScheduleRuns { .. }
             | Self::TaskHistory(_)
+            | Self::TaskWithKey(_)
             | Self::Stalls { .. }
             | Self::Details(..)
             | Self::ScheduleDetails(_) => Version::V8,

@@ -7,6 +7,7 @@ mod crontabs;
 mod dates;
 mod dead_tasks;
 mod deadlocks;
+mod headers;
 mod history;
 mod hooks;
 mod life;

@@ -87,6 +87,38 @@ fn a_program_lends_its_only_slot_while_it_waits_for_a_task() {
 }
 
 #[test]
+fn a_worker_that_is_ending_runs_the_child_of_its_parent_and_no_further_parent() {
+    let cluster = TestCluster::of_any_size();
+    let runs = cluster.ledger("runs");
+    let wait = format!("{}; '{BINARY}' submit job child --queue --wait", runs.until_open());
+    let script = format!("{}; if grep -q child; then echo inner; else {wait}; fi", runs.append("$TENURE_TASK"));
+    let parents = [cluster.submit(job()), cluster.submit(job())];
+    let mut worker = start(&cluster, &cluster.processes.https(), &[], &script);
+    cluster.until("the first parent runs", || runs.lines().len() == 1);
+    worker.signal(nix::sys::signal::Signal::SIGTERM);
+    cluster.until("the worker is closed", || workers(&cluster).iter().any(|worker| worker.slots == 0));
+    runs.open();
+    assert_eq!(worker.code(), Some(0));
+    assert_eq!(cluster.ended(&parents[0]).output.as_deref(), Some("inner\n"));
+    assert_eq!(cluster.task(&runs.lines()[1]).parent.as_ref(), Some(&parents[0]));
+    assert_eq!(cluster.count(&parents[1], TaskEventKind::Assigned), 0);
+}
+
+#[test]
+fn a_worker_that_is_ending_hands_back_a_parent_whose_child_nobody_runs() {
+    let cluster = TestCluster::of_any_size();
+    let runs = cluster.ledger("runs");
+    let script = format!("{}; '{BINARY}' submit unknown child --queue --wait", runs.append("$TENURE_TASK"));
+    let parent = cluster.submit(job());
+    let mut worker = start(&cluster, &cluster.processes.https(), &[], &script);
+    cluster.until("the parent runs", || runs.lines().len() == 1);
+    worker.signal(nix::sys::signal::Signal::SIGTERM);
+    cluster.until("the parent is handed back", || cluster.task(&parent).state == TaskState::Pending);
+    assert_eq!(worker.code(), Some(0));
+    assert_eq!(cluster.count(&parent, TaskEventKind::Failed), 0);
+}
+
+#[test]
 fn a_worker_is_listed_named_by_its_attempts_and_drained() {
     let cluster = TestCluster::of_any_size();
     let nodes = cluster.processes.https();

@@ -179,7 +179,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let driver = MachineDriver::new(replica, outbound.clone())?;
     let history_feed = history.as_ref().map(|history| history.feed.clone());
     let election = Mailbox::spawn(Election::new(driver, views.clone(), history_feed), parent()).await;
-    let master = Mailbox::spawn(Master { driver: MachineDriver::new(master, outbound.clone())? }, parent()).await;
+    let master = Mailbox::spawn(Master::new(MachineDriver::new(master, outbound.clone())?), parent()).await;
     let duty = watch::Sender::new(Duty::default());
     let driver = MachineDriver::new(worker, outbound.clone())?;
     let worker = Worker { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };

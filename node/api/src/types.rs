@@ -44,6 +44,7 @@ pub use crate::tasks::hooks::Hook;
 pub use crate::tasks::jobs::*;
 pub use crate::tasks::kinds::*;
 pub use crate::tasks::limits::*;
+pub use crate::tasks::policy::*;
 pub use crate::tasks::progress::*;
 pub use crate::tasks::schedules::*;
 pub use crate::tasks::task::*;

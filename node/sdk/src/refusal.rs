@@ -1,6 +1,6 @@
 //! The words for the codes with which the cluster refuses requests.
 
-use protocol::state::bounds::QUOTAS;
+use protocol::state::bounds::{MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, QUOTAS};
 use protocol::state::{Refusal, RefusalCode};
 
 pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> String {
@@ -8,7 +8,9 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> 
         RefusalCode::UNKNOWN_FIELD => {
             format!("the cluster does not know field {field} of the request; upgrade its nodes")
         }
-        RefusalCode::PLANNED_SCHEDULE => "the task of a schedule cannot have a start, a deadline or `after`".into(),
+        RefusalCode::PLANNED_SCHEDULE => {
+            "the task of a schedule cannot have `after`, or a date as its start or deadline".into()
+        }
         RefusalCode::PLANNED_HOOK => {
             "a hook cannot have a once key, a start, a deadline, `after` or `attached_to`".into()
         }
@@ -23,7 +25,16 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> 
         RefusalCode::SERIAL_SURVIVOR => {
             "a task with `survive_outage` may run twice at a time, so its schedule needs `--overlap parallel`".into()
         }
+        RefusalCode::LONG_POLICY => "a time limit, a backoff and its maximum must be at most 30 days".into(),
+        RefusalCode::MANY_DEFAULTS => "the cluster is full: the defaults of all workers may take 32 MiB".into(),
         RefusalCode::LONG_OUTAGE => "`survive_outage` must be at most 24h".into(),
+        RefusalCode::MANY_HEADERS => format!("a task has {number} headers, and {MAX_HEADERS} are allowed"),
+        RefusalCode::HEADER_NAME => {
+            format!("the name of a header must have 1 to {MAX_HEADER_NAME} bytes, not {number}")
+        }
+        RefusalCode::LARGE_HEADERS => {
+            format!("the headers of a task have {number} bytes, and {MAX_HEADER_BYTES} are allowed")
+        }
         RefusalCode::JOB_QUOTA if quota > QUOTAS.end() => "the job is too large for any quota; split it".into(),
         RefusalCode::JOB_QUOTA => {
             let mib = quota.div_ceil(1 << 20);

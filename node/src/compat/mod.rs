@@ -23,6 +23,11 @@ pub(crate) async fn worker_gets_session(client: &Client, has_labels: bool) -> Re
     client.speaks(Version::V4).await
 }
 
+/// Returns true if the cluster records the defaults of workers.
+pub(crate) async fn has_defaults(client: &Client) -> Result<bool, Error> {
+    client.has_reached(Version::V8).await
+}
+
 /// Returns true if the cluster can have singletons and durable actors.
 pub(crate) async fn has_actors(client: &Client) -> Result<bool, Error> {
     client.speaks(Version::V6).await

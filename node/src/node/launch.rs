@@ -103,7 +103,8 @@ impl Node {
             Storage::Memory => None,
         };
         let task_logs = TaskLogs::start(log_folder, plan.task_logs, fatal.clone()).map_err(start_errors::thread)?;
-        let handlers = handlers.attached(attachments).relaying_to(Arc::clone(&http_workers));
+        let handlers = handlers.attached(attachments);
+        let handlers = handlers.relaying_to(Arc::clone(&http_workers), service_thread.handle().clone());
         let handlers = Arc::new(handlers.logging_to(task_logs.clone()));
         if let Storage::Folder(folder) = &plan.storage {
             actors::store::complete_recovery(folder).map_err(|error| start::node_runtime(error.into()))?;

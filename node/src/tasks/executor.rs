@@ -26,11 +26,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::Fence;
-use protocol::state::Outcome;
+use protocol::state::{Outcome, Parent};
 use protocol::wire::MAX_VALUE;
 use protocol::worker::{AbortCause, Address, GRACE, News, Run};
 use sdk::client::Client;
-use sdk::handler::reports::Reports;
+use sdk::handler::reports::{Reports, store_delay};
 use sdk::handler::slot::Slot;
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::{Ending, TaskCx, TaskCxInternals as _};
@@ -51,6 +51,9 @@ pub(crate) struct Handlers {
     cluster: String,
     by_kind: BTreeMap<String, Arc<dyn RawHandler>>,
     runtime: Handle,
+    /// The runtime for the attempts of outside workers. On the thread that serves their requests, no attempt wakes
+    /// another thread, and the results of one request reach the master together.
+    relay_runtime: Handle,
     running: Arc<Running>,
     /// The parent of the cancellation tokens of all attempts.
     cancel: CancellationToken,
@@ -96,6 +99,7 @@ impl Handlers {
         Self {
             cluster,
             by_kind,
+            relay_runtime: runtime.clone(),
             runtime,
             running,
             cancel,
@@ -113,8 +117,9 @@ impl Handlers {
         self
     }
 
-    /// Passes attempts of other kinds on to these programs.
-    pub(crate) fn relaying_to(mut self, http_workers: Arc<HttpWorkers>) -> Self {
+    /// Passes attempts of other kinds on to these programs, whose requests `runtime` serves.
+    pub(crate) fn relaying_to(mut self, http_workers: Arc<HttpWorkers>, runtime: Handle) -> Self {
+        self.relay_runtime = runtime;
         self.http_workers = Some(http_workers);
         self
     }
@@ -147,11 +152,12 @@ impl Handlers {
         self.spawn(run, Work { handler, slot, pace: None, is_brought: false }, finish);
     }
 
-    fn spawn(&self, mut run: Run, work: Work, finish: impl FnOnce(Outcome) + Send + 'static) {
+    fn spawn(&self, mut run: Run, mut work: Work, finish: impl FnOnce(Outcome) + Send + 'static) {
         if let Some(notice) = &run.options.hook_for {
             run.grant.payload = hooks::input(&run.grant.kind, run.grant.payload.clone(), notice);
         }
         let fence = run.grant.fence;
+        work.slot = work.slot.held_by(Some(Parent { task: run.grant.attempt.task, fence }));
         let cancel = self.cancel.child_token();
         let ending = Ending::from(cancel.clone());
         let stop = Stop { ending: ending.clone(), at_once: self.cancel.child_token() };
@@ -164,7 +170,8 @@ impl Handlers {
         let log = self.logs.as_ref().map(|logs| logs.begin(run.grant.attempt));
         let reports = Reports::new(log.unwrap_or_default());
         let until_end = reports.until_end();
-        self.runtime.spawn(async move {
+        let runtime = if work.pace.is_some() { &self.relay_runtime } else { &self.runtime };
+        runtime.spawn(async move {
             // The program of an outside worker may have the attempt already, so only its handler can tell of the end.
             let cancel = if work.pace.is_some() { at_once.clone() } else { cancel };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
@@ -295,7 +302,13 @@ async fn attend(
             output.len()
         ))),
         Some(Ok(Ok(output))) => Outcome::Done { output, effects: cx.take_effects() },
-        Some(Ok(Err(error))) => failed(error),
+        Some(Ok(Err(error))) => {
+            // The encoding of an outcome has no room for the delay, so the log gets it first.
+            if let Some(delay) = error.delay() {
+                Box::pin(store_delay(cx, delay)).await;
+            }
+            failed(error)
+        }
         Some(Err(panic)) => {
             failed(TaskError::retry(format!("the handler panicked: {}", actors::panic_message(&*panic))))
         }

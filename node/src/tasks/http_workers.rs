@@ -31,7 +31,7 @@ use api::diagnostic::{Code, Diagnostic};
 use bytes::Bytes;
 use futures_util::future::select_all;
 use protocol::state::{TokenHash, WorkerOffer};
-use protocol::worker::{Address, Input, OutsideInput};
+use protocol::worker::{Address, Input, Loan, OutsideInput};
 use protocol::{Fence, NodeId};
 use sdk::handler::task_cx::TaskCx;
 use sdk::handler::task_error::TaskError;
@@ -73,6 +73,10 @@ struct Worker {
     kinds: BTreeSet<String>,
     /// The number of attempts that it runs at the same time. Zero if it takes no more.
     slots: u32,
+    /// True if it is ending, and takes attempts only for its waiting parents.
+    is_closed: bool,
+    /// True if its last poll has named waiting parents.
+    has_parents: bool,
     /// Time for which it may be silent.
     ttl: Duration,
     seen: Instant,
@@ -99,8 +103,7 @@ struct Relayed {
     /// The worker to which it is granted. `None` if any share may fetch it.
     owner: Option<Address>,
     pace: Arc<Pace>,
-    /// True if it waits for another task, and lends its slot.
-    is_waiting: bool,
+    loan: Loan,
     /// The worker that has fetched it.
     holder: Option<String>,
     /// The key of the poll that has fetched it.
@@ -216,6 +219,19 @@ impl HttpWorkers {
         }
     }
 
+    /// Gives a worker only the attempts that its waiting parents may need. A share gets none.
+    pub(crate) fn close(&self, id: &str) {
+        let mut table = self.lock();
+        let Some(worker) = table.workers.get_mut(id) else { return };
+        worker.is_closed = true;
+        let address = worker.address();
+        match address {
+            Some(address) => self.tell(Input::Outside(address, OutsideInput::Close)),
+            None => worker.slots = 0,
+        }
+        self.update(&mut table, address);
+    }
+
     /// Gives a worker no more attempts. It keeps those that it has.
     pub(crate) fn drain(&self, id: &str) {
         let mut table = self.lock();
@@ -297,7 +313,7 @@ impl Table {
 
     /// Returns true if a worker has the attempt, or may still fetch it.
     fn serves(&self, relayed: &Relayed) -> bool {
-        let may_fetch = |worker: &Worker| worker.slots > 0 && relayed.is_free_for(worker);
+        let may_fetch = |worker: &Worker| worker.takes_attempts() && relayed.is_free_for(worker);
         match (relayed.owner, &relayed.holder) {
             (Some(owner), holder) => self.at(owner).is_some_and(|(_, worker)| holder.is_some() || may_fetch(worker)),
             (None, Some(holder)) => self.workers.contains_key(holder),
@@ -307,6 +323,10 @@ impl Table {
 }
 
 impl Worker {
+    fn takes_attempts(&self) -> bool {
+        self.slots > 0 && (!self.is_closed || self.has_parents)
+    }
+
     fn address(&self) -> Option<Address> {
         self.stay.as_ref().map(|stay| stay.address)
     }

@@ -3,6 +3,8 @@
 
 #[cfg(test)]
 mod coordination;
+#[cfg(test)]
+mod retries;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -151,6 +153,7 @@ impl TaskHandler for Countdown {
     type Output = u32;
 
     async fn run(&self, cx: &TaskCx, from: u32) -> Result<u32, TaskError> {
+        assert!(from >= 3 || cx.parent().is_some_and(|parent| parent < cx.task()));
         let Some(next) = from.checked_sub(1) else { return Ok(0) };
         let child = cx.client().submit::<Self>(next).await?;
         // The wait lends the slot in another task of the runtime, too.
@@ -161,6 +164,7 @@ impl TaskHandler for Countdown {
 #[tokio::test(flavor = "multi_thread")]
 async fn more_handlers_than_slots_can_wait_for_other_tasks() {
     let node = single().register(Countdown).start().await.unwrap();
+    sdk::client::ClientInternals::await_newest_version(&node.client()).await.unwrap();
     let mut parents = Vec::new();
     for _ in 0..12 {
         parents.push(node.client().submit::<Countdown>(3).await.unwrap());

@@ -1,8 +1,13 @@
-//! Tests of jobs under tokens with roles and prefixes.
+//! Tests of jobs and schedules under tokens with roles and prefixes.
+
+use std::time::Duration;
 
 use super::team_tests::{read, state_after, team};
 use super::*;
-use crate::state::{JobQuery, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewJob, SourceLine};
+use crate::state::{
+    JobQuery, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewJob, SourceLine, Timing,
+};
+use crate::types::UnixTime;
 
 fn on(job: &str, action: JobAction) -> Operation {
     Operation::Job(JobRef::new(job, None), action)
@@ -67,5 +72,23 @@ fn an_observer_sees_no_commands() {
         let (job, members) = <(JobView, Vec<MemberView>)>::try_from(answer).unwrap();
         assert_eq!((job.description.as_str(), members[0].summary.as_str()), expected);
         assert_eq!(members[0].source.as_ref().unwrap().text.is_empty(), role == ClientRole::Observer);
+    }
+}
+
+#[test]
+fn only_a_submitter_of_its_kind_sees_the_inputs_of_a_schedule() {
+    let mut task = TaskDefinition::from(TaskSpec::new("b/x", "secret"));
+    task.options.headers.insert("id".into(), "secret".into());
+    let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(1)), task.clone()));
+    schedule.on_failure = Some(Box::new(task.into()));
+    let define = ScheduleOperation::Define { name: "a/nightly".into(), schedule, next: UnixTime(1) };
+    let state = state_after([Operation::Schedule(define)]);
+
+    let observer = Access { role: ClientRole::Observer, prefix: String::new() };
+    for (access, is_shown) in [(observer, false), (team("a/"), false), (team(""), true)] {
+        for query in [Query::Schedule("a/nightly".into()), Query::ScheduleDetails(ScheduleRange::page(None, 1))] {
+            let seen = format!("{:?}", read(&state, &access, query).0);
+            assert_eq!([seen.contains("a/nightly"), seen.contains("secret")], [true, is_shown], "{seen}");
+        }
     }
 }

@@ -91,6 +91,19 @@ fn the_once_keys_of_others_are_neither_shown_nor_taken() {
 }
 
 #[test]
+fn a_once_key_finds_only_a_task_of_the_team() {
+    let tasks = [("a/job", "a/order"), ("a/job", "schedule/a/nightly/7"), ("b/job", "a/foreign")];
+    let tasks = tasks.map(|(kind, key)| TaskSpec { once_key: Some(key.into()), ..TaskSpec::new(kind, "") });
+    let state = state_after([Operation::Submit(tasks.into())]);
+    let find = |key: &str| match read(&state, &team("a/"), Query::TaskWithKey(key.into())) {
+        (Answer::Found { tasks, next: None, .. }, _) => tasks.first().map(|task| task.id.0),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(["a/order", "schedule/a/nightly/7", "a/foreign", "a/ord"].map(find), [Some(1), Some(2), None, None]);
+    assert!(Reading::begin(&team("schedule/"), Query::TaskWithKey("schedule/a/nightly/7".into())).is_err());
+}
+
+#[test]
 fn effects_need_the_names_that_they_change() {
     let effects = |name: &str| {
         let put = TaskEffect::Put { key: name.into(), value: "v".into() };

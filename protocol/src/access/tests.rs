@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 114] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 116] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -64,6 +64,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 114] = [
     ("RequestBody::Write::SetDate", Admin, Refused),
     ("RequestBody::Write::AddUndo", Submitter, Refused),
     ("RequestBody::Write::Undo", Submitter, Refused),
+    ("RequestBody::Write::DeclareDefaults", Submitter, Refused),
     ("RequestBody::Write::Job", Submitter, Refused),
     ("RequestBody::Write::Schedule", Operator, Refused),
     ("RequestBody::Write::Schedule::Tick", Admin, Refused),
@@ -82,6 +83,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 114] = [
     ("RequestBody::Read::Counters", Observer, Refused),
     ("RequestBody::Read::Survey", Observer, Refused),
     ("RequestBody::Read::TaskHistory", Observer, Refused),
+    ("RequestBody::Read::TaskWithKey", Observer, Refused),
     ("RequestBody::Read::Stalls", Observer, Refused),
     ("RequestBody::Read::Jobs", Observer, Refused),
     ("RequestBody::Read::ScheduleRuns", Observer, Refused),

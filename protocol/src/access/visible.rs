@@ -4,7 +4,7 @@
 //!
 //! * For its names, every answer is matched without a wildcard. So a new one does not compile before they are considered.
 //! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
-//! * An observer sees no inputs in jobs and in the task history, with or without a prefix.
+//! * An observer sees no inputs in schedules, jobs and the task history, with or without a prefix.
 
 use std::collections::BTreeSet;
 
@@ -135,6 +135,9 @@ impl Access {
     }
 
     fn hide_in_task(&self, task: &mut TaskDefinition) {
+        if !self.covers(&task.spec.kind) {
+            task.clear_input();
+        }
         self.hide(&mut task.spec.kind);
         self.hide_once_key(&mut task.spec.once_key);
         self.hide_in_limits(&mut task.plan.limits);
@@ -165,12 +168,7 @@ impl Access {
             job.description.clear();
         }
         self.hide_among(&mut job.kinds);
-        if let Some(hook) = &mut job.settings.on_failure {
-            if !self.covers(&hook.task.spec.kind) {
-                hook.task.spec.payload.clear();
-            }
-            self.hide_in_task(&mut hook.task);
-        }
+        job.settings.on_failure.iter_mut().for_each(|hook| self.hide_in_task(&mut hook.task));
     }
 
     fn hide_in_description(&self, found: &mut Option<Description>) {
@@ -197,6 +195,9 @@ impl Access {
     }
 
     fn hide_in_schedule(&self, view: &mut ScheduleView) {
+        if !self.covers(&view.schedule.task.kind) {
+            view.schedule.task.payload.clear();
+        }
         self.hide(&mut view.schedule.task.kind);
         self.hide_in_limits(&mut view.schedule.limits);
     }
@@ -231,6 +232,13 @@ impl Access {
 fn clear_inputs(answer: &mut Answer) {
     match answer {
         Answer::TaskHistory(page) => page.tasks.iter_mut().for_each(|task| task.input.clear()),
+        Answer::Schedules(views) => views.iter_mut().for_each(|view| view.schedule.task.payload.clear()),
+        Answer::ScheduleDetails(found) => {
+            for details in found {
+                details.schedule.task.clear_input();
+                details.schedule.on_failure.iter_mut().for_each(|hook| hook.task.clear_input());
+            }
+        }
         Answer::Jobs(JobAnswer::Job(job)) => clear_inputs_of_job(job),
         Answer::Jobs(JobAnswer::Jobs(jobs)) => jobs.iter_mut().for_each(clear_inputs_of_job),
         Answer::Jobs(JobAnswer::Members(job, members)) => {
@@ -246,7 +254,7 @@ fn clear_inputs(answer: &mut Answer) {
 
 fn clear_inputs_of_job(job: &mut JobView) {
     job.description.clear();
-    job.settings.on_failure.iter_mut().for_each(|hook| hook.task.spec.payload.clear());
+    job.settings.on_failure.iter_mut().for_each(|hook| hook.task.clear_input());
 }
 
 /// The text in the place of a name that the client may not see. For example, an administrator may put a task of the

@@ -79,7 +79,7 @@ impl Master {
         let task = granted.id;
         self.unreserve(task);
         let Some(grant) = granted.assigned else { return };
-        self.hold(task, &grant, granted.spec.timeout);
+        self.hold(&granted, &grant);
         self.live_tasks.grant(granted, grant);
         if self.workers.get(&grant.node).is_some_and(|worker| worker.is_dead || !worker.is_linked) {
             self.take_back_unheard(task, grant.fence);
@@ -226,6 +226,7 @@ impl Master {
         if let Some(worker) = self.workers.get_mut(&grant.node) {
             worker.grants.remove(&grant.fence);
             worker.finishing.remove(&grant.fence);
+            worker.depths.remove(&task);
         }
         let cause = self.releases.remove(&(task, grant.fence));
         let is_given_up = matches!(cause, Some(ReleaseCause::HandedBack | ReleaseCause::NotHeld));
@@ -236,9 +237,11 @@ impl Master {
     }
 
     /// Records the grant of a worker, and the time at which the attempt has run for too long.
-    pub(super) fn hold(&mut self, task: TaskId, grant: &Assigned, timeout: Duration) {
+    pub(super) fn hold(&mut self, granted: &LiveTask, grant: &Assigned) {
+        let (task, timeout) = (granted.id, granted.spec.timeout);
         let worker = self.workers.entry(grant.node).or_default();
         worker.grants.insert(grant.fence, task);
+        worker.note_depth(task, granted.options.depth());
         if !timeout.is_zero() && worker.route.is_none() {
             self.due.insert((self.due_time(grant, timeout), task, grant.fence));
         }
@@ -332,7 +335,9 @@ impl Master {
     fn unreserve(&mut self, task: TaskId) -> bool {
         self.live_tasks.members.starting.remove(&task);
         let Some(node) = self.live_tasks.reserved_for(task) else { return false };
-        self.workers.get_mut(&node).is_some_and(|worker| worker.reserved.remove(&task).is_some())
+        let Some(worker) = self.workers.get_mut(&node) else { return false };
+        worker.depths.remove(&task);
+        worker.reserved.remove(&task).is_some()
     }
 }
 

@@ -9,7 +9,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
+use std::ops::Bound;
 
+use super::depths::DepthRoom;
 use super::faults::{Fault, Faults, Trust};
 use super::jobs::JobRoom;
 use super::live_tasks::{LiveTasks, SETTLED, Wish};
@@ -60,6 +62,7 @@ struct Candidate<'a> {
     slots: u32,
     /// The free slots of each kind. Attempts of which only the number is known are missing here.
     room: Room<'a>,
+    depths: Option<Box<DepthRoom>>,
     /// True if the worker may get any task: it has not said that it is full, and no suspect has just begun there.
     is_open: bool,
     /// True if the worker has got a probe in this placement.
@@ -75,8 +78,9 @@ pub(super) struct Choice<'a> {
     /// The best rank of a worker, and the worst one that is accepted.
     best: u8,
     worst: u8,
-    /// The workers in the index that were not read yet.
-    unread: btree_set::Iter<'a, Standing>,
+    /// The workers with room in the index, and those of them that were not read yet.
+    free: &'a BTreeSet<Standing>,
+    unread: btree_set::Range<'a, Standing>,
     /// The workers that were read and may run these tasks, with their ranks.
     read: BinaryHeap<Reverse<(u8, Standing)>>,
     /// The workers that are not trusted and may get one task as a probe.
@@ -116,11 +120,14 @@ impl<'a> Candidates<'a> {
     }
 
     /// Takes a slot of a worker that a [`Choice`] has returned, and returns its session.
-    pub(super) fn take(&mut self, node: NodeId, kind: &str) -> SessionId {
+    pub(super) fn take(&mut self, node: NodeId, need: &Need) -> SessionId {
         let candidate = self.meet(node);
         let (had_room, session) = (candidate.has_room(), candidate.session);
         candidate.load += 1;
-        candidate.room.take(kind);
+        candidate.room.take(&need.kind);
+        if let Some(depths) = &mut candidate.depths {
+            depths.take(need.depth);
+        }
         if had_room && !candidate.has_room() {
             self.free -= 1;
         }
@@ -146,12 +153,13 @@ impl<'a> Candidates<'a> {
         offer.is_some_and(|offer| need.is_met_by(offer) && (!self.skips_shared || offer.shares.is_empty()))
     }
 
-    /// Returns the standing of a worker, if it has room for this kind.
-    fn standing(&mut self, node: NodeId, kind: &str) -> Option<Standing> {
+    /// Returns the standing of a worker, if it has room for this kind and depth.
+    fn standing(&mut self, node: NodeId, need: &Need) -> Option<Standing> {
         let own = self.ground.own;
         let candidate = self.meet(node);
-        let standing = Standing::new(node, candidate.load, candidate.slots, candidate.location == own);
-        standing.filter(|_| candidate.is_open && candidate.room.has(kind))
+        let closed = candidate.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
+        let standing = Standing::new(node, candidate.load, candidate.slots, closed, candidate.location == own);
+        standing.filter(|_| candidate.is_open && candidate.room.has(&need.kind) && !closed.contains(need.depth))
     }
 
     /// Returns the record of a worker that is in the index.
@@ -176,8 +184,9 @@ impl<'a> Candidate<'a> {
             location: worker.location(node),
             session: session.session,
             load: worker.busy_slots(),
-            slots: session.offer.slots,
+            slots: session.offer.capacity(),
             room,
+            depths: DepthRoom::of(worker),
             is_open: !worker.is_full,
             is_probed: false,
         }
@@ -209,12 +218,13 @@ impl<'a> Choice<'a> {
         };
         let probed = ranking.faults.into_iter().flatten().filter(|&(&at, fault)| ranking.may_probe(at, fault));
         let probes = probed.flat_map(|(&at, _)| fitting(at)).collect();
-        Some(Self { ranking, best, worst, unread: group.free.iter(), read: BinaryHeap::new(), probes })
+        let (free, unread) = (&group.free, group.free.range::<Standing, _>(..));
+        Some(Self { ranking, best, worst, free, unread, read: BinaryHeap::new(), probes })
     }
 
-    /// Returns the kind of these tasks.
-    pub(super) fn kind(&self) -> &'a str {
-        &self.ranking.wish.need.kind
+    /// Returns the need of these tasks. They may have other tenants.
+    pub(super) fn need(&self) -> &'a Need {
+        self.ranking.wish.need
     }
 
     /// Returns the job of these tasks.
@@ -234,7 +244,7 @@ impl<'a> Choice<'a> {
             return None;
         }
         while let Some(node) = self.probes.pop_first() {
-            if candidates.standing(node, self.kind()).is_some() && !candidates.meet(node).is_probed {
+            if candidates.standing(node, self.need()).is_some() && !candidates.meet(node).is_probed {
                 candidates.meet(node).is_probed = true;
                 return Some(node);
             }
@@ -251,7 +261,7 @@ impl<'a> Choice<'a> {
         loop {
             self.read_index(candidates);
             let &Reverse((rank, known)) = self.read.peek()?;
-            let present = candidates.standing(known.node, self.kind()).filter(|_| !excluded.contains(&known.node));
+            let present = candidates.standing(known.node, self.need()).filter(|_| !excluded.contains(&known.node));
             if present == Some(known) {
                 return Some(known.node);
             }
@@ -267,6 +277,10 @@ impl<'a> Choice<'a> {
         while let Some(&next) = self.unread.clone().next()
             && self.read.peek().is_none_or(|first| (self.best, next) < first.0)
         {
+            if next.closed.contains(self.need().depth) {
+                self.unread = self.free.range((Bound::Excluded(next.last_alike()), Bound::Unbounded));
+                continue;
+            }
             self.unread.next();
             let rank = self.ranking.of(candidates.ground.workers[&next.node].location(next.node));
             if rank <= self.worst && candidates.fits(next.node, self.ranking.wish.need) {

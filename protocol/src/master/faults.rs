@@ -33,6 +33,8 @@ pub(super) struct Fault {
     is_proven: bool,
     /// True if an earlier master has found that the node fails.
     is_inherited: bool,
+    /// True if a worker there allows no retries by default (D34), so that a failed probe could end its task.
+    lacks_retries: bool,
     /// The process of the node that this is about.
     run: Incarnation,
     /// The first failure.
@@ -78,6 +80,13 @@ impl Faults {
             fault.tasks.insert(task);
         }
         self.has_news = true;
+    }
+
+    /// Records that the worker of a failure allows no retries by default.
+    pub(super) fn note_no_retries(&mut self, kind: &str, node: NodeId) {
+        if let Some(fault) = self.by_kind.get_mut(kind).and_then(|nodes| nodes.get_mut(&node)) {
+            fault.lacks_retries = true;
+        }
     }
 
     /// Records that a task has succeeded on `node`, after it had failed on the nodes `before`.
@@ -159,6 +168,7 @@ impl Fault {
             tasks: BTreeSet::new(),
             is_proven: false,
             is_inherited: false,
+            lacks_retries: false,
             since: now,
             last: now,
             why: String::new(),
@@ -179,7 +189,7 @@ impl Fault {
 
     /// Returns true if the node may get one more task of this kind to find out whether it works again.
     pub(super) fn may_probe(&self, now: ClusterTime) -> bool {
-        now >= self.probe_at
+        now >= self.probe_at && !self.lacks_retries
     }
 
     fn level(&self) -> Trust {

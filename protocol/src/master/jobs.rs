@@ -47,22 +47,26 @@ impl<'a> JobRoom<'a> {
 }
 
 impl Master {
-    /// Frees the slots of the members whose results are among these commands, so that the same proposal fills them
-    /// again (J12). That saves each member one commit. The handler has returned, so the slot is free even if the
+    /// Frees the slots of the tasks whose results are among these commands, so that the same proposal fills them
+    /// again (J12). That saves each task one commit. The handler has returned, so the slot is free even if the
     /// proposal is dropped.
     ///
     /// A failure frees nothing here, because it may stop the job or change the trust in the worker.
+    /// Outside of jobs, neither does a result that may submit or release a task, which could be first in line.
     pub(super) fn free_finished_slots(&mut self, commands: &[Command]) {
         for command in commands {
-            if let Command::Master(MasterCommand::Finish { task, fence, outcome: Outcome::Done { .. } }) = command
+            if let Command::Master(MasterCommand::Finish { task, fence, outcome }) = command
+                && let Outcome::Done { effects, .. } = outcome
                 && let Some((granted, grant, _)) = self.live_tasks.granted(*task)
-                && let Some(job) = granted.options.job().map(|job| job.id)
+                && (granted.options.job().is_some() || (effects.is_empty() && !self.live_tasks.has_held_back()))
                 && grant.fence == *fence
                 && let Some(worker) = self.workers.get_mut(&grant.node)
             {
+                let member = granted.options.job().map(|job| (*task, job.id));
                 worker.finishing.insert(*fence);
-                self.live_tasks.members.finishing.insert(*task, job);
-                self.has_news = true;
+                worker.depths.remove(task);
+                self.live_tasks.members.finishing.extend(member);
+                self.has_news |= self.live_tasks.has_any_ready();
             }
         }
     }

@@ -152,9 +152,19 @@ impl LiveTasks {
         has_changed
     }
 
+    /// Returns true if a task without an attempt waits for its start, for another task or for a permit.
+    pub(super) fn has_held_back(&self) -> bool {
+        self.fresh.has_held_back()
+    }
+
     /// Returns the orders to start no attempts.
     pub(super) fn pauses(&self) -> &Pauses {
         self.fresh.pauses()
+    }
+
+    /// Returns true if children are deeper than their parents.
+    pub(super) fn has_depths(&self) -> bool {
+        self.fresh.has_depths()
     }
 
     /// Returns the room that jobs have after the decisions in flight.

@@ -145,7 +145,7 @@ impl Master {
         for task in view.tasks {
             let task = master.with_worker(task);
             if let Some(grant) = task.assigned {
-                master.hold(task.id, &grant, task.spec.timeout);
+                master.hold(&task, &grant);
             }
             master.live_tasks.insert(task, view.time);
         }
@@ -246,6 +246,7 @@ impl Master {
             let worker = self.workers.entry(node).or_default();
             worker.expected = 0;
             for task in std::mem::take(&mut worker.reserved).into_keys() {
+                worker.depths.remove(&task);
                 self.live_tasks.put_back(task, time, time);
             }
             // A renewal that was requested in the meantime is more recent.
@@ -481,7 +482,9 @@ impl Master {
             let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
             self.live_tasks.reserve(placement.task, placement.node);
             self.live_tasks.members.starting.extend(placement.job.map(|job| (placement.task, job)));
-            self.workers.entry(placement.node).or_default().reserved.insert(placement.task, placement.kind);
+            let worker = self.workers.entry(placement.node).or_default();
+            worker.note_depth(placement.task, placement.depth);
+            worker.reserved.insert(placement.task, placement.kind);
             commands.push(Command::Master(MasterCommand::Assign { attempt, session: placement.session }));
         }
         let changes_by_itself = !self.faults.is_empty() || !self.live_tasks.suspects().is_empty();
@@ -503,6 +506,9 @@ impl Master {
                 let session = self.workers.get(&node).and_then(|worker| worker.session.as_ref());
                 let Some(run) = session.map(|session| session.incarnation) else { return };
                 self.faults.on_failed(kind, (node, run, task), before, message, self.clock.time(now));
+                if item.task.options.defaults().is_some_and(|defaults| defaults.retries == Some(0)) {
+                    self.faults.note_no_retries(kind, node);
+                }
             }
         }
     }

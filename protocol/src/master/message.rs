@@ -73,6 +73,8 @@ pub enum Input {
         /// The message.
         message: FromOutside,
     },
+    /// [Results](Input::is_result) that have arrived together. They share one proposal, and so one entry.
+    Results(Vec<Self>),
     /// A link to a node came up.
     LinkUp {
         /// The peer.
@@ -115,6 +117,19 @@ pub enum Input {
     },
     /// A deadline may have passed.
     Tick,
+}
+
+impl Input {
+    /// Returns true if this is a message with the outcome of an attempt.
+    #[must_use]
+    pub fn is_result(&self) -> bool {
+        match self {
+            Self::Message { message, .. } | Self::Outside { message: FromOutside { message, .. }, .. } => {
+                matches!(message, ToMaster::Finish { .. })
+            }
+            _ => false,
+        }
+    }
 }
 
 /// A submitted task that is not recorded in the log yet.

@@ -21,6 +21,7 @@ mod attempts;
 mod candidates;
 mod clock;
 mod decisions;
+mod depths;
 mod faults;
 mod jobs;
 mod live_tasks;
@@ -77,6 +78,13 @@ impl Mastership {
         if let Some(master) = &mut self.master {
             master.note_step(now);
         }
+        self.on_input(now, input, effects);
+        if let Some(master) = &mut self.master {
+            master.decide(now, effects);
+        }
+    }
+
+    fn on_input(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         match input {
             Input::Begin(view) => self.on_begin(now, *view, effects),
             Input::End { epoch } => self.on_end(epoch, effects),
@@ -117,6 +125,7 @@ impl Mastership {
                     master.on_outside(now, from, message, effects);
                 }
             }
+            Input::Results(results) => results.into_iter().for_each(|result| self.on_input(now, result, effects)),
             Input::Applied { epoch, time, waiting, changes } => {
                 if let Some(master) = self.of(epoch) {
                     master.on_applied(now, time, waiting, changes, effects);
@@ -133,9 +142,6 @@ impl Mastership {
                 }
             }
             Input::Tick => {}
-        }
-        if let Some(master) = &mut self.master {
-            master.decide(now, effects);
         }
     }
 

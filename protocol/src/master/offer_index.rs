@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use super::depths::Depths;
 use crate::state::{Need, WorkerOffer};
 use crate::types::NodeId;
 
@@ -44,6 +45,8 @@ pub(super) struct Listing {
 /// The position of a worker among those with room. The least one gets the next task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Standing {
+    /// The depths for which it has no room. They come first, so that one search passes all workers with the same ones.
+    pub(super) closed: Depths,
     /// The load divided by the slots, with 64 binary places. These tell all fractions of 32-bit numbers apart.
     share: u64,
     is_at_master: bool,
@@ -152,9 +155,14 @@ impl Group {
 
 impl Standing {
     /// Returns the standing of a worker, if it has a free slot.
-    pub(super) fn new(node: NodeId, load: usize, slots: u32, is_at_master: bool) -> Option<Self> {
+    pub(super) fn new(node: NodeId, load: usize, slots: u32, closed: Depths, is_at_master: bool) -> Option<Self> {
         let share = u64::try_from(((load as u128) << 64).checked_div(u128::from(slots))?).ok()?;
-        Some(Self { share, is_at_master, node })
+        Some(Self { closed, share, is_at_master, node })
+    }
+
+    /// Returns the last possible standing with the same closed depths.
+    pub(super) fn last_alike(self) -> Self {
+        Self { share: u64::MAX, is_at_master: true, node: NodeId(u64::MAX), ..self }
     }
 }
 

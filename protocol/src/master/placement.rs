@@ -4,6 +4,7 @@
 //!
 //! * A worker gets no more attempts than it has slots, and only tasks whose kind and labels it offers. If slots belong to
 //!   certain kinds, no other kind uses them: see [`Share`](crate::worker::Share).
+//! * A worker at which parents wait gets a limited number of tasks of each depth; see `depths`.
 //! * The highest priority that any worker can take goes first. Among equal priorities, tenants take turns: the one
 //!   whose last start is longest ago goes first, with its oldest task.
 //! * One of [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) placements is for the oldest task of all, whatever its priority,
@@ -25,7 +26,7 @@ use super::live_tasks::{Stage, TIMEOUT, Wish, trial};
 use super::message::IncomingTask;
 use super::order::{Next, Order, ReadyTasks};
 use super::turns::Turns;
-use crate::state::{Need, Ticket};
+use crate::state::{Depth, Need, Ticket};
 use crate::types::{JobId, NodeId, SessionId, TaskId};
 
 /// A task and the worker that gets it.
@@ -34,6 +35,7 @@ pub(super) struct Placement {
     pub(super) task: TaskId,
     pub(super) kind: String,
     pub(super) job: Option<JobId>,
+    pub(super) depth: Depth,
     pub(super) node: NodeId,
     pub(super) session: SessionId,
 }
@@ -41,9 +43,10 @@ pub(super) struct Placement {
 impl Placement {
     /// Takes a slot of a worker for a task.
     fn take(candidates: &mut Candidates<'_>, node: NodeId, task: TaskId, choice: &Choice<'_>) -> Self {
-        let (kind, job) = (choice.kind(), choice.job());
-        candidates.jobs.take(job);
-        Self { task, kind: kind.to_owned(), job, node, session: candidates.take(node, kind) }
+        let need = choice.need();
+        candidates.jobs.take(need.job);
+        let session = candidates.take(node, need);
+        Self { task, kind: need.kind.clone(), job: need.job, depth: need.depth, node, session }
     }
 }
 
@@ -129,7 +132,7 @@ pub(super) fn place_incoming(
         let alike = (&need.kind, &need.labels, need.is_last_try);
         let choice = choices.entry(alike).or_insert_with(|| Choice::new(wish, &candidates));
         if let Some(node) = choice.as_mut().and_then(|choice| choice.pick(&mut candidates)) {
-            placements.push((*ticket, need.kind.clone(), node, candidates.take(node, &need.kind)));
+            placements.push((*ticket, need.kind.clone(), node, candidates.take(node, need)));
         }
     }
     placements

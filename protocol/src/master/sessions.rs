@@ -60,7 +60,8 @@ impl Master {
         }
         let worker = self.workers.entry(node).or_default();
         worker.greeted = Some(incarnation);
-        worker.offer = offer;
+        // In an older cluster, a child has the depth of its parent, and would not get the lent slot.
+        worker.offer = WorkerOffer { nesting: offer.nesting.filter(|_| self.live_tasks.has_depths()), ..offer };
         worker.is_welcome = false;
         worker.is_dead = false;
         worker.is_full = false;

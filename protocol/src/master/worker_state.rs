@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::state::{NodeSession, Outside, Program, WorkerOffer};
+use crate::state::{Depth, NodeSession, Outside, Program, WorkerOffer};
 use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::Held;
 
@@ -41,6 +41,8 @@ pub(super) struct WorkerState {
     pub(super) unsent: BTreeSet<Fence>,
     /// Tasks for which a grant to it is in flight, with their kinds.
     pub(super) reserved: BTreeMap<TaskId, String>,
+    /// The depths of the tasks that take its slots, except [`Depth::TOP`].
+    pub(super) depths: BTreeMap<TaskId, Depth>,
     /// The number of tasks without an id for which a grant to it is in flight.
     pub(super) expected: usize,
     /// A renewal that it has requested and that is not proposed yet.
@@ -129,6 +131,13 @@ impl WorkerState {
     /// Returns the number of its slots that are taken.
     pub(super) fn busy_slots(&self) -> usize {
         self.load().saturating_sub(self.finishing.len())
+    }
+
+    /// Records the depth of a task that takes a slot.
+    pub(super) fn note_depth(&mut self, task: TaskId, depth: Depth) {
+        if depth != Depth::TOP {
+            self.depths.insert(task, depth);
+        }
     }
 
     /// Resets the facts about the link, because nothing that was sent on the earlier one is known to have arrived.

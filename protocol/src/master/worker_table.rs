@@ -11,6 +11,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
+use super::depths::DepthRoom;
 use super::offer_index::{Listing, OfferIndex, Standing};
 use super::worker_state::WorkerState;
 use crate::state::Pauses;
@@ -158,10 +159,11 @@ impl WorkerTable {
     fn index_offer(&mut self, node: NodeId) {
         let listed = self.workers.get(&node).and_then(|worker| {
             let (offer, location) = (&worker.present(self.now)?.offer, worker.location(node));
-            let standing = Standing::new(node, worker.busy_slots(), offer.slots, location == self.own);
+            let closed = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
+            let standing = Standing::new(node, worker.busy_slots(), offer.capacity(), closed, location == self.own);
             let listing = Listing { location, standing: standing.filter(|_| !worker.is_full) };
             let is_drained = self.pauses.is_drained(node) || self.pauses.is_drained(location);
-            (offer.slots > 0 && !is_drained).then_some((offer, listing))
+            (offer.capacity() > 0 && !is_drained).then_some((offer, listing))
         });
         self.offers.set(node, listed);
     }

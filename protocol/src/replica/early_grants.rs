@@ -34,6 +34,8 @@ impl EarlyGrants {
     pub(super) fn note(&mut self, client: SessionId, seq: Seq, Submission { tasks, options, .. }: Submission<'_>) {
         let room = TASKS_MAX.saturating_sub(self.tasks.len());
         let mut tasks: Vec<_> = tasks.iter().zip(0..).collect();
+        // The depth of a child is known only when it is recorded.
+        tasks.retain(|(_, place)| options.get(place).and_then(PackedOptions::parent).is_none());
         tasks.sort_by_key(|(task, _)| Reverse(task.priority));
         self.tasks.extend(tasks.into_iter().take(room).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },

@@ -232,6 +232,7 @@ impl State {
             }
             Operation::Token(operation) => self.tokens.execute(operation, now),
             Operation::DecideHeld(verdict, tasks) => self.tasks.decide_held(*verdict, tasks, step),
+            Operation::DeclareDefaults(worker, defaults) => self.nodes.declare(*worker, defaults).map(|()| Answer::Ok),
             Operation::Acknowledge(tasks) => self.tasks.acknowledge(tasks),
             Operation::ForgetTasks(tasks) => self.tasks.forget(tasks),
             Operation::Pause(operation) => {
@@ -250,7 +251,7 @@ impl State {
     /// Tells the tasks which of them the worker on a node can run, after its session or its drain has changed.
     fn review_offer(&mut self, node: NodeId) {
         let session = self.nodes.of_node(node).and_then(|(session, _)| self.nodes.sessions().get(session));
-        let run = session.map(|session| &session.holder).filter(|run| run.offer.slots > 0 && !self.is_drained(run));
+        let run = session.map(|it| &it.holder).filter(|run| self.has_slots(&run.offer) && !self.is_drained(run));
         self.tasks.set_offer(node, run.map(|run| &run.offer));
     }
 
@@ -345,6 +346,7 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.follow_plans(time, step);
         self.tasks.tend_jobs(time, step);
+        self.tasks.unpin();
         // Old records are removed first. A task that ends with its session below is therefore visible after this step.
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
@@ -445,7 +447,7 @@ impl State {
         let run = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
         self.pauses.check_grant(attempt.task, self.is_drained(run), &self.tasks)?;
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        self.tasks.assign(attempt, session, run.location(), step)?;
+        self.tasks.assign(attempt, session, run.location(), self.nodes.defaults_of(session), step)?;
         if run.outside.is_some() {
             self.tasks
                 .set_runner(attempt, Runner { worker: run.node, name: run.offer.label.clone(), via: run.location() });

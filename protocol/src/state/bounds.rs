@@ -87,6 +87,12 @@ pub const MAX_OUTCOME: usize = 64 * 1024;
 pub const MAX_KEY: usize = 512;
 /// The greatest length of the `tracestate` of a task, in bytes. W3C Trace Context asks for at least this.
 pub const MAX_TRACE_STATE: usize = 512;
+/// The greatest number of headers of a task.
+pub const MAX_HEADERS: usize = 32;
+/// The greatest length of the name of a header, in bytes.
+pub const MAX_HEADER_NAME: usize = 128;
+/// The greatest size of the names and values of a task's headers, in bytes. It leaves room beside 8 KiB of `baggage`.
+pub const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// The greatest number of tasks in one submission, and of tasks that they wait for.
 pub const MAX_BATCH: usize = 8_192;
 /// The greatest number of tasks that one task can wait for.
@@ -365,7 +371,8 @@ pub const NO_ROOM_FOR_RESULT: &str = "the cluster is full: there is no room for 
 
 /// The longest life of a session without a renewal.
 pub const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
-const MAX_SPAN: Duration = MAX_KEEP;
+/// The longest time limit of an attempt, and the longest pause that a client can choose.
+pub(super) const MAX_SPAN: Duration = MAX_KEEP;
 const STAGES: usize = TaskStage::ALL.len();
 
 /// Refuses a task description that is invalid or exceeds a limit.
@@ -540,6 +547,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
             check_size(search.stages.len(), STAGES)?;
             search.names().try_for_each(|name| check_size(name.len(), MAX_KEY))
         }
+        Query::TaskWithKey(key) => check_size(key.len(), MAX_KEY),
         Query::Held(query) => query.check(),
         Query::Survey { prefix } | Query::Stalls { prefix } | Query::ScheduleRuns { prefix } => {
             check_size(prefix.len(), MAX_KEY)

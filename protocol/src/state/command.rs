@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_BEGUN, Quota};
 use super::compat::{Offer, PackedOptions};
+use super::nodes::defaults::{KindDefaults, defaults_size};
 #[cfg(doc)]
 use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
@@ -210,6 +211,8 @@ pub enum Operation {
     },
     /// Creates or changes a job. Since [`Version::V8`].
     Job(JobRef, JobAction),
+    /// Sets defaults for the attempts of a worker, until its session ends. Since [`Version::V8`].
+    DeclareDefaults(NodeId, KindDefaults),
 }
 
 impl Operation {
@@ -238,6 +241,7 @@ impl Operation {
             Self::Token(operation) => operation.size(),
             Self::ForgetTasks(tasks) | Self::Acknowledge(tasks) => 10 * tasks.len(),
             Self::DecideHeld(_, tasks) => 10 + 10 * tasks.len(),
+            Self::DeclareDefaults(_, defaults) => 20 + defaults_size(defaults),
             Self::SetDate(_) => 10,
             Self::Schedule(operation) => operation.size(),
             Self::AddUndo { by, .. } => 20 + by.size(),
@@ -377,6 +381,8 @@ numbered_in_old_form! {
         1 => pub never_votes: bool,
         /// The name of the label that holds the node's zone, unless it is [`WorkerOffer::ZONE`].
         2 => pub zone_label: Option<Box<str>>,
+        /// The bounds on its tasks while parents wait there. They count from cluster version 8 on.
+        8 => pub nesting: Option<super::Nesting>,
     }
 }
 

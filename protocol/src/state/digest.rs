@@ -169,6 +169,10 @@ pub(super) enum Tag {
     JobStatus,
     /// A member of a job.
     JobMember,
+    /// The defaults of a worker.
+    Defaults,
+    /// A task whose record a follower keeps.
+    Pin,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -7,7 +7,7 @@
 //!    calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and outside workers, tasks, stopping attempts, jobs, the date, the plans, undo records, unmet needs,
-//!    runners, reports, doubts and acknowledgements of tasks, spent keys, limits, the tasks that name limits,
+//!    runners, reports, doubts and acknowledgements of tasks, spent keys, pins, limits, the tasks that name limits,
 //!    the date of the tree, and keys;
 //! 5. rights, each with its items and claims, and then the sets of shards and their revocations;
 //! 6. counters and their marks;
@@ -42,6 +42,7 @@ use super::counters::{Counted, Mark};
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
 use super::nodes::Run;
+use super::nodes::defaults::KindDefaults;
 use super::rights::shards::Revocations;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::jobs::JobItem;
@@ -283,6 +284,10 @@ pub(super) enum Item {
     PromotedVoter(NodeId),
     /// A job or a member. The tasks and their stopping attempts come before.
     Job(JobItem),
+    /// The defaults of a worker. Its session comes before.
+    Defaults(SessionId, KindDefaults),
+    /// A follower, and a task whose record it keeps. The tasks and their stopping attempts come before.
+    Pin(TaskId, TaskId),
 }
 
 /// A record on its way into an image.
@@ -399,6 +404,7 @@ impl Restore {
                 state.nodes.restore(id, ttl, deadline, run)
             }
             Item::Runner(attempt, runner) => state.tasks.restore_runner(attempt, runner),
+            Item::Defaults(session, defaults) => state.nodes.restore_defaults(session, defaults),
             Item::Payload(payload) => {
                 self.payload = Some(payload);
                 true
@@ -450,6 +456,7 @@ impl Restore {
             Item::JoinTokenDate(hash, date) => state.joins.restore_date(hash, date),
             Item::LastSkip(name, skip) => state.schedules.restore_last_skip(&name, skip),
             Item::Acknowledged(task) => state.tasks.add_acknowledged(task),
+            Item::Pin(follower, task) => state.tasks.pin(follower, task),
             Item::SpentKey(task, key, end) => state.tasks.add_spent_key(task, key, end),
             Item::Doubt(task, doubt) => state.tasks.add_doubt(task, doubt),
             Item::ScheduleRecord(name, record) => state.schedules.restore(name, record),

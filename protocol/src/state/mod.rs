@@ -118,11 +118,15 @@ pub use self::keys::{
     SEQUENCE_DIGITS, Transacted, Transaction, Value, Watch,
 };
 use self::nodes::Nodes;
+pub use self::nodes::defaults::KindDefaults;
 use self::rights::Rights;
 use self::roster::former_voters::FormerVoters;
 pub(crate) use self::tasks::Submission;
 use self::tasks::Tasks;
+pub use self::tasks::definition::header_bytes;
 pub use self::tasks::definition::once_keys::replay_key;
+pub use self::tasks::definition::parents::{Depth, Nesting, Parent};
+pub use self::tasks::definition::policy::{AttemptPolicy, Jitter, PolicyChoices};
 use self::tasks::schedules::Schedules;
 pub use self::tasks::{
     AttemptReport, Delivery, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation,
@@ -232,6 +236,7 @@ impl State {
             }
             Query::Summary => Answer::Summary(self.summary()),
             Query::Cancelled => Answer::Count(self.tasks.cancelled()),
+            Query::TaskWithKey(key) => self.tasks.find_by_key(key),
             Query::FindTasks { filter, range, limit } => self.tasks.find(filter, *range, *limit),
             Query::Describe { tasks, with_input } => Answer::Descriptions(self.describe(tasks, *with_input)),
             Query::Capacities => Answer::Capacities(self.capacities()),

@@ -5,17 +5,21 @@
 //! * A node has at most one session, which belongs to its newest known process.
 //! * A newer process over the same data folder is proof that the older one is dead (F12). An older process never gets a session again.
 
+pub(super) mod defaults;
+
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
 
+use self::defaults::KindDefaults;
 use super::bounds::{MAX_NODES, MAX_OFFERED_OUTSIDE, MAX_OUTSIDE, check_offer, check_ttl};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::roster::reserve::MAX_NODE_SESSIONS;
 use super::sessions::{Session, Sessions};
+use super::table::Table;
 use crate::state::{Capacity, NodeSession, Outside, Refused, Resource, WorkerOffer, WorkerView};
 use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};
 
@@ -24,6 +28,7 @@ use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};
 pub(super) struct Nodes {
     sessions: Sessions<Run>,
     by_node: OrdMap<NodeId, SessionId>,
+    defaults: Table<KindDefaults>,
     of_nodes: Totals,
     of_outside: Totals,
     digest: Sum,
@@ -126,6 +131,7 @@ impl Nodes {
     pub(super) fn close(&mut self, id: SessionId) -> Option<Run> {
         let run = self.sessions.close(id)?.holder;
         self.by_node.remove(&run.node);
+        self.defaults.remove(&id);
         self.uncount(id, &run);
         Some(run)
     }
@@ -160,7 +166,7 @@ impl Nodes {
 
     /// Returns all sessions as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.sessions.into_iter().map(|(id, session)| {
+        let sessions = self.sessions.into_iter().map(|(id, session)| {
             let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
             let Run { node, incarnation, offer, outside } = holder;
             let offer = Box::new(offer);
@@ -168,7 +174,8 @@ impl Nodes {
                 None => Item::Node { id, ttl, deadline, node, incarnation, offer },
                 Some(outside) => Item::Outside { id, ttl, deadline, worker: node, moves: incarnation, offer, outside },
             }
-        })
+        });
+        sessions.chain(self.defaults.into_rows().map(|(id, defaults)| Item::Defaults(id, defaults)))
     }
 
     /// Returns the sessions with their deadlines.
@@ -178,7 +185,7 @@ impl Nodes {
 
     /// Returns the hash of all node sessions.
     pub(super) fn digest(&self) -> u64 {
-        self.digest.value().wrapping_add(self.sessions.digest().value())
+        self.digest.value().wrapping_add(self.sessions.digest().value()).wrapping_add(self.defaults.digest())
     }
 
     fn count(&mut self, id: SessionId, run: &Run) {
@@ -233,6 +240,7 @@ impl Nodes {
         for (id, Session { ttl, deadline, holder }) in self.sessions.iter() {
             assert!(fresh.restore(id, *ttl, *deadline, holder.clone()));
         }
+        assert!(self.defaults.iter().all(|(id, defaults)| fresh.restore_defaults(*id, defaults.clone())));
         assert_eq!(&fresh, self, "the hash, the totals or the index of the nodes drifted");
     }
 }

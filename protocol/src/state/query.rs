@@ -273,6 +273,8 @@ pub enum Query {
     Jobs(JobQuery),
     /// Ended tasks, from the files of the asked node. Answered with [`Answer::TaskHistory`]. Since [`Version::V8`].
     TaskHistory(Box<HistorySearch>),
+    /// The task with this once key, if its record exists. Answered with [`Answer::Found`]. Since [`Version::V8`].
+    TaskWithKey(String),
 }
 
 impl Query {

@@ -43,7 +43,15 @@ impl State {
         self.version = self.version.max(version);
         self.tasks.begin_version(self.version);
         self.rights.shards.begin_version(self.version, self.time);
+        if version == Version::V8 {
+            self.review_offers();
+        }
         Ok(Answer::Ok)
+    }
+
+    /// Returns true if a worker takes tasks. From version 8 on, one that is ending may still take children (D42).
+    pub(super) fn has_slots(&self, offer: &WorkerOffer) -> bool {
+        if self.version >= Version::V8 { offer.capacity() > 0 } else { offer.slots > 0 }
     }
 
     /// Refuses a node that cannot read the log of this cluster (V3).

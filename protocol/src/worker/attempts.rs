@@ -6,19 +6,19 @@
 //! * At most [`GONE_MAX`] gone attempts are remembered, those with the highest fences. An attempt with a lower fence
 //!   may have started here; nothing else is known of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::message::Held;
-use crate::state::{Begun, Outcome};
+use super::loans::Loans;
+use super::message::{Held, Loan};
+use crate::state::{Begun, Depth, Outcome};
 use crate::types::{Attempt, Fence, Nanos};
 
 /// All attempts that this process has heard of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Attempts {
     running: BTreeMap<Fence, Running>,
-    /// Those of them that wait for other tasks.
-    waiting: BTreeSet<Fence>,
+    pub(super) loans: Loans,
     ended: BTreeMap<Fence, Ended>,
     gone: BTreeMap<Fence, Gone>,
     /// Handlers that were told to stop and have not returned.
@@ -37,6 +37,7 @@ pub(super) struct Running {
     pub(super) is_late: bool,
     /// The time for which it goes on after its session has lapsed.
     pub(super) survive_outage: Duration,
+    pub(super) depth: Depth,
 }
 
 /// An attempt whose handler was told to stop and has not returned.
@@ -75,6 +76,9 @@ enum End {
 impl Attempts {
     /// Records that the handler of an attempt starts.
     pub(super) fn start(&mut self, fence: Fence, running: Running) {
+        if self.top_parent().is_some_and(|depth| depth < running.depth) {
+            self.loans.on_child();
+        }
         self.running.insert(fence, running);
     }
 
@@ -108,18 +112,16 @@ impl Attempts {
         }
     }
 
-    /// Records whether a running attempt waits for another task.
-    pub(super) fn set_waiting(&mut self, fence: Fence, is_waiting: bool) {
-        if is_waiting && self.running.contains_key(&fence) {
-            self.waiting.insert(fence);
-        } else {
-            self.waiting.remove(&fence);
+    /// Records the loan of an attempt, if it runs.
+    pub(super) fn lend(&mut self, fence: Fence, loan: Loan) {
+        if self.running.contains_key(&fence) {
+            self.loans.set(fence, loan);
         }
     }
 
-    /// Returns the number of running attempts that wait for other tasks.
-    pub(super) fn waiting(&self) -> usize {
-        self.waiting.len()
+    /// Returns the least depth of the attempts that wait for tasks.
+    pub(super) fn top_parent(&self) -> Option<Depth> {
+        self.loans.parents().iter().map(|fence| self.running[fence].depth).min()
     }
 
     /// Records that all attempts up to this fence may have started, although nothing else is known of them.
@@ -209,7 +211,7 @@ impl Attempts {
     }
 
     fn take(&mut self, fence: Fence) -> Option<Running> {
-        self.waiting.remove(&fence);
+        self.loans.on_end(fence);
         self.running.remove(&fence)
     }
 

@@ -21,9 +21,10 @@ use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
+use crate::state::bounds::check_offer;
 use crate::state::compat::PackedOptions;
 use crate::state::compat::shares::Share;
-use crate::state::{Begun, Outcome, Refused, TaskEffect, WorkerOffer, check_result};
+use crate::state::{Begun, Depth, Nesting, Outcome, Refused, TaskEffect, WorkerOffer, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -52,11 +53,15 @@ pub struct Worker {
     /// The factor by which the master has stretched the session, according to the last `Welcome`.
     stretch: u32,
     run_state: RunState,
+    /// True if the program of an outside worker is ending. Its session stays until it leaves.
+    is_closed: bool,
     /// The slots and kinds of the programs outside of this node. `None` if there never were any.
     shares: Option<Vec<Share>>,
     /// The number of slots that waiting handlers lend, and the highest such number so far.
     lent: u32,
     most_lent: u32,
+    /// The bounds on the use of these slots.
+    nesting: Option<Nesting>,
     /// True if the attempts run in a program outside of this node.
     is_outside: bool,
 }
@@ -74,7 +79,7 @@ struct Session {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum RunState {
     Working,
-    /// No new attempts start. `Goodbye` is sent when nothing is held any more, or at this time. The time is set when
+    /// Only children start. `Goodbye` is sent when nothing is held any more, or at this time. The time is set when
     /// the handlers are told to stop, or when nothing is held.
     Draining(Nanos),
     Gone,
@@ -99,9 +104,11 @@ impl Worker {
             speak_at: now,
             stretch: 1,
             run_state: RunState::Working,
+            is_closed: false,
             shares: None,
             lent: 0,
             most_lent: 0,
+            nesting: None,
             is_outside: false,
         }
     }
@@ -122,7 +129,7 @@ impl Worker {
             Input::Tick => {}
             Input::Shares(shares) => self.on_shares(now, shares),
             Input::Lost { fence, may_have_started } => self.on_lost(fence, may_have_started, effects),
-            Input::Lend { fence, is_waiting } => self.attempts.set_waiting(fence, is_waiting),
+            Input::Lend { fence, loan } => self.attempts.lend(fence, loan),
             Input::Began { .. } | Input::Outside(..) => {}
         }
         self.lend(now);
@@ -138,7 +145,7 @@ impl Worker {
         let stop = self.attempts.running().values().map(|running| running.deadline).min().unwrap_or(Nanos::NEVER);
         let goodbye = if let RunState::Draining(until) = self.run_state { until } else { Nanos::NEVER };
         let outage = self.survivors().map(|(_, until)| until).min().unwrap_or(Nanos::NEVER);
-        speak.min(end).min(stop).min(goodbye).min(outage)
+        speak.min(end).min(stop).min(goodbye).min(outage).min(self.attempts.loans.next_deadline())
     }
 
     /// Returns true if the worker has left the cluster. Before that, its attempts have ended and their results were
@@ -189,6 +196,12 @@ impl Worker {
         if std::mem::replace(&mut self.config.offer.slots, slots) != slots {
             self.announce_offer(now);
         }
+    }
+
+    /// Takes only the tasks that waiting parents may need, from here on.
+    pub(super) fn close(&mut self, now: Nanos) {
+        self.is_closed = true;
+        self.announce_offer(now);
     }
 
     pub(super) fn has_link(&self, node: NodeId) -> bool {
@@ -410,14 +423,14 @@ impl Worker {
         }
         let shares = self.shares.iter().flatten();
         // The master may have granted it for a slot that was lent until a moment ago.
-        let slots = shares.clone().map(|share| share.slots).chain([self.config.offer.slots, self.most_lent]);
         let has_room =
-            self.running() < slots.fold(0, u32::saturating_add) as usize && self.attempts.ended().len() < ENDED_MAX;
+            self.running() < self.slots_with(self.most_lent) as usize && self.attempts.ended().len() < ENDED_MAX;
         let has_handler =
             shares.map(|share| &share.kinds).chain([&self.config.offer.kinds]).any(|kinds| kinds.contains(&grant.kind));
         // The master may have granted it before it heard that the program for this kind is gone.
         let was_offered = !has_handler && self.shares.is_some();
-        if self.run_state != RunState::Working || !has_room || is_known || was_offered {
+        let is_wanted = self.min_depth().is_some_and(|min_depth| options.depth() >= min_depth);
+        if !is_wanted || !has_room || is_known || was_offered {
             let never_started = self.attempts.decline(fence, attempt);
             self.say(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
             return;
@@ -435,8 +448,8 @@ impl Worker {
     }
 
     fn start(&mut self, grant: Grant, options: PackedOptions, deadline: Nanos, effects: &mut Effects) {
-        let survive_outage = options.survive_outage();
-        self.attempts.start(grant.fence, Running { attempt: grant.attempt, deadline, is_late: false, survive_outage });
+        let (attempt, survive_outage, depth) = (grant.attempt, options.survive_outage(), options.depth());
+        self.attempts.start(grant.fence, Running { attempt, deadline, is_late: false, survive_outage, depth });
         let options = options.unpack_for(&grant.kind, grant.once_key.as_deref());
         effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options: Box::new(options) }));
     }
@@ -481,12 +494,40 @@ impl Worker {
 
     /// Offers one more slot for each handler that waits for another task (D17).
     fn lend(&mut self, now: Nanos) {
-        let lent = u32::try_from(self.attempts.waiting()).map_or(LENT_MAX, |waiting| waiting.min(LENT_MAX));
-        if std::mem::replace(&mut self.lent, lent) != lent {
+        let lent = self.attempts.loans.lent();
+        let slots = self.slots_with(lent);
+        let is_idle = self.running() < slots as usize;
+        self.attempts.loans.on_time(now, is_idle);
+        let per_depth = slots - self.attempts.loans.bounded();
+        let nesting = self.min_depth().map(|min_depth| Nesting { slots, per_depth, min_depth });
+        let nesting =
+            nesting.filter(|it| self.config.offer.slots > 0 && (per_depth < slots || it.min_depth > Depth::TOP));
+        if (self.lent, self.nesting) != (lent, nesting) {
+            (self.lent, self.nesting) = (lent, nesting);
             self.most_lent = self.most_lent.max(lent);
             // A `Hello` names all attempts, so a worker with many of them collects its changes for longer.
             self.announce_offer(now + HELLO_PAUSE * lent);
         }
+    }
+
+    /// Returns the slots of this worker and its shares, with so many lent ones.
+    fn slots_with(&self, lent: u32) -> u32 {
+        let shared = self.shares.iter().flatten().map(|share| share.slots);
+        shared.chain([self.config.offer.slots, lent]).fold(0, u32::saturating_add)
+    }
+
+    /// Returns the least depth of the tasks that this worker takes, if it takes any. One that is ending takes those
+    /// below its waiting parents, which could not end otherwise (D42).
+    fn min_depth(&self) -> Option<Depth> {
+        if self.is_open() {
+            return Some(Depth::TOP);
+        }
+        self.attempts.top_parent().filter(|_| !self.is_stopping()).map(Depth::below)
+    }
+
+    /// Returns true unless the node or the program is ending.
+    fn is_open(&self) -> bool {
+        self.run_state == RunState::Working && !self.is_closed
     }
 
     /// Hands an attempt back whose program outside of this node is lost. Its handler still has to return. If that program
@@ -509,6 +550,9 @@ impl Worker {
     fn on_drain(&mut self, now: Nanos, effects: &mut Effects) {
         if self.run_state == RunState::Working {
             effects.note(format!("draining: {} attempts still run", self.running()));
+            if self.attempts.top_parent().is_some() {
+                effects.note("some of them wait for other tasks, so children may still start here");
+            }
             self.run_state = RunState::Draining(Nanos::NEVER);
             // `Goodbye` is sent after the answer to a `Hello`. The known master may have lost its role without any sign
             // here, above all if it is this node. The next master answers the `Hello`, and so it receives the
@@ -632,8 +676,13 @@ impl Worker {
             offer.slots = offer.slots.saturating_add(self.lent);
         }
         Share::add_all(self.shares.as_deref().unwrap_or_default(), &mut offer);
-        if self.run_state != RunState::Working {
+        if !self.is_open() {
             offer.slots = 0;
+        }
+        offer.nesting = self.nesting;
+        // The field takes the room of a label, and the worker may have used them all.
+        if offer.nesting.is_some() && check_offer(&offer).is_err() {
+            offer.nesting = None;
         }
         offer
     }
@@ -679,9 +728,6 @@ pub const GRACE: Duration = Duration::from_millis(100);
 
 /// Time that an attempt has to end and to report its output, after its timeout or after its node was told to stop.
 pub const LAST_WORDS: Duration = Duration::from_secs(2);
-
-/// The greatest number of slots that the handlers of one worker lend.
-pub const LENT_MAX: u32 = 16_384;
 
 /// The delay of a `Hello` for each lent slot.
 const HELLO_PAUSE: Duration = Duration::from_micros(2);

@@ -42,8 +42,8 @@ pub enum Input {
         /// The peer.
         node: NodeId,
     },
-    /// Starts a graceful shutdown. The worker takes no more attempts, hands back those that have not started, and sends
-    /// `Goodbye` when the others have ended.
+    /// Starts a graceful shutdown. The worker takes only tasks below waiting parents, hands the rest back, and sends
+    /// `Goodbye` when its attempts have ended.
     Drain,
     /// Stops the attempts that still run, because the time for the graceful shutdown has ended. The worker sends
     /// `Goodbye` when they have returned, or at the latest 2 seconds and one election timeout after this input.
@@ -65,8 +65,8 @@ pub enum Input {
     Lend {
         /// The fence of the attempt's grant.
         fence: Fence,
-        /// True if it waits from now on.
-        is_waiting: bool,
+        /// The use of its slot from now on.
+        loan: Loan,
     },
     /// The program of an outside worker has this attempt, so its time limit runs.
     Began {
@@ -90,6 +90,17 @@ impl Input {
             _ => None,
         }
     }
+}
+
+/// The tasks that may use the slot of a running attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Loan {
+    /// No task: the handler works.
+    None,
+    /// Tasks of other depths: the handler waits for a task.
+    ToChildren,
+    /// Any task: the program has not said what the attempt waits for.
+    ToAny,
 }
 
 /// Order to the executor to start an attempt.

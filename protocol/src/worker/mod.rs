@@ -21,6 +21,7 @@
 
 mod announcement;
 mod attempts;
+mod loans;
 mod machine;
 mod message;
 mod outside;
@@ -30,7 +31,8 @@ mod workers;
 
 pub(crate) use crate::state::compat::shares::Room;
 pub use crate::state::compat::shares::Share;
-pub use machine::{GRACE, LAST_WORDS, LENT_MAX, Worker};
-pub use message::{AbortCause, Config, Held, Input, Run, ToMaster};
+pub use loans::LENT_MAX;
+pub use machine::{GRACE, LAST_WORDS, Worker};
+pub use message::{AbortCause, Config, Held, Input, Loan, Run, ToMaster};
 pub use outside::{Address, FromOutside, Moved, News, OutsideInput, Registration};
 pub use workers::Workers;

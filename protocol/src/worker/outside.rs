@@ -57,6 +57,8 @@ pub enum OutsideInput {
     Heard(u64),
     /// The program takes this many attempts at a time from now on.
     Slots(u32),
+    /// The program is ending, and takes only the tasks that its waiting parents may need.
+    Close,
     /// The program has left. Its session ends when all its attempts have returned.
     Leave,
     /// A message from a master.

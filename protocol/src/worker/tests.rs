@@ -655,12 +655,12 @@ fn a_handler_that_waits_for_another_task_lends_its_slot_until_it_goes_on_or_ends
             _ => None,
         })
     };
-    let lend = |fence, is_waiting| Input::Lend { fence: Fence(fence), is_waiting };
+    let lend = |fence, loan| Input::Lend { fence: Fence(fence), loan };
     for fence in [1, 2] {
         offered(Input::Message { from: MASTER, message: ToWorker::Dispatch { epoch: Epoch(1), grant: grant(fence) } });
     }
     assert_eq!(
-        [lend(1, true), lend(2, true), lend(9, true), lend(1, false)].map(&mut offered),
+        [lend(1, Loan::ToAny), lend(2, Loan::ToChildren), lend(9, Loan::ToAny), lend(1, Loan::None)].map(&mut offered),
         [Some(3), Some(4), None, Some(3)]
     );
     assert_eq!(offered(Input::Finished { fence: Fence(2), outcome: Outcome::done("") }), Some(2));
@@ -670,7 +670,7 @@ fn a_handler_that_waits_for_another_task_lends_its_slot_until_it_goes_on_or_ends
 fn a_lent_slot_is_offered_until_a_request_with_it_is_answered() {
     let mut bench = Bench::welcome();
     bench.dispatch(1);
-    bench.step(Input::Lend { fence: Fence(1), is_waiting: true });
+    bench.step(Input::Lend { fence: Fence(1), loan: Loan::ToAny });
     // This answers a request from before the change.
     bench.greet(1);
     for _ in 0..2 {

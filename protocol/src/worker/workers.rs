@@ -132,6 +132,10 @@ impl Workers {
                 worker.machine.set_slots(now, slots);
                 Input::Tick
             }),
+            OutsideInput::Close => self.step_at(now, address, effects, |worker| {
+                worker.machine.close(now);
+                Input::Tick
+            }),
             OutsideInput::Leave => self.step_at(now, address, effects, |_| Input::Drain),
             OutsideInput::Message { from, message } => {
                 self.step_at(now, address, effects, |_| Input::Message { from, message });

@@ -1,6 +1,7 @@
 //! The commands of scripts that begin with `state`. They show rules about thousands of sessions or workers with join
 //! tokens, which the simulator cannot hold, and rules about jobs. Nodes are named by number, and node 1 is the only voter.
 
+mod retries;
 mod schedules;
 
 use std::time::Duration;
@@ -49,6 +50,10 @@ impl Player for BareState {
             "advance" => {
                 let before = self.state.time() + Duration::from_nanos(span(words.plain[1]));
                 self.state.apply(before, &Command::Expire { before }, &mut Vec::new());
+            }
+            "retry" => {
+                self.play_retry(&words);
+                assert!(restored(self.state.image()) == self.state, "a snapshot differs after `{line}`");
             }
             "schedule" => self.play_schedule(&words),
             "workers" => {

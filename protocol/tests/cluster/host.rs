@@ -17,7 +17,7 @@ use protocol::master::Mastership;
 use protocol::replica::{Remembered, Replica, Successor};
 use protocol::state::{Offer, Outcome, State, TaskEffect};
 use protocol::version::{Build, Version};
-use protocol::worker::Workers;
+use protocol::worker::{Loan, Workers};
 use protocol::{
     Attempt, ClusterId, Fence, Incarnation, LogId, Nanos, NodeId, Profile, SessionId, TaskId, UnixTime, client,
     replica, worker,
@@ -82,7 +82,7 @@ pub struct Host {
     /// The attempts that it holds for outside workers.
     pub relayed: BTreeMap<Fence, Relayed>,
     /// The attempts, also relayed ones, that wait for other tasks and lend their slots.
-    pub lenders: BTreeSet<Fence>,
+    pub lenders: BTreeMap<Fence, Loan>,
     /// The error of its wall clock in milliseconds, and the global time at which it is corrected.
     pub wrong_clock: Option<(i64, u64)>,
     /// The sessions on which its application relies, each with its end in global time.
@@ -267,7 +267,7 @@ impl Host {
             running: BTreeMap::new(),
             handlers: BTreeMap::new(),
             relayed: BTreeMap::new(),
-            lenders: BTreeSet::new(),
+            lenders: BTreeMap::new(),
             wrong_clock: None,
             kept: BTreeMap::new(),
             guards: Guards::default(),
@@ -465,8 +465,11 @@ impl Host {
     /// Describes a worker at this node that has these slots of its own, and these attempts.
     pub fn live_worker(&self, id: NodeId, slots: u32, attempts: impl Iterator<Item = Fence>) -> LiveWorker {
         let attempts: Vec<Fence> = attempts.collect();
-        let lent = attempts.iter().filter(|fence| self.lenders.contains(fence)).count();
-        LiveWorker { id, slots: slots as usize + lent, attempts }
+        let lent = attempts.iter().filter(|fence| self.lenders.contains_key(fence)).count();
+        let is_parent = |fence: &Fence| self.lenders.get(fence) == Some(&Loan::ToChildren);
+        let parents: Vec<Fence> = attempts.iter().copied().filter(is_parent).collect();
+        let (parents, last_parents) = (parents.len(), self.is_leaving.then_some(parents));
+        LiveWorker { id, slots: slots as usize + lent, parents, last_parents, attempts }
     }
 
     /// Returns the time on its clock at a global time.

@@ -55,7 +55,7 @@ fn every_deliberate_bug_is_found() {
 
 #[test]
 fn every_deliberate_bug_of_a_rare_order_is_found() {
-    for (bug, rule, script) in SCRIPTED {
+    for &(bug, rule, script) in SCRIPTED {
         set(Some(bug));
         let why = panic::catch_unwind(|| play(script)).expect_err(&format!("{bug:?} breaks an invariant"));
         let why = why.downcast::<String>().expect("a message");
@@ -64,7 +64,11 @@ fn every_deliberate_bug_of_a_rare_order_is_found() {
 }
 
 /// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
-const SCRIPTED: [(Bug, &str, &str); 5] = [
+const SCRIPTED: &[(Bug, &str, &str)] = &[
+    (Bug::IgnoresDepths, "D40", include_str!("scripts/parents/d40_a_lent_slot_goes_to_a_child.txt")),
+    (Bug::EndsWithoutChildren, "I13", include_str!("scripts/parents/d42_a_draining_node_runs_children.txt")),
+    (Bug::LendsOnlyToChildren, "I13", include_str!("scripts/parents/d41_an_idle_slot_goes_to_any_task.txt")),
+    (Bug::PinsNothing, "D30", include_str!("scripts/cluster/d30_a_result_stays_for_its_follower.txt")),
     (Bug::HookNeedsRoom, "N1", include_str!("scripts/hooks/n2_a_hook_needs_no_room.txt")),
     (Bug::HookStartsHook, "N1", include_str!("scripts/hooks/n3_a_failed_hook_starts_no_hook.txt")),
     (Bug::EvidenceFreesPermits, "D14", include_str!("scripts/tasks/d14_a_key_waits_for_the_session.txt")),

@@ -152,6 +152,10 @@ pub struct Options {
     pub has_crowds: bool,
     /// True if clients use named jobs.
     pub has_jobs: bool,
+    /// True if submitters, workers and attempts make choices about retries.
+    pub has_policies: bool,
+    /// True if the handlers of nodes return no effects, so that their results refill their slots (J12).
+    pub has_plain_results: bool,
     /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.
     pub zookeeper: Option<usize>,
     /// The load on shards, a singleton and durable actors. Without it, the run has none of them.
@@ -227,6 +231,8 @@ impl Options {
             offers: 0,
             has_crowds: false,
             has_jobs: false,
+            has_policies: false,
+            has_plain_results: false,
             zookeeper: None,
             actors: None,
             heavy: None,
@@ -246,6 +252,7 @@ impl Options {
         let drawn = Self {
             nodes,
             programs: 1 + seed as usize % 2,
+            has_plain_results: seed % 5 == 1,
             voters: dice.pick(&[None, None, Some(3)]),
             outside: dice.between(1, 2) as usize,
             loss: dice.pick(&[0, 0, 20, 100, 300]),

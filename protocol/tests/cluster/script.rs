@@ -149,6 +149,7 @@ impl Stage {
             speaks: Version(words.number("speaks", Version::FIRST.0.into()) as u16),
             zookeeper: words.plain.contains(&"zookeeper").then_some(0),
             actors: words.plain.contains(&"actors").then_some(ActorLoad::Scripted),
+            has_plain_results: words.plain.contains(&"plain-results"),
             heavy: words.named.get("heavy").map(|text| text.parse().expect("a number")),
             ..Options::calm(nodes)
         };
@@ -206,6 +207,7 @@ impl Stage {
             "break" => self.world.break_link(self.host(words.plain[0]), self.host(words.plain[1])),
             "drain" => {
                 let at = self.host(words.plain[0]);
+                self.world.hosts[at].is_leaving = true;
                 self.world.hand_on(at, Part::Application, Local::Worker(worker::Input::Drain));
             }
             "leave" => {
@@ -227,8 +229,11 @@ impl Stage {
             "lend" => {
                 let (at, task) = (self.host(words.plain[0]), self.named(words.plain[1]));
                 let fence = self.world.check.oracle.task(task).and_then(|task| task.live).expect("a running task");
-                self.world.toggle_lending(at, fence);
+                let is_to_any = words.named.get("to") == Some(&"any");
+                let loan = if is_to_any { worker::Loan::ToAny } else { worker::Loan::ToChildren };
+                self.world.toggle_lending(at, fence, loan);
             }
+            "check-progress" => self.world.check_progress(),
             "slow-errand" => {
                 for name in all() {
                     let at = self.host(name);
@@ -463,12 +468,20 @@ impl Stage {
         let date = |word| words.named.get(word).map(|text| When::At(UnixTime(now.0 + span(text) / MS)));
         let limits =
             TaskLimits { one_per: words.named.get("one-per").map(|key| (*key).to_owned()), ..TaskLimits::default() };
-        let plan = TaskPlan { start: date("start"), deadline: date("deadline"), limits, ..TaskPlan::default() };
+        let after = words.named.get("after").map(|name| self.named(name)).into_iter().collect();
+        let keep = words.named.get("keep").map(|text| Duration::from_nanos(span(text)));
+        let plan = TaskPlan { start: date("start"), deadline: date("deadline"), after, limits, ..TaskPlan::default() };
+        let parent = words.named.get("parent").map(|name| {
+            let task = self.named(name);
+            let fence = self.world.check.oracle.task(task).expect("a recorded task").fences[0];
+            state::Parent { task, fence: protocol::Fence(words.number("fence", fence.0)) }
+        });
         let tasks = |call| {
             let specs = (0..count).map(|place_in_batch| {
                 let mut spec = TaskSpec::new(kind.clone(), value(call, place_in_batch));
                 spec.needs = place.iter().map(|place| ("at".to_owned(), place.clone())).collect();
                 (spec.timeout, spec.once_key) = (timeout, key.clone());
+                spec.keep = keep.unwrap_or(spec.keep);
                 if is_once {
                     (spec.delivery, spec.retries) = (Delivery::AtMostOnce, 0);
                 }
@@ -476,6 +489,7 @@ impl Stage {
             });
             let tasks = specs.map(|spec| {
                 let mut task = state::TaskDefinition::new(spec, plan.clone());
+                task.options.parent = parent;
                 task.options.survive_outage = outage;
                 task
             });
@@ -529,8 +543,12 @@ impl Stage {
         self.world.run_until(until).expect("no script breaks an invariant");
     }
 
+    /// Returns the task with this name or id. A name is known from the end of the block that has submitted it.
     fn named(&self, name: &str) -> TaskId {
-        *self.tasks.iter().find(|(_, known)| *known == name).expect("a known task").0
+        let known = self.tasks.iter().find(|(_, known)| *known == name).map(|(task, _)| *task);
+        known
+            .or_else(|| name.strip_prefix('t')?.parse().ok().map(TaskId))
+            .unwrap_or_else(|| panic!("no task is called {name}"))
     }
 
     fn host(&self, name: &str) -> usize {

@@ -14,6 +14,7 @@ use super::{Cluster, Reply, Request, bare, proxies, trust};
 use crate::cluster::monitoring;
 use crate::compat::is_protected;
 use crate::diagnostic::{Code, Diagnostic};
+use crate::tasks::parent;
 use crate::trace_context::Span;
 
 /// The reason why one node gave no usable answer.
@@ -188,6 +189,9 @@ impl Cluster {
         let mut message = self.checked_for_reads(request)?.to_http(&origin, share)?;
         if let Some(value) = self.credentials.header(message.uri()) {
             message.headers_mut().insert(header::AUTHORIZATION, value);
+        }
+        if let Some(value) = &self.parent {
+            message.headers_mut().insert(parent::HEADER, value.clone());
         }
         for (name, value) in self.span.iter().flat_map(Span::headers) {
             message.headers_mut().insert(name, value);

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
+use axum::http::HeaderValue;
 use bytes::Bytes;
 pub use calls::Pages;
 use connector::Connector;
@@ -48,6 +49,7 @@ use silence::Silence;
 
 use crate::diagnostic::{Code, Diagnostic};
 pub use crate::request::{Raw, Request, escape};
+use crate::tasks::parent;
 use crate::trace_context::Span;
 
 /// A client for the nodes of a cluster. Cheap to clone.
@@ -70,6 +72,8 @@ pub struct Cluster {
     is_stale: bool,
     silence: Option<Silence>,
     span: Option<Span>,
+    /// The attempt whose children the submitted tasks are.
+    parent: Option<HeaderValue>,
 }
 
 impl Cluster {
@@ -107,6 +111,7 @@ impl Cluster {
             is_stale: false,
             silence: None,
             span: None,
+            parent: None,
         }
     }
 
@@ -129,6 +134,12 @@ impl Cluster {
     pub fn in_trace(mut self) -> Self {
         self.span = Span::of_environment();
         self
+    }
+
+    /// Makes submitted tasks children of the attempt that the environment of this process names, if it names one.
+    #[must_use]
+    pub fn in_task(self) -> Self {
+        Self { parent: parent::of_environment(), ..self }
     }
 
     /// Sends these credentials. If they have an authority, nodes on other machines are asked with HTTPS.

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;
-use crate::types::{self, NewTask, from_base64};
+use crate::types::{self, AttemptSettings, NewTask, from_base64};
 
 impl NewTask {
     /// Returns the definition of the task, with the defaults. Fails if fields contradict each other or cannot be read.
@@ -19,6 +19,11 @@ impl NewTask {
         let session = self.attached_to.as_deref().map(parse::session).transpose();
         task.options.attached_to = session.map_err(|why| Diagnostic::new(Code::Usage, why))?;
         task.options.survive_outage = Duration::from_millis(self.survive_outage_ms.unwrap_or_default());
+        task.options.headers.clone_from(&self.headers);
+        let Self { retries, timeout_ms, backoff_ms, backoff_max_ms, .. } = *self;
+        let settings = AttemptSettings { retries, timeout_ms, backoff_ms, backoff_max_ms, jitter: self.jitter.clone() };
+        let choices = settings.choices()?;
+        task.choose(|chosen| *chosen = choices);
         Ok(task)
     }
 
@@ -39,9 +44,6 @@ impl NewTask {
                     .hint("use `at-least-once` or `at-most-once`"));
             }
         };
-        spec.retries = self.retries.unwrap_or(spec.retries);
-        spec.backoff = self.backoff_ms.map_or(spec.backoff, Duration::from_millis);
-        spec.timeout = self.timeout_ms.map_or(spec.timeout, Duration::from_millis);
         spec.keep = self.keep_ms.map_or(spec.keep, Duration::from_millis);
         spec.priority = self.priority.unwrap_or(spec.priority);
         spec.once_key = self.once_key.clone();

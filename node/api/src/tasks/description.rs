@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{self, TaskDefinition, TaskDetails};
+use protocol::state::{self, TaskDefinition, TaskDetails, When};
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::Name;
-use crate::types::{Delivery, Encoding, Schema, encoded, millis};
+use crate::types::{Delivery, Encoding, Jitter, Schema, encoded, millis};
 
 endpoints! {
     group "tasks";
@@ -29,12 +29,16 @@ pub struct TaskInput {
     pub input: Option<String>,
     /// The encoding of `input`.
     pub input_encoding: Option<Encoding>,
+    /// The headers of the task, if it has any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
 }
 
 impl From<&TaskDetails> for TaskInput {
     fn from(task: &TaskDetails) -> Self {
         let (input, input_encoding) = encoded(&task.definition.spec.payload);
-        Self { schema: Schema, id: task.task.to_string(), input, input_encoding }
+        let headers = task.definition.options.headers.clone();
+        Self { schema: Schema, id: task.task.to_string(), input, input_encoding, headers }
     }
 }
 
@@ -50,6 +54,12 @@ pub struct TaskOptions {
     pub retries: u32,
     /// The wait before the first retry.
     pub backoff_ms: u64,
+    /// The longest wait before a retry, if one is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff_max_ms: Option<u64>,
+    /// The random part of that wait, unless it is `quarter`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jitter: Option<Jitter>,
     /// The time limit for one attempt. 0 means no limit.
     pub timeout_ms: u64,
     /// Tasks with a higher priority are assigned first.
@@ -65,25 +75,36 @@ pub struct TaskOptions {
     /// The time for which an attempt goes on without a master, if it does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub survive_outage_ms: Option<u64>,
+    /// The time after which each run starts. Only for a schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_in_ms: Option<u64>,
+    /// The time within which each run must end. Only for a schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline_in_ms: Option<u64>,
 }
 
 impl From<&TaskDefinition> for TaskOptions {
     fn from(task: &TaskDefinition) -> Self {
-        let (spec, limits) = (&task.spec, &task.plan.limits);
+        let (spec, limits, policy) = (&task.spec, &task.plan.limits, task.policy());
+        let span_ms = |when: Option<When>| if let Some(When::In(span)) = when { Some(millis(span)) } else { None };
         Self {
             delivery: match spec.delivery {
                 state::Delivery::AtLeastOnce => Delivery::AtLeastOnce,
                 state::Delivery::AtMostOnce => Delivery::AtMostOnce,
             },
-            retries: spec.retries,
-            backoff_ms: millis(spec.backoff),
-            timeout_ms: millis(spec.timeout),
+            retries: policy.retries,
+            backoff_ms: millis(policy.backoff),
+            backoff_max_ms: policy.backoff_max.map(millis),
+            jitter: Jitter::unless_standard(policy.jitter),
+            timeout_ms: millis(policy.timeout),
             priority: spec.priority,
             keep_ms: millis(spec.keep),
             needs: spec.needs.clone(),
             limits: limits.names.iter().cloned().collect(),
             one_per: limits.one_per.clone(),
             survive_outage_ms: Some(millis(task.options.survive_outage)).filter(|&outage_ms| outage_ms > 0),
+            start_in_ms: span_ms(task.plan.start),
+            deadline_in_ms: span_ms(task.plan.deadline),
         }
     }
 }

@@ -120,9 +120,11 @@ pub struct Budget {
     pub retries: u32,
     /// The number of attempts that failed or exceeded their time limit.
     pub failures: u32,
-    /// The wait before the first retry. It doubles with every further one, up to an hour, and a random part of up to a
-    /// quarter is added.
+    /// The wait before the first retry, without its random part. It doubles with every further one.
     pub backoff_ms: u64,
+    /// The longest wait, if one is set. Otherwise the doubling ends at an hour.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff_max_ms: Option<u64>,
     /// The number of attempts whose worker died.
     pub worker_deaths: u32,
     /// The number of such attempts after which the task fails.
@@ -131,10 +133,12 @@ pub struct Budget {
 
 impl From<&TaskDetails> for Budget {
     fn from(task: &TaskDetails) -> Self {
+        let policy = task.definition.policy();
         Self {
-            retries: task.definition.spec.retries,
+            retries: policy.retries,
             failures: task.failures,
-            backoff_ms: millis(task.definition.spec.backoff),
+            backoff_ms: millis(policy.backoff),
+            backoff_max_ms: policy.backoff_max.map(millis),
             worker_deaths: task.deaths,
             worker_deaths_max: MAX_DEATHS,
         }

@@ -13,6 +13,8 @@ pub mod jobs;
 pub mod kinds;
 pub mod limits;
 pub mod outputs;
+pub mod parent;
+pub mod policy;
 pub mod progress;
 pub mod schedules;
 pub mod task;

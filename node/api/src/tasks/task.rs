@@ -13,7 +13,7 @@ use crate::endpoint::query::Parameter;
 use crate::endpoint::{Body, Endpoint, Name};
 use crate::pages::Paged;
 use crate::request::Raw;
-use crate::types::{Budget, Encoding, ExplainedTask, Schema, TaskOptions, TaskProgress, decoded};
+use crate::types::{Budget, Encoding, ExplainedTask, Jitter, Schema, TaskOptions, TaskProgress, decoded};
 
 endpoints! {
     group "tasks";
@@ -22,6 +22,7 @@ endpoints! {
     SUBMIT: Endpoint<(), Body<NewTask>, Recorded> = POST "/v1/tasks", "submitTask" {
         .header("Idempotency-Key", "The once key of the task.")
         .with(traceparent)
+        .with(super::parent::document)
         .status(201, "The task is recorded.")
         .status(200, "An earlier request has recorded the task with this once key.")
     };
@@ -29,6 +30,7 @@ endpoints! {
     /// Submit several tasks, all or none.
     SUBMIT_BATCH: Endpoint<(), Body<NewTasks>, RecordedTasks> = POST "/v1/tasks:batch", "submitTasks" {
         .with(traceparent)
+        .with(super::parent::document)
         .status(201, "The tasks are recorded.")
         .status(200, "Earlier requests have recorded all of them, with the same once keys.")
     };
@@ -99,6 +101,8 @@ query! {
         dead: bool,
         /// Only tasks that wait for an operator after a restore or a recovery.
         held: bool,
+        /// Only the task with this once key. It cannot be combined with other conditions.
+        once_key: Option<String>,
     }
     ignores |query| if query.ended.is_some() { &["after", "before", "limit", "since"] } else { &["wait"] }
 }
@@ -156,6 +160,9 @@ pub struct NewTask {
     /// The input of the task as base64, instead of `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
+    /// Texts by name that each attempt gets, such as a request id. At most 32, with 16 KiB together.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
     /// The guarantee about the number of runs. The default is `at-least-once`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery: Option<Delivery>,
@@ -165,6 +172,12 @@ pub struct NewTask {
     /// The wait before the first retry. It doubles with every further one. The default is one second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff_ms: Option<u64>,
+    /// The longest wait before a retry. Without it, the doubling ends at an hour.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff_max_ms: Option<u64>,
+    /// The random part of the wait before a retry. The default is `quarter`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jitter: Option<Jitter>,
     /// The time limit for one attempt. The default is 0, which means no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
@@ -433,6 +446,9 @@ pub struct Task {
     /// The id of the oldest task for which the present attempt has waited for some seconds. Not in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaits: Option<String>,
+    /// The id of the task that has submitted it. Shown with `options`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
     /// The worker's warning about the output of a task that is done, for example that its end may be missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::endpoint::{Body, Name};
 use crate::pages::PageQuery;
-use crate::types::{Encoding, Schema, TaskProgress, TaskState};
+use crate::types::{AttemptSettings, Encoding, Schema, TaskProgress, TaskState};
 
 endpoints! {
     group "workers";
@@ -60,7 +60,7 @@ endpoints! {
     /// Add output of an attempt that runs.
     LOG: Endpoint<Name, Body<NewOutput>, ChangedWorker> = POST "/v1/workers/{id}/log", "addOutput", repeatable;
 
-    /// Take no more attempts.
+    /// Take no more attempts, except for waiting parents.
     DRAIN: Endpoint<Name, (), ChangedWorker> = POST "/v1/workers/{id}/drain", "drainWorker", repeatable;
 
     /// Unregister a worker, and hand all its attempts back.
@@ -138,6 +138,9 @@ pub struct NewWorker {
     /// Labels that tasks can need. It also has those of its node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// Settings for its attempts, by kind. Each holds for the tasks whose submission has left it out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub defaults: BTreeMap<String, AttemptSettings>,
     /// True if it sends `resume` when its node is lost. The cluster then keeps its attempts for it. Otherwise they run
     /// again elsewhere as soon as that node is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -186,10 +189,15 @@ pub struct RegisteredWorker {
     /// Its public id. A worker without one cannot move and lends no slots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
+    /// True if its polls may have `parents`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_parents: bool,
     /// Time for which the worker may be silent.
     pub ttl_ms: u64,
     /// The id of the node.
     pub node: String,
+    /// True if the node accepts `retry_after_ms` in a failure.
+    pub knows_retries: bool,
 }
 
 /// A worker's request for attempts.
@@ -207,9 +215,13 @@ pub struct PollTasks {
     /// one that has got them, with the same `Idempotency-Key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Vec<u64>>,
-    /// The fences of those attempts that wait for other tasks. They take no slot meanwhile.
+    /// The fences of those attempts that wait. They take no slot meanwhile.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<u64>,
+    /// The fences of those in `waiting` that wait for other tasks. Their slots go to children, not to further parents.
+    /// Send it only if the registration had `knows_parents`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub parents: Vec<u64>,
 }
 
 /// Attempts for a worker.
@@ -242,13 +254,24 @@ pub struct PolledTask {
     pub payload: Option<String>,
     /// The encoding of `payload`.
     pub payload_encoding: Option<Encoding>,
+    /// The headers of the task, if it has any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
     /// A key that is the same in all attempts of this task.
     pub once_key: String,
+    /// The date (RFC 3339) for which a schedule has submitted the task, if one has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub planned_at: Option<String>,
+    /// True if the task ends as lost when this attempt is handed back.
+    pub at_most_once: bool,
     /// The time limit for the attempt. 0 means no limit.
     pub timeout_ms: u64,
     /// The time for which the attempt may go on after the end of the lease, while the worker tries to resume.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub survive_outage_ms: Option<u64>,
+    /// The id of the task that has submitted this one, if a task has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
     /// The last checkpoint of an earlier attempt, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<String>,
@@ -445,6 +468,9 @@ pub struct FailAttempt {
     /// False if another attempt would fail, too. The default is true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<bool>,
+    /// The wait before the next attempt, instead of the backoff. It is cut to 30 days.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_after_ms: Option<u64>,
     /// The output of the attempt before it failed.
     #[serde(default)]
     pub output: String,
@@ -507,6 +533,9 @@ pub struct NewUndo {
     /// The encoding of `payload`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_encoding: Option<Encoding>,
+    /// Texts by name that each attempt of the task gets, such as a request id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
 }
 
 /// Output of an attempt while it runs.

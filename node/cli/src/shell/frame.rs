@@ -39,7 +39,7 @@ impl Frame {
     pub fn cluster(&self) -> Result<Cluster, Diagnostic> {
         let (cluster, saved) = self.find()?;
         let saved = saved.as_ref().map_or_else(|| Ok(Credentials::default()), SavedContext::credentials)?;
-        let cluster = cluster.with(self.credentials.add_to(saved)?).stale(self.is_stale).in_trace();
+        let cluster = cluster.with(self.credentials.add_to(saved)?).stale(self.is_stale).in_trace().in_task();
         Ok(match self.timeout {
             Some(timeout) => cluster.within(timeout),
             None => cluster,

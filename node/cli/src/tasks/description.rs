@@ -2,6 +2,7 @@
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
+use api::escaping;
 use api::tasks::description;
 use api::text::truncated;
 use api::types::{Document, Encoding, Task, TaskInput, TaskState};
@@ -60,12 +61,18 @@ pub(super) fn with_input(task: &Document<Task>, input: Option<&TaskInput>) -> se
     if let (Some(fields), Some(input)) = (json.as_object_mut(), input) {
         fields.insert("input".into(), serde_json::json!(input.input));
         fields.insert("input_encoding".into(), serde_json::json!(input.input_encoding));
+        if !input.headers.is_empty() {
+            fields.insert("headers".into(), serde_json::json!(input.headers));
+        }
     }
     json
 }
 
-/// Prints an input line by line. Only the format `wide` prints all of a long one.
+/// Prints the headers, and the input line by line. Only the format `wide` prints all of a long input.
 pub(super) fn print_input(input: &TaskInput, output: &Output) {
+    for (name, value) in &input.headers {
+        output.line(escaping::line(&format!("  header: {name}={value}")));
+    }
     let Some(text) = input.input.as_deref().filter(|text| !text.is_empty()) else { return };
     let is_binary = input.input_encoding == Some(Encoding::Base64);
     output.line(output.paint(Paint::Dim, if is_binary { "input (base64)" } else { "input" }));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::{Encoding, NewTask, millis};
+use api::types::{Encoding, Jitter, NewTask, millis};
 
 use crate::shell::value::shown;
 
@@ -16,6 +16,15 @@ pub(crate) struct TaskOptions {
     /// Number of retries after failed attempts [default: 3]
     #[arg(long, value_name = "N")]
     retries: Option<u32>,
+    /// Wait before the first retry; it doubles with every further one
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    backoff: Option<Duration>,
+    /// Longest wait before a retry; with the value of --backoff, the wait does not grow
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    backoff_max: Option<Duration>,
+    /// Random part of that wait: up to a quarter more, any part of the whole, or none [default: quarter]
+    #[arg(long, value_parser = ["quarter", "full", "none"], value_name = "CHOICE")]
+    jitter: Option<String>,
     /// Time limit for one attempt. A command then gets SIGTERM, and SIGKILL at most two seconds later
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     attempt_timeout: Option<Duration>,
@@ -37,6 +46,9 @@ pub(crate) struct TaskOptions {
     /// Tenant of the task; tasks of equal priority are taken in turns between tenants
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
+    /// Text that each attempt gets beside its input, such as a request id; repeat the flag for further headers
+    #[arg(long = "task-header", value_parser = header, value_name = "NAME=VALUE")]
+    headers: Vec<(String, String)>,
     /// Time that the record of a task is kept after its end [default: 1h]
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     keep: Option<Duration>,
@@ -48,6 +60,9 @@ impl TaskOptions {
         check_needs(&self.needs)?;
         Ok(NewTask {
             retries: self.retries,
+            backoff_ms: self.backoff.map(millis),
+            backoff_max_ms: self.backoff_max.map(millis),
+            jitter: self.jitter.as_deref().map(Jitter::from),
             timeout_ms: self.attempt_timeout.map(millis),
             priority: self.priority,
             needs: self.needs.iter().cloned().collect(),
@@ -55,6 +70,7 @@ impl TaskOptions {
             one_per: self.one_per.clone(),
             survive_outage_ms: self.survive_outage.map(millis),
             tenant: self.tenant.clone(),
+            headers: self.headers.iter().cloned().collect(),
             keep_ms: self.keep.map(millis),
             ..NewTask::default()
         })
@@ -94,6 +110,10 @@ pub(crate) fn folder(given: Option<&Path>) -> Result<PathBuf, Diagnostic> {
     let goes_up = given.components().any(|part| part == Component::ParentDir);
     let base = named.filter(|_| !goes_up).unwrap_or(current);
     Ok(base.join(given).components().collect())
+}
+
+fn header(text: &str) -> Result<(String, String), String> {
+    parse::label(text).map_err(|_| format!("`{text}` is not a header; use NAME=VALUE"))
 }
 
 /// Refuses two values of `--needs` for one label. No node has both, and a task has room for only one.

@@ -1,6 +1,6 @@
 //! The options of a task or a schedule, as the command line shows them.
 
-use api::types::{Task, TaskOptions};
+use api::types::{Jitter, Task, TaskOptions};
 
 use crate::compat;
 use crate::shell::times;
@@ -12,8 +12,12 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     let mut words = vec![delivery.to_string()];
     if *retries > 0 {
         words.extend([format!("retries {retries}"), format!("backoff {}", times::exact(*backoff_ms))]);
+        words.extend(options.backoff_max_ms.map(|max_ms| format!("backoff max {}", times::exact(max_ms))));
+        words.extend(options.jitter.iter().map(|jitter| format!("jitter {jitter}")));
     }
     words.extend((*timeout_ms > 0).then(|| format!("attempt timeout {}", times::exact(*timeout_ms))));
+    words.extend(options.start_in_ms.map(|span_ms| format!("starts after {}", times::exact(span_ms))));
+    words.extend(options.deadline_in_ms.map(|span_ms| format!("deadline {}", times::exact(span_ms))));
     words.extend((*priority != 0).then(|| format!("priority {priority}")));
     words.extend(needs.iter().map(|(label, value)| format!("needs {label}={value}")));
     words.extend(limits.iter().map(|name| format!("limit {name}")));
@@ -38,7 +42,12 @@ pub(super) fn as_flags(options: &TaskOptions) -> Vec<(&'static str, Option<Strin
         ("--keep", Some(times::exact(options.keep_ms))),
         ("--needs", listed(options.needs.iter().map(|(label, value)| format!("{label}={value}")).collect())),
         ("--retries", Some(options.retries.to_string())),
+        ("--backoff", Some(times::exact(options.backoff_ms))),
+        ("--backoff-max", options.backoff_max_ms.map(times::exact)),
+        ("--jitter", Some(options.jitter.as_ref().unwrap_or(&Jitter::Quarter).to_string())),
         ("--attempt-timeout", (options.timeout_ms > 0).then(|| times::exact(options.timeout_ms))),
+        ("--in", options.start_in_ms.map(times::exact)),
+        ("--deadline", options.deadline_in_ms.map(times::exact)),
         ("--priority", Some(options.priority.to_string())),
         ("--limit", listed(options.limits.clone())),
         ("--one-per", options.one_per.clone()),

@@ -48,9 +48,6 @@ pub struct Args {
     key: Option<String>,
     #[command(flatten)]
     options: TaskOptions,
-    /// Wait before the first retry; it doubles with every further one
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    backoff: Option<Duration>,
     /// Run the task at most once; it ends as `lost` if its worker dies
     #[arg(long)]
     at_most_once: bool,
@@ -228,7 +225,6 @@ fn new_task(args: &Args, settings: NewTask) -> NewTask {
     NewTask {
         kind: args.kind.clone(),
         delivery: args.at_most_once.then_some(Delivery::AtMostOnce),
-        backoff_ms: args.backoff.map(millis),
         queue: args.queue,
         start_in_ms: args.start_in.map(millis),
         start_at: args.at.map(in_words),

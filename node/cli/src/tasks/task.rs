@@ -240,6 +240,9 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
             if !task.after.is_empty() {
                 output.line(format!("  waits for the end of {}", task.after.join(", ")));
             }
+            if let Some(parent) = &task.parent {
+                output.line(format!("  is a child of {parent}"));
+            }
             if let Some(other) = &task.awaits {
                 output.line(format!("  its attempt waits for {other}"));
             }
@@ -280,11 +283,13 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
 
 /// Says how many retries are used, how long they wait, and how many workers have died.
 pub(crate) fn budget_in_words(budget: &Budget) -> String {
-    let Budget { retries, failures, backoff_ms, worker_deaths, worker_deaths_max } = *budget;
+    let Budget { retries, failures, backoff_ms, backoff_max_ms, worker_deaths, worker_deaths_max } = *budget;
+    let first = times::exact(backoff_ms.min(backoff_max_ms.unwrap_or(u64::MAX)));
+    let bound = backoff_max_ms.map(|max_ms| format!(", up to {}", times::exact(max_ms))).unwrap_or_default();
     let pause = match retries {
         0 => String::new(),
-        1 => format!(", after {}", times::exact(backoff_ms)),
-        _ => format!(", the first after {} and each later one after twice the time", times::exact(backoff_ms)),
+        1 => format!(", after {first}"),
+        _ => format!(", the first after {first} and each later one after twice the time{bound}"),
     };
     let used = failures.min(retries);
     format!("retries: {used} of {retries} used{pause}; dead workers: {worker_deaths} of {worker_deaths_max}")
@@ -320,9 +325,17 @@ mod tests {
 
     #[test]
     fn the_budget_shows_failures_apart_from_dead_workers() {
-        let budget = Budget { retries: 3, failures: 4, backoff_ms: 1_000, worker_deaths: 1, worker_deaths_max: 3 };
+        let budget = Budget {
+            retries: 3,
+            failures: 4,
+            backoff_ms: 1_000,
+            backoff_max_ms: None,
+            worker_deaths: 1,
+            worker_deaths_max: 3,
+        };
         let pause = "the first after 1s and each later one after twice the time";
         assert_eq!(budget_in_words(&budget), format!("retries: 3 of 3 used, {pause}; dead workers: 1 of 3"));
+        assert!(budget_in_words(&Budget { backoff_max_ms: Some(5_000), ..budget }).contains("time, up to 5s;"));
         let once = Budget { retries: 0, failures: 1, worker_deaths: 0, ..budget };
         assert_eq!(budget_in_words(&once), "retries: 0 of 0 used; dead workers: 0 of 3");
     }

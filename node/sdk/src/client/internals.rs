@@ -275,7 +275,9 @@ impl ClientInternals for Client {
         details::all(self, tasks, TaskPart::Brief).await
     }
 
-    async fn record(&self, tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Error> {
+    async fn record(&self, mut tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Error> {
+        let parent = submission::parent(self, &tasks, TaskDefinition::size).await?;
+        tasks.iter_mut().for_each(|task| task.options.parent = parent);
         let span = SubmitSpan::begin(&tasks);
         let operation = submission::of(tasks, span.exported());
         let result = async { Ok(self.write(operation).await?.try_into()?) }.await;

@@ -4,6 +4,7 @@ pub(crate) mod batches;
 pub mod cuts;
 pub(crate) mod details;
 pub(crate) mod nodes;
+pub mod parents;
 pub(crate) mod remedies;
 pub(crate) mod report_keys;
 pub mod search;

@@ -134,6 +134,23 @@ pub async fn store_detail(client: &Client, cx: &TaskCx, report: AttemptReport) -
     store(client, cx.task(), cx.fence(), report).await
 }
 
+/// Stores the delay that a failing attempt asks for. Tries for as long as the attempt may run.
+pub async fn store_delay(cx: &TaskCx, delay: Duration) {
+    let stored = async {
+        while let Err(error) = store_detail(cx.client(), cx, AttemptReport::RetryAfter(delay)).await {
+            if !error.is_retryable() && !error.maybe_applied() {
+                tracing::warn!(task = %cx.task(), %error, "the delay before the retry was refused");
+                break;
+            }
+            tokio::time::sleep(DELAY_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        () = stored => {}
+        () = cx.cancelled() => {}
+    }
+}
+
 /// Stores the progress of an attempt until it ends.
 async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut changes: watch::Receiver<TaskProgress>) {
     let mut key = report_keys::ProgressKey::new(attempt);
@@ -150,6 +167,9 @@ async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut c
     }
     key.remove(&client).await;
 }
+
+/// The pause between two tries to store a delay.
+const DELAY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The shortest time between two writes of the progress of a task.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);

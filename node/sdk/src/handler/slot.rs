@@ -6,10 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use protocol::TaskId;
+use protocol::state::Parent;
 
 /// The slot of an attempt. The default is one that no worker knows.
 #[derive(Clone, Default)]
-pub struct Slot(Option<Arc<Lender>>);
+pub struct Slot {
+    lender: Option<Arc<Lender>>,
+    holder: Option<Parent>,
+}
 
 struct Lender {
     waits: Mutex<Waits>,
@@ -33,7 +37,18 @@ tokio::task_local! {
 impl Slot {
     /// Creates a slot. `tell` is called with true when it is lent, and with false when its handler goes on.
     pub fn new(tell: impl Fn(bool) + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(Lender { waits: Mutex::default(), tell: Box::new(tell) })))
+        Self { lender: Some(Arc::new(Lender { waits: Mutex::default(), tell: Box::new(tell) })), holder: None }
+    }
+
+    /// Names the attempt that has this slot.
+    #[must_use]
+    pub fn held_by(self, holder: Option<Parent>) -> Self {
+        Self { holder, ..self }
+    }
+
+    /// Returns the attempt that has this slot, or else that of the calling handler, if there is one.
+    pub(crate) fn holder(&self) -> Option<Parent> {
+        self.holder.or_else(|| CURRENT.try_with(|slot| slot.holder).ok()?)
     }
 
     /// Runs a handler. Its waits lend this slot, whichever client they use.
@@ -43,7 +58,7 @@ impl Slot {
 
     /// Returns the oldest task for which the handler waits.
     pub fn awaited(&self) -> Option<TaskId> {
-        self.0.as_ref()?.waits().keys().find_map(|task| *task)
+        self.lender.as_ref()?.waits().keys().find_map(|task| *task)
     }
 
     /// Lends the slot of the calling handler, if there is one, until the result is dropped.
@@ -73,13 +88,13 @@ impl Slot {
     }
 
     fn lender(&self) -> Option<Arc<Lender>> {
-        self.0.clone().or_else(Lender::current)
+        self.lender.clone().or_else(Lender::current)
     }
 }
 
 impl Lender {
     fn current() -> Option<Arc<Self>> {
-        CURRENT.try_with(|slot| slot.0.clone()).ok()?
+        CURRENT.try_with(|slot| slot.lender.clone()).ok()?
     }
 
     fn count(&self, task: Option<TaskId>, change: isize) {

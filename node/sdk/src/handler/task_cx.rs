@@ -1,15 +1,16 @@
 //! The context that a handler gets for one attempt.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use api::trace_context::Span;
 use api::types::TaskProgress;
 use bytes::Bytes;
 use protocol::state::TaskEffect;
 use protocol::worker::{GRACE, LAST_WORDS, Run};
-use protocol::{Attempt, Fence, TaskId};
+use protocol::{Attempt, Fence, TaskId, UnixTime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -38,6 +39,9 @@ pub struct TaskCx {
     attempt: Attempt,
     fence: Fence,
     once_key: String,
+    headers: BTreeMap<String, String>,
+    planned_at: Option<UnixTime>,
+    parent: Option<TaskId>,
     survive_outage: Duration,
     /// True if the task is a member of a job.
     pub(crate) is_member: bool,
@@ -86,6 +90,9 @@ impl TaskCx {
             attempt: grant.attempt,
             fence: grant.fence,
             once_key,
+            headers: run.options.headers.clone(),
+            planned_at: run.options.planned_at,
+            parent: run.options.parent.map(|parent| parent.task),
             survive_outage: run.options.survive_outage,
             is_member: run.options.job.is_some(),
             ending,
@@ -113,6 +120,12 @@ impl TaskCx {
         self.attempt.task
     }
 
+    /// Returns the task that has submitted this one, if a task has.
+    #[must_use]
+    pub fn parent(&self) -> Option<TaskId> {
+        self.parent
+    }
+
     /// Returns the fence of this attempt. It is a number that grows with every grant of any right in the cluster. A
     /// storage system can remember the highest fence and refuse lower ones. Then an attempt that was replaced cannot
     /// write there.
@@ -126,6 +139,19 @@ impl TaskCx {
     #[must_use]
     pub fn once_key(&self) -> &str {
         &self.once_key
+    }
+
+    /// Returns the headers that the submitter has given to the task, such as a request id.
+    #[must_use]
+    pub fn headers(&self) -> &BTreeMap<String, String> {
+        &self.headers
+    }
+
+    /// Returns the date for which a schedule has submitted the task, however late the attempt begins. Other tasks have
+    /// none, and neither has a run that an operator has started.
+    #[must_use]
+    pub fn planned_at(&self) -> Option<SystemTime> {
+        SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(self.planned_at?.0))
     }
 
     /// Returns the effects: changes that are written together with the result, exactly once per task.
@@ -264,6 +290,9 @@ pub trait TaskCxInternals {
     /// Returns the span of the attempt, if its task has a trace.
     fn span(&self) -> Option<&Span>;
 
+    /// Returns [`TaskCx::planned_at`] in the form of RFC 3339.
+    fn planned_at_text(&self) -> Option<String>;
+
     /// Returns the time for which the attempt goes on without a master.
     fn survive_outage(&self) -> Duration;
 
@@ -301,6 +330,10 @@ impl TaskCxInternals for TaskCx {
 
     fn span(&self) -> Option<&Span> {
         self.span.as_ref()
+    }
+
+    fn planned_at_text(&self) -> Option<String> {
+        self.planned_at.and_then(api::parse::date_text)
     }
 
     fn survive_outage(&self) -> Duration {

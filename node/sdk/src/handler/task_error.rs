@@ -1,5 +1,7 @@
 //! The error with which a handler ends an attempt.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 /// The failure of an attempt.
@@ -23,6 +25,7 @@ use bytes::Bytes;
 pub struct TaskError {
     message: String,
     is_retryable: bool,
+    delay: Option<Duration>,
     output: Bytes,
 }
 
@@ -30,7 +33,14 @@ impl TaskError {
     /// Creates a retryable failure: another attempt may succeed.
     #[must_use]
     pub fn retry(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_retryable: true, output: Bytes::new() }
+        Self { message: message.into(), is_retryable: true, delay: None, output: Bytes::new() }
+    }
+
+    /// Creates a retryable failure whose next attempt waits for `delay`, at most 30 days, instead of the backoff. It
+    /// uses a retry like any other failure. A cluster below version 8 waits for the backoff.
+    #[must_use]
+    pub fn retry_after(delay: Duration, message: impl Into<String>) -> Self {
+        Self { delay: Some(delay), ..Self::retry(message) }
     }
 
     /// Creates a permanent failure: another attempt would fail, too.
@@ -62,6 +72,12 @@ impl TaskError {
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.is_retryable
+    }
+
+    /// Returns the delay of [`Self::retry_after`].
+    #[must_use]
+    pub fn delay(&self) -> Option<Duration> {
+        self.delay
     }
 
     #[doc(hidden)]

@@ -126,7 +126,7 @@ impl Facts {
             // The plan of the task has ended it between two attempts.
             return String::new();
         }
-        match self.details.as_ref().map(|known| (known.failures, known.definition.spec.retries)) {
+        match self.details.as_ref().map(|known| (known.failures, known.definition.policy().retries)) {
             Some((failures, retries @ 1..)) if failures > retries => {
                 format!("; it has used {retries} of {retries} retries")
             }
@@ -289,6 +289,14 @@ impl Facts {
         if self.details.as_ref().is_some_and(|known| known.deaths > 0) {
             let text = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
             return reason(ReasonCode::Isolated, text);
+        }
+        // The view has no depths of attempts. But with room for its depth, the task would have started.
+        if free.iter().all(|node| node.offer.nesting.is_some_and(|nesting| node.assigned >= nesting.per_depth)) {
+            let text = format!(
+                "the free slots on {names} are lent by waiting parents; tasks of their depth get one only after it has \
+                 stayed idle"
+            );
+            return reason(ReasonCode::NoSlot, text);
         }
         reason(ReasonCode::Soon, format!("there are free slots on {names}, so its next attempt starts soon"))
     }

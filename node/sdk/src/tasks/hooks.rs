@@ -22,7 +22,7 @@ use crate::handler::word::Word;
 /// ```
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Hook(TaskSpec);
+pub struct Hook(TaskDefinition);
 
 /// The input of a [`Hook`].
 ///
@@ -61,32 +61,32 @@ pub struct Failure {
 impl Hook {
     /// Returns a hook that submits a task of this kind, with a [`Failure`] as its input.
     pub fn kind(kind: impl Into<String>) -> Self {
-        Self(TaskSpec::new(kind, Bytes::new()))
+        Self(TaskSpec::new(kind, Bytes::new()).into())
     }
 
     /// Returns a hook that runs a program with arguments. The program gets a [`Failure`] as JSON on stdin, and in the
     /// variables `TENURE_FAILED_*`.
     pub fn command(words: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let command = words.into_iter().map(Into::into).collect();
-        Self(TaskSpec::new(exec::KIND, Exec { command, ..Exec::default() }.payload()))
+        Self(TaskSpec::new(exec::KIND, Exec { command, ..Exec::default() }.payload()).into())
     }
 
     /// Runs the hook only on workers with this label.
     pub fn needs(mut self, label: impl Into<String>, value: impl Into<String>) -> Self {
-        self.0.needs.insert(label.into(), value.into());
+        self.0.spec.needs.insert(label.into(), value.into());
         self
     }
 
     /// Sets the number of retries after failed attempts. The default is 3.
     pub fn retries(mut self, retries: u32) -> Self {
-        self.0.retries = retries;
+        self.0.choose(|chosen| chosen.retries = Some(retries));
         self
     }
 }
 
 impl From<Hook> for state::Hook {
-    fn from(Hook(spec): Hook) -> Self {
-        TaskDefinition::from(spec).into()
+    fn from(Hook(task): Hook) -> Self {
+        task.into()
     }
 }
 
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_command_gets_any_error_as_data() {
-        let Hook(spec) = Hook::command(["cat"]);
+        let Hook(TaskDefinition { spec, .. }) = Hook::command(["cat"]);
         let order = Order::of_task(exec::KIND, &input(exec::KIND, spec.payload, &notice("a\0b\n$(c)"))).unwrap();
         assert_eq!(order.command, [Word("cat".into())]);
         assert_eq!(order.env["TENURE_FAILED_TEXT"].0, "schedule nightly failed: a b $(c)");

@@ -13,6 +13,7 @@ pub mod limits;
 pub mod output_reader;
 pub mod outside;
 pub mod pauses;
+pub mod recurring;
 pub mod replays;
 pub mod schedules;
 pub mod search;

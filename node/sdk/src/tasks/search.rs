@@ -123,6 +123,14 @@ pub async fn find(
     collect_pages(client, query, range, limit, timeout).await
 }
 
+/// Returns the task with this once key, if its record exists.
+pub async fn find_by_key(client: &Client, key: &str) -> Result<Found, Error> {
+    match client.read(Query::TaskWithKey(key.to_owned())).await? {
+        Answer::Found { tasks, tenants, next } => Ok(Found { tasks, tenants, next }),
+        other => Err(unexpected(&other)),
+    }
+}
+
 /// Repeats a query for the rest of a range, until `limit` tasks are found or `timeout` has expired.
 pub(super) async fn collect_pages(
     client: &Client,

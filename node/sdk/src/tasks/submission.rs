@@ -1,9 +1,21 @@
-//! The operation that submits tasks, with the trace of the submission.
+//! The operation that submits tasks, with the parent and the trace of the submission.
 
 use api::trace_context::Span;
 use protocol::state::bounds::MAX_TRACE_STATE;
-use protocol::state::{Operation, TaskDefinition};
+use protocol::state::{Operation, Parent, TaskDefinition};
 use protocol::wire::MAX_COMMAND;
+
+use crate::client::Client;
+use crate::compat::parents;
+use crate::error::Error;
+
+/// Returns the attempt that submits these tasks, if one does. The user has not asked for it, so it is left out if the
+/// cluster is too old, or if it would make the operation too large.
+pub(crate) async fn parent<T>(client: &Client, tasks: &[T], size: fn(&T) -> usize) -> Result<Option<Parent>, Error> {
+    let Some(parent) = client.slot.holder() else { return Ok(None) };
+    let bytes = tasks.iter().map(size).sum::<usize>() + tasks.len() * PARENT_BYTES;
+    Ok((bytes + MARGIN <= MAX_COMMAND && parents::are_known(client).await?).then_some(parent))
+}
 
 /// Returns the operation for these tasks. Their trace is left out if it would make the operation too large.
 pub(crate) fn of(tasks: Vec<TaskDefinition>, span: Option<Span>) -> Operation {
@@ -25,3 +37,6 @@ fn storable(state: &str) -> Option<&str> {
 
 /// Room for the other parts of a command, in bytes.
 const MARGIN: usize = 64 * 1024;
+
+/// An upper bound of what a parent adds to the size of a task, in bytes.
+const PARENT_BYTES: usize = 56;

@@ -7,7 +7,9 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use protocol::TaskId;
 use protocol::state::bounds::check_tasks;
-use protocol::state::{Delivery, Operation, Submitted, TaskDefinition, TaskPlan, TaskSpec, TaskState, TaskView, When};
+use protocol::state::{
+    Delivery, Jitter, Operation, Submitted, TaskDefinition, TaskPlan, TaskSpec, TaskState, TaskView, When,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -192,17 +194,28 @@ impl<T> Submit<T> {
     /// Sets the number of retries after failed attempts. The default is three. An attempt does not count as failed if
     /// its worker handed it back or died.
     pub fn retries(self, retries: u32) -> Self {
-        self.with(|task| task.spec.retries = retries)
+        self.with(|task| task.choose(|chosen| chosen.retries = Some(retries)))
     }
 
     /// Sets the delay before the first retry. The default is one second. The delay doubles with every further retry.
     pub fn backoff(self, backoff: Duration) -> Self {
-        self.with(|task| task.spec.backoff = backoff)
+        self.with(|task| task.choose(|chosen| chosen.backoff = Some(backoff)))
+    }
+
+    /// Sets the longest delay before a retry, at most 30 days. Without it, the doubling ends at an hour. With the value
+    /// of [`backoff`](Self::backoff), the delay does not grow.
+    pub fn backoff_max(self, longest: Duration) -> Self {
+        self.with(|task| task.choose(|chosen| chosen.backoff_max = Some(longest)))
+    }
+
+    /// Sets the random part of the delay before a retry. The default is [`Jitter::Quarter`].
+    pub fn jitter(self, jitter: Jitter) -> Self {
+        self.with(|task| task.choose(|chosen| chosen.jitter = Some(jitter)))
     }
 
     /// Sets the time limit of one attempt. By default, there is no limit.
     pub fn attempt_timeout(self, timeout: Duration) -> Self {
-        self.with(|task| task.spec.timeout = timeout)
+        self.with(|task| task.choose(|chosen| chosen.timeout = Some(timeout)))
     }
 
     /// Sets the priority. Tasks with a higher priority start first. The default is zero.
@@ -295,6 +308,14 @@ impl<T> Submit<T> {
     pub fn limit(self, name: impl Into<String>) -> Self {
         self.with(|task| {
             task.plan.limits.names.insert(name.into());
+        })
+    }
+
+    /// Sets a header, such as a request id, which each attempt finds in `cx.headers()`. A task can have 32, with 16 KiB
+    /// together.
+    pub fn header(self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.with(|task| {
+            task.options.headers.insert(name.into(), value.into());
         })
     }
 

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
+use api::tasks::parent;
 use axum::http::{HeaderMap, HeaderName};
 use futures_util::future::BoxFuture;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
+use sdk::handler::slot::Slot;
 
 use super::stale;
 use crate::http::HttpState;
@@ -18,7 +20,8 @@ impl HttpState {
     pub(crate) fn client(&self, headers: &HeaderMap) -> Client {
         let asked = headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         let timeout = asked.map_or(TIMEOUT, Duration::from_millis).min(TIMEOUT_MAX);
-        let client = admission::limited(self.node.client()).timeout(timeout);
+        let slot = Slot::default().held_by(parent::of_headers(headers));
+        let client = admission::limited(self.node.client()).timeout(timeout).lending(slot);
         if stale::is_asked(headers) { client.stale() } else { client }
     }
 

@@ -13,9 +13,10 @@ use axum::http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::UnixTime;
-use protocol::state::{self, ScheduleDefinition, ScheduleDetails, ScheduleRange, TaskPlan, Timing};
-use sdk::client::ClientInternals as _;
+use protocol::state::{self, ScheduleDefinition, ScheduleDetails, ScheduleRange, Timing};
+use sdk::client::{Client, ClientInternals as _};
 use sdk::handler::exec::Order;
+use sdk::tasks::recurring::check_repeatable;
 use sdk::tasks::schedules::{define, named, next_ticks, read};
 
 use super::hooks::{self, sees_inputs};
@@ -52,12 +53,7 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
     if let Some(task) = &new.on_failure {
         schedule.on_failure = Some(Box::new(state.hook(task).await?));
     }
-    let TaskPlan { start, deadline, after, .. } = &schedule.task.plan;
-    let is_planned = start.is_some() || deadline.is_some() || !after.is_empty();
-    if is_planned || new.task.once_key.is_some() || new.task.attached_to.is_some() {
-        let why = "the task of a schedule cannot have a once key, a start, a deadline, `after` or `attached_to`";
-        return Err(Diagnostic::new(Code::Invalid, why));
-    }
+    check_repeatable(&schedule.task)?;
     let client = state.client(&headers);
     state.answer(define(&client, name.clone(), schedule)).await?;
     let schedule = state.answer(named(&client, &name)).await?;
@@ -67,7 +63,7 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Schedules> {
     let after = query.after.filter(|after| !after.is_empty());
     let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
-    let client = state.client(&headers);
+    let client = reader(&state, &headers);
     let found = state.answer(read(&client, ScheduleRange::page(after, limit))).await?;
     // A page may be shorter than the limit although there are more schedules.
     let next = found.last().map(|last| last.name.clone());
@@ -78,11 +74,18 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
 
 async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQuery) -> Answer<Schedule> {
     let count = query.next.unwrap_or(1).min(NEXT_MAX);
-    let client = state.client(&headers);
+    let client = reader(&state, &headers);
     let view = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
     let mut schedule = answer(&view, count as usize);
     add_last_states(&state, &headers, &[view], std::slice::from_mut(&mut schedule)).await?;
     Ok(schedule)
+}
+
+/// Returns the client that reads schedules. That of an observer gets no inputs, but the name of a crontab is in one.
+/// Without a prefix, it may read all schedules, and [`answer`] leaves out their commands.
+fn reader(state: &HttpState, headers: &HeaderMap) -> Client {
+    let observes_all = !sees_inputs() && admission::own().is_ok_and(|access| access.prefix.is_empty());
+    if observes_all { state.report_reader(headers) } else { state.client(headers) }
 }
 
 /// Adds the states of the last tasks that still have a record, and whose kinds the client may see.

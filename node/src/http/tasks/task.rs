@@ -76,6 +76,7 @@ async fn submit_batch(
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -> Answer<Reply<Tasks>> {
+    check_key_is_alone(&query)?;
     if let Some(ids) = query.ended.as_deref() {
         let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
         return super::ended::show(&state, &headers, ids, wait).await.map(Reply::other);
@@ -101,7 +102,9 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     let filter = TaskFilter { stages: stages.into_iter().collect(), kind, since };
     let range = if is_newest_first { TaskRange::Before(before) } else { TaskRange::After(after.unwrap_or_default()) };
     let found = async {
-        if query.held {
+        if let Some(key) = &query.once_key {
+            search::find_by_key(&client, key).await
+        } else if query.held {
             held_tasks::find(&client, filter, range, limit, SEARCH_MAX).await
         } else if is_dead {
             search::find(&client, filter, range, limit, SEARCH_MAX).await
@@ -128,6 +131,14 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     };
     let tasks = tasks.iter().map(answer).collect();
     Ok(Reply::new(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }))
+}
+
+fn check_key_is_alone(query: &TasksQuery) -> Result<(), Diagnostic> {
+    let alone = TasksQuery { once_key: query.once_key.clone(), limit: query.limit, ..TasksQuery::default() };
+    if query.once_key.is_some() && *query != alone {
+        return Err(Diagnostic::new(Code::Usage, "`once_key` cannot be combined with other conditions"));
+    }
+    Ok(())
 }
 
 async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) -> Answer<Task> {

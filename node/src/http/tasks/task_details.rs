@@ -34,6 +34,7 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails) {
     task.budget = Some(Budget::from(&details));
     task.options = Some(TaskOptions::from(&details.definition));
     task.attached_to = details.definition.options.attached_to.map(|session| session.to_string());
+    task.parent = details.definition.options.parent.map(|parent| parent.task.to_string());
     task.is_detached = details.definition.options.is_detached;
     task.tenant = details.definition.options.tenant;
     task.schedule = details.definition.options.schedule;

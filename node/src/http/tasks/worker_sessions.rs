@@ -7,13 +7,16 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Body;
 use api::tasks::workers;
 use api::types::{
-    NewWorker, PageQuery, RegisteredWorker, ResumedWorker, Schema, Task, TaskEventKind, Worker, Workers, millis,
+    AttemptSettings, NewWorker, PageQuery, RegisteredWorker, ResumedWorker, Schema, Task, TaskEventKind, Worker,
+    Workers, millis,
 };
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
-use protocol::state::{OutsideAttempts, OutsideView, Program, Query, Runner, TaskDefinition, TaskSpec, WorkerOffer};
+use protocol::state::{
+    KindDefaults, Operation, OutsideAttempts, OutsideView, Program, Query, Runner, TaskSpec, WorkerOffer,
+};
 use protocol::worker::Moved;
 use protocol::{Fence, Incarnation, NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
@@ -52,11 +55,12 @@ async fn register(
     body: Body<NewWorker>,
 ) -> Answer<Reply<RegisteredWorker>> {
     let body = body::counted(body, &shapes::WORKER)?;
-    let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, can_move, resume } =
+    let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, defaults, can_move, resume } =
         read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
     for kind in &kinds {
         admission::allow_running(kind)?;
     }
+    let defaults = checked_defaults(defaults, &kinds)?;
     if state.node.is_leaving() {
         return Err(Diagnostic::new(Code::Busy, "this node is shutting down").hint("register at another node"));
     }
@@ -68,6 +72,8 @@ async fn register(
     };
     let gets_session =
         moved.is_some() || state.answer(compat::worker_gets_session(&client, !labels.is_empty())).await?;
+    // The master ignores parents before version 8, so the worker need not register again after the upgrade.
+    let knows_parents = gets_session;
     let offer = WorkerOffer {
         label: name.unwrap_or_default(),
         slots: slots.unwrap_or(1),
@@ -78,13 +84,29 @@ async fn register(
     let program =
         Program { host: host.unwrap_or_default(), pid, ttl: ttl_ms.map_or(TTL, Duration::from_millis), can_move };
     let (token, revocation) = (admission::token(), admission::revocation().boxed());
-    let new = Registration { offer, program, gets_session, moved, token, revocation };
+    let new = Registration { offer, defaults, program, gets_session, moved, token, revocation };
     // If this is given up, the worker ends by its silence. One that has moved may still run its attempts until then.
     let (worker, ttl) = state.in_time(&headers, state.node.http_workers().register(new)).await?;
     let (id, node) =
         (gets_session.then(|| worker_id(&worker, token).to_string()), state.node.identity().node.to_string());
-    Ok(Reply::new(RegisteredWorker { schema: Schema, worker, id, ttl_ms: millis(ttl), node })
-        .status(StatusCode::CREATED))
+    let answer =
+        RegisteredWorker { schema: Schema, worker, id, knows_parents, ttl_ms: millis(ttl), node, knows_retries: true };
+    Ok(Reply::new(answer).status(StatusCode::CREATED))
+}
+
+/// Returns the defaults of a worker with these kinds, as the cluster records them.
+fn checked_defaults(given: BTreeMap<String, AttemptSettings>, kinds: &[String]) -> Result<KindDefaults, Diagnostic> {
+    let mut defaults = KindDefaults::new();
+    for (kind, settings) in given {
+        if !kinds.contains(&kind) {
+            let why = format!("`defaults` has the kind `{}`, which is not in `kinds`", kind.escape_debug());
+            return Err(Diagnostic::new(Code::Invalid, why));
+        }
+        let choices = settings.choices()?;
+        choices.check().map_err(Error::from)?;
+        defaults.insert(kind, choices);
+    }
+    Ok(defaults)
 }
 
 /// Returns those attempts of a moving worker that the cluster knows under its session. `None` if it has no session.
@@ -104,8 +126,9 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
     let tasks: Vec<TaskId> = attempts.iter().map(|(attempt, _)| attempt.task).collect();
     let mut held = Vec::new();
     for ((attempt, fence), described) in attempts.into_iter().zip(client.describe(&tasks).await?) {
-        let Some(TaskDefinition { spec, options, .. }) = described.map(|it| it.definition) else { continue };
-        let TaskSpec { kind, delivery, timeout, once_key, .. } = spec;
+        let Some(task) = described.map(|it| it.definition) else { continue };
+        let (timeout, options) = (task.policy().timeout, task.options);
+        let TaskSpec { kind, delivery, once_key, .. } = task.spec;
         admission::allow_running(&kind)?;
         held.push((
             Grant { attempt, fence, session, kind, payload: Bytes::new(), delivery, timeout, once_key },
@@ -118,6 +141,19 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
 }
 
 impl HttpState {
+    /// Records the defaults of a worker, unless the cluster has them or is too old. This comes before each poll, because
+    /// the first one offers the slots of the worker, and the version may rise later.
+    pub(super) async fn declare_defaults(&self, headers: &HeaderMap, id: &str) -> Result<(), Diagnostic> {
+        let workers = self.node.http_workers();
+        let Some((address, defaults)) = workers.undeclared(id) else { return Ok(()) };
+        let client = self.client(headers);
+        if self.answer(compat::has_defaults(&client)).await? {
+            self.answer(client.write(Operation::DeclareDefaults(address.worker, defaults))).await?;
+            workers.note_declared(id, address);
+        }
+        Ok(())
+    }
+
     /// Waits for something that needs a master, at most for the time that the request allows.
     pub(super) async fn in_time<T>(
         &self,

@@ -22,7 +22,9 @@ use api::types::{
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use protocol::state::{AttemptReport, HistoryEvent, HistoryLine, TaskSpec, TaskState, TaskView};
+use protocol::state::{
+    AttemptReport, Delivery, HistoryEvent, HistoryLine, TaskDefinition, TaskSpec, TaskState, TaskView,
+};
 use protocol::{Attempt, Fence};
 use sdk::client::ClientInternals as _;
 use sdk::handler::effects::Effects;
@@ -60,9 +62,10 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTasks>) -> Answer<PolledTasks> {
     let body = body::counted(body, &shapes::HELD)?;
-    let PollTasks { max, wait_ms, held, waiting } = read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
+    let PollTasks { max, wait_ms, held, waiting, parents } = read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
     let workers = state.node.http_workers();
     let ttl = state.in_time(&headers, workers.renew(&id, admission::token())).await?;
+    state.declare_defaults(&headers, &id).await?;
     let is_leaving = state.node.is_leaving();
     let wait = if is_leaving { Duration::ZERO } else { wait_of(wait_ms, ttl) };
     let held: Option<Vec<Fence>> = held.map(fences);
@@ -70,8 +73,8 @@ async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTas
     if key.as_ref().is_some_and(|key| key.len() > KEY_MAX) {
         return Err(invalid(format!("the Idempotency-Key of a poll may have at most {KEY_MAX} bytes")));
     }
-    let waiting = fences(waiting);
-    let poll = Poll { held: held.as_deref(), waiting: &waiting, key: key.as_deref(), max: max.unwrap_or(1) as usize };
+    let (waiting, parents, max) = (fences(waiting), fences(parents), max.unwrap_or(1) as usize);
+    let poll = Poll { held: held.as_deref(), waiting: &waiting, parents: &parents, key: key.as_deref(), max };
     let fetched = tokio::select! {
         fetched = workers.fetch(&id, poll, wait, || state.answer(admission::confirm())) => fetched?,
         () = state.stopping.cancelled() => Vec::new(),
@@ -174,11 +177,15 @@ async fn release(state: HttpState, _: HeaderMap, id: Name, body: Body<ReleaseAtt
 async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAttempt>) -> Answer<RecordedAttempt> {
     let refuse = state.refusing(&id, &body.bytes);
     let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
-    let FailAttempt { attempt, fence, message, retry, output, output_encoding } =
+    let FailAttempt { attempt, fence, message, retry, retry_after_ms, output, output_encoding } =
         read(body, example).inspect_err(&refuse)?;
     let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
     let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&refuse)?;
-    let error = if retry.unwrap_or(true) { TaskError::retry(message) } else { TaskError::fatal(message) };
+    let error = match (retry, retry_after_ms) {
+        (Some(false), _) => TaskError::fatal(message),
+        (_, Some(delay_ms)) => TaskError::retry_after(Duration::from_millis(delay_ms), message),
+        (_, None) => TaskError::retry(message),
+    };
     let is_new = state.held(&id, attempt, fence).is_some()
         && state.node.http_workers().finish(&id, fence, Err(error.with_output(output)));
     let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_FAILED)).await?;
@@ -215,13 +222,16 @@ async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<Attempt
 /// Records a task that undoes a side effect if the attempt ends without a result. The token of the worker must allow to
 /// submit the task.
 async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo>) -> Answer<ChangedWorker> {
-    let NewUndo { fence, kind, payload, payload_encoding } =
+    let body = body::counted(body, &shapes::UNDO)?;
+    let NewUndo { fence, kind, payload, payload_encoding, headers: task_headers } =
         read(body, r#"{"fence": 7, "kind": "refund", "payload": "payment 42"}"#)?;
     state.node.http_workers().touch(&id, admission::token())?;
     let payload = given(payload, payload_encoding.as_ref()).map_err(invalid)?;
     let held = state.live(&id, Fence(fence), "undo task")?;
     let client = state.client(&headers);
-    state.answer(client.undo_attempt(held.cx.task(), Fence(fence), TaskSpec::new(kind, payload).into())).await?;
+    let mut by = TaskDefinition::from(TaskSpec::new(kind, payload));
+    by.options.headers = task_headers;
+    state.answer(client.undo_attempt(held.cx.task(), Fence(fence), by)).await?;
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
@@ -242,7 +252,7 @@ async fn log(state: HttpState, _: HeaderMap, id: Name, body: Body<NewOutput>) ->
 async fn drain(state: HttpState, _: HeaderMap, id: Name, (): ()) -> Answer<ChangedWorker> {
     let workers = state.node.http_workers();
     workers.touch(&id, admission::token())?;
-    workers.drain(&id);
+    workers.close(&id);
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
@@ -356,7 +366,7 @@ impl HttpState {
 
 /// Returns the answer for an attempt, with the end and the checkpoint of the previous one.
 fn polled(attempt: Outside) -> PolledTask {
-    let Outside { cx, kind, payload, timeout, previous, .. } = attempt;
+    let Outside { cx, kind, payload, delivery, timeout, previous, .. } = attempt;
     let (payload, payload_encoding) = encoded(&payload);
     let mut polled = PolledTask {
         id: cx.task().to_string(),
@@ -365,9 +375,13 @@ fn polled(attempt: Outside) -> PolledTask {
         kind,
         payload,
         payload_encoding,
+        headers: cx.headers().clone(),
         once_key: cx.once_key().to_owned(),
+        at_most_once: delivery == Delivery::AtMostOnce,
+        planned_at: cx.planned_at_text(),
         timeout_ms: millis(timeout),
         survive_outage_ms: Some(millis(cx.survive_outage())).filter(|&outage_ms| outage_ms > 0),
+        parent: cx.parent().map(|parent| parent.to_string()),
         traceparent: cx.span().map(|span| span.parent.clone()),
         tracestate: cx.span().and_then(|span| span.state.clone()),
         ..PolledTask::default()

@@ -109,15 +109,31 @@ async fn a_command_is_cut_and_hidden_from_observers() {
         let head = format!("Host: localhost\r\nAuthorization: Bearer {}\r\nConnection: close", token.as_str());
         let answer = fixture.raw(format!("GET /v1/schedules HTTP/1.1\r\n{head}\r\n\r\n")).await;
         assert_eq!(
-            ["long", "echo '€", "€..."].map(|text| answer.contains(text)),
+            ["imported", "echo '€", "€..."].map(|text| answer.contains(text)),
             [true, is_shown, is_shown],
             "{answer}"
         );
     }
 }
 
+#[tokio::test]
+async fn a_run_has_the_options_of_a_recurring_submission() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    let (client, hour) = (unlimited(&fixture), Duration::from_secs(3_600));
+    let task = || client.submit_raw("mail", "").header("id", "7").backoff_max(hour).deadline_in(hour);
+    assert!(client.recurring("s", Timing::Every(hour), task().after([protocol::TaskId(1)])).await.is_err());
+    client.recurring("s", Timing::Every(hour), task()).missed(Missed::Skip).await.unwrap();
+    assert_eq!(fixture.get("/v1/schedules/s").await["missed"], "skip");
+
+    client.run_schedule("s").await.unwrap();
+    let run = fixture.get("/v1/tasks/t1").await;
+    assert!(run["deadline_ms"].is_u64() && run["options"]["backoff_max_ms"] == 3_600_000, "{run}");
+    assert_eq!(fixture.get("/v1/tasks/t1/input").await["headers"], json!({ "id": "7" }));
+}
+
 fn hourly(command: &[&str]) -> Schedule {
-    let task = TaskSpec::new("exec", json!({ "command": command }).to_string());
+    let task = TaskSpec::new("exec", json!({ "command": command, "crontab": "imported" }).to_string());
     let timing = Timing::Every(Duration::from_secs(3_600));
     Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits: TaskLimits::default() }
 }

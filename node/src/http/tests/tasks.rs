@@ -81,6 +81,12 @@ async fn an_idempotency_key_names_one_task() {
     let (first, second): (Value, Value) = (first.json().unwrap(), second.json().unwrap());
     assert_eq!(first["id"], second["id"]);
     assert_eq!((&first["fresh"], &second["fresh"]), (&json!(true), &json!(false)));
+
+    assert_eq!(fixture.once(Request::get("/v1/tasks?once_key=same")).await.unwrap_err().code, Code::Invalid);
+    fixture.toy.upgrade();
+    assert_eq!(fixture.get("/v1/tasks?once_key=same").await["tasks"][0]["id"], first["id"]);
+    assert_eq!(fixture.get("/v1/tasks?once_key=other").await["tasks"], json!([]));
+    assert_eq!(fixture.once(Request::get("/v1/tasks?once_key=same&dead")).await.unwrap_err().code, Code::Usage);
 }
 
 #[tokio::test]

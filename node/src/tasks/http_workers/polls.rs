@@ -7,7 +7,7 @@
 //!
 //! * An attempt is handed out once. Only a repetition of the same poll, by its key, gets it again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::Diagnostic;
 use protocol::Fence;
 use protocol::state::Delivery;
-use protocol::worker::Input;
+use protocol::worker::{Input, Loan};
 use sdk::handler::task_error::TaskError;
 use tokio::sync::Notify;
 
@@ -26,8 +26,10 @@ use super::{HttpWorkers, Outside, Relayed, Table, is_loss_free, unknown};
 pub(crate) struct Poll<'a> {
     /// All attempts that the worker has, if it names them.
     pub(crate) held: Option<&'a [Fence]>,
-    /// Those of them that wait for other tasks.
+    /// Those of them that lend their slots.
     pub(crate) waiting: &'a [Fence],
+    /// Those of these that wait for other tasks.
+    pub(crate) parents: &'a [Fence],
     /// A text that the worker changes whenever it has read an answer.
     pub(crate) key: Option<&'a str>,
     /// The maximum number of attempts.
@@ -109,13 +111,15 @@ impl HttpWorkers {
             return Ok(worker.polls);
         }
         worker.polls += u64::from(poll.held.is_some());
+        worker.has_parents = !poll.parents.is_empty();
         let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
-        let waiting: BTreeSet<_> = poll.waiting.iter().collect();
+        let mut loans: BTreeMap<_, _> = poll.waiting.iter().map(|&fence| (fence, Loan::ToAny)).collect();
+        loans.extend(poll.parents.iter().map(|&fence| (fence, Loan::ToChildren)));
         for relayed in attempts.of_mut(worker.address()).filter(|one| one.runs_at(id)) {
             let fence = relayed.fence();
-            let is_waiting = relayed.owner.is_some() && waiting.contains(&fence);
-            if std::mem::replace(&mut relayed.is_waiting, is_waiting) != is_waiting {
-                self.tell(Input::Lend { fence, is_waiting });
+            let loan = relayed.owner.and(loans.get(&fence).copied()).unwrap_or(Loan::None);
+            if std::mem::replace(&mut relayed.loan, loan) != loan {
+                self.tell(Input::Lend { fence, loan });
             }
             let is_cancelled = relayed.attempt.cx.is_cancelled();
             match held.as_ref().map(|held| held.contains(&fence)) {
@@ -164,7 +168,7 @@ impl HttpWorkers {
         if worker.polls != turn || worker.overlap.is_outdated(Instant::now(), exposed) {
             return Ok(Some(Vec::new()));
         }
-        let runs = |relayed: &&Relayed| relayed.runs_at(id) && !relayed.is_waiting && !relayed.is_unanswered(id, poll);
+        let runs = |one: &&Relayed| one.runs_at(id) && one.loan == Loan::None && !one.is_unanswered(id, poll);
         let room =
             poll.max.min((worker.slots as usize).saturating_sub(attempts.of(worker.address()).filter(runs).count()));
         // Repeated attempts come first. One that found no room would count as dropped at the next poll.
@@ -173,7 +177,7 @@ impl HttpWorkers {
         let free = others.into_iter().filter(|one| one.is_free_for(worker));
         let (mut taken, mut bytes) = (Vec::new(), 0);
         for relayed in repeated.into_iter().chain(free).filter(|one| !one.attempt.cx.is_cancelled()) {
-            bytes += relayed.attempt.payload.len();
+            bytes += relayed.attempt.payload.len() + protocol::state::header_bytes(relayed.attempt.cx.headers());
             if taken.len() == room || !taken.is_empty() && bytes > FETCHED_MAX {
                 break;
             }

@@ -9,7 +9,7 @@ use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::state::bounds::MAX_KIND;
-use protocol::state::{Program, Refused, TokenHash, WorkerOffer};
+use protocol::state::{KindDefaults, Program, Refused, TokenHash, WorkerOffer};
 use protocol::worker::{self, Address, Input, Moved, News, OutsideInput, Share};
 use protocol::{Fence, Incarnation, NodeId};
 use sdk::error::Error;
@@ -22,6 +22,7 @@ use super::{HttpWorkers, Overlap, Table, Worker, unknown};
 pub(crate) struct Registration {
     /// Its name, slots, kinds and labels.
     pub(crate) offer: WorkerOffer,
+    pub(crate) defaults: KindDefaults,
     pub(crate) program: Program,
     /// False in cluster version 3, where it becomes a share of the node.
     pub(crate) gets_session: bool,
@@ -48,6 +49,8 @@ pub(super) struct Stay {
     pub(super) brought: BTreeMap<Fence, Duration>,
     /// True if it gets no attempts until it polls again.
     pub(super) is_away: bool,
+    /// Its defaults, until the cluster has recorded them.
+    undeclared: KindDefaults,
     /// The number of its signs of life.
     heard: u64,
     /// The last of them that may be answered, or the reason why the cluster has refused the worker.
@@ -73,7 +76,7 @@ impl HttpWorkers {
     }
 
     fn insert(self: &Arc<Self>, new: Registration) -> Result<(String, SignOfLife), Diagnostic> {
-        let Registration { mut offer, mut program, gets_session, moved, token, revocation } = new;
+        let Registration { mut offer, defaults, mut program, gets_session, moved, token, revocation } = new;
         let id = moved.as_ref().map_or_else(|| format!("{:032x}", rand::random::<u128>()), |moved| moved.id.clone());
         let address =
             Address { worker: worker_id(&id, token), moves: moved.as_ref().map_or(Incarnation(0), |it| it.moves) };
@@ -88,10 +91,13 @@ impl HttpWorkers {
         }
         program.ttl = program.ttl.clamp(TTL_MIN, TTL_MAX);
         let (moved, brought) = moved.map(|moved| (moved.moved, moved.ran)).unzip();
+        // No attempt may be granted before the first poll has declared the defaults.
+        let is_away = !defaults.is_empty();
         let stay = gets_session.then(|| Stay {
             address,
             brought: brought.unwrap_or_default(),
-            is_away: false,
+            is_away,
+            undeclared: defaults,
             heard: 0,
             renewed: watch::Sender::new(Ok(0)),
         });
@@ -99,6 +105,8 @@ impl HttpWorkers {
         let worker = Worker {
             kinds: offer.kinds.clone(),
             slots: offer.slots,
+            is_closed: false,
+            has_parents: false,
             ttl: program.ttl,
             seen: Instant::now(),
             token,
@@ -117,6 +125,9 @@ impl HttpWorkers {
             if offer.label.is_empty() {
                 offer.label = api::types::short(address.worker);
             }
+            if is_away {
+                offer.slots = 0;
+            }
             // This comes before the end of the handlers of an earlier stay, which would otherwise count as failures.
             let registration = Box::new(worker::Registration { program, offer, moved });
             self.tell(Input::Outside(address, OutsideInput::Register(registration)));
@@ -129,6 +140,22 @@ impl HttpWorkers {
         drop(table);
         tokio::spawn(vital("the watch of an HTTP worker", Arc::clone(self).watch(id.clone(), revocation, ended)));
         Ok((id, sign))
+    }
+
+    /// Returns the defaults of a worker, if the cluster has not recorded them.
+    pub(crate) fn undeclared(&self, id: &str) -> Option<(Address, KindDefaults)> {
+        let table = self.lock();
+        let stay = table.workers.get(id)?.stay.as_ref()?;
+        (!stay.undeclared.is_empty()).then(|| (stay.address, stay.undeclared.clone()))
+    }
+
+    /// Notes that the cluster has recorded the defaults of this stay of a worker.
+    pub(crate) fn note_declared(&self, id: &str, address: Address) {
+        if let Some(Worker { stay: Some(stay), .. }) = self.lock().workers.get_mut(id)
+            && stay.address == address
+        {
+            stay.undeclared.clear();
+        }
     }
 
     /// Notes that a worker lives. Returns its time to live.
@@ -216,7 +243,7 @@ impl HttpWorkers {
                 return full(format!("in cluster version 3, a node has HTTP workers for {} kinds", self.kinds_max));
             }
         }
-        let used: u32 = table.workers.values().map(|worker| worker.slots).sum();
+        let used: u32 = table.workers.values().filter(|worker| !worker.is_closed).map(|worker| worker.slots).sum();
         if table.workers.len() >= WORKERS_MAX || used + slots > ALL_SLOTS_MAX {
             return full(format!("a node has at most {WORKERS_MAX} HTTP workers with {ALL_SLOTS_MAX} slots together"));
         }

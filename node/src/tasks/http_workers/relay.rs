@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use protocol::Fence;
 use protocol::master::Grant;
 use protocol::state::Delivery;
-use protocol::worker::{Address, Input};
+use protocol::worker::{Address, Input, Loan};
 use sdk::handler::lost_attempt::LostAttempt;
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
@@ -150,7 +150,7 @@ impl RawHandler for Relay {
                 },
                 owner: self.owner,
                 pace: Arc::clone(&self.pace),
-                is_waiting: false,
+                loan: Loan::None,
                 holder: None,
                 key: None,
                 has_begun: false,

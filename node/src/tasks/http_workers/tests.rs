@@ -55,7 +55,15 @@ impl Fixture {
         let revocation = self.revoked.clone().cancelled_owned().boxed();
         let (offer, program) =
             (WorkerOffer { kinds, slots, ..WorkerOffer::default() }, Program { ttl, ..Program::default() });
-        let new = Registration { offer, program, gets_session: false, moved: None, token: None, revocation };
+        let new = Registration {
+            offer,
+            defaults: Default::default(),
+            program,
+            gets_session: false,
+            moved: None,
+            token: None,
+            revocation,
+        };
         self.workers.register(new).now_or_never().expect("a share waits for nothing").map(|(id, _)| id)
     }
 
@@ -91,7 +99,7 @@ impl Fixture {
     }
 
     async fn poll(&self, id: &str, held: Option<&[Fence]>, key: Option<&str>, wait: Duration) -> Vec<Fence> {
-        let fetched = self.workers.fetch(id, Poll { held, key, max: 9, waiting: &[] }, wait, allow).await.unwrap();
+        let fetched = self.workers.fetch(id, Poll { held, key, max: 9, ..Poll::default() }, wait, allow).await.unwrap();
         fetched.iter().map(|attempt| attempt.cx.fence()).collect()
     }
 
@@ -113,7 +121,7 @@ async fn a_waiting_worker_whose_token_is_revoked_takes_nothing() {
     let id = fixture.register(&["resize"], 1, LONG).unwrap();
     let refuse = || async { Err(Diagnostic::new(Code::Unauthorized, "the token was revoked")) };
     let attempt = fixture.start(1, CancellationToken::new());
-    let refused = fixture.workers.fetch(&id, Poll { held: None, key: None, max: 1, waiting: &[] }, LONG, refuse).await;
+    let refused = fixture.workers.fetch(&id, Poll { max: 1, ..Poll::default() }, LONG, refuse).await;
     assert_eq!(refused.err().map(|error| error.code), Some(Code::Unauthorized));
     fixture.revoked.cancel();
     assert!(attempt.await.unwrap().is_err());
@@ -168,7 +176,7 @@ async fn a_poll_that_the_worker_has_given_up_takes_and_ends_nothing() {
     let mut old = pin!(fixture.fetch(&id, &[]));
     assert!(old.as_mut().now_or_never().is_none());
     let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
-    let poll = Poll { held: Some(&[]), key: None, max: 1, waiting: &[] };
+    let poll = Poll { held: Some(&[]), max: 1, ..Poll::default() };
     assert_eq!(fixture.workers.fetch(&id, poll, LONG, allow).await.unwrap().len(), 1);
     assert_eq!(old.await, []);
     assert_eq!(fixture.fetch(&id, &[Fence(1)]).await, [Fence(2)]);

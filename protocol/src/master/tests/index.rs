@@ -121,7 +121,7 @@ fn compare(dice: &mut Dice, mut walk: Walk<'_>, seed: u64) -> usize {
         assert_eq!(picked, walk.pick(wishes[number]), "seed {seed}");
         if let Some(node) = picked {
             assert!(candidates.has_room(), "seed {seed}");
-            candidates.take(node, &needs[number].kind);
+            candidates.take(node, &needs[number]);
             walk.taken.push(node);
         }
     }

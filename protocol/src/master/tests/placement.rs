@@ -97,7 +97,7 @@ fn what_comes_does_not_overtake_what_waits() {
     bench.step(Input::Submitting { epoch, tasks });
     assert_eq!(bench.proposed(), []);
     bench.commit(&finish);
-    assert_eq!(bench.proposed().len(), 1, "the oldest is next");
+    assert!(bench.is_granted(TaskId(2)), "the oldest is next");
 }
 
 #[test]

@@ -41,6 +41,25 @@ fn a_result_of_a_worker_that_was_replaced_is_judged_too_and_refused() {
 }
 
 #[test]
+fn results_that_arrive_together_share_one_proposal_with_the_next_grants() {
+    let mut bench = Bench::with_workers(&[(B, 2)]);
+    let tasks = bench.submit_all(vec![echo(); 5]);
+    bench.settle();
+    let results = [tasks[0], tasks[1]].map(|task| {
+        let message = ToMaster::Finish { task, fence: bench.grant(task).1.fence, outcome: done() };
+        Input::Message { from: B, incarnation: Incarnation(1), message }
+    });
+    assert!(results.iter().all(Input::is_result));
+    bench.step(Input::Results(results.into()));
+    assert_eq!(bench.effects.local.len(), 1);
+    let commands = bench.proposed();
+    bench.commit(&commands);
+    assert!(bench.is_granted(tasks[2]) && bench.is_granted(tasks[3]));
+    bench.settle();
+    assert!(!bench.is_granted(tasks[4]), "each slot is filled once");
+}
+
+#[test]
 fn a_cancelled_task_is_stopped_at_once() {
     let mut bench = Bench::with_workers(&[(B, 1)]);
     let task = bench.submit(echo());

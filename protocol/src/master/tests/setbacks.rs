@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::master::live_tasks::TIMEOUT;
-use crate::state::{Failing, Limit, LimitOperation, Query, TaskLimits, TaskPlan};
+use crate::state::{Failing, Limit, LimitOperation, PolicyChoices, Query, TaskLimits, TaskPlan, WorkerOffer};
+use crate::version::{Build, Version};
 
 const NODES: [NodeId; 3] = [OWN, B, C];
 
@@ -165,6 +166,24 @@ fn a_node_on_which_everything_fails_gets_only_probes_until_one_succeeds() {
     bench.live(&[B, C], LAN.renewal);
     assert_eq!(bench.failing(B), None);
     assert!(run_tasks(&mut bench, 3, &eager(), B) > 0);
+}
+
+#[test]
+fn a_worker_whose_default_is_no_retries_gets_no_probes() {
+    let mut bench = Bench::new();
+    let raises: Vec<Command> = (2..=Version::V8.0).map(|next| Command::Raise { version: Version(next) }).collect();
+    bench.commit(&raises);
+    let build = Some(Build { speaks: Version::V8, release: "1".into() });
+    let offer = WorkerOffer { slots: 4, kinds: [echo().kind].into(), build, ..WorkerOffer::default() };
+    for node in [B, C] {
+        bench.hello_offering(node, Offer::from(offer.clone()), &[]);
+    }
+    bench.settle();
+    let defaults = [(echo().kind, PolicyChoices { retries: Some(0), ..PolicyChoices::new() })].into();
+    assert_eq!(bench.operate(Operation::DeclareDefaults(B, defaults)), Answer::Ok);
+    assert_eq!(run_tasks(&mut bench, 3, &TaskSpec { retries: 1, ..eager() }, B), 3);
+    bench.live(&[B, C], TIMEOUT);
+    assert_eq!(run_tasks(&mut bench, 20, &eager(), B), 0);
 }
 
 #[test]

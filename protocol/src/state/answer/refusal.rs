@@ -14,7 +14,7 @@ numbered! {
     } and {
         /// The number of a field.
         1, V8 => pub field: u16,
-        /// The number of a member of a job, or a count of members.
+        /// The number of a member of a job, or a count that the code describes.
         4, V8 => pub number: u64,
         /// The quota that the request needs, in bytes.
         5, V8 => pub quota: u64,
@@ -28,7 +28,7 @@ pub struct RefusalCode(u16);
 impl RefusalCode {
     /// The request has a [`Refusal::field`] of a later release.
     pub const UNKNOWN_FIELD: Self = Self(1);
-    /// The task of a schedule has a start, a deadline or dependencies.
+    /// The task of a schedule has dependencies, or a date as its start or deadline.
     pub const PLANNED_SCHEDULE: Self = Self(2);
     /// An undo task has a start, a deadline, dependencies or limits.
     pub const PLANNED_UNDO: Self = Self(3);
@@ -69,6 +69,16 @@ impl RefusalCode {
     pub const JOB_KINDS: Self = Self(31);
     /// The member with this [`Refusal::number`] does not exist, or is lost and the retry excludes lost members.
     pub const JOB_RETRY: Self = Self(32);
+    /// A task has this [`Refusal::number`] of headers, which is too high.
+    pub const MANY_HEADERS: Self = Self(40);
+    /// The name of a header is empty or too long, with this [`Refusal::number`] of bytes.
+    pub const HEADER_NAME: Self = Self(41);
+    /// The headers of a task have this [`Refusal::number`] of bytes, which is too high.
+    pub const LARGE_HEADERS: Self = Self(42);
+    /// A time limit or a backoff exceeds 30 days.
+    pub const LONG_POLICY: Self = Self(150);
+    /// The defaults of all workers would exceed 32 MiB.
+    pub const MANY_DEFAULTS: Self = Self(151);
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -137,7 +137,7 @@ pub(super) fn write_labels(task: &mut TaskSpec, mut options: Options) -> bool {
     let implied = options_in(task);
     options.attached_to.take_if(|session| Some(*session) == implied.attached_to);
     options.replay_of.take_if(|dead| Some(*dead) == implied.replay_of);
-    Options { trace_state: None, ..options } == Options::new()
+    options.essential() == Options::new()
 }
 
 /// Splits the labels of a task into those that a worker must have and the tenant, which may be empty.

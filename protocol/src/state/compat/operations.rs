@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::PackedOptions;
 use super::labels::write_labels;
-use crate::state::{Operation, Options, ScheduleOperation, Submission, TaskDefinition, TaskPlan, TaskSpec};
+use crate::state::{
+    Operation, Options, PolicyChoices, ScheduleOperation, Submission, TaskDefinition, TaskPlan, TaskSpec,
+};
 use crate::version::Version;
 
 impl Operation {
@@ -40,8 +41,7 @@ impl Operation {
     pub fn downgraded(self, version: Version) -> Option<Self> {
         let old = match self {
             Self::SubmitWith { tasks, plans, options } if version >= Version::V4 => {
-                let without_state = |it: PackedOptions| Options { trace_state: None, ..it.unpack() }.into();
-                let options = options.into_iter().map(|(index, it)| (index, without_state(it))).collect();
+                let options = options.into_iter().map(|(index, it)| (index, it.unpack().essential().into())).collect();
                 Self::SubmitWith { tasks, plans, options }
             }
             Self::SubmitWith { mut tasks, plans, options } => {
@@ -64,6 +64,15 @@ impl Operation {
             _ => return None,
         };
         (old.since() <= version).then_some(old)
+    }
+}
+
+impl Options {
+    /// Returns the options without those that change nothing about the task in an old cluster.
+    pub(super) fn essential(self) -> Self {
+        // The spec has these three values.
+        let chosen = self.chosen.map(|it| PolicyChoices { retries: None, timeout: None, backoff: None, ..*it });
+        Self { trace_state: None, chosen: chosen.and_then(PolicyChoices::into_option), ..self }
     }
 }
 

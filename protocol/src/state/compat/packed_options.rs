@@ -3,6 +3,7 @@
 //! Versions 4 to 7 have a variant for each option. All later options share one variant, so this file never grows.
 //! The order of the list is a part of a record's hash, so a record keeps the list that it was given.
 
+use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::labels::{attached_to, replayed_task, schedule_of};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
-use crate::state::{JobMembership, Options, Refused};
+use crate::state::tasks::definition::policy::PolicyChoices;
+use crate::state::{Depth, JobMembership, Options, Parent, Refused};
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 
@@ -88,9 +90,31 @@ impl PackedOptions {
         self.numbered()?.job.as_ref()
     }
 
+    /// Returns [`Options::defaults`] without unpacking the list.
+    pub(crate) fn defaults(&self) -> Option<&PolicyChoices> {
+        self.numbered()?.defaults.as_deref()
+    }
+
+    /// Returns [`Options::parent`] without unpacking the list.
+    pub(crate) fn parent(&self) -> Option<Parent> {
+        self.numbered()?.parent
+    }
+
+    /// Returns [`Options::depth`] without unpacking the list.
+    pub(crate) fn depth(&self) -> Depth {
+        self.numbered().map_or(Depth::TOP, |options| options.depth)
+    }
+
     /// Returns [`Options::survive_outage`] without unpacking the list.
     pub(crate) fn survive_outage(&self) -> Duration {
         self.numbered().map_or(Duration::ZERO, |options| options.survive_outage)
+    }
+
+    /// Removes [`Options::headers`]. A list without them stays as it is.
+    pub(crate) fn clear_headers(&mut self) {
+        if self.numbered().is_some_and(|options| !options.headers.is_empty()) {
+            *self = Options { headers: BTreeMap::new(), ..self.unpack() }.into();
+        }
     }
 
     /// Returns an upper bound of the encoded size, in bytes.

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use crate::mutants::{Bug, is_on};
-use crate::state::tasks::definition::once_keys::schedule_key;
 use crate::state::tasks::schedules::{AHEAD_MS, LATE_MS, Schedules, Submitter};
 use crate::state::{MAX_TICKS, Missed, Overlap, Refused, ScheduleDefinition, ScheduleOperation, Submitted, Timing};
 use crate::types::{Revision, UnixTime};
@@ -89,13 +88,12 @@ impl Schedules {
         }
         let mut submitted = Vec::new();
         for (place, &tick) in ticks.iter().enumerate() {
-            let once_key = Some(schedule_key(name, tick)).filter(|_| !ticks_twice);
             let overlap = match record.schedule.overlap {
                 // The earlier task is that of another missed tick, and has had no time to run.
                 Overlap::Skip if !submitted.is_empty() => Overlap::Queue,
                 overlap => overlap,
             };
-            match record.submit(name, once_key, overlap, to) {
+            match record.submit(name, tick, overlap, to) {
                 Ok(Some(task)) => submitted.push(task),
                 Ok(None) => record.skipped += 1,
                 // The cluster has become full. This tick and those after it remain due.

@@ -21,9 +21,12 @@ pub(in crate::state) fn undo_digest(task: TaskId, number: u32, by: &TaskDefiniti
     }
 }
 
-/// Returns true if a new undo record repeats a stored one, which may be from before the version rose.
+/// Returns true if a new undo record repeats a stored one, which may be from before the version rose. Other
+/// headers do not make it another record.
 pub(in crate::state) fn is_same_undo(stored: &TaskDefinition, new: &TaskDefinition) -> bool {
-    stored == new || (!is_old(new) && stored.clone().lifted() == *new)
+    let mut new = new.clone();
+    new.options.headers.clone_from(&stored.options.headers);
+    *stored == new || (!is_old(&new) && stored.clone().lifted() == new)
 }
 
 fn is_old(by: &TaskDefinition) -> bool {

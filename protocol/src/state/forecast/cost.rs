@@ -39,6 +39,7 @@ impl State {
             }
             Operation::Transact(transaction) => transaction.then.len().max(transaction.or_else.len()),
             Operation::ForgetTasks(tasks) | Operation::Acknowledge(tasks) => tasks.len(),
+            Operation::DeclareDefaults(_, defaults) => defaults.len(),
             Operation::Purge(_) | Operation::RemoveEnded(_) | Operation::DecideHeld(..) => PAGE,
             Operation::Job(_, JobAction::Add { tasks, .. }) => 2 * tasks.len(),
             Operation::Job(_, JobAction::Retry(_)) => 4 * PAGE,

@@ -38,9 +38,13 @@ enum Rank {
     Settled,
     /// An operator may want to inspect or replay the task.
     Dead,
+    /// A follower needs the record, so it does not give way.
+    Pinned,
 }
 
 impl Rank {
+    const ALL: [Self; 3] = [Self::Settled, Self::Dead, Self::Pinned];
+
     fn of(stage: TaskStage) -> Self {
         if stage.is_dead() { Self::Dead } else { Self::Settled }
     }
@@ -51,18 +55,20 @@ impl Rank {
         match self {
             Self::Settled => quota.0 / 2,
             Self::Dead => quota.0 / 4 * 3,
+            Self::Pinned => u64::MAX,
         }
     }
 }
 
 impl Acknowledged {
-    pub(super) fn has(&self, id: TaskId, stage: TaskStage) -> bool {
+    /// Returns true if a task is acknowledged and not pinned.
+    pub(super) fn may_give_way(&self, id: TaskId, stage: TaskStage) -> bool {
         self.tasks.contains(&(Rank::of(stage), id))
     }
 
     /// Notes that the record of a task was removed.
-    pub(super) fn forget(&mut self, id: TaskId, stage: TaskStage) {
-        if self.tasks.remove(&(Rank::of(stage), id)).is_some() {
+    pub(super) fn forget(&mut self, id: TaskId) {
+        if self.unrank(id) {
             self.digest.remove(fingerprint(Tag::Acknowledged, &id));
         }
     }
@@ -85,6 +91,11 @@ impl Acknowledged {
         let spent = self.spent.into_iter().map(|((end, id), key)| Item::SpentKey(id, key, end));
         self.tasks.into_iter().map(|(_, id)| Item::Acknowledged(id)).chain(spent)
     }
+
+    /// Takes a task out of the order. Returns false if it is not acknowledged.
+    fn unrank(&mut self, id: TaskId) -> bool {
+        Rank::ALL.into_iter().any(|rank| self.tasks.remove(&(rank, id)).is_some())
+    }
 }
 
 impl Tasks {
@@ -100,11 +111,20 @@ impl Tasks {
         if !record.state().is_final() || self.stopping.has(id) || self.jobs.has(id) || self.marks_replay(&record) {
             return false;
         }
-        let is_new = self.acknowledged.tasks.insert((Rank::of(record.state().stage()), id)).is_none();
+        let rank = self.rank(id, record.state().stage());
+        let is_new = self.acknowledged.tasks.insert((rank, id)).is_none();
         if is_new {
             self.acknowledged.digest.add(fingerprint(Tag::Acknowledged, &id));
         }
         is_new
+    }
+
+    /// Moves an acknowledged task to its place in the order, after its pins have changed.
+    pub(super) fn rank_again(&mut self, id: TaskId) {
+        if self.acknowledged.unrank(id) {
+            let rank = self.rank(id, self.records[&id].stage());
+            self.acknowledged.tasks.insert((rank, id));
+        }
     }
 
     /// Returns the task whose record must give way next, if all other data takes so many bytes.
@@ -149,6 +169,10 @@ impl Tasks {
         self.acknowledged.spent.remove(&(end, id));
         self.once.remove(&key);
         true
+    }
+
+    fn rank(&self, id: TaskId, stage: TaskStage) -> Rank {
+        if self.pins.has(id) { Rank::Pinned } else { Rank::of(stage) }
     }
 
     fn evict(&mut self, id: TaskId, now: ClusterTime) {

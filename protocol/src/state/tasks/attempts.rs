@@ -21,10 +21,10 @@ use super::stopping::Process;
 use super::undo::UNDO_PAUSE;
 use super::{Doubt, Tasks};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_BACKOFF, MAX_DEATHS, NO_ROOM_FOR_RESULT};
-use crate::state::digest::{Tag, fingerprint};
+use crate::state::bounds::{MAX_DEATHS, NO_ROOM_FOR_RESULT};
 use crate::state::{
-    Answer, Assigned, ClusterChange, Delivery, HistoryEvent, Outcome, Refused, ReleaseCause, Step, TaskState,
+    Answer, Assigned, ClusterChange, Delivery, HistoryEvent, KindDefaults, Options, Outcome, PolicyChoices, Refused,
+    ReleaseCause, Step, TaskState,
 };
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
@@ -56,6 +56,7 @@ impl Tasks {
         attempt: Attempt,
         session: SessionId,
         node: NodeId,
+        declared: Option<&KindDefaults>,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         let record = self.live_record(attempt.task)?;
@@ -72,6 +73,10 @@ impl Tasks {
         if is_held_back || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline)) {
             return Err(elsewhere(&record));
         }
+        let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
+        if record.options.defaults() != defaults {
+            self.adopt_defaults(attempt.task, defaults)?;
+        }
         let record = self.live_record_mut(attempt.task)?;
         let (number, fence, since) = (attempt.number, Fence::from(step.grant()), step.time);
         record.attempts = number;
@@ -81,6 +86,17 @@ impl Tasks {
         self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
         let assigned = self.live_record(attempt.task)?.for_master();
         step.changes.push(ClusterChange::Assigned(Box::new(assigned)));
+        Ok(())
+    }
+
+    /// Stores the defaults of a task's next worker. The grant must follow, because it seals the record.
+    fn adopt_defaults(&mut self, id: TaskId, defaults: Option<&PolicyChoices>) -> Result<(), Refused> {
+        let record = self.live_record_mut(id)?;
+        let before = record.weight();
+        record.options = Options { defaults: defaults.cloned().map(Box::new), ..record.options.unpack() }.into();
+        let after = record.weight();
+        self.bytes = self.bytes - before + after;
+        self.backlog = self.backlog - before + after;
         Ok(())
     }
 
@@ -290,10 +306,12 @@ impl Tasks {
     ) {
         let record = self.live_record_mut(id).expect("the caller has found it");
         record.failures += 1;
-        if !retry || record.failures > record.spec().retries {
+        let policy = record.policy();
+        if !retry || record.failures > policy.retries {
             return self.end(id, Some(grant), verdict, ender, step);
         }
-        let wait = backoff(record.attempt(&grant), record.failures, record.spec().backoff);
+        let backoff = policy.pause(record.attempt(&grant), record.failures);
+        let wait = self.reports.notes_of(id).retry_after.unwrap_or(backoff);
         self.wait(id, grant, step.time + wait, ender.process(), step);
     }
 
@@ -339,18 +357,6 @@ impl Tasks {
         }
         self.follow_undo(id, step);
     }
-}
-
-/// Returns the wait before the next attempt.
-///
-/// The wait doubles with every failure. A random part of up to a quarter is added, so that tasks that failed together
-/// do not retry together. It is a hash of the attempt, because all replicas must compute the same value.
-pub(in crate::state) fn backoff(attempt: Attempt, failures: u32, base: Duration) -> Duration {
-    let cap = MAX_BACKOFF.max(base);
-    let wait = base.saturating_mul(1u32 << failures.saturating_sub(1).min(20)).min(cap);
-    let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-    let jitter_ms = fingerprint(Tag::Jitter, &attempt) % (wait_ms / 4 + 1);
-    Duration::from_millis(wait_ms.saturating_add(jitter_ms))
 }
 
 /// Returns the refusal of a decision about an attempt that is not the current one.

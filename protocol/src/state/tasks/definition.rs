@@ -4,19 +4,24 @@
 //! change, so a new fact is one more field of [`Options`].
 
 pub(in crate::state) mod once_keys;
+pub(in crate::state) mod parents;
+pub(in crate::state) mod policy;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::parents::{Depth, Parent};
+use self::policy::PolicyChoices;
 use super::schedules::FailureNotice;
 use crate::numbered::{Numbered as _, numbered};
-use crate::state::bounds::{MAX_KIND, check_size, check_spec};
+use crate::state::bounds::{MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, MAX_KIND, check_size, check_spec};
 use crate::state::compat::PackedOptions;
 use crate::state::{
     Delivery, JobMembership, Refusal, RefusalCode, Refused, TaskLimits, TaskPlan, TaskSpec, replay_key,
 };
-use crate::types::{SessionId, TaskId};
+use crate::types::{SessionId, TaskId, UnixTime};
 
 /// A task as its submitter defines it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -54,6 +59,18 @@ numbered! {
         12, V8 => pub hook_for: Option<Box<FailureNotice>>,
         /// Its job and its number there. Only the state sets it.
         13, V8 => pub job: Option<JobMembership>,
+        /// Texts by name that each attempt gets. They are shown and removed together with the input.
+        14, V8 => pub headers: BTreeMap<String, String>,
+        /// The date of its schedule for which it runs. A replay runs for the same one.
+        15, V8 => pub planned_at: Option<UnixTime>,
+        /// The choices of its submitter that the spec does not show. [`TaskDefinition::choose`] sets them.
+        16, V8 => pub chosen: Option<Box<PolicyChoices>>,
+        /// The defaults of the worker of its last attempt. Each grant replaces them.
+        17, V8 => pub defaults: Option<Box<PolicyChoices>>,
+        /// The attempt that has submitted it.
+        20, V8 => pub parent: Option<Parent>,
+        /// Its depth below tasks that may wait for it. Only the state sets it.
+        21, V8 => pub depth: Depth,
     }
 }
 
@@ -75,6 +92,9 @@ impl TaskDefinition {
             is_detached: false,
             schedule: None,
             job: None,
+            parent: None,
+            depth: Depth::TOP,
+            defaults: None,
             ..self.options
         };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
@@ -84,6 +104,12 @@ impl TaskDefinition {
     #[must_use]
     pub fn size(&self) -> usize {
         self.spec.size() + self.plan.size() + self.options.size()
+    }
+
+    /// Removes the input and the headers, for a reader that must not see them.
+    pub(crate) fn clear_input(&mut self) {
+        self.spec.payload.clear();
+        self.options.headers.clear();
     }
 
     /// Refuses a task that no cluster would record.
@@ -115,12 +141,32 @@ impl Options {
     /// Refuses invalid values. [`PackedOptions::check`] has the rules for the first five fields, and calls this.
     pub(in crate::state) fn check(&self) -> Result<(), Refused> {
         self.check_known()?;
+        check_headers(&self.headers)?;
         self.hook_for.as_deref().map_or(Ok(()), FailureNotice::check)?;
+        self.chosen.iter().chain(&self.defaults).try_for_each(|choices| choices.check())?;
         if self.survive_outage > MAX_OUTAGE {
             return Err(Refusal::new(RefusalCode::LONG_OUTAGE).into());
         }
         check_size(self.schedule.as_ref().map_or(0, String::len), MAX_KIND)
     }
+}
+
+/// Returns the size of all names and values, in bytes.
+#[must_use]
+pub fn header_bytes(headers: &BTreeMap<String, String>) -> usize {
+    headers.iter().map(|(name, value)| name.len() + value.len()).sum()
+}
+
+fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), Refused> {
+    let refuse = |code, number: usize| Err(Refusal { number: number as u64, ..Refusal::new(code) }.into());
+    if headers.len() > MAX_HEADERS {
+        return refuse(RefusalCode::MANY_HEADERS, headers.len());
+    }
+    if let Some(name) = headers.keys().find(|name| !(1..=MAX_HEADER_NAME).contains(&name.len())) {
+        return refuse(RefusalCode::HEADER_NAME, name.len());
+    }
+    let bytes = header_bytes(headers);
+    if bytes > MAX_HEADER_BYTES { refuse(RefusalCode::LARGE_HEADERS, bytes) } else { Ok(()) }
 }
 
 /// Refuses a task that survives outages, if its attempts must stop before their session ends (D26).

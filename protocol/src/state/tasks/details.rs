@@ -50,7 +50,7 @@ numbered! {
         14, V8 => pub cancelled_output: Option<Bytes>,
         /// The limit of its job, if it waits and so many members run.
         20, V8 => pub job_limit: Option<u32>,
-        /// True if a client has received its outcome, so that it may give way.
+        /// True if a client has received its outcome and no follower needs it, so that it may give way.
         25, V8 => pub is_acknowledged: bool,
     }
 }
@@ -61,7 +61,7 @@ numbered! {
 pub enum TaskPart {
     /// None.
     Brief,
-    /// The input, and what else a replay needs. A task that is done has no input, except in a job.
+    /// The input, the headers, and what else a replay needs. A task that is done has no input, except in a job.
     Input,
     /// The output, the history and the reasons for a wait.
     View,
@@ -89,11 +89,11 @@ impl Tasks {
             return None;
         }
         let record = self.records.get(&task)?.record();
-        let (stage, mut spec) = (record.state().stage(), record.spec().clone());
+        let (stage, spec) = (record.state().stage(), record.spec().clone());
+        let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
         if part != TaskPart::Input {
-            spec.payload = Bytes::new();
+            definition.clear_input();
         }
-        let definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
         let brief = TaskDetails {
             failures: record.failures,
             deaths: record.deaths,
@@ -102,7 +102,7 @@ impl Tasks {
             warning: notes.warning.filter(|_| stage == TaskStage::Done),
             awaits: notes.awaits,
             job_limit: self.jobs.reached_limit(task),
-            is_acknowledged: self.acknowledged.has(task, stage),
+            is_acknowledged: self.acknowledged.may_give_way(task, stage),
             is_held,
             ..TaskDetails::new(task, stage, definition)
         };

@@ -60,8 +60,6 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use self::acknowledged::Acknowledged;
-#[cfg(test)]
-pub(super) use self::attempts::backoff;
 pub use self::definition::{Options, TaskDefinition};
 pub use self::details::{TaskDetails, TaskPart};
 pub(super) use self::doubts::Doubt;
@@ -75,6 +73,7 @@ pub(super) use self::limits::permits::{LimitedTask, PermitSeat, Window};
 pub use self::limits::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
 pub(super) use self::plans::Conditions;
 use self::plans::Plans;
+use self::plans::pins::Pins;
 pub use self::plans::{PlanView, TaskPlan, When};
 pub(super) use self::record::Record;
 use self::record::endings::Endings;
@@ -120,10 +119,11 @@ pub(super) struct Tasks {
     returned: OrdSet<TaskId>,
     /// Assigned tasks, by the worker's session.
     held: OrdMap<SessionId, OrdSet<TaskId>>,
-    /// Ended tasks, by the time at which their records expire. Members of jobs, and tasks with a stopping attempt,
-    /// are left out.
+    /// Ended tasks, by the time at which their records expire. Members of jobs, pinned tasks and tasks with a stopping
+    /// attempt are left out.
     ended: OrdSet<(ClusterTime, TaskId)>,
     plans: Plans,
+    pins: Pins,
     undo: Undo,
     stopping: Stopping,
     unmet: UnmetNeeds,
@@ -231,7 +231,9 @@ impl Tasks {
         }
         let Some(&(_, id)) = self.ended.get_min().filter(|(end, _)| *end <= time) else { return false };
         self.ended.remove_min();
-        self.erase(id);
+        if !self.pin_replay(id) {
+            self.erase(id);
+        }
         true
     }
 
@@ -290,7 +292,8 @@ impl Tasks {
         let plans = plans
             .chain(self.reports.into_items())
             .chain(self.doubts.into_items())
-            .chain(self.acknowledged.into_items());
+            .chain(self.acknowledged.into_items())
+            .chain(self.pins.into_items());
         tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
 
@@ -332,7 +335,7 @@ impl Tasks {
 
     /// Returns the tasks that wait for their first attempt. The copy is cheap.
     pub(super) fn waiting(&self) -> WaitingTasks {
-        self.waiting.clone().with_jobs(self.jobs.room())
+        self.waiting.clone().with_jobs(self.jobs.room()).with_version(self.version)
     }
 
     /// Returns the pending tasks that have had an attempt. The copy is cheap.
@@ -359,6 +362,7 @@ impl Tasks {
         expiry
             .into_iter()
             .chain(self.plans.next_time())
+            .chain(self.pins.next_time())
             .chain(self.permits.next_time())
             .chain(self.jobs.next_time())
             .chain(self.acknowledged.next_time())
@@ -396,6 +400,7 @@ impl Tasks {
         self.last_id = self.last_id.next();
         let id = self.last_id;
         let (spec, mut options) = compat::recorded(spec, options, self.version);
+        self.inherit_depth(&spec.kind, &mut options);
         let replayed_member = self.inherit_member(&spec, &mut options);
         let is_in_doubt = options.unpack().replay_of.is_some_and(|dead| self.doubts.has(Doubt::Replay, dead));
         let mut record = Record::new(id, &spec, options, step.grant(), step.time);
@@ -494,12 +499,22 @@ impl Tasks {
 
     /// Frees what a task has held, after it has ended and stopped. Its record expires at `end`, or with its job.
     fn close(&mut self, id: TaskId, end: ClusterTime, is_dead: bool) {
-        let is_member = self.jobs.has(id);
-        if !is_member {
+        self.expire_at(end, id);
+        self.plans.on_end(id);
+        self.pins.on_end(id);
+        self.permits.on_end(id, is_dead || self.jobs.has(id));
+    }
+
+    /// Lets the record of an ended task expire at `end`, unless it is kept.
+    fn expire_at(&mut self, end: ClusterTime, id: TaskId) {
+        if !self.is_kept(id) {
             self.ended.insert((end, id));
         }
-        self.plans.on_end(id);
-        self.permits.on_end(id, is_dead || is_member);
+    }
+
+    /// Returns true if a stopping attempt, a job or a follower needs the record of this task.
+    fn is_kept(&self, id: TaskId) -> bool {
+        self.stopping.has(id) || self.jobs.has(id) || self.pins.has(id)
     }
 
     /// Adds a sealed record for a task that has none.
@@ -528,7 +543,7 @@ impl Tasks {
             self.once.remove(key.as_str());
         }
         self.permits.forget(id);
-        self.acknowledged.forget(id, record.state().stage());
+        self.acknowledged.forget(id);
         self.unmet.forget(id);
         self.doubts.forget(id);
         self.runners.forget(id);

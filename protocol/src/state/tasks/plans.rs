@@ -13,7 +13,9 @@
 //! * A task waits only for older tasks, so there are no cycles.
 //! * The record of a task remains until all tasks that wait for its end have been told, so every way to end counts.
 //!   Only an operator can remove it earlier, and only if the task is dead. A missing record thus means that there is
-//!   no result.
+//!   no result. `pins` keeps the record for longer.
+
+pub(super) mod pins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,6 +34,7 @@ use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::{ClusterChange, HistoryEvent, Refused, Step, TaskLimits, TaskSpec, TaskStage, TaskState};
 use crate::types::{ClusterTime, TaskId, UnixTime};
+use crate::version::Version;
 
 /// A point in time, as a client names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -344,7 +347,8 @@ impl Tasks {
 
     /// Returns the size that the plans of new tasks count for, in bytes.
     pub(super) fn plans_weight(&self, specs: &[TaskSpec], plans: &BTreeMap<u32, TaskPlan>) -> u64 {
-        self.fresh_plans(specs, plans).map(TaskPlan::weight).sum()
+        let pin_bytes = if self.version >= Version::V8 { NEED_BYTES } else { 0 };
+        self.fresh_plans(specs, plans).map(|plan| plan.weight() + pin_bytes * plan.after.len() as u64).sum()
     }
 
     fn fresh_plans<'a>(
@@ -365,6 +369,11 @@ impl Tasks {
         let after: Vec<TaskId> = plan.after.iter().copied().filter(|task| self.records.contains_key(task)).collect();
         if conditions.start.is_some() || conditions.deadline.is_some() || !after.is_empty() {
             self.add_plan(id, conditions, &after);
+        }
+        if self.version >= Version::V8 && !is_on(Bug::PinsNothing) {
+            for task in after {
+                self.pin(id, task);
+            }
         }
     }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::definition::policy::AttemptPolicy;
 use crate::state::bounds::{MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
 use crate::state::compat::PackedOptions;
 use crate::state::digest::{Sum, Tag, fingerprint};
@@ -115,6 +116,7 @@ impl Record {
             // The input of a successful task is never needed again. The input of a failed task is kept, because a later
             // version may run the task again. So is that of a member of a job, for a retry and a resumed upload.
             Arc::make_mut(&mut self.spec).payload = Bytes::new();
+            self.options.clear_headers();
             self.spec_digest = fingerprint(Tag::Spec, &*self.spec);
         }
         self.state_digest = fingerprint(Tag::Standing, &state);
@@ -213,6 +215,11 @@ impl Record {
     /// Returns the options of the task.
     pub(super) fn options(&self) -> Options {
         self.options.unpack_for(&self.spec.kind, self.spec.once_key.as_deref())
+    }
+
+    /// Returns the policy for its attempts.
+    pub(super) fn policy(&self) -> AttemptPolicy {
+        AttemptPolicy::of(&self.spec, &self.options.unpack())
     }
 
     /// Returns the tenant of the task, if it has one. A record of version 3 has it in a label.
@@ -314,7 +321,7 @@ impl Record {
     pub(super) fn for_master(&self) -> LiveTask {
         LiveTask {
             id: self.id,
-            spec: self.spec.clone(),
+            spec: self.spec_in_force(),
             options: self.options.clone(),
             attempts: self.attempts,
             not_before: self.not_before(),
@@ -342,6 +349,15 @@ impl Record {
             submitted: self.submitted,
             history: self.history.iter().cloned().collect(),
         }
+    }
+
+    /// Returns the spec with the defaults of the last worker.
+    fn spec_in_force(&self) -> Arc<TaskSpec> {
+        if self.options.defaults().is_none() {
+            return self.spec.clone();
+        }
+        let AttemptPolicy { retries, timeout, backoff, .. } = self.policy();
+        Arc::new(TaskSpec { retries, timeout, backoff, ..self.spec().clone() })
     }
 
     fn outcome_bytes(&self) -> usize {

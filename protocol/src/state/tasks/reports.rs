@@ -8,6 +8,8 @@
 //! * The other reports end with the grant of their attempt. Only the warning about a result stays with that result,
 //!   and the output of a cancelled task with its record.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -16,7 +18,7 @@ use super::Tasks;
 use super::record::kept_line;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::{Numbered as _, numbered};
-use crate::state::bounds::{MAX_LINE, MAX_PAGE, PLAN_BYTES, check_size, cut, full};
+use crate::state::bounds::{MAX_LINE, MAX_PAGE, MAX_SPAN, PLAN_BYTES, check_size, cut, full};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::table::{Row, Table};
@@ -37,6 +39,8 @@ pub enum AttemptReport {
     Warning(String),
     /// The output until the task was cancelled. Since [`Version::V8`](crate::version::Version::V8).
     Output(Bytes),
+    /// The pause after the failure that follows. Since [`Version::V8`](crate::version::Version::V8).
+    RetryAfter(Duration),
 }
 
 /// The progress of an attempt.
@@ -72,6 +76,8 @@ numbered! {
         2, V8 => pub(super) warning: Option<String>,
         /// Its output until it was cancelled.
         3, V8 => pub(super) output: Option<Bytes>,
+        /// The pause that its live attempt has asked for, if it fails.
+        4, V8 => pub(super) retry_after: Option<Duration>,
     }
 }
 
@@ -87,7 +93,7 @@ impl AttemptReport {
         20 + match self {
             Self::Checkpoint(bytes) | Self::Output(bytes) => bytes.len(),
             Self::Progress(progress) => progress.text.len(),
-            Self::Awaits(_) => 0,
+            Self::Awaits(_) | Self::RetryAfter(_) => 0,
             Self::Warning(text) => text.len(),
         }
     }
@@ -244,7 +250,13 @@ impl Tasks {
             AttemptReport::Progress(progress) => {
                 self.reports.set_progress(id, Progress::new(progress.fraction(), &progress.text));
             }
-            AttemptReport::Awaits(other) => self.reports.set_notes(id, Notes { awaits: *other, ..notes }),
+            AttemptReport::Awaits(other) => {
+                self.reports.set_notes(id, Notes { awaits: *other, ..notes });
+                self.deepen_awaited(id, step);
+            }
+            AttemptReport::RetryAfter(pause) => {
+                self.reports.set_notes(id, Notes { retry_after: Some(MAX_SPAN.min(*pause)), ..notes });
+            }
             AttemptReport::Warning(text) => {
                 self.reports.set_notes(id, Notes { warning: Some(kept_line(text)), ..notes })
             }
@@ -311,6 +323,7 @@ impl Notes {
         let is_live = stage == TaskStage::Assigned;
         Self {
             awaits: self.awaits.filter(|_| is_live),
+            retry_after: self.retry_after.filter(|pause| is_live && *pause <= MAX_SPAN),
             warning: self.warning.filter(|text| (is_live || stage == TaskStage::Done) && text.len() <= MAX_LINE),
             output: self.output.filter(|output| stage == TaskStage::Cancelled && output.len() <= MAX_VALUE),
             ..Self::new()

@@ -35,7 +35,8 @@ pub use self::ticks::{DueDates, NextDate, Skips};
 use super::Submission;
 use super::Tasks;
 use super::definition::check_survival;
-use super::definition::once_keys::overlap_key;
+use super::definition::once_keys::{overlap_key, schedule_key};
+use super::plans::When;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::Step;
@@ -70,7 +71,7 @@ numbered! {
     pub struct ScheduleDefinition {
         /// The dates.
         pub timing: Timing,
-        /// The task. Its plan has only limits.
+        /// The task. Its plan has only limits, and times that count from the submission of each run.
         pub task: TaskDefinition,
     } and {
         /// The effect of a tick while the task of an earlier one has not ended.
@@ -314,8 +315,9 @@ impl ScheduleDefinition {
         if check_survival(options.survive_outage, &spec, Some(&plan)).is_err() {
             return Err(Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
         }
-        let only_limits = TaskPlan { limits: self.task.plan.limits.clone(), ..TaskPlan::default() };
-        if self.task.plan == only_limits { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_SCHEDULE).into()) }
+        let TaskPlan { start, deadline, after, .. } = &self.task.plan;
+        let has_date = start.iter().chain(deadline).any(|when| matches!(when, When::At(_)));
+        if after.is_empty() && !has_date { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_SCHEDULE).into()) }
     }
 
     fn size(&self) -> usize {
@@ -344,7 +346,7 @@ impl ScheduleRecord {
     pub(in crate::state) fn submit(
         &mut self,
         name: &str,
-        once_key: Option<String>,
+        date: UnixTime,
         overlap: Overlap,
         to: &mut Submitter<'_, '_>,
     ) -> Result<Option<Submitted>, Refused> {
@@ -356,7 +358,10 @@ impl ScheduleRecord {
             (Overlap::Queue, Some(task)) => Some(task),
             (Overlap::Parallel, Some(_)) | (_, None) => None,
         };
-        let submitted = to.submit(name, self.schedule.task(name, once_key, after))?;
+        let once_key = Some(schedule_key(name, date)).filter(|_| !is_on(Bug::TicksTwice));
+        let mut task = self.schedule.task(name, once_key, after);
+        task.options.planned_at = (to.tasks.version >= Version::V8).then_some(date);
+        let submitted = to.submit(name, task)?;
         self.last_task = Some(submitted.task);
         Ok(Some(submitted))
     }

@@ -112,6 +112,12 @@ impl Tasks {
         filter.search(self.visited(filter, bounds), range, limit)
     }
 
+    /// Returns the task with this once key. A key that has outlived its record finds none.
+    pub(in crate::state) fn find_by_key(&self, key: &str) -> Answer {
+        let found = self.once.get(key).and_then(|&id| Some((id, self.records.get(&id)?)));
+        TaskFilter::default().search(found.into_iter(), TaskRange::Before(None), 1)
+    }
+
     /// Returns the tasks that a search has to visit. Assigned tasks are known by their workers, so that no search for them
     /// passes a long backlog.
     fn visited(
@@ -184,10 +190,7 @@ impl Tasks {
         let meant = ended.filter_map(|&(&id, stored)| {
             let record = stored.record();
             let spec = record.spec();
-            let is_needed = self.stopping.has(id)
-                || self.jobs.has(id)
-                || self.plans.has_followers(id)
-                || self.marks_replay(&record);
+            let is_needed = self.is_kept(id) || self.plans.has_followers(id) || self.marks_replay(&record);
             Some((record.end()?, id)).filter(|_| !is_needed && purge.filter.accepts(record.submitted(), &spec.kind))
         });
         let meant: Vec<_> = meant.collect();

@@ -4,6 +4,7 @@
 //!
 //! * One survey visits a limited number of records, and its size is limited. It says if it has left something out.
 
+mod awaited;
 pub(in crate::state) mod deadlocks;
 
 use std::collections::BTreeMap;

@@ -23,8 +23,9 @@ use super::record::Record;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::compat::split_labels;
 use crate::state::compat::{OWN_LABELS, PackedOptions, label_group};
-use crate::state::{Pauses, TaskSpec, WorkerOffer};
+use crate::state::{Depth, Pauses, TaskSpec, WorkerOffer};
 use crate::types::{JobId, TaskId};
+use crate::version::Version;
 
 /// The needs of a task: a worker with the handler of its kind, and labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,6 +36,8 @@ pub struct Need {
     pub labels: BTreeMap<String, String>,
     /// True if the next failure is the last one. Such a task does not go to a worker that may be faulty.
     pub is_last_try: bool,
+    /// The depth of the task. Each depth has its own queues, so that the master finds children behind many parents.
+    pub depth: Depth,
     /// The tenant of the task, or an empty text. No worker needs it. It is a late field, so that the queues of all
     /// tenants are side by side.
     pub tenant: String,
@@ -61,6 +64,8 @@ pub struct WaitingTasks {
     pauses: Pauses,
     /// The room of the jobs that have a limit or a stop. Only the master's copy has it.
     jobs: OrdMap<JobId, i64>,
+    /// True if the cluster records the depths of tasks. Only the master's copy has it.
+    has_depths: bool,
 }
 
 impl Need {
@@ -80,7 +85,7 @@ impl Need {
     #[must_use]
     pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
         let (labels, tenant) = split_labels(needs);
-        Self { kind, labels, is_last_try, tenant, job: None }
+        Self { kind, labels, is_last_try, depth: Depth::TOP, tenant, job: None }
     }
 
     /// Returns the same need for this tenant, if there is one.
@@ -92,16 +97,17 @@ impl Need {
         }
     }
 
-    /// Returns the same need for the tenant and the job in these options.
+    /// Returns the same need for the tenant, the job and the depth in these options.
     #[must_use]
     pub fn with_options(self, options: &PackedOptions) -> Self {
-        Self { job: options.job().map(|job| job.id), ..self.for_tenant(options.tenant()) }
+        Self { job: options.job().map(|job| job.id), depth: options.depth(), ..self.for_tenant(options.tenant()) }
     }
 
     /// Returns true if the needs differ only in the tenant and the job, if at all.
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {
-        (&self.kind, &self.labels, self.is_last_try) == (&other.kind, &other.labels, other.is_last_try)
+        (&self.kind, &self.labels, self.is_last_try, self.depth)
+            == (&other.kind, &other.labels, other.is_last_try, other.depth)
     }
 
     /// Returns the memory of a queue with this need, without its tasks, in bytes.
@@ -235,6 +241,11 @@ impl WaitingTasks {
         }
     }
 
+    /// Returns true if any task is held back.
+    pub(crate) fn has_held_back(&self) -> bool {
+        !self.held_back.is_empty()
+    }
+
     /// Returns the number of tasks in all queues.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -296,6 +307,17 @@ impl WaitingTasks {
     /// Adds the room of jobs, for the master.
     pub(super) fn with_jobs(self, jobs: OrdMap<JobId, i64>) -> Self {
         Self { jobs, ..self }
+    }
+
+    /// Adds the rules of a cluster version, for the master.
+    pub(super) fn with_version(self, version: Version) -> Self {
+        Self { has_depths: version >= Version::V8, ..self }
+    }
+
+    /// Returns true if children are deeper than their parents.
+    #[must_use]
+    pub fn has_depths(&self) -> bool {
+        self.has_depths
     }
 
     /// Returns the number of further members of a job that may start. Below zero, so many must end first.

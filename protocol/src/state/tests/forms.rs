@@ -7,8 +7,8 @@ use crate::state::tasks::jobs::Job;
 use crate::state::tasks::reports::Notes;
 use crate::state::tasks::schedules::{FailureNotice, RunSummary, ScheduleRecord};
 use crate::state::{
-    Command, Failing, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, Refusal, ScheduleDefinition,
-    ScheduleDetails, TaskDetails, WorkerOffer,
+    Command, Failing, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, PolicyChoices, Refusal,
+    ScheduleDefinition, ScheduleDetails, TaskDetails, WorkerOffer,
 };
 use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::ClusterTime;
@@ -21,6 +21,7 @@ fn forms_never_change() {
     forms.check::<Vec<Command>>("Commands");
     forms.check::<Item>("Item");
     Options::check_fields(&mut forms);
+    PolicyChoices::check_fields(&mut forms);
     WorkerOffer::check_fields(&mut forms);
     Notes::check_fields(&mut forms);
     TaskDetails::check_fields(&mut forms);

@@ -10,7 +10,6 @@ use bytes::Bytes;
 
 use super::naive_rights::NaiveRights;
 use crate::state::bounds::{check_batch, check_offer, check_ttl};
-use crate::state::tasks::backoff;
 use crate::state::*;
 use crate::types::*;
 
@@ -233,6 +232,7 @@ impl Naive {
             | Operation::Undo { .. }
             | Operation::DecideHeld(..)
             | Operation::Acknowledge(_)
+            | Operation::DeclareDefaults(..)
             | Operation::Job(..)
             | Operation::Limit(_)
             | Operation::Pause(_)
@@ -468,7 +468,8 @@ impl Naive {
         let task = self.task_mut(id);
         task.failures += 1;
         if retry && task.failures <= task.spec.retries {
-            let wait = backoff(Attempt { task: id, number }, task.failures, task.spec.backoff);
+            let wait =
+                AttemptPolicy::of(&task.spec, &Default::default()).pause(Attempt { task: id, number }, task.failures);
             return self.set(id, TaskState::Pending { not_before: at + wait });
         }
         self.set(id, TaskState::Failed { message, output, at });

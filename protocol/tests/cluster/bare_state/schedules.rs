@@ -7,12 +7,13 @@ use protocol::access::{Access, ClientRole, Request, judge};
 use protocol::state::bounds::{QUOTAS, Quota};
 use protocol::state::{
     Answer, ClusterChange, Command, Delivery, MasterCommand, Operation, Outcome, Overlap, PauseOperation, Refused,
-    ReleaseCause, RunSummary, ScheduleDefinition, ScheduleOperation, TaskDefinition, TaskSpec, TaskState, Timing,
+    ReleaseCause, RunSummary, ScheduleDefinition, ScheduleOperation, TaskDefinition, TaskSpec, TaskState, Timing, When,
     WorkerOffer,
 };
 use protocol::types::{Attempt, Incarnation, NodeId, Seq, TaskId, UnixTime};
 use protocol::version::{Build, Version};
 
+use super::retries::time;
 use super::{BareState, TTL};
 use crate::checks::hooks::{self, KIND};
 use crate::script::Words;
@@ -57,6 +58,7 @@ impl BareState {
         }
         let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(TTL), run.into()));
         schedule.overlap = Overlap::Parallel;
+        schedule.task.plan.deadline = time(words, "deadline").map(When::In);
         if let Some(&kind) = words.named.get("hook") {
             let mut hook = TaskDefinition::from(TaskSpec::new(kind, vec![0_u8; words.number("input", 0) as usize]));
             hook.spec.once_key = words.named.get("once").map(|&key| key.to_owned());
@@ -95,7 +97,7 @@ impl BareState {
     }
 
     /// Executes an operation, and prints its new tasks or its refusal.
-    fn ask_aloud(&mut self, operation: Operation) {
+    pub(super) fn ask_aloud(&mut self, operation: Operation) {
         let Answer::Registered(session) = self.apply(&Command::Register { ttl: TTL }) else { panic!("no session") };
         let command = Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation };
         let Answer::Refused(why) = self.apply_aloud(&command) else { return };

@@ -7,6 +7,7 @@ pub(crate) mod keys;
 pub(crate) mod orders;
 pub(crate) mod outages;
 pub(crate) mod plans;
+pub(crate) mod policies;
 pub(crate) mod stops;
 pub(crate) mod undo;
 pub(crate) mod work;

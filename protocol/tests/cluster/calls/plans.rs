@@ -43,6 +43,8 @@ pub struct Planned {
     deadline_at: Option<UnixTime>,
     /// No attempt is granted before these tasks have ended.
     pub after: BTreeSet<TaskId>,
+    /// Those of them whose records each attempt must find.
+    pinned: Vec<TaskId>,
     /// If false, these tasks must have ended with a result.
     any_end: bool,
     /// The limits that the task names. No attempt is granted while another task with the same key has one.
@@ -264,7 +266,9 @@ impl Planned {
             Some(When::In(span)) => Some(state.time() + span),
             Some(When::At(_)) | None => None,
         };
-        Some(Self { start: time(start), deadline: time(deadline), deadline_at, after, any_end, limits })
+        let is_pinned = |task: &TaskId| state.version() >= Version::V8 && state.task_stage(*task).is_some();
+        let pinned = after.iter().copied().filter(is_pinned).collect();
+        Some(Self { start: time(start), deadline: time(deadline), deadline_at, after, pinned, any_end, limits })
     }
 
     /// Returns true if the deadline has not come at this time and date.
@@ -292,13 +296,16 @@ impl Ticks {
 }
 
 impl Oracle {
-    /// Checks that a task gets an attempt only when its plan and its key allow it (D10, D13).
+    /// Checks that a task gets an attempt only when its plan and its key allow it (D10, D13, D30).
     pub fn starts_as_planned(&self, id: TaskId) -> Verdict {
         let task = |id: &TaskId| self.tasks.get(id.0 as usize - 1);
         let Some(plan) = task(&id).and_then(|task| task.plan.as_ref()) else { return Ok(()) };
         let Planned { start, after, any_end, limits, .. } = plan;
         if !plan.is_in_time(self.state.time(), self.state.date()) {
             return Err(format!("D10 {id} got an attempt after its deadline"));
+        }
+        if let Some(other) = plan.pinned.iter().find(|other| self.state.task_stage(**other).is_none()) {
+            return Err(format!("D30 {id} got an attempt, and the record of {other} was removed"));
         }
         if let Some(key) = &limits.one_per {
             let key_of = |task: &Planned| task.limits.one_per.as_ref() == Some(key);

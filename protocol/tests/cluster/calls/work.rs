@@ -390,7 +390,9 @@ impl History {
                     if task.fresh != (oracle.tokens.get(token) == Some(&task.task)) || (!task.fresh && !is_once) {
                         return Err(format!("I4 {} was acknowledged for another submission", task.task));
                     }
-                    self.acknowledged.push(task.task);
+                    if !oracle.policies.may_expire(*token) {
+                        self.acknowledged.push(task.task);
+                    }
                 }
                 Ok(())
             }

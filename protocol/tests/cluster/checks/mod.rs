@@ -3,6 +3,7 @@
 pub(crate) mod book;
 pub(crate) mod check;
 pub(crate) mod dates;
+pub(crate) mod depths;
 pub(crate) mod hooks;
 pub(crate) mod locks;
 pub(crate) mod oracle;

@@ -25,9 +25,11 @@ use crate::calls::backlog::PARKED;
 use crate::calls::orders::Orders;
 use crate::calls::outages::submitted_survival;
 use crate::calls::plans::{Planned, Ticks};
+use crate::calls::policies::Policies;
 use crate::calls::undo::UndoRecords;
 use crate::checks::book::{Book, Moment, Version};
 use crate::checks::dates::{Dates, schedules};
+use crate::checks::depths::DepthBounds;
 use crate::checks::hooks::{each_dead_run_has_one_hook, submitted_by_state};
 use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
@@ -92,11 +94,14 @@ pub struct Oracle {
     pub undo: UndoRecords,
     /// The jobs and their members.
     pub jobs: JobBook,
+    /// The choices about retries.
+    pub policies: Policies,
     /// The value of a counter after each addition, by revision.
     pub additions: BTreeMap<Revision, i64>,
     quota: Quota,
     counters: BTreeMap<String, i64>,
     last_fence: Fence,
+    depths: DepthBounds,
 }
 
 /// A decision of the log, for the output of a script.
@@ -209,6 +214,7 @@ impl Oracle {
                             Applied { command, before, answer: &answer, changes: &changes, state: &self.state };
                         self.tree.iter_mut().try_for_each(|tree| tree.follow(&applied))?;
                         self.ledger.iter_mut().try_for_each(|ledger| ledger.follow(&applied))?;
+                        self.policies.follow(command, &answer, &changes, &self.state)?;
                     }
                     let (lives, holds) =
                         (|session| live.contains(&session), |right: &_, fence| self.rights.holds(right, fence));
@@ -218,6 +224,7 @@ impl Oracle {
                     self.follow_purge(command, &answer, &changes)?;
                     self.follow_tasks(command, &answer, &changes)?;
                     self.follow_jobs(&changes)?;
+                    changes.iter().try_for_each(|change| self.depths.follow(change, &self.state))?;
                     self.follow_orders(command, &answer, &changes, is_repeated)?;
                     self.follow_undo(command, &answer, is_repeated)?;
                     self.follow_ticks(command, &answer, &changes, is_repeated)?;

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use protocol::state::bounds::MAX_DEATHS;
-use protocol::state::{ActorId, MasterView, Need, NodeSession, SetPurpose};
+use protocol::state::{ActorId, Depth, MasterView, Need, NodeSession, SetPurpose};
 use protocol::{ClaimId, Epoch, Fence, NodeId, Revision, TaskId};
 
 use crate::host::KINDS;
@@ -44,8 +44,26 @@ pub struct LiveWorker {
     pub id: NodeId,
     /// Its slots, including the lent ones.
     pub slots: usize,
+    /// The number of attempts that lend their slots to children.
+    pub parents: usize,
+    /// If it is ending, the attempts for whose children it still has to take tasks (D42).
+    pub last_parents: Option<Vec<Fence>>,
     /// The attempts whose handlers have not returned.
     pub attempts: Vec<Fence>,
+}
+
+impl LiveWorker {
+    /// Returns true if it has a free slot that a task of this depth may use (D40).
+    fn has_room(&self, depth: Depth, view: &MasterView) -> bool {
+        let own = view.tasks.iter().filter(|task| task.assigned.is_some_and(|it| self.attempts.contains(&it.fence)));
+        let above = own.clone().filter(|task| task.options.unpack().depth < depth);
+        let mut above = above.filter_map(|task| task.assigned);
+        if self.last_parents.as_ref().is_some_and(|parents| !above.any(|grant| parents.contains(&grant.fence))) {
+            return false;
+        }
+        let peers = own.filter(|task| task.options.unpack().depth == depth);
+        self.attempts.len() < self.slots && (self.parents == 0 || peers.count() < self.slots - self.parents)
+    }
 }
 
 impl World {
@@ -71,7 +89,12 @@ impl World {
 
     fn find_stalls(&self) -> Vec<Stall> {
         let oracle = &self.check.oracle;
-        let mut stalls = stalls_of_workers(&self.live_workers(), &oracle.state.master_view(Epoch(0)));
+        let mut workers = self.live_workers();
+        if self.options.offers == 0 {
+            // Their waits last, so a few parents are soon overdue, and lend to any task (D41).
+            workers.iter_mut().filter(|it| it.parents <= SOON_OVERDUE).for_each(|it| it.parents = 0);
+        }
+        let mut stalls = stalls_of_workers(&workers, &oracle.state.master_view(Epoch(0)));
         let awaited = served(self).into_iter().flat_map(|at| self.hosts[at].guards.awaited());
         let untold = awaited.filter(|&claim| oracle.rights.grant(claim).flatten().is_some());
         stalls.extend(oracle.rights.grantable(&oracle.state).chain(untold).map(Stall::Claim));
@@ -87,20 +110,20 @@ impl World {
 }
 
 fn stalls_of_workers(workers: &[LiveWorker], view: &MasterView) -> Vec<Stall> {
-    let (mut stalls, mut free) = (Vec::new(), Vec::new());
-    for LiveWorker { id, slots, attempts } in workers {
+    let mut stalls = Vec::new();
+    for LiveWorker { id, slots, attempts, last_parents, .. } in workers {
+        let slots = if last_parents.is_some() { 0 } else { *slots };
         let recorded = view.nodes.iter().find(|session| session.node == *id).map(|it| (it.session, it.offer.slots));
         let (session, recorded) = recorded.map(|(session, slots)| (session, slots as usize)).unzip();
-        if recorded != Some(*slots) {
-            stalls.push(Stall::Offer { worker: *id, slots: *slots, recorded });
+        if recorded != Some(slots) {
+            stalls.push(Stall::Offer { worker: *id, slots, recorded });
         }
         let grants = view.tasks.iter().filter_map(|task| Some((task.id, task.assigned?)));
         let idle = grants.filter(|(_, grant)| Some(grant.session) == session && !attempts.contains(&grant.fence));
         stalls.extend(idle.map(|(task, grant)| Stall::Attempt(task, grant.fence)));
-        free.extend((attempts.len() < *slots).then_some(*id));
     }
     if !has_suspect(view) {
-        let runnable = ready_tasks(view).filter(|(_, need)| could_run(need, view, &free));
+        let runnable = ready_tasks(view).filter(|(_, need)| could_run(need, view, workers));
         stalls.extend(runnable.map(|(task, _)| Stall::Task(task)));
     }
     stalls
@@ -115,7 +138,8 @@ fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Need)> {
 }
 
 /// Returns true if the master has no reason to let a task wait. A kind that fails may wait for the best worker.
-fn could_run(need: &Need, view: &MasterView, free: &[NodeId]) -> bool {
+fn could_run(need: &Need, view: &MasterView, workers: &[LiveWorker]) -> bool {
+    let free: Vec<NodeId> = workers.iter().filter(|it| it.has_room(need.depth, view)).map(|it| it.id).collect();
     let pauses = view.waiting.pauses();
     let is_drained = |session: &NodeSession| {
         pauses.is_drained(session.node) || session.outside.as_ref().is_some_and(|it| pauses.is_drained(it.via))
@@ -140,3 +164,6 @@ const INTERVAL: u64 = 250 * MS;
 
 /// The longest time for which a stall may last. It leaves time for the session of a lost process to expire.
 const STALL_MAX: u64 = 5 * SECOND;
+
+/// The number of parents at one worker that become overdue well within that time.
+const SOON_OVERDUE: usize = 2;

@@ -87,12 +87,18 @@ impl World {
         let fence = run.grant.fence;
         self.hosts[at].running.insert(fence, run.grant.session);
         self.hosts[at].handlers.insert(fence, run.grant.attempt.task);
-        if let Some((span, outcome)) = behaviour(&run.grant.kind, run.grant.attempt, fence, self.dice.any()) {
+        if let Some((span, mut outcome)) = behaviour(&run.grant.kind, run.grant.attempt, fence, self.dice.any()) {
+            if self.options.has_plain_results
+                && let Outcome::Done { effects, .. } = &mut outcome
+            {
+                effects.clear();
+            }
             let run = self.hosts[at].run;
             self.queue.add(self.time + span.as_nanos() as u64, Happening::Handled { at, run, fence, outcome });
         }
         self.add_undo_records(at, run.grant.attempt.task, fence);
         self.write_checkpoints(at, run.grant.attempt.task, fence);
+        self.report_delay(at, run.grant.attempt.task, fence);
     }
 
     /// Stops a handler after a short time. Some still report a result that they have finished by then, and some take
@@ -130,6 +136,8 @@ impl World {
             let (call, work, timeout) = if let Some(call) = self.draw_backlog(at) {
                 call
             } else if let Some(call) = self.draw_job_call(at, is_full) {
+                call
+            } else if let Some(call) = self.draw_policy_call(at, is_full) {
                 call
             } else if let Some(call) = self.draw_plan(at, is_full) {
                 call

@@ -1,11 +1,12 @@
 //! Offers that change: handlers that lend their slots, and programs that poll too late (D17, D21).
 
-use protocol::Fence;
+use protocol::client::Work;
 use protocol::effects::Local;
 use protocol::master::ToWorker;
-use protocol::state::TaskSpec;
+use protocol::state::{Operation, Parent, TaskDefinition, TaskSpec};
 use protocol::version::Version;
-use protocol::worker::{Input, OutsideInput};
+use protocol::worker::{Input, Loan, OutsideInput};
+use protocol::{Epoch, Fence};
 
 use super::World;
 use super::programs::SLOTS;
@@ -40,6 +41,7 @@ impl World {
         for _ in 0..BURSTS {
             let specs = |call| (0..count.div_ceil(3)).map(|n| TaskSpec::new(KINDS[3], value(call, n))).collect();
             let (call, work, timeout) = self.history.submission((operator, self.time), specs);
+            let work = self.with_parents(work);
             self.call(operator, call, work, timeout);
             self.options.offers = rate;
             self.run_until(self.time + SECOND)?;
@@ -47,6 +49,18 @@ impl World {
             self.run_while_stalled()?;
         }
         Ok(())
+    }
+
+    /// Makes every second task of a submission the child of a running attempt.
+    fn with_parents(&self, work: Work) -> Work {
+        let Work::Write(Operation::Submit(specs)) = work else { return work };
+        let view = self.check.oracle.state.master_view(Epoch(0));
+        let running = view.tasks.iter().rev().filter(|_| view.waiting.has_depths());
+        let mut tasks: Vec<TaskDefinition> = specs.into_iter().map(TaskDefinition::from).collect();
+        for (child, parent) in tasks.iter_mut().step_by(2).zip(running) {
+            child.options.parent = parent.assigned.map(|grant| Parent { task: parent.id, fence: grant.fence });
+        }
+        Work::Write(Operation::submit(tasks))
     }
 
     /// Lets a handler begin or cease to wait just before a `Welcome`, which thus answers an older offer.
@@ -64,22 +78,21 @@ impl World {
         let running: Vec<Fence> = host.running.keys().chain(relayed).copied().collect();
         if !running.is_empty() {
             let fence = self.dice.pick(&running);
-            self.toggle_lending(at, fence);
+            self.toggle_lending(at, fence, if fence.0.is_multiple_of(3) { Loan::ToAny } else { Loan::ToChildren });
         }
     }
 
     /// Lets a handler begin to wait for another task, or cease to if it waits.
-    pub fn toggle_lending(&mut self, at: usize, fence: Fence) {
+    pub fn toggle_lending(&mut self, at: usize, fence: Fence, loan: Loan) {
         let lenders = &mut self.hosts[at].lenders;
-        let is_waiting = !lenders.remove(&fence);
-        lenders.extend(is_waiting.then_some(fence));
-        self.step(at, Local::Worker(Input::Lend { fence, is_waiting }));
+        let loan = if lenders.remove(&fence).is_some() { Loan::None } else { *lenders.entry(fence).or_insert(loan) };
+        self.step(at, Local::Worker(Input::Lend { fence, loan }));
     }
 
     /// Ends the wait of a handler that must stop.
     pub(super) fn stop_lending(&mut self, at: usize, fence: Fence) {
-        if self.hosts[at].lenders.remove(&fence) {
-            self.tell_worker(at, Input::Lend { fence, is_waiting: false });
+        if self.hosts[at].lenders.remove(&fence).is_some() {
+            self.tell_worker(at, Input::Lend { fence, loan: Loan::None });
         }
     }
 

@@ -31,7 +31,9 @@ endpoints! {
     CONFIGURE: Endpoint<Name, Body<ConfigureJob>, Job> = POST "/v1/jobs/{name}/settings", "configureJob", repeatable;
 
     /// Add tasks to a job, all or none. Those that it has already are compared.
-    ADD: Endpoint<Name, Body<NewJobTasks>, Job> = POST "/v1/jobs/{name}/tasks", "addJobTasks", repeatable;
+    ADD: Endpoint<Name, Body<NewJobTasks>, Job> = POST "/v1/jobs/{name}/tasks", "addJobTasks", repeatable {
+        .with(super::parent::document)
+    };
 
     /// Declare that a job has all its tasks.
     CLOSE: Endpoint<Name, Body<CloseJob>, Job> = POST "/v1/jobs/{name}/close", "closeJob", repeatable;

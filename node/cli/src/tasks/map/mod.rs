@@ -83,7 +83,8 @@ use crate::tasks::outputs::Copied;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = NOTES,
-    mut_arg("retries", |flag| flag.default_value("2").help("Number of retries for a command that has failed")),
+    mut_arg("backoff", |flag| flag.help("Wait before the first retry; it doubles with every further one [default for a command: 250ms]")),
+    mut_arg("retries", |flag| flag.help("Number of retries for a line that has failed [default for a command: 2]")),
     mut_arg("keep", |flag| flag.help("Time that an ended task or job is kept, at least 2m [default: 1h, for a job 3d]")),
     mut_arg("on_failure", |flag| flag.requires("job")),
     mut_arg("on_failure_kind", |flag| flag.requires("job"))

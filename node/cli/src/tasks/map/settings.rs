@@ -5,13 +5,19 @@ use std::time::Duration;
 use api::diagnostic::Diagnostic;
 use api::types::{NewTask, millis};
 use sdk::error::Error;
+use sdk::handler::exec;
 
 use crate::shell::output::Output;
 use crate::tasks::options::TaskOptions;
 
 /// Returns a task with the settings of a run.
 pub(super) fn settings(options: &TaskOptions, kind: &str, output: &Output) -> Result<NewTask, Diagnostic> {
-    let mut task = NewTask { kind: kind.into(), backoff_ms: Some(BACKOFF_MS), ..options.task()? };
+    let mut task = NewTask { kind: kind.into(), ..options.task()? };
+    // For another kind, these values would override the defaults of its worker.
+    if kind == exec::KIND {
+        task.retries.get_or_insert(RETRIES);
+        task.backoff_ms.get_or_insert(BACKOFF_MS);
+    }
     check(&task)?;
     if task.keep_ms.is_some_and(|keep| keep < millis(KEEP_MIN)) {
         output.note(format!("--keep is raised to {KEEP_MIN:?}, so that no result expires during a failover"));
@@ -25,8 +31,11 @@ fn check(task: &NewTask) -> Result<(), Diagnostic> {
     task.definition()?.check().map_err(|why| Error::from(why).into())
 }
 
+/// Number of retries of a command.
+pub(super) const RETRIES: u32 = 2;
+
 /// Wait before the first retry of a command, in milliseconds.
-const BACKOFF_MS: u64 = 250;
+pub(super) const BACKOFF_MS: u64 = 250;
 
 /// Minimum time that records are kept: twice the minute for which a run waits for an answer. With less, a result could
 /// expire before the run has read it. Its once key would expire with it, so a repeated submission would run the line twice.
@@ -41,15 +50,25 @@ mod tests {
     use crate::tasks::map::Args;
 
     fn of(flags: &[&str]) -> NewTask {
+        of_kind(exec::KIND, flags)
+    }
+
+    fn of_kind(kind: &str, flags: &[&str]) -> NewTask {
         let matches =
             Args::augment_args(Command::new("map")).get_matches_from([&["map"], flags, &["--", "true"]].concat());
         let output = Output::new(Format::Table, Color::Never, true, false);
-        settings(&Args::from_arg_matches(&matches).unwrap().options, "exec", &output).unwrap()
+        settings(&Args::from_arg_matches(&matches).unwrap().options, kind, &output).unwrap()
     }
 
     #[test]
     fn a_line_has_two_retries_unless_the_user_chooses() {
         assert_eq!([of(&[]).retries, of(&["--retries", "0"]).retries], [Some(2), Some(0)]);
+    }
+
+    #[test]
+    fn another_kind_keeps_the_defaults_of_its_worker() {
+        let task = of_kind("charge", &[]);
+        assert_eq!((task.retries, task.backoff_ms), (None, None));
     }
 
     #[test]

@@ -166,7 +166,7 @@ impl Submitter {
 
     fn settings_size(&self) -> usize {
         let labels: usize = self.settings.needs.iter().map(|(key, value)| key.len() + value.len()).sum();
-        self.settings.kind.len() + labels + FRAME_BYTES
+        self.settings.kind.len() + labels + protocol::state::header_bytes(&self.settings.headers) + FRAME_BYTES
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::schedules;
-use api::types::{Missed, NewSchedule, NewTask, Overlap, ScheduleQuery, millis};
+use api::types::{Delivery, Missed, NewSchedule, NewTask, Overlap, ScheduleQuery, millis};
 use sdk::handler::exec::Order;
 use sdk::handler::word::Word;
 
@@ -97,6 +97,9 @@ pub struct Add {
     /// Input of the task of this kind
     #[arg(long, value_name = "TEXT", requires = "kind", conflicts_with = "command")]
     payload: Option<String>,
+    /// Run each task at most once, without retries; it ends as `lost` if its worker dies
+    #[arg(long)]
+    at_most_once: bool,
     /// Accept the schedule even if no worker has a handler for its kind
     #[arg(long)]
     queue: bool,
@@ -118,6 +121,12 @@ pub struct Choices {
     /// Effect of dates that were missed because there was no master: one run for all of them, none, or all [default: once]
     #[arg(long, value_parser = ["once", "skip", "all"], value_name = "CHOICE")]
     missed: Option<String>,
+    /// Start each run this long after its submission at the earliest
+    #[arg(long = "in", value_parser = parse::duration, value_name = "TIME")]
+    start_in: Option<Duration>,
+    /// Let a run fail if it has not ended this long after its submission
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    deadline: Option<Duration>,
     #[command(flatten)]
     options: TaskOptions,
     #[command(flatten)]
@@ -179,8 +188,9 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 impl Add {
     fn schedule(self, knows_places: bool) -> Result<(String, NewSchedule), Diagnostic> {
-        let Self { name, cron, tz, every, choices, kind, payload, queue, folder, command } = self;
-        let settings = NewTask { queue, ..choices.options.task()? };
+        let Self { name, cron, tz, every, choices, kind, payload, at_most_once, queue, folder, command } = self;
+        let delivery = at_most_once.then_some(Delivery::AtMostOnce);
+        let settings = NewTask { delivery, queue, ..choices.options.task()? };
         let task = match kind {
             Some(kind) => NewTask { kind, payload_text: payload, ..settings },
             None => command_task(&order(command, folder.as_deref(), knows_places)?, &settings),
@@ -207,6 +217,8 @@ impl Choices {
         let overlap = self.overlap.as_deref().map(Overlap::from);
         let missed = self.missed.as_deref().map(Missed::from);
         let on_failure = self.hook.task()?.map(|hook| NewTask { queue: task.queue, ..hook });
+        let task =
+            NewTask { start_in_ms: self.start_in.map(millis), deadline_in_ms: self.deadline.map(millis), ..task };
         Ok(NewSchedule { overlap, missed, task, on_failure, ..NewSchedule::default() })
     }
 }

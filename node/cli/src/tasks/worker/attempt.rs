@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use api::tasks::workers;
-use api::types::{AttemptWait, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, PolledTask, decoded, encoded};
+use api::types::{
+    AttemptWait, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, PolledTask, ReleaseAttempt, decoded, encoded,
+};
 use futures_util::FutureExt as _;
 use futures_util::future::FusedFuture as _;
 use protocol::TaskId;
@@ -44,13 +46,16 @@ pub(super) async fn run(
         }
     };
     let (outage, limit) = (survival(task), Duration::from_millis(task.timeout_ms));
-    let is_late = CancellationToken::new();
+    let (is_late, is_stalled) = (CancellationToken::new(), CancellationToken::new());
+    // An older node does not say which tasks are at-most-once.
+    let may_repeat = link.knows_parents() && !task.at_most_once;
     let stopped = async {
         // In an outage, no node orders the stop at the time limit.
         let overdue = tokio::time::sleep(limit + ORDER_TIMEOUT);
         tokio::select! {
             () = stop.cancelled() => {}
             () = overdue, if !outage.is_zero() && !limit.is_zero() => is_late.cancel(),
+            () = stalled(link, running, &reports), if may_repeat => is_stalled.cancel(),
         }
         link.last_words()
     };
@@ -112,6 +117,12 @@ pub(super) async fn run(
         // The node knows that this attempt was stopped, or that this process is leaving.
         return Ok(());
     }
+    if is_stalled.is_cancelled() {
+        let mut release = ReleaseAttempt::default();
+        (release.fence, release.message) = (task.fence, STALLED.to_owned());
+        link.output.note(format!("{}: is handed back: {STALLED}", task.attempt));
+        return link.ask(workers::RELEASE, &release).await.map(drop);
+    }
     let given_up = async {
         stop.cancelled().await;
         tokio::time::sleep(link.ttl).await;
@@ -125,6 +136,21 @@ pub(super) async fn run(
 /// Returns the time for which an attempt goes on without a lease.
 pub(super) fn survival(task: &PolledTask) -> Duration {
     Duration::from_millis(task.survive_outage_ms.unwrap_or_default())
+}
+
+/// Returns when a program keeps its worker from ending, because it waits for a task that does not start.
+async fn stalled(link: &Link, running: &Running, reports: &ProgramReports) {
+    let mut earlier = None;
+    loop {
+        tokio::time::sleep(STALL_TIMEOUT).await;
+        let awaited = reports.awaited();
+        if std::mem::replace(&mut earlier, awaited) == awaited
+            && let Some(awaited) = awaited
+            && link.is_held_up_by(awaited, running).await
+        {
+            return;
+        }
+    }
 }
 
 /// Tells the node for which task a program waits.
@@ -194,6 +220,11 @@ async fn save(link: &Link, fence: u64, path: &Path, known: &mut Vec<u8>) {
         *known = written;
     }
 }
+
+/// Time for which a parent waits for one task, before a worker that is ending may hand it back.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+const STALLED: &str = "the worker stops, and the awaited task does not start";
 
 /// Time for sending the checkpoint of a program that was stopped.
 const LAST_CHECKPOINT: Duration = Duration::from_secs(2);

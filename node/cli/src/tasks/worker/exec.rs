@@ -69,7 +69,7 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
         pid: Some(pid),
         labels: labels.into_iter().collect(),
         can_move: true,
-        resume: None,
+        ..NewWorker::default()
     };
     let mut interrupts = Interrupts::listen();
     let mut is_known = false;
@@ -113,14 +113,19 @@ impl Worker {
         let mut lease = pin!(link.keep(&running).fuse());
         // A poll is never given up for another event, because its answer may be in flight with attempts.
         let mut polling = pin!(Fuse::terminated());
-        let (mut is_ending, mut is_leaving) = (false, false);
+        let (mut is_ending, mut is_leaving, mut has_told_of_parents) = (false, false, false);
         let mut pause = Duration::ZERO;
         loop {
             let is_taking = !is_ending && !is_leaving && !lease.is_terminated();
             if self.attempts.is_empty() && !is_taking {
                 break;
             }
-            if is_taking && self.attempts.len() < slots + running.waiting().len() && polling.is_terminated() {
+            let parents = running.waiting().len();
+            let needs_children = is_ending && parents > 0 && !is_leaving && !lease.is_terminated();
+            if needs_children && !std::mem::replace(&mut has_told_of_parents, true) {
+                link.output.note(if link.knows_parents() { TAKES_CHILDREN } else { TAKES_NO_CHILDREN });
+            }
+            if (is_taking || needs_children) && self.attempts.len() < slots + parents && polling.is_terminated() {
                 polling.set(poll(&link, &running, (slots, self.answers), std::mem::take(&mut pause)).fuse());
             }
             tokio::select! {
@@ -212,3 +217,8 @@ async fn poll(
     }
     link.poll(running, slots, key).await
 }
+
+const TAKES_CHILDREN: &str = "a running task waits for other tasks, so children may still start here";
+
+const TAKES_NO_CHILDREN: &str =
+    "a running task waits for other tasks; start another worker for them, or hand it back with a second signal";

@@ -13,11 +13,12 @@ use api::client::{Cluster, Request};
 use api::compat;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Endpoint, Input, Name};
-use api::tasks::workers;
+use api::tasks::{task, workers};
 use api::types::{
     CompleteAttempt, FailAttempt, NewWorker, PollTasks, PolledTasks, RecordedAttempt, RegisteredWorker, ResumedWorker,
-    WorkerHeartbeat, millis,
+    TaskQuery, TaskState, WorkerHeartbeat, millis,
 };
+use protocol::TaskId;
 use protocol::profile::shortened;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -37,6 +38,7 @@ pub(super) struct Link {
     registered: Instant,
     /// False in cluster version 3, and after the end of the registration.
     can_move: AtomicBool,
+    knows_parents: AtomicBool,
     is_draining: AtomicBool,
     /// True from the end of the lease until the registration is resumed.
     has_lapsed: AtomicBool,
@@ -67,7 +69,7 @@ impl Link {
             }
             reply => reply?,
         };
-        let RegisteredWorker { worker, id, ttl_ms, .. } = reply.answer()?;
+        let RegisteredWorker { worker, id, knows_parents, ttl_ms, .. } = reply.answer()?;
         Ok(Self {
             cluster: cluster.clone(),
             description: new.clone(),
@@ -75,6 +77,7 @@ impl Link {
             ttl: Duration::from_millis(ttl_ms),
             registered: Instant::now(),
             can_move: AtomicBool::new(id.is_some()),
+            knows_parents: AtomicBool::new(knows_parents),
             is_draining: AtomicBool::new(false),
             has_lapsed: AtomicBool::new(false),
             place: watch::Sender::new(Place { node: reply.node, moves: 0, is_settled: true }),
@@ -89,6 +92,11 @@ impl Link {
 
     pub(super) fn can_move(&self) -> bool {
         self.can_move.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the present node tells parents from their children.
+    pub(super) fn knows_parents(&self) -> bool {
+        self.knows_parents.load(Ordering::Relaxed)
     }
 
     /// Returns the time that a program has to end after it was told to.
@@ -116,14 +124,25 @@ impl Link {
         self.settled().await;
         let (wait, held, waiting) = (self.ttl / 2, running.fences(), running.waiting());
         let max = u32::try_from((slots + waiting.len()).saturating_sub(held.len())).ok();
-        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting };
+        let parents = if self.knows_parents() { waiting.clone() } else { Vec::new() };
+        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting, parents };
         self.send(workers::POLL.request(&self.worker, &body).header("idempotency-key", &key.to_string()), wait).await
     }
 
-    /// Tells the node to send no more attempts. No heartbeat is sent meanwhile, so this must not take long.
+    /// Tells the node to send only children. No heartbeat is sent meanwhile, so this must not take long.
     pub(super) async fn drain(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
         let _ = timeout(self.ttl / 4, self.ask(workers::DRAIN, &())).await;
+    }
+
+    /// Returns true if this worker is ending and has a free slot, and yet no worker runs this task.
+    pub(super) async fn is_held_up_by(&self, awaited: TaskId, running: &Running) -> bool {
+        let slots = self.description.slots.unwrap_or(1) as usize + running.waiting().len();
+        if !self.is_draining.load(Ordering::Relaxed) || running.fences().len() >= slots {
+            return false;
+        }
+        let request = task::GET.request(&awaited.to_string(), &TaskQuery::default());
+        self.send(request, Duration::ZERO).await.is_ok_and(|task| task.state == TaskState::Pending)
     }
 
     /// Renews the lease, stops the attempts that must stop, and moves if the node fails. Returns when all must stop.
@@ -208,7 +227,9 @@ impl Link {
             let resume = Some(ResumedWorker { worker: self.worker.clone(), moves, held, last_fence });
             let request = workers::REGISTER.request((), &NewWorker { resume, ..self.description.clone() });
             match self.cluster.clone().timeout(self.ttl / 5).send_to(node, request).await {
-                Ok(_) => {
+                Ok(reply) => {
+                    let knows_parents = reply.answer().is_ok_and(|registered| registered.knows_parents);
+                    self.knows_parents.store(knows_parents, Ordering::Relaxed);
                     self.output.note(format!("goes on at the node at {node}"));
                     self.place.send_replace(Place { node: node.clone(), moves, is_settled: true });
                     if self.is_draining.load(Ordering::Relaxed) {

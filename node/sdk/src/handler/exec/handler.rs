@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::store::spare;
+use api::tasks::parent;
 use api::trace_context::Span;
 use api::types::{Encoding, PreviousAttempt, TaskProgress, given};
 use bytes::Bytes;
@@ -130,6 +131,9 @@ impl RawHandler for ExecHandler {
                 ("TENURE_ATTEMPT", cx.attempt().to_string()),
                 ("TENURE_FENCE", cx.fence().to_string()),
                 ("TENURE_ONCE_KEY", cx.once_key().to_owned()),
+                parent::variable(cx.task(), cx.fence().0),
+                ("TENURE_PLANNED_AT", cx.planned_at_text().unwrap_or_default()),
+                ("TENURE_HEADERS", serde_json::json!(cx.headers()).to_string()),
             ];
             let about = about.into_iter().chain(cx.span().into_iter().flat_map(Span::variables));
             let previous = cx.previous().await.as_ref().map(PreviousAttempt::from);

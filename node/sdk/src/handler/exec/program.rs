@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use api::tasks::parent;
 use api::trace_context::Span;
 use api::types::{CompleteAttempt, FailAttempt, PolledTask, TaskProgress, decoded, encoded};
 use bytes::Bytes;
@@ -128,7 +129,7 @@ impl Program {
             let (message, retry) = (error.message().to_owned(), Some(error.is_retryable()));
             let (output, output_encoding) = encoded(&error.into_output());
             let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
-            FailAttempt { attempt, fence, message, retry, output, output_encoding }
+            FailAttempt { attempt, fence, message, retry, retry_after_ms: None, output, output_encoding }
         })
     }
 
@@ -152,6 +153,9 @@ impl Program {
             ("TENURE_ATTEMPT", task.attempt.clone()),
             ("TENURE_FENCE", task.fence.to_string()),
             ("TENURE_ONCE_KEY", task.once_key.clone()),
+            parent::variable(&task.id, task.fence),
+            ("TENURE_PLANNED_AT", task.planned_at.clone().unwrap_or_default()),
+            ("TENURE_HEADERS", serde_json::json!(task.headers).to_string()),
         ];
         let span = task.traceparent.clone().map(|parent| Span { parent, state: task.tracestate.clone() });
         let about = about.into_iter().chain(span.iter().flat_map(Span::variables));

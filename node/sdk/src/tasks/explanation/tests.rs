@@ -1,6 +1,6 @@
 //! Tests of the explanations: one for each kind of reason.
 
-use protocol::state::{Failing, Offer, TaskSpec};
+use protocol::state::{Depth, Failing, Nesting, Offer, TaskSpec};
 use protocol::{Fence, Incarnation, SessionId};
 
 use super::*;
@@ -88,6 +88,15 @@ fn a_task_waits_for_a_node_that_is_not_drained() {
     check(&facts, &[("no-slot", "all 4 slots of the nodes that run `resize` are taken")]);
     facts.pauses.workers.insert(NodeId(2));
     check(&facts, &[("drained", "all nodes that could run it are drained: n1, n2")]);
+}
+
+#[test]
+fn a_task_waits_while_parents_fill_its_depth() {
+    let mut lender = node(1, 2, &[]);
+    lender.offer.nesting = Some(Nesting { slots: 4, per_depth: 2, min_depth: Depth::TOP });
+    let text =
+        "the free slots on n1 are lent by waiting parents; tasks of their depth get one only after it has stayed idle";
+    check(&facts(pending(), vec![lender], &[], Vec::new()), &[("no-slot", text)]);
 }
 
 #[test]

@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use protocol::JobId;
 use protocol::state::{
-    Answer, JobAction, JobQuery, JobRef, JobRetry, JobView, MemberFilter, MemberRange, MemberView, Operation, Query,
-    Retried,
+    Answer, JobAction, JobQuery, JobRef, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, Operation,
+    Query, Retried,
 };
 use tokio::time::Instant;
 
 use crate::client::{Client, ClientInternals as _, polling};
 use crate::error::Error;
 use crate::job_refusal::JobRefusal;
+use crate::tasks::submission;
 
 /// A client and the job that its requests are about.
 #[derive(Clone, Debug)]
@@ -56,6 +57,13 @@ impl JobCalls {
     /// Executes an action that is answered with the job.
     pub async fn change(&self, action: JobAction) -> Result<JobView, Error> {
         Ok(self.noted(self.write(action).await?.try_into()?))
+    }
+
+    /// Adds members from the number `first` on. Inside a task, they are its children.
+    pub async fn add(&self, first: u64, mut tasks: Vec<JobTask>) -> Result<JobView, Error> {
+        let parent = submission::parent(&self.client, &tasks, JobTask::size).await?;
+        tasks.iter_mut().for_each(|task| task.definition.options.parent = parent);
+        self.change(JobAction::Add { first, tasks }).await
     }
 
     /// Returns the job as it is.

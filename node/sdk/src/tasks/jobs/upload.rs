@@ -95,7 +95,7 @@ impl Job {
     async fn add_part(&self, after: u64, tasks: Vec<JobTask>) -> Result<u64, Error> {
         let last = after + tasks.len() as u64;
         if !tasks.is_empty() {
-            self.calls.change(JobAction::Add { first: after + 1, tasks }).await?;
+            self.calls.add(after + 1, tasks).await?;
         }
         Ok(last)
     }

@@ -17,7 +17,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  *   deadline_at?: string, progress?: {fraction: number | null, text: string}, message?: string, output?: string,
  *   output_encoding?: string, replay?: string, replay_of?: string, after?: string[], tenant?: string,
  *   once_key: string | null, options?: TaskOptions, is_held?: boolean, awaits?: string, warning?: string,
- *   job?: string, number?: number, line?: number, summary?: string, schedule?: string,
+ *   job?: string, number?: number, line?: number, summary?: string, schedule?: string, parent?: string,
  * }} Task
  * @typedef {{
  *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,
@@ -25,6 +25,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  * @typedef {{
  *   delivery: string, retries: number, backoff_ms: number, timeout_ms: number, priority: number, keep_ms: number,
  *   needs: Record<string, string>, limits: string[], one_per: string | null, survive_outage_ms?: number,
+ *   backoff_max_ms?: number, jitter?: string,
  * }} TaskOptions
  */
 /** @typedef {import("./app.js").Context} Context */
@@ -66,6 +67,7 @@ const summary = (task, now) => h("p", { class: "dim summary" }, "Submitted ", su
   task.attempts > 0 && ` · ${task.attempts > 1 ? counted(task.attempts, "attempt") : `ran ${durationOf(task, now)}`}`,
   task.job && [` · #${task.number} of the job `, namedLink("jobs", task.job)],
   task.schedule && [" · run of ", namedLink("schedules", task.schedule)],
+  task.parent && [" · child of ", taskLink(task.parent)],
   task.awaits && [" · waits for ", taskLink(task.awaits)],
   task.replay_of && [" · replays ", taskLink(task.replay_of)],
   task.replay && [" · replayed as ", taskLink(task.replay)]);
@@ -175,6 +177,8 @@ const details = ({ options, ...task }) => section("Details", facts([
   ["Delivery", options?.delivery],
   ["Retries", options && String(options.retries)],
   ["Backoff", options?.retries && span(options.backoff_ms)],
+  ["Backoff max", options?.backoff_max_ms && span(options.backoff_max_ms)],
+  ["Jitter", options?.jitter],
   ["Attempt timeout", options?.timeout_ms && span(options.timeout_ms)],
   ["Priority", options?.priority],
   ["Needs", Object.entries(options?.needs ?? {}).map((label) => label.join("=")).join(", ")],

@@ -3,7 +3,7 @@
 use api::diagnostic::Code::{Invalid, TooLarge, Usage};
 use api::types::JobSetting;
 use protocol::state::bounds::{
-    MAX_ACCESS_RULES, MAX_ACTOR_STEPS, MAX_AFTER, MAX_BATCH, MAX_KINDS, MAX_LABELS, MAX_SHARDS, MAX_STEPS,
+    MAX_ACCESS_RULES, MAX_ACTOR_STEPS, MAX_AFTER, MAX_BATCH, MAX_HEADERS, MAX_KINDS, MAX_LABELS, MAX_SHARDS, MAX_STEPS,
     MAX_TASK_LIMITS, MAX_TREE_STEPS,
 };
 
@@ -15,6 +15,7 @@ pub(crate) const TASKS_MAX: usize = 1_000;
 
 pub(crate) const TASK: Shape = Object(&[
     ("needs", Map(Count::new(MAX_LABELS, "labels for one task", TooLarge))),
+    ("headers", HEADERS),
     ("after", List(Count::new(MAX_AFTER, "tasks to wait for", Invalid).together(MAX_BATCH), &Plain)),
     ("limits", List(Count::new(MAX_TASK_LIMITS, "limits for one task", TooLarge), &Plain)),
 ]);
@@ -39,13 +40,17 @@ pub(crate) const IMPORT: Shape = Object(&[("keys", List(Count::new(MAX_TREE_STEP
 pub(crate) const WORKER: Shape = Object(&[
     ("kinds", List(Count::new(MAX_KINDS, "kinds of task", Invalid), &Plain)),
     ("labels", Map(Count::new(MAX_LABELS, "labels for one worker", TooLarge))),
+    ("defaults", Map(Count::new(MAX_KINDS, "kinds with defaults", Invalid))),
     ("resume", HELD),
 ]);
 
 /// A poll or a heartbeat of a worker.
-pub(crate) const HELD: Shape = Object(&[("held", ATTEMPTS), ("waiting", ATTEMPTS), ("progress", ATTEMPTS)]);
+pub(crate) const HELD: Shape =
+    Object(&[("held", ATTEMPTS), ("waiting", ATTEMPTS), ("parents", ATTEMPTS), ("progress", ATTEMPTS)]);
 
 pub(crate) const RESULTS: Shape = Object(&[("results", List(Count::new(TASKS_MAX, "results", TooLarge), &Plain))]);
+
+pub(crate) const UNDO: Shape = Object(&[("headers", HEADERS)]);
 
 pub(crate) const JOB: Shape = Object(&[("settings", JOB_SETTINGS)]);
 
@@ -66,6 +71,8 @@ pub(crate) const FOUNDING: Shape =
     Object(&[("without", List(Count::new(ADDRESSES_MAX, "addresses", Invalid), &Plain))]);
 
 const TASKS: Shape = List(Count::new(TASKS_MAX, "tasks in one batch", Invalid), &TASK);
+
+const HEADERS: Shape = Map(Count::new(MAX_HEADERS, "headers for one task", Invalid));
 
 const JOB_SETTINGS: Shape = Object(&[("on_failure", TASK)]);
 

@@ -52,7 +52,7 @@ pub(super) async fn add(state: HttpState, headers: HeaderMap, name: Name, body: 
     let line_numbers: Vec<u64> = lines.iter().map(|line| line.number).collect();
     add_sources(&mut tasks, lines).map_err(|why| Diagnostic::new(Code::Invalid, format!("`lines`: {why}")))?;
     let job = NamedJob::new(&state, &headers, name, id);
-    let added = job.calls.change(JobAction::Add { first, tasks }).await;
+    let added = job.calls.add(first, tasks).await;
     if let Err(error @ Error::Job(JobRefusal::OtherTask(number))) = &added
         && let Some(line) = line_numbers.get(number.saturating_sub(first) as usize)
     {

@@ -37,7 +37,8 @@ impl Tasks {
             .chain(self.plans.clone().into_items());
         let plans = plans.chain(self.runners.clone().into_items()).chain(self.reports.clone().into_items());
         let plans = plans.chain(self.undo.clone().into_items()).chain(self.unmet.clone().into_items());
-        for item in plans.chain(self.doubts.clone().into_items()).chain(self.acknowledged.clone().into_items()) {
+        let plans = plans.chain(self.doubts.clone().into_items()).chain(self.acknowledged.clone().into_items());
+        for item in plans.chain(self.pins.clone().into_items()) {
             let is_sound = match item {
                 Item::Job(item) => fresh.restore_job(item),
                 Item::Stopping(stopping) => fresh.restore_stopping(stopping),
@@ -46,6 +47,7 @@ impl Tasks {
                 Item::Notes(task, notes) => fresh.restore_notes(task, notes),
                 Item::Runner(attempt, runner) => fresh.restore_runner(attempt, runner),
                 Item::Acknowledged(task) => fresh.add_acknowledged(task),
+                Item::Pin(follower, task) => fresh.pin(follower, task),
                 Item::SpentKey(task, key, end) => fresh.add_spent_key(task, key, end),
                 Item::Doubt(task, doubt) => fresh.add_doubt(task, doubt),
                 Item::Unmet(task, unmet) => fresh.restore_unmet(task, unmet),

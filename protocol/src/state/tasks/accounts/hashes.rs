@@ -9,6 +9,7 @@ impl Tasks {
     pub(in crate::state) fn digest(&self) -> u64 {
         let parts = [
             self.plans.digest(),
+            self.pins.digest(),
             self.undo.digest(),
             self.permits.digest(),
             self.stopping.digest(),

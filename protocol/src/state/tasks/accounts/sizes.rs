@@ -18,7 +18,8 @@ impl Tasks {
 
     /// Returns the size of the backlog, in bytes.
     pub(in crate::state) fn backlog(&self) -> u64 {
-        self.backlog + self.master_bytes() + self.plans.bytes() + self.undo.bytes() + self.permits.backlog()
+        let plans = self.plans.bytes() + self.pins.bytes();
+        self.backlog + self.master_bytes() + plans + self.undo.bytes() + self.permits.backlog()
     }
 
     /// Returns the greatest size of the backlog, in bytes.
@@ -53,7 +54,8 @@ impl Tasks {
     pub(in crate::state) fn bytes(&self) -> u64 {
         let plans =
             self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
-        self.bytes + self.master_bytes() + plans + self.permits.bytes() + self.acknowledged.bytes() + self.jobs.bytes()
+        let kept = self.pins.bytes() + self.acknowledged.bytes() + self.jobs.bytes();
+        self.bytes + self.master_bytes() + plans + self.permits.bytes() + kept
     }
 
     /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,

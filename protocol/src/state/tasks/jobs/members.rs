@@ -75,14 +75,14 @@ impl Tasks {
     pub(super) fn release_member(&mut self, key: MemberKey) -> Member {
         let end = self.record_of_member(key).end().expect("only an ended member leaves its job");
         let member = self.jobs.remove_member(key);
-        self.ended.insert((end, member.task));
+        self.expire_at(end, member.task);
         member
     }
 
     /// Takes an ended member out of its job, and removes the record of its task unless another task needs it.
     pub(super) fn discard_member(&mut self, key: MemberKey) -> Member {
         let task = self.jobs.members[&key].task;
-        if self.plans.has_followers(task) || self.marks_replay(&self.record_of_member(key)) {
+        if self.pins.has(task) || self.marks_replay(&self.record_of_member(key)) {
             return self.release_member(key);
         }
         self.erase(task);

@@ -112,6 +112,14 @@ impl Jobs {
         self.by_task.get(&task).map(|((id, _), _)| *id)
     }
 
+    /// Returns the pending tasks of the job of a task, from that member on.
+    pub(super) fn pending_from(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
+        self.by_task.get(&task).into_iter().flat_map(move |&((id, first), _)| {
+            let pending = self.by_phase.range((id, Phase::Pending, first)..=(id, Phase::Pending, u64::MAX));
+            pending.map(move |&(_, _, number)| self.members[&(id, number)].task)
+        })
+    }
+
     pub(super) fn name(&self, id: JobId) -> &str {
         &self.records[&id].name
     }

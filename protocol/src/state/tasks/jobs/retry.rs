@@ -89,7 +89,7 @@ impl Tasks {
         let record = self.record_of_member(key);
         let spec = TaskSpec { once_key: None, ..record.spec().clone() };
         let task = TaskDefinition::of_record(spec, self.permits.named_by(record.id()), &record.options);
-        TaskDefinition { options: Options { replay_of: None, schedule: None, ..task.options }, ..task }
+        TaskDefinition { options: Options { replay_of: None, schedule: None, defaults: None, ..task.options }, ..task }
     }
 
     fn replace_task(&mut self, key: MemberKey, task: TaskDefinition, step: &mut Step<'_>) {

@@ -25,7 +25,6 @@ use super::{
 use crate::mutants::{Bug, is_on};
 use crate::state::calendar::TOLERANCE_MS;
 use crate::state::tasks::Doubt;
-use crate::state::tasks::definition::once_keys::schedule_key;
 use crate::state::{Calendar, Refused};
 use crate::types::{ClusterTime, TaskId, UnixTime};
 
@@ -294,18 +293,15 @@ impl ScheduleRecord {
                     return;
                 }
                 _ if to.pauses.is_draining(&self.schedule.task.spec.kind) => self.skip(1, SkipReason::Draining, to),
-                _ => {
-                    let once_key = Some(schedule_key(&due.name, date)).filter(|_| !is_on(Bug::TicksTwice));
-                    match self.submit(&due.name, once_key, self.schedule.overlap, to) {
-                        Ok(Some(new)) if new.fresh && is_in_doubt => drop(to.tasks.add_doubt(new.task, Doubt::Start)),
-                        Ok(Some(_)) => {}
-                        Ok(None) => self.skip(1, SkipReason::Overlap, to),
-                        Err(_) => {
-                            (self.next, self.tally.hold) = (date, retry);
-                            return;
-                        }
+                _ => match self.submit(&due.name, date, self.schedule.overlap, to) {
+                    Ok(Some(new)) if new.fresh && is_in_doubt => drop(to.tasks.add_doubt(new.task, Doubt::Start)),
+                    Ok(Some(_)) => {}
+                    Ok(None) => self.skip(1, SkipReason::Overlap, to),
+                    Err(_) => {
+                        (self.next, self.tally.hold) = (date, retry);
+                        return;
                     }
-                }
+                },
             }
             self.last_tick = Some(date);
         }

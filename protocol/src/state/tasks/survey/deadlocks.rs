@@ -140,7 +140,7 @@ impl Tasks {
     }
 
     /// Returns the things for which a task waits. It needs each of them.
-    fn obstacles(&self, task: TaskId) -> Vec<Vertex<'_>> {
+    pub(super) fn obstacles(&self, task: TaskId) -> Vec<Vertex<'_>> {
         let earlier = self.plan_of(task).into_iter().flat_map(|plan| plan.after);
         let tasks = self.reports.awaited_by(task).into_iter().chain(earlier).map(Vertex::Task);
         let job = self.jobs.reached_limit(task).and(self.jobs.of(task)).map(Vertex::Job);

@@ -3,12 +3,15 @@
 
 mod dates;
 mod deadlocks;
+mod depths;
 mod doubts;
+mod headers;
 mod jobs;
 mod lineages;
 mod offers;
 mod options;
 mod outside;
+mod pins;
 mod reports;
 mod stops;
 mod survey;

@@ -128,7 +128,7 @@ fn options_of_a_later_release_and_misplaced_plans_are_refused_with_codes() {
         assert!(operation.since() > Version::NEWEST);
         assert_eq!(code(operation), Some(RefusalCode::UNKNOWN_FIELD));
     }
-    let plan = TaskPlan { start: Some(When::In(Duration::from_secs(1))), ..TaskPlan::default() };
+    let plan = TaskPlan { start: Some(When::At(UnixTime(DATE))), ..TaskPlan::default() };
     let codes = carriers(Options::new(), plan, Fence(1)).map(code);
     assert_eq!(codes, [None, Some(RefusalCode::PLANNED_SCHEDULE), Some(RefusalCode::PLANNED_UNDO)]);
 }

@@ -22,6 +22,7 @@ use super::spool::Spool;
 use crate::shell::frame::Frame;
 use crate::tasks::map::counts::ProgressLine;
 use crate::tasks::map::input::{Input, Item};
+use crate::tasks::map::settings::{BACKOFF_MS, RETRIES};
 use crate::tasks::map::work::BATCH_BYTES;
 use crate::tasks::options::payload_task;
 
@@ -161,8 +162,13 @@ async fn remove_if_empty(job: &JobHandle) -> bool {
 
 /// Returns a hash of the options that the user has chosen. Unset ones are not in the JSON, so a release may add more.
 fn hash_of_options(task: &NewTask) -> String {
-    let mut chosen = NewTask { backoff_ms: None, ..task.clone() };
+    let mut chosen = task.clone();
+    // The signatures of stored jobs always have the retries, and never the standard backoff.
+    chosen.retries.get_or_insert(RETRIES);
+    chosen.backoff_ms.take_if(|backoff_ms| *backoff_ms == BACKOFF_MS);
     chosen.limits.sort();
+    // An upload that is resumed may have another request id.
+    chosen.headers.clear();
     hex(&Sha256::digest(serde_json::to_vec(&chosen).expect("a task is plain data"))[..16])
 }
 
@@ -171,3 +177,17 @@ pub(super) const RESUME: &str = "the upload is incomplete; repeat the command to
 
 /// Bytes that a node adds to a task, such as its summary and its trace, estimated generously.
 const ADDED_BYTES: usize = 400;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_options_of_a_stored_job_keep_their_hash() {
+        let plain = NewTask { kind: "exec".into(), ..NewTask::default() };
+        let headers = [("id".to_owned(), "7".to_owned())].into();
+        let filled = NewTask { retries: Some(RETRIES), backoff_ms: Some(BACKOFF_MS), headers, ..plain.clone() };
+        assert_eq!([&plain, &filled].map(hash_of_options), ["f932af658a12064a544b0a8cfcc3a879"; 2]);
+        assert_ne!(hash_of_options(&filled), hash_of_options(&NewTask { backoff_ms: Some(1), ..plain }));
+    }
+}

@@ -1,0 +1,58 @@
+//! The parent of submitted tasks, and the names under which it travels to other programs.
+//!
+//! It is a header, because clients add it unasked, and an older node refuses a field that it does not know.
+
+use std::fmt::Display;
+
+use axum::http::{HeaderMap, HeaderValue};
+use protocol::Fence;
+use protocol::state::Parent;
+
+use crate::parse;
+
+/// The HTTP header with the task and the fence of the calling attempt, such as `t42:1337`.
+pub const HEADER: &str = "tenure-parent";
+
+/// The environment variable with the same content. `TENURE_FENCE` would not do, because `tenure lock` replaces it.
+const VARIABLE: &str = "TENURE_PARENT";
+
+/// Returns the variable for the command of an attempt.
+pub fn variable(task: impl Display, fence: u64) -> (&'static str, String) {
+    (VARIABLE, format!("{task}:{fence}"))
+}
+
+/// Returns the header for the attempt to which this process belongs, if there is one.
+pub(crate) fn of_environment() -> Option<HeaderValue> {
+    std::env::var(VARIABLE).ok()?.try_into().ok()
+}
+
+/// Returns the parent that the headers of a request name.
+#[must_use]
+pub fn of_headers(headers: &HeaderMap) -> Option<Parent> {
+    let (task, fence) = headers.get(HEADER)?.to_str().ok()?.split_once(':')?;
+    Some(Parent { task: parse::task(task).ok()?, fence: Fence(fence.parse().ok()?) })
+}
+
+#[cfg(test)]
+pub(crate) fn document(operation: &mut crate::openapi::Operation<'_>) {
+    let about = "The task and the fence of the calling attempt, such as `t42:1337`. An unknown attempt is ignored.";
+    operation.header("Tenure-Parent", about);
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::TaskId;
+
+    use super::*;
+
+    #[test]
+    fn only_a_task_with_a_fence_is_a_parent() {
+        let read = |text: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(HEADER, HeaderValue::from_str(text).unwrap());
+            of_headers(&headers)
+        };
+        assert_eq!(read(&variable(TaskId(42), 7).1), Some(Parent { task: TaskId(42), fence: Fence(7) }));
+        assert_eq!(["", "t42", "t42:", "42:7", "t42:7:1", "t42:-7"].map(read), [None; 6]);
+    }
+}

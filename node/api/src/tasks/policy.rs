@@ -1,0 +1,79 @@
+//! The retries, pauses and time limits of attempts.
+
+use std::time::Duration;
+
+use protocol::state::{self, PolicyChoices};
+use serde::{Deserialize, Serialize};
+
+use crate::diagnostic::{Code, Diagnostic};
+
+/// The settings for the attempts of a task. Each has the same meaning as in a submission.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AttemptSettings {
+    /// The number of retries after failed attempts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<u32>,
+    /// The time limit for one attempt. 0 means no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+    /// The wait before the first retry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff_ms: Option<u64>,
+    /// The longest wait before a retry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff_max_ms: Option<u64>,
+    /// The random part of that wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jitter: Option<Jitter>,
+}
+
+words! {
+    /// The random part of the wait before a retry.
+    Jitter {
+        /// Up to a quarter of the wait is added.
+        Quarter = "quarter",
+        /// The task waits for any time between zero and the whole wait.
+        Full = "full",
+        /// The wait is exact.
+        None = "none",
+    }
+}
+
+impl AttemptSettings {
+    /// Returns the settings as the cluster records them. Fails for an unknown jitter.
+    pub fn choices(&self) -> Result<PolicyChoices, Diagnostic> {
+        let mut choices = PolicyChoices::new();
+        choices.retries = self.retries;
+        choices.timeout = self.timeout_ms.map(Duration::from_millis);
+        choices.backoff = self.backoff_ms.map(Duration::from_millis);
+        choices.backoff_max = self.backoff_max_ms.map(Duration::from_millis);
+        choices.jitter = self.jitter.as_ref().map(Jitter::recorded).transpose()?;
+        Ok(choices)
+    }
+}
+
+impl Jitter {
+    /// Returns the word for a jitter, unless it is the standard one.
+    pub(crate) fn unless_standard(jitter: state::Jitter) -> Option<Self> {
+        match jitter {
+            state::Jitter::Full => Some(Self::Full),
+            state::Jitter::None => Some(Self::None),
+            _ => None,
+        }
+    }
+
+    fn recorded(&self) -> Result<state::Jitter, Diagnostic> {
+        match self {
+            Self::Quarter => Ok(state::Jitter::Quarter),
+            Self::Full => Ok(state::Jitter::Full),
+            Self::None => Ok(state::Jitter::None),
+            Self::Other(other) => {
+                let why = format!("unknown jitter `{}`", other.escape_debug());
+                Err(Diagnostic::new(Code::Invalid, why).hint("use `quarter`, `full` or `none`"))
+            }
+        }
+    }
+}

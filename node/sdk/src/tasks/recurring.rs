@@ -1,0 +1,86 @@
+//! Schedules whose tasks have all options of a submission.
+
+use std::future::IntoFuture;
+
+use futures_util::future::BoxFuture;
+use protocol::state::{Missed, Overlap, ScheduleDefinition, TaskDefinition, Timing};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::tasks::hooks::Hook;
+use crate::tasks::schedules::define;
+use crate::tasks::submit::Submit;
+
+/// A schedule that is about to be set. Await it to set the schedule. Created by [`Client::recurring`].
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// use tenure::{Missed, Timing};
+///
+/// let task = client.submit_raw("refresh", "prices").deadline_in(Duration::from_secs(50));
+/// client.recurring("prices", Timing::Every(Duration::from_secs(60)), task).missed(Missed::Skip).await?;
+/// # Ok(()) }
+/// ```
+#[must_use = "a schedule is set when this is awaited"]
+#[derive(Debug)]
+pub struct Recurring {
+    client: Client,
+    name: String,
+    schedule: Result<ScheduleDefinition, Error>,
+}
+
+impl Client {
+    /// Prepares a schedule like [`set_schedule`](Self::set_schedule), for a task with any options but a key, dates and
+    /// `after`. [`Submit::start_in`] and [`Submit::deadline_in`] count from the submission of each run.
+    pub fn recurring<T>(&self, name: impl Into<String>, timing: Timing, task: Submit<T>) -> Recurring {
+        let schedule = task.into_definition().map(|task| ScheduleDefinition::new(timing, task));
+        Recurring { client: self.clone(), name: name.into(), schedule }
+    }
+}
+
+impl Recurring {
+    /// Sets the effect of a date while an earlier run has not ended. The default is [`Overlap::Skip`].
+    pub fn overlap(self, overlap: Overlap) -> Self {
+        self.with(|schedule| schedule.overlap = overlap)
+    }
+
+    /// Sets the effect of dates that pass without a master. The default is [`Missed::Once`].
+    pub fn missed(self, missed: Missed) -> Self {
+        self.with(|schedule| schedule.missed = missed)
+    }
+
+    /// Submits this hook for each run that fails for good or is lost.
+    pub fn on_failure(self, hook: Hook) -> Self {
+        self.with(|schedule| schedule.on_failure = Some(Box::new(hook.into())))
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut ScheduleDefinition)) -> Self {
+        if let Ok(schedule) = &mut self.schedule {
+            change(schedule);
+        }
+        self
+    }
+}
+
+impl IntoFuture for Recurring {
+    type Output = Result<(), Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let schedule = self.schedule?;
+            check_repeatable(&schedule.task)?;
+            define(&self.client, self.name, schedule).await
+        })
+    }
+}
+
+/// Refuses a task of a schedule with options that suit only one submission.
+pub fn check_repeatable(TaskDefinition { spec, plan, options, .. }: &TaskDefinition) -> Result<(), Error> {
+    if spec.once_key.is_some() || !plan.after.is_empty() || options.attached_to.is_some() {
+        return Err(Error::Invalid("the task of a schedule cannot have a once key, `after` or `attached_to`".into()));
+    }
+    Ok(())
+}

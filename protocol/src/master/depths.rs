@@ -1,0 +1,51 @@
+//! The room of a worker for each depth, while parents wait there (D40).
+//!
+//! A waiting parent lends its slot, and still counts for its own depth. So that slot cannot go to the next parent, and
+//! a worker has at most its slots times the number of depths in open attempts.
+//!
+//! No child starves: it competes only with attempts of its own depth, and these run or wait for deeper ones.
+//! [`Depth::MAX`] has no bound, because its tasks wait for each other.
+
+use super::worker_state::WorkerState;
+use crate::mutants::{Bug, is_on};
+use crate::state::{Depth, Nesting};
+
+/// The attempts of one worker by depth, and its bounds.
+pub(super) struct DepthRoom {
+    nesting: Nesting,
+    loads: [usize; Depth::MAX.index() + 1],
+}
+
+/// A set of depths, with one bit for each. A set comes before its supersets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Depths(u32);
+
+impl DepthRoom {
+    /// Counts the attempts of a worker. Returns `None` at once if no parent waits there.
+    pub(super) fn of(worker: &WorkerState) -> Option<Box<Self>> {
+        let mut room = Box::new(Self { nesting: worker.session.as_ref()?.offer.nesting?, loads: Default::default() });
+        worker.depths.values().for_each(|&depth| room.take(depth));
+        room.loads[Depth::TOP.index()] = worker.busy_slots().saturating_sub(worker.depths.len());
+        Some(room)
+    }
+
+    /// Counts one more attempt.
+    pub(super) fn take(&mut self, depth: Depth) {
+        self.loads[depth.index()] += 1;
+    }
+
+    /// Returns the depths of which the worker gets no task.
+    pub(super) fn closed(&self) -> Depths {
+        let Nesting { per_depth, min_depth, .. } = self.nesting;
+        let per_depth = if is_on(Bug::IgnoresDepths) { u32::MAX } else { per_depth };
+        let min_depth = if min_depth > Depth::TOP && is_on(Bug::EndsWithoutChildren) { Depth::MAX } else { min_depth };
+        let is_closed = |&index: &usize| index < min_depth.index() || self.loads[index] >= per_depth as usize;
+        Depths((0..Depth::MAX.index()).filter(is_closed).map(|index| 1_u32 << index).sum())
+    }
+}
+
+impl Depths {
+    pub(super) fn contains(self, depth: Depth) -> bool {
+        self.0 & (1 << depth.index()) != 0
+    }
+}

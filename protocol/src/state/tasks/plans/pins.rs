@@ -1,0 +1,125 @@
+//! Pins: a task keeps the records of the tasks that it follows, so that each of its attempts can read their results.
+//!
+//! The plan of a follower ends with its wait. Its pins last until it has ended and stopped, and `Expire` then removes
+//! them in portions.
+//!
+//! # Invariants
+//!
+//! * A pinned record neither expires nor gives way. Only an operator can remove it, and only if its task is dead (D30).
+//! * The replay of a pinned task outlasts it, because only its once key prevents a second replay.
+
+use imbl::OrdSet;
+
+use super::others;
+use crate::state::bounds::{MAX_EXPIRED_AT_ONCE, NEED_BYTES};
+use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::image::Item;
+use crate::state::tasks::Tasks;
+use crate::types::{ClusterTime, TaskId};
+
+/// The pins of all tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::state::tasks) struct Pins {
+    /// Each follower with a task that it pins.
+    by_follower: OrdSet<(TaskId, TaskId)>,
+    /// The same pairs, with the pinned task first.
+    by_task: OrdSet<(TaskId, TaskId)>,
+    /// Followers that have ended and stopped, and still have pins.
+    ended: OrdSet<TaskId>,
+    digest: Sum,
+}
+
+impl Pins {
+    /// Returns true if the record of this task must stay.
+    pub(in crate::state::tasks) fn has(&self, task: TaskId) -> bool {
+        others(&self.by_task, task).next().is_some()
+    }
+
+    /// Records that a task has ended and stopped.
+    pub(in crate::state::tasks) fn on_end(&mut self, follower: TaskId) {
+        if others(&self.by_follower, follower).next().is_some() {
+            self.ended.insert(follower);
+        }
+    }
+
+    /// Returns the time at which an `Expire` has pins to remove.
+    pub(in crate::state::tasks) fn next_time(&self) -> Option<ClusterTime> {
+        (!self.ended.is_empty()).then_some(ClusterTime(0))
+    }
+
+    /// Returns the size of all pins, in bytes.
+    pub(in crate::state::tasks) fn bytes(&self) -> u64 {
+        NEED_BYTES * self.by_task.len() as u64
+    }
+
+    /// Returns the hash of all pins. It is zero if there are none, as in builds without pins.
+    pub(in crate::state::tasks) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns the records of a snapshot image. They come after the stopping attempts.
+    pub(in crate::state::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.by_follower.into_iter().map(|(follower, task)| Item::Pin(follower, task))
+    }
+
+    /// Removes one pin of an ended follower, and returns the task that it has pinned.
+    fn pop(&mut self) -> Option<TaskId> {
+        let follower = self.ended.remove_min()?;
+        let task = others(&self.by_follower, follower).next().expect("it has pins as long as it is in the set");
+        self.by_follower.remove(&(follower, task));
+        self.by_task.remove(&(task, follower));
+        self.digest.remove(fingerprint(Tag::Pin, &(follower, task)));
+        self.on_end(follower);
+        Some(task)
+    }
+}
+
+impl Tasks {
+    /// Keeps the record of a task until its follower has ended. Returns false if the pin is invalid or a duplicate.
+    pub(in crate::state) fn pin(&mut self, follower: TaskId, task: TaskId) -> bool {
+        if follower.max(task) > self.last_id || self.pins.by_follower.insert((follower, task)).is_some() {
+            return false;
+        }
+        if !self.pins.has(task)
+            && let Some(end) = self.expiry_of(task)
+        {
+            self.ended.remove(&(end, task));
+        }
+        self.pins.by_task.insert((task, follower));
+        self.pins.digest.add(fingerprint(Tag::Pin, &(follower, task)));
+        self.rank_again(task);
+        if self.is_over(follower) {
+            self.pins.on_end(follower);
+        }
+        true
+    }
+
+    /// Pins a record whose time has come, if it is the replay of a pinned task. Returns true if so.
+    pub(in crate::state::tasks) fn pin_replay(&mut self, task: TaskId) -> bool {
+        // This spares most clusters the unpacking of the record.
+        if self.pins.by_task.is_empty() {
+            return false;
+        }
+        let dead = self.records[&task].record().options().replay_of;
+        let follower = dead.and_then(|dead| others(&self.pins.by_task, dead).next());
+        follower.is_some_and(|follower| self.pin(follower, task))
+    }
+
+    /// Removes a limited number of the pins of ended followers.
+    pub(in crate::state) fn unpin(&mut self) {
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            let Some(task) = self.pins.pop() else { break };
+            if !self.pins.has(task)
+                && let Some(end) = self.expiry_of(task)
+            {
+                self.expire_at(end, task);
+                self.rank_again(task);
+            }
+        }
+    }
+
+    /// Returns the end of the `keep` time of a task, if it has ended and has a record.
+    fn expiry_of(&self, task: TaskId) -> Option<ClusterTime> {
+        self.records.get(&task).filter(|stored| stored.stage().is_final())?.record().end()
+    }
+}

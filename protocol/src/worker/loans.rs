@@ -1,0 +1,148 @@
+//! The slots that the waiting handlers of a worker lend (D17).
+//!
+//! A parent lends its slot only to other depths (D40). But it may need any task, for example one that writes a key. So
+//! if a slot stays idle, one parent after the other is **overdue**, and lends to any task until its attempt ends (D41).
+//!
+//! # Invariants
+//!
+//! * While a slot is idle again and again, each waiting parent is overdue in the end. So no bound holds work up for ever.
+//! * The pause grows with each overdue parent. So their number follows the square root of the time, and not the queue.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::message::Loan;
+use crate::mutants::{Bug, is_on};
+use crate::types::{Fence, Nanos};
+
+/// The loans of the running attempts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Loans {
+    /// The attempts that lend their slots.
+    lent: BTreeSet<Fence>,
+    /// Those of them that wait for tasks.
+    parents: BTreeSet<Fence>,
+    /// Those of these that are not overdue.
+    bounded: BTreeSet<Fence>,
+    /// The attempts that have ever waited for tasks, each with true if it is overdue.
+    known: BTreeMap<Fence, bool>,
+    /// The time since which there are such attempts, and none has become overdue.
+    since: Option<Nanos>,
+    /// The time since which a slot is idle beside a bounded loan, and no deeper attempt has started.
+    idle_since: Option<Nanos>,
+}
+
+impl Loans {
+    /// Records the loan of a running attempt.
+    pub(super) fn set(&mut self, fence: Fence, loan: Loan) {
+        let is_parent = loan == Loan::ToChildren;
+        let is_bounded = is_parent && !*self.known.entry(fence).or_default();
+        let sets =
+            [(&mut self.lent, loan != Loan::None), (&mut self.parents, is_parent), (&mut self.bounded, is_bounded)];
+        for (set, is_member) in sets {
+            if is_member {
+                set.insert(fence);
+            } else {
+                set.remove(&fence);
+            }
+        }
+    }
+
+    /// Records that an attempt has started below a waiting parent.
+    pub(super) fn on_child(&mut self) {
+        self.idle_since = None;
+    }
+
+    /// Forgets an attempt that no longer runs.
+    pub(super) fn on_end(&mut self, fence: Fence) {
+        self.set(fence, Loan::None);
+        self.known.remove(&fence);
+    }
+
+    /// Makes the oldest parent overdue if its time has come. `is_idle` is true if the worker has a free slot.
+    pub(super) fn on_time(&mut self, now: Nanos, is_idle: bool) {
+        self.note(now, is_idle);
+        if self.next_deadline() <= now
+            && let Some(oldest) = self.bounded.pop_first()
+        {
+            self.known.insert(oldest, true);
+            (self.since, self.idle_since) = (None, None);
+            self.note(now, is_idle);
+        }
+    }
+
+    /// Starts or stops the two clocks.
+    fn note(&mut self, now: Nanos, is_idle: bool) {
+        let is_stalled = is_idle && !self.bounded.is_empty() && !is_on(Bug::LendsOnlyToChildren);
+        self.since = (!self.known.is_empty()).then_some(self.since.unwrap_or(now));
+        self.idle_since = is_stalled.then_some(self.idle_since.unwrap_or(now));
+    }
+
+    /// Returns the time at which the next parent is overdue.
+    pub(super) fn next_deadline(&self) -> Nanos {
+        let Some((since, idle_since)) = self.since.zip(self.idle_since) else { return Nanos::NEVER };
+        let pause = PAUSE * (1 + count(&self.parents) - count(&self.bounded));
+        (idle_since + pause).min(since + pause * BUSY_PAUSES)
+    }
+
+    /// Returns the attempts that wait for tasks.
+    pub(super) fn parents(&self) -> &BTreeSet<Fence> {
+        &self.parents
+    }
+
+    /// Returns the number of lent slots.
+    pub(super) fn lent(&self) -> u32 {
+        count(&self.lent)
+    }
+
+    /// Returns the number of lent slots that still count for the depths of their parents.
+    pub(super) fn bounded(&self) -> u32 {
+        count(&self.bounded)
+    }
+}
+
+fn count(lenders: &BTreeSet<Fence>) -> u32 {
+    lenders.len().min(LENT_MAX as usize) as u32
+}
+
+/// The greatest number of slots that the handlers of one worker lend.
+pub const LENT_MAX: u32 = 16_384;
+
+/// The time for which a slot is idle before the first parent is overdue. Each further one takes so much longer.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The number of pauses after which a parent is overdue although deeper tasks keep using the idle slot.
+const BUSY_PAUSES: u32 = 60;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds at which three parents become overdue. `disturb` is called once a second.
+    fn overdue_at(disturb: impl Fn(&mut Loans)) -> Vec<u64> {
+        let mut loans = Loans::default();
+        (1..=3).for_each(|fence| loans.set(Fence(fence), Loan::ToChildren));
+        let has_one_more = |&second: &u64| {
+            let (now, before) = (Nanos(0) + Duration::from_secs(second), loans.bounded());
+            disturb(&mut loans);
+            loans.on_time(now, true);
+            loans.bounded() < before
+        };
+        (0..1_000).filter(has_one_more).collect()
+    }
+
+    #[test]
+    fn parents_become_overdue_ever_more_slowly_and_also_beside_other_work() {
+        assert_eq!(overdue_at(|_| {}), [1, 3, 6]);
+        assert_eq!(overdue_at(Loans::on_child), [60, 180, 360]);
+    }
+
+    #[test]
+    fn a_parent_stays_overdue_in_its_next_wait() {
+        let wait_again = |loans: &mut Loans| {
+            loans.set(Fence(1), Loan::None);
+            loans.set(Fence(1), Loan::ToChildren);
+        };
+        assert_eq!(overdue_at(wait_again), [1, 3, 6]);
+    }
+}
