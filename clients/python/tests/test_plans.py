@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from datetime import datetime, timedelta, timezone
 from typing import Any
 from unittest import mock
@@ -12,7 +11,6 @@ from test_cluster import Cluster, add, double
 
 import tenure
 from tenure._forms.fields import millis
-from tenure.submitted import SubmitOptions
 
 CET = timezone(timedelta(hours=1))
 NIGHT = datetime(2026, 12, 24, 2, tzinfo=CET)
@@ -149,8 +147,3 @@ class Coroutines(Cluster):
         attempt = tenure.Attempt(task="t1", attempt="t1#1", fence=1, once_key="t1", save=saved)
         asyncio.run(attempt.checkpoint_async([1]))
         saved.assert_called_once_with(b"[1]")
-
-    def test_both_clients_take_the_same_options(self) -> None:
-        parameters = inspect.signature(tenure.Client.submit).parameters.values()
-        named = {parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY}
-        assert named == SubmitOptions.__required_keys__ | SubmitOptions.__optional_keys__

@@ -13,6 +13,7 @@ from dataclasses import InitVar, dataclass, field
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
+from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -59,6 +60,7 @@ SIMPLE = [
     *(None, True, 0, 2**70, -1.5, "", "$tenure", "ä\ud800", b"\xff\0", Color.RED, Decimal("1.10"), UUID(int=7)),
     *(date(2026, 1, 2), time(3, 4, 5, 6), timedelta(-1, 2, 3), datetime(2026, 1, 2, 3, 4, 5, 6)),
     Point(5),
+    *(Path("/a/б"), PurePosixPath("c"), PureWindowsPath("C:/d")),
     datetime(2026, 1, 2, tzinfo=timezone.utc),
     datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin")),
 ]
@@ -82,6 +84,11 @@ class Values(unittest.TestCase):
         value = {"a": [1, 2.5, None, (True, "x")], 7: Color.RED}
         assert dumps(value) == json.dumps(value)
 
+    def test_a_text_takes_its_bytes_in_utf_8(self) -> None:
+        assert dumps("я😀\ud800") == '"я😀\\ud800"'
+        for args, kwargs in ((["я"], {}), (["я", 1], {}), ([], {"text": "я"})):
+            assert "я" in Parameters(lambda *args, **kwargs: 0).encode(args, kwargs)
+
     def test_a_dictionary_with_our_key_is_only_a_dictionary(self) -> None:
         value = {"$tenure": "uuid", "value": "x"}
         assert loads(dumps([value])) == [value]
@@ -102,9 +109,16 @@ class Values(unittest.TestCase):
         with self.assertRaisesRegex(ValueError, "reserved or already registered"):
             tenure.register_type(complex, str, complex, name="uuid")
 
+    def test_a_subclass_arrives_as_its_known_or_registered_base(self) -> None:
+        tenure.register_type(complex, repr, complex)
+        bases = {datetime: (2026, 1, 2, 3), timedelta: (-1, 2), Decimal: ("1.5",), UUID: ("7" * 32,), complex: (1, 2)}
+        for base, args in bases.items():
+            subclass = type("Own", (base,), {"__str__": lambda _: "for people", "seconds": 0})
+            assert repr(loads(dumps(subclass(*args)))) == repr(base(*args))
+
     def test_a_text_imports_no_module_and_makes_no_other_object(self) -> None:
         for name in ("this:Zen", "subprocess:Popen", "os:system"):
-            for form in ("dataclass", "enum"):
+            for form in ("dataclass", "enum", "tenure:model"):
                 with self.assertRaisesRegex(ValueError, "has not imported"):
                     loads(json.dumps({"$tenure": form, "value": [name, {}]}))
         assert "this" not in sys.modules
@@ -170,6 +184,8 @@ class Arguments(unittest.TestCase):
         supplied = functools.wraps(price)(lambda *args, **kwargs: price("session", *args, **kwargs))
         assert self.arrives(supplied, supplied, [1, 2]) == ("session", [1, 2], 0)
         assert self.arrives(supplied, supplied, item=1, tax=2) == ("session", 1, 2)
+        bound = functools.update_wrapper(functools.partial(price, "session"), price)
+        assert self.arrives(bound, bound, 1) == ("session", 1, 0)
 
     def test_an_input_without_our_ending_is_spread_only_if_that_is_certain(self) -> None:
         def read(function: Any, text: str) -> Any:

@@ -1,5 +1,7 @@
 """Client and workers for Tenure, a cluster that runs tasks and provides locks and a key-value store."""
 
+from ._calls.hooks import Submission, around_attempt, on_submit
+from ._calls.retries import Retry
 from ._forms.values import register_type
 from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, Singleton
 from .aio import AsyncClient
@@ -50,6 +52,7 @@ __all__ = [
     "Lost",
     "NotFound",
     "PastTask",
+    "Retry",
     "Schedule",
     "Schedules",
     "Session",
@@ -60,6 +63,7 @@ __all__ = [
     "Shards",
     "Singleton",
     "Stopped",
+    "Submission",
     "Task",
     "TaskFailed",
     "TaskFunction",
@@ -67,8 +71,10 @@ __all__ = [
     "Unavailable",
     "Value",
     "Worker",
+    "around_attempt",
     "current",
     "on_process_start",
+    "on_submit",
     "register_type",
     "task",
 ]

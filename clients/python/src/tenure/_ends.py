@@ -175,5 +175,5 @@ TURN = 0.25
 #: Pause in seconds after an answer, for each task that is left. The next request costs the node work for each.
 PAUSE_PER_TASK = 0.00005
 
-#: Time in seconds for which a thread waits for new tasks.
-LINGER = 1.0
+#: Time in seconds for which a thread waits for new tasks. It keeps the connections of a dropped client open.
+LINGER = 0.05

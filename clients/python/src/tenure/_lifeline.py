@@ -6,9 +6,13 @@ import os
 import signal
 import subprocess
 import sys
+import threading
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
+
+from ._fork import PerProcess
 
 
 class Tied:
@@ -22,9 +26,11 @@ class Tied:
         theirs, self._ours = os.pipe()
         _OWN_ENDS.add(self._ours)
         try:
-            self.process: subprocess.Popen[bytes] = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, pass_fds=(theirs, *pass_fds), start_new_session=True, **options
-            )
+            with _starting.get():
+                self.process: subprocess.Popen[bytes] = subprocess.Popen(
+                    command, stdin=subprocess.DEVNULL, pass_fds=(theirs, *pass_fds), start_new_session=True, **options
+                )
+                _TIED.add(self.process.pid)
             if sys.platform == "linux":
                 import fcntl
 
@@ -45,14 +51,44 @@ class Tied:
 
     def wait(self) -> int:
         """Wait for the end of the process, end the rest of its group, and return the exit code. Call this once."""
+        self._reap_group()
         code = self.process.wait()
+        _TIED.discard(self.process.pid)
         self._kill_group()
+        self._reap_group()
         _close(self._ours)
         return code
+
+    def _reap_group(self) -> None:
+        """Collect the orphans of the group, which process 1 inherits, until its leader has ended or it is empty."""
+        if os.getpid() == 1:
+            _reap(os.P_PGID, self.process.pid)
 
     def _kill_group(self) -> None:
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self.process.pid, signal.SIGKILL)
+
+
+def reap_orphans() -> None:
+    """As process 1, collect all ended processes that are not tied. No other code may need their exit codes."""
+
+    def reap() -> None:
+        while True:
+            _reap(os.P_ALL, 0)
+            time.sleep(REAP_PAUSE)
+
+    if os.getpid() == 1:
+        threading.Thread(target=reap, name="tenure-orphans", daemon=True).start()
+
+
+def _reap(id_type: int, number: int) -> None:
+    """Collect these children as they end, until a tied one has ended or none is left."""
+    with suppress(ChildProcessError):
+        while ended := os.waitid(id_type, number, os.WEXITED | os.WNOWAIT):
+            with _starting.get(), suppress(ChildProcessError):
+                if ended.si_pid in _TIED:
+                    return
+                os.waitpid(ended.si_pid, os.WNOHANG)
 
 
 def _close(*ends: int) -> None:
@@ -60,6 +96,13 @@ def _close(*ends: int) -> None:
         _OWN_ENDS.discard(end)
         os.close(end)
 
+
+#: Time in seconds for which the owner of a tied process is left to collect it.
+REAP_PAUSE = 0.1
+
+#: The ids of the tied processes, and the lock that is held until a new one is among them.
+_TIED: set[int] = set()
+_starting = PerProcess(threading.Lock)
 
 #: The ends of the pipes that this process holds. A fork of it must not keep them open.
 _OWN_ENDS: set[int] = set()

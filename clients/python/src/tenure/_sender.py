@@ -10,13 +10,15 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures._base import CANCELLED, PENDING, RUNNING
+from concurrent.futures._base import CANCELLED, FINISHED, PENDING, RUNNING
 from contextlib import suppress
+from itertools import chain
 from typing import Any, TypeVar
 
 from ._compat import is_cluster_full
 from ._ends import GROUP_MAX
 from ._fork import OwnFuture, process
+from ._http.parent import parent_header
 from ._http.polling import PATIENCE
 from .attempts import Wait
 from .client import Client
@@ -31,6 +33,7 @@ class TaskFuture(OwnFuture[T]):
     def __init__(self, sender: Sender) -> None:
         super().__init__()
         self._sender = sender
+        self._parent = parent_header()
         #: The id of the task, as soon as it is recorded.
         self._id: str | None = None
         #: True from the moment at which its submission may have reached a node.
@@ -53,13 +56,11 @@ class TaskFuture(OwnFuture[T]):
         return super().running()
 
     def result(self, timeout: float | None = None) -> T:
-        with self._condition:
-            _wait_for(self._condition, self.done, timeout)
+        self._await_end(timeout)
         return super().result(0)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        with self._condition:
-            _wait_for(self._condition, self.done, timeout)
+        self._await_end(timeout)
         return super().exception(0)
 
     def set_result(self, result: T) -> None:
@@ -72,6 +73,11 @@ class TaskFuture(OwnFuture[T]):
             self._drop()
         if not self.cancelled():
             super().set_exception(exception)
+
+    def _await_end(self, timeout: float | None) -> None:
+        if self._state != FINISHED:
+            with (condition := self._condition):
+                _wait_for(condition, self.done, timeout)
 
     def _invoke_callbacks(self) -> None:
         try:
@@ -184,6 +190,13 @@ class Sender:
             unwanted = list(self._open) if cancel_futures else []
         self.withdraw(unwanted)
 
+    def release(self) -> None:
+        """Let the thread end after the open futures. The garbage collector calls this anywhere, so it cannot wait."""
+        self._is_closed = True
+        if self._changed.acquire(blocking=False):
+            self._changed.notify_all()
+            self._changed.release()
+
     def stop_tasks(self) -> None:
         """Cancel the tasks of all futures, also those that run."""
         with self._changed:
@@ -233,7 +246,8 @@ class Sender:
             with self._changed:
                 self._batch = {}
                 self._changed.notify_all()
-                self._changed.wait_for(lambda: self._new or self._received or (self._is_closed and not self._open))
+                while not (self._new or self._received or (self._is_closed and not self._open)):
+                    self._changed.wait(RELEASE_DELAY_MAX)
                 if not self._new and not self._received:
                     break
                 self._changed.wait_for(lambda: self._new, self._acknowledge_at - time.monotonic())
@@ -279,8 +293,9 @@ class Sender:
         size = 0
         while self._new and len(batch) < GROUP_MAX:
             future, new = self._new[0]
-            size += len(new["payload_text"])
-            if batch and size > BATCH_BYTES:
+            size += _size(new)
+            # The tasks of a request have one parent.
+            if batch and (size > BATCH_BYTES or future._parent != next(iter(batch))._parent):
                 break
             self._new.popleft()
             if not future._is_unwanted:
@@ -290,10 +305,9 @@ class Sender:
     def _submit(self, batch: dict[TaskFuture[Any], dict[str, Any]]) -> None:
         http, begin = self._client._http, time.monotonic()
         while batch:
+            body, parent = {"tasks": [*batch.values()]}, next(iter(batch))._parent
             try:
-                reply = http.send(
-                    "POST", "/v1/tasks:batch", {"tasks": [*batch.values()]}, repeatable=True, timeout=PATIENCE
-                )
+                reply = http.send("POST", "/v1/tasks:batch", body, headers=parent, repeatable=True, timeout=PATIENCE)
                 return self._watch({recorded["id"]: future for recorded, future in zip(reply.json()["tasks"], batch)})
             except Exception as error:
                 if not _is_full(error):
@@ -335,6 +349,12 @@ def _wait_for(changed: threading.Condition, is_met: Callable[[], bool], timeout:
         changed.wait(min(left, SIGNAL_DELAY_MAX))
 
 
+def _size(new: dict[str, Any]) -> int:
+    """Return the bytes of the input and the headers of a task."""
+    texts = [new["payload_text"], *chain.from_iterable(new.get("headers", {}).items())]
+    return len("".join(texts).encode("utf-8", "replace"))
+
+
 def _is_full(error: Exception) -> bool:
     return isinstance(error, TenureError) and (error.code == "busy" or is_cluster_full(error))
 
@@ -350,7 +370,7 @@ CLOSED = "cannot schedule new futures after shutdown"
 #: The reason that a cancelled task shows.
 REASON = "its future was cancelled"
 
-#: Size of the inputs in one request above which no further task is added.
+#: Size of the inputs and headers in one request above which no further task is added.
 BATCH_BYTES = 512 * 1024
 
 #: Seconds in which acknowledgements are gathered. Each request is an entry of the log.
@@ -367,6 +387,9 @@ PAUSE_MAX = 1.0
 
 #: Seconds after which a wait for futures lets the handlers of pending signals run.
 SIGNAL_DELAY_MAX = 0.25
+
+#: Seconds after which the thread notices a release that could not wake it.
+RELEASE_DELAY_MAX = 2.0
 
 #: Seconds between two warnings about a full cluster.
 WARNINGS_EVERY = 60.0

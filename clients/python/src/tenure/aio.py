@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, tzinfo
+from contextvars import copy_context
+from datetime import datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from ._calls.options import SubmitOptions
 from ._fork import PerProcess
 from ._http.polling import Steps, ready_in
 from .actors import Actor, ActorView
@@ -18,8 +20,8 @@ from .batch.history import History, HistoryFilter
 from .batch.outputs import pieces
 from .batch.views import JobStatus
 from .client import Client
-from .schedules import Missed, Overlap, Schedule, ScheduleOptions
-from .submitted import RunOptions, SubmitOptions, Task
+from .schedules import Schedule, ScheduleOptions
+from .submitted import Task
 from .tasks import Call
 
 if TYPE_CHECKING:
@@ -43,7 +45,12 @@ class AsyncClient:
         # A call keeps its thread until the reply, and must not hold up the other requests.
         self._actor_pool = PerProcess(lambda: ThreadPoolExecutor(ACTOR_REQUESTS, thread_name_prefix="tenure-actors"))
         self._wait_pool = PerProcess(lambda: ThreadPoolExecutor(WAITS, thread_name_prefix="tenure-waits"))
-        self.schedules = AsyncSchedules(self)
+
+    @property
+    def schedules(self) -> AsyncSchedules:
+        """The schedules of the cluster."""
+        # As an attribute, this would be a cycle, which keeps the threads of a dropped client.
+        return AsyncSchedules(self)
 
     async def __aenter__(self) -> Self:
         return self
@@ -91,13 +98,17 @@ class AsyncClient:
     @overload
     async def submit(self, kind: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
 
-    async def submit(self, kind: Any, *args: Any, **options: Any) -> Task[Any]:  # type: ignore[misc]
+    async def submit(self, /, *args: Any, **named: Any) -> Task[Any]:  # type: ignore[misc]
         """Submit a task, as :meth:`tenure.Client.submit` does."""
-        return await self._call(self._client.submit, kind, *args, **options)
+        return await self._call(self._client.submit, *args, **named)
 
     async def status(self, task: Task | str) -> Any:
         """Return the state of a task and its history."""
         return await self._call(self._task(task).status)
+
+    async def find_task(self, key: str) -> Any | None:
+        """Return the status of the task with this key, as :meth:`tenure.Client.find_task` does."""
+        return await self._call(self._client.find_task, key)
 
     async def cancel(self, task: Task | str, reason: str = "") -> None:
         """Cancel a task. A task that has ended keeps its result, and this raises an error."""
@@ -125,21 +136,9 @@ class AsyncClient:
         self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
     ) -> Schedule: ...
 
-    async def schedule(  # type: ignore[misc]
-        self,
-        name: str,
-        kind: Any,
-        *args: Any,
-        cron: str | None = None,
-        tz: str | tzinfo | None = None,
-        every: float | timedelta | None = None,
-        overlap: Overlap = "skip",
-        missed: Missed = "once",
-        **options: Unpack[RunOptions],
-    ) -> Schedule:
+    async def schedule(self, /, *args: Any, **named: Any) -> Schedule:  # type: ignore[misc]
         """Add or replace a schedule, as :meth:`tenure.Client.schedule` does."""
-        dates = partial(self._client.schedule, cron=cron, tz=tz, every=every, overlap=overlap, missed=missed)
-        return await self._call(dates, name, kind, *args, **options)
+        return await self._call(self._client.schedule, *args, **named)
 
     def job(self, name: str) -> AsyncJob:
         """Return a new handle for the job with this name."""
@@ -165,9 +164,10 @@ class AsyncClient:
     def _ready(self, steps: Steps[T]) -> AsyncIterator[T]:
         return ready_in(self._wait_pool.get(), steps)
 
-    async def _call(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    async def _call(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        call = partial(function, *args, **kwargs)
         # The threads are not those of the loop, which other code may need meanwhile.
-        return await asyncio.get_running_loop().run_in_executor(self._pool.get(), partial(function, *args, **kwargs))
+        return await asyncio.get_running_loop().run_in_executor(self._pool.get(), copy_context().run, call)
 
 
 class AsyncSchedules:

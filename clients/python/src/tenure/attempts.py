@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import threading
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from ._fork import PerProcess
+from ._fork import PerProcess, process
 from ._forms.values import dumps, from_json
 from .errors import TenureError
 
@@ -52,15 +55,26 @@ class Attempt:
         previous: Mapping[str, Any] | None = None,
         undo: Callable[[str | TaskFunction[Any, Any] | Call[Any], Sequence[Any]], None] | None = None,
         write: Callable[[int, bytes], None] | None = None,
+        kind: str = "",
+        headers: Mapping[str, str] | None = None,
+        parent: str | None = None,
+        planned_at: datetime | None = None,
     ) -> None:
         #: The id of the task, such as ``t42``.
         self.task = task
         #: The id of the attempt, such as ``t42#1``.
         self.attempt = attempt
+        #: The kind of the task.
+        self.kind = kind
+        #: The headers with which the task was submitted.
+        self.headers: Mapping[str, str] = headers or {}
+        #: The id of the task that has submitted this one, if a task has.
+        self.parent = parent
+        #: The planned time of the run, if a schedule has submitted the task.
+        self.planned_at = planned_at
         #: A number that is larger than that of every earlier attempt. A storage system can refuse lower ones.
         self.fence = fence
-        #: A key that is the same in all attempts of the task, for systems that refuse a second write.
-        self.once_key = once_key
+        self._once_key = once_key
         #: The ``number``, ``end``, ``node`` and ``message`` of the last attempt that may have begun, if there is one.
         self.previous = previous
         #: Set when the attempt has lost its right to run. A long function should look at it.
@@ -81,6 +95,28 @@ class Attempt:
         self._write = write
         self._writing = PerProcess(threading.Lock)
         self._written = 0
+        self._has_ended = False
+        #: The ids of the threads that it has started and that have called :func:`current`.
+        self._users: set[int] = set()
+        #: True if the message of a failure has the import path of the error's class, which Django's results need.
+        self._qualifies_errors = False
+        #: The process that may add effects. There is none once the result is made.
+        self._collector: tuple[int, int] | None = process()
+
+    @property
+    def once_key(self) -> str:
+        """A key that is the same in all attempts of the task, for systems that refuse a second write."""
+        self._require_task("there is no once key")
+        return self._once_key
+
+    @once_key.setter
+    def once_key(self, key: str) -> None:
+        self._once_key = key
+
+    @property
+    def number(self) -> int:
+        """The number of the attempt within its task, from 1."""
+        return int(self.attempt.rpartition("#")[2])
 
     def stop(self) -> None:
         """Note that the attempt has lost its right to run. An ``async`` function is cancelled."""
@@ -112,6 +148,7 @@ class Attempt:
         If the attempt must stop, this raises :class:`Stopped`. The state still counts, unless another attempt may have
         begun.
         """
+        self._require_task("this checkpoint is lost", is_harmful=False)
         try:
             if self._save is not None:
                 self._save(dumps(state).encode())
@@ -129,6 +166,7 @@ class Attempt:
         """Record a task that runs if this attempt ends without a result. Call this before the side effect."""
         if self.stopped.is_set():
             raise Stopped
+        self._require_task("this undo task is lost")
         if self._undo is not None:
             self._undo(kind, args)
 
@@ -146,27 +184,82 @@ class Attempt:
 
     def put(self, key: str, value: str) -> None:
         """Set a key when the result is recorded."""
-        self.effects.append({"put": key, "value": value})
+        self._add_effect({"put": key, "value": value})
 
     def delete(self, key: str) -> None:
         """Remove a key when the result is recorded."""
-        self.effects.append({"delete": key})
+        self._add_effect({"delete": key})
 
     def add(self, counter: str, by: int = 1) -> None:
         """Add to a counter when the result is recorded."""
-        self.effects.append({"add": counter, "by": by})
+        self._add_effect({"add": counter, "by": by})
+
+    def _require_task(self, loss: str, *, is_harmful: bool = True) -> None:
+        """Report a loss if this is the stand-in for an attempt, and the caller may work for a real one."""
+        if self.fence or not _may_work_for_task():
+            return
+        message = f"{loss}, because this thread belongs to no running attempt"
+        hint = "call `tenure.current()` in the function of the task, and pass on the attempt or its values"
+        if is_harmful and any(RUNNERS.copy().values()):
+            raise TenureError(message, code="usage", hint=hint)
+        warnings.warn(f"{message}; {hint}", RuntimeWarning, stacklevel=3)
+
+    def _add_effect(self, effect: dict[str, Any]) -> None:
+        self._require_task("this effect is lost")
+        with self._counting.get():
+            if self.fence and (self._has_ended or self._collector != process()):
+                hint = "add effects in the process of the function, before it returns"
+                raise TenureError(f"this effect cannot reach the result of {self.attempt}", code="usage", hint=hint)
+            self.effects.append(effect)
+
+    def _seal_effects(self) -> list[dict[str, Any]]:
+        """Return the effects, and refuse further ones."""
+        with self._counting.get():
+            self._collector = None
+        return self.effects
 
 
-CURRENT: ContextVar[Attempt] = ContextVar("tenure_attempt")
+CURRENT: ContextVar[Attempt | None] = ContextVar("tenure_attempt")
+
+#: The runners of functions in this process. True for one that has the process to itself.
+RUNNERS: dict[object, bool] = {}
+
+#: The environment variable that marks the programs which a child of a worker has started.
+STARTED_BY = "_TENURE_STARTED_BY"
+
+#: Its ``starter`` is the attempt that has started the calling thread.
+THREAD = threading.local()
 
 
 def current() -> Attempt:
-    """Return the attempt that runs the calling function. Outside of a worker, this is an attempt that nobody sees."""
+    """Return the attempt that runs the calling function, or for which the calling thread works.
+
+    If there is none, this returns a stand-in with the fence 0. In a worker, that refuses effects and has no once key.
+    """
     attempt = CURRENT.get(None)
+    if attempt is getattr(THREAD, "starter", None) and attempt is not None:
+        attempt._users.add(threading.get_ident())
+        attempt = running()
     if attempt is None:
         attempt = Attempt(task="t0", attempt="t0#1", fence=0, once_key="t0")
         CURRENT.set(attempt)
     return attempt
+
+
+def _may_work_for_task() -> bool:
+    """Return true in a program that a worker has started, and in a thread beside a worker of the application."""
+    return STARTED_BY in os.environ or (bool(RUNNERS) and threading.current_thread() is not threading.main_thread())
+
+
+def running() -> Attempt | None:
+    """Return the attempt of the calling code, if a worker runs it."""
+    attempt = CURRENT.get(None)
+    return attempt if attempt is not None and attempt.fence and not attempt._has_ended else None
+
+
+def lend_slot() -> Callable[..., None]:
+    """Lend the slot of the calling attempt, if there is one, until the returned function is called."""
+    return Wait().end
 
 
 class Wait:

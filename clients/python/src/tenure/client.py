@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import socket
 import uuid
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from datetime import timedelta, tzinfo
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 from urllib.parse import quote, urlencode
 
+from ._calls.describe import call_of, describe, pop_first, pop_options
+from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions
 from ._claims import acquire
 from ._ends import Ends
 from ._find import find
@@ -22,17 +23,14 @@ from .batch.hooks import describe_hook, pop_hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, status_of
 from .kv import Kv
-from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule
+from .schedules import RepeatOptions, Schedule, ScheduleOptions, Schedules, describe_schedule
 from .sessions import Guard, Session
 from .shards import ShardMembership, Shards, ShardSetRow
-from .submitted import RunOptions, SubmitOptions, Task, call_of, describe, keyless, planned, running
+from .submitted import Task
 from .tasks import Call
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, TypeVarTuple, Unpack
-
-    from .schedules import Missed, Overlap
-    from .submitted import When
 
     P = ParamSpec("P")
     Ts = TypeVarTuple("Ts")
@@ -121,30 +119,15 @@ class Client:
     @overload
     def submit(self, kind: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
 
-    def submit(  # type: ignore[misc]
-        self,
-        kind: Any,
-        *args: Any,
-        key: str | None = None,
-        retries: int | None = None,
-        timeout: float | timedelta | None = None,
-        keep: float | timedelta | None = None,
-        priority: int | None = None,
-        needs: Mapping[str, str] | None = None,
-        tenant: str | None = None,
-        limits: str | Iterable[str] = (),
-        one_per: str | None = None,
-        at_most_once: bool = False,
-        survive_outage: float | timedelta | None = None,
-        start: When | None = None,
-        deadline: When | None = None,
-        after: Task | str | Iterable[Task | str] = (),
-        after_any: Task | str | Iterable[Task | str] = (),
-        **kwargs: Any,
-    ) -> Task[Any]:
+    def submit(self, /, *args: Any, **named: Any) -> Task[Any]:  # type: ignore[misc]
         """Submit a function, a :class:`tenure.Call` or a kind of task, and return a handle for it.
 
-        Named arguments that are no options are those of the function.
+        Named arguments that are no options are those of the function. If it has a parameter with the name of an option,
+        use :meth:`tenure.TaskFunction.with_args`. Durations are seconds or a ``timedelta``.
+
+        An attempt may take the time ``timeout``, and ``retries`` further attempts follow failed ones. The pause before
+        them begins at ``backoff`` and doubles up to ``backoff_max``; ``jitter`` is its random part. Each attempt gets
+        the ``headers``. The task is cancelled if the session ``attached_to`` ends.
 
         A second submission with the same ``key`` returns the first task. The record stays for the time ``keep`` after
         the end of the task, by default for an hour. ``needs`` names labels that the node must have. Tasks of equal
@@ -158,20 +141,9 @@ class Client:
         An attempt goes on for the time ``survive_outage`` while its worker has no master. Two attempts may then
         overlap, so this excludes ``limits``, ``one_per``, ``at_most_once`` and undo tasks.
         """
-        options: RunOptions = {
-            "retries": retries,
-            "timeout": timeout,
-            "keep": keep,
-            "priority": priority,
-            "needs": needs,
-            "tenant": tenant,
-            "limits": limits,
-            "one_per": one_per,
-            "survive_outage": survive_outage,
-        }
-        new = describe(call_of(kind, args, kwargs), self.nodes, key=key)
-        new.update(running({**options, "at_most_once": at_most_once}))
-        new.update(planned(start, deadline, after, after_any))
+        kind, args = pop_first("kind", args, named)
+        options = pop_options(SubmitOptions, YIELDING, kind, args, named)
+        new = describe(call_of(kind, args, named), self.nodes, options)
         reply = self._http.send("POST", "/v1/tasks", new, repeatable=True)
         return Task(self._ends, reply.json()["id"])
 
@@ -185,38 +157,33 @@ class Client:
         self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
     ) -> Schedule: ...
 
-    def schedule(  # type: ignore[misc]
-        self,
-        name: str,
-        kind: Any,
-        *args: Any,
-        cron: str | None = None,
-        tz: str | tzinfo | None = None,
-        every: float | timedelta | None = None,
-        overlap: Overlap = "skip",
-        missed: Missed = "once",
-        **options: Unpack[RunOptions],
-    ) -> Schedule:
+    def schedule(self, /, *args: Any, **named: Any) -> Schedule:  # type: ignore[misc]
         """Submit a task again and again. This replaces the schedule with the same name.
 
         The dates are a ``cron`` expression in the time zone ``tz``, by default UTC, or have the interval ``every``.
         ``overlap`` is the effect of a date while the task of an earlier one has not ended. ``missed`` is the effect of
-        dates at which there was no master. The other arguments are those of :meth:`submit`.
+        dates at which there was no master. The other arguments are those of :meth:`submit`; ``start`` and ``deadline``
+        are times from the submission of each run.
 
         A task function or a :class:`tenure.Hook` in ``on_failure`` is submitted when a run has failed for good. Without
         one, the schedule loses the hook that it had.
         """
-        kwargs = {name: value for name, value in options.items() if name not in RunOptions.__annotations__}
-        hook = pop_hook(kind, kwargs)
-        task = keyless(describe(call_of(kind, args, kwargs), self.nodes))
-        new = describe_schedule({**task, **running(options)}, cron, tz, every)
+        name, args = pop_first("name", args, named)
+        kind, args = pop_first("kind", args, named)
+        hook, options = pop_hook(kind, named), pop_options(RepeatOptions, YIELDING_IN_SCHEDULES, kind, args, named)
+        new = describe_schedule(describe(call_of(kind, args, named), self.nodes, options, "schedule"), options)
         if hook is not None:
             new["on_failure"] = describe_hook(hook, self.nodes)
-        return self.schedules._set(name, {**new, "overlap": overlap, "missed": missed})
+        return self.schedules._set(name, new)
 
     def task(self, id: str) -> Task:
         """Return a handle for a task that exists."""
         return Task(self._ends, id)
+
+    def find_task(self, key: str) -> Any | None:
+        """Return the status of the task that was submitted with this ``key``, or ``None`` if it has no record."""
+        page = self._http.send("GET", f"/v1/tasks?once_key={quote(key, safe='')}").json()
+        return next(iter(page["tasks"]), None)
 
     def tasks(self, *, state: str | None = None, kind: str | None = None) -> Iterator[Any]:
         """Yield the status of each task that has this state and kind, oldest first.

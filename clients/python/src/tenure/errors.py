@@ -117,7 +117,8 @@ def of_problem(status: int, problem: Mapping[str, Any]) -> TenureError:
     code = str(problem.get("code") or "internal")
     message = str(problem.get("detail") or f"the node answered {status}")
     hint = problem.get("hint")
-    if not hint and message.startswith("no such path: "):
+    is_unknown = message.startswith(("invalid request: unknown field", "unknown parameter"))
+    if is_unknown or (not hint and message.startswith("no such path: ")):
         hint = "the node may be older than this package; upgrade it"
     return _CLASSES.get(code, TenureError)(
         message, code=code, hint=hint, maybe_applied=bool(problem.get("maybe_applied"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Executor as BaseExecutor
@@ -11,10 +12,10 @@ from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from ._calls.describe import describe
 from ._fork import PerProcess, process
 from ._sender import CLOSED, Sender, TaskFuture
 from .client import Client
-from .submitted import describe
 from .tasks import Call
 
 if TYPE_CHECKING:
@@ -34,6 +35,7 @@ class Executor(BaseExecutor):
     :class:`tenure.TaskFailed`. A future can be cancelled until a worker has its task.
 
     After a ``fork``, both processes can submit. A future and a shutdown concern only the process that made them.
+    An executor that is dropped without a shutdown still ends its futures, and then frees its thread.
     """
 
     def __init__(self, *, client: Client | None = None) -> None:
@@ -42,6 +44,7 @@ class Executor(BaseExecutor):
         self._is_closed = False
         self._sender = PerProcess(lambda: Sender(used, own_client=client is None, is_forked=process() != first))
         self._sender.get().start()
+        weakref.finalize(self, lambda sender: sender.get().release(), self._sender).atexit = False
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

@@ -7,12 +7,13 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone, tzinfo
 from typing import Any, Literal
 
+from ._calls.options import TaskOptions
 from ._ends import Ends
 from ._forms.fields import date_of, millis, span_of
 from ._http import escape
 from .batch.hooks import OnFailure, hook_of
 from .errors import NotFound
-from .submitted import RunOptions, Task
+from .submitted import Task
 
 #: The effect of a date while the task of an earlier one has not ended.
 Overlap = Literal["skip", "queue", "parallel"]
@@ -21,14 +22,19 @@ Overlap = Literal["skip", "queue", "parallel"]
 Missed = Literal["once", "skip", "all"]
 
 
-class ScheduleOptions(RunOptions, total=False):
-    """The named arguments of :meth:`tenure.Client.schedule`."""
+class RepeatOptions(TaskOptions, total=False):
+    """The dates of a schedule, and the options of its task."""
 
     cron: str | None
     tz: str | tzinfo | None
     every: float | timedelta | None
     overlap: Overlap
     missed: Missed
+
+
+class ScheduleOptions(RepeatOptions, total=False):
+    """The named arguments of :meth:`tenure.Client.schedule`."""
+
     on_failure: OnFailure | None
 
 
@@ -115,17 +121,17 @@ class Schedules:
         return _schedule(self._http.send("PUT", _path(name), new, repeatable=True).json())
 
 
-def describe_schedule(
-    task: Mapping[str, Any], cron: str | None, tz: str | tzinfo | None, every: float | timedelta | None
-) -> dict[str, Any]:
+def describe_schedule(task: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the description of a new schedule."""
+    cron, tz, every = options.get("cron"), options.get("tz"), options.get("every")
+    new = {"task": task, "overlap": options.get("overlap", "skip"), "missed": options.get("missed", "once")}
     if (cron is None) == (every is None):
         raise ValueError("a schedule needs either `cron` or `every`")
     if every is not None:
         if tz is not None:
             raise ValueError("`tz` is the time zone of `cron`, and has no meaning for `every`")
-        return {"every_ms": millis(every), "task": task}
-    return {"cron": cron, "zone": _zone(tz), "task": task}
+        return {"every_ms": millis(every), **new}
+    return {"cron": cron, "zone": _zone(tz), **new}
 
 
 def _zone(tz: str | tzinfo | None) -> str:

@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-import uuid
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator
 from concurrent.futures import Future
-from datetime import datetime, timedelta
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Generic, TypedDict
+from typing import TYPE_CHECKING, Any, Generic
 
+from ._calls.describe import call_of as call_of
+from ._calls.options import RunOptions as RunOptions
+from ._calls.options import SubmitOptions as SubmitOptions
+from ._calls.released import describe as describe
+from ._calls.released import planned as planned
+from ._calls.released import running as running
 from ._ends import Ends
-from ._forms import arguments
-from ._forms.fields import millis, moment, result_of, state_of
+from ._forms.fields import result_of, state_of
 from ._http import escape
 from ._http.polling import Steps, end_of, poll, ready
 from .attempts import Wait
 from .batch.outputs import pieces
-from .tasks import Call, TaskFunction
 
 if TYPE_CHECKING:
+    from datetime import datetime, timedelta
+
     from typing_extensions import TypeVar
 
     #: A date, or a time from now.
@@ -91,110 +95,3 @@ class Task(Generic[R_co]):
         if not view["is_final"]:
             raise TimeoutError(f"task {self.id} is still {state_of(view)}")
         yield view
-
-
-def call_of(
-    kind: str | TaskFunction[Any, Any] | Call[Any], args: Sequence[Any], kwargs: Mapping[str, Any]
-) -> Call[Any]:
-    """Return the call for the arguments of a method whose other named arguments are options."""
-    if isinstance(kind, Call):
-        if args or kwargs:
-            raise TypeError(f"a Call already contains its arguments; remove the extra ones: {[*args, *kwargs]!r}")
-        return kind
-    if isinstance(kind, str) and kwargs:
-        raise TypeError(f"`{next(iter(kwargs))}` is not an option; use tenure.Call to give `{kind}` named arguments")
-    return Call(kind, args, kwargs)
-
-
-def describe(call: Call[Any], nodes: tuple[str, ...] = (), *, key: str | None = None) -> dict[str, Any]:
-    """Return the description of a new task for these nodes. It always has a key, so that it can be sent again."""
-    kind = call.kind
-    if isinstance(kind, TaskFunction):
-        kind._claim_kind(nodes)
-        new: dict[str, Any] = {"kind": kind.kind, "payload_text": kind._parameters.encode(call.args, call.kwargs)}
-        if kind.retries is not None:
-            new["retries"] = kind.retries
-        if kind.timeout is not None:
-            new["timeout_ms"] = millis(kind.timeout)
-    elif isinstance(kind, str):
-        # The worker may be in any language, and a single list may stand for its arguments.
-        text = arguments.encode(call.args, call.kwargs)
-        new = {"kind": kind, "payload_text": text.rstrip() if call.args else text}
-    else:
-        raise TypeError(f"{kind!r} is not a task; mark the function with @tenure.task, so that workers can run it")
-    # A token may allow only names with a certain beginning, which the kind has.
-    new["once_key"] = key or f"{new['kind'][:400]}#{uuid.uuid4().hex}"
-    new["queue"] = True
-    return new
-
-
-def keyless(new: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a description without its once key, for a task that the cluster tells apart by a date or a number."""
-    return {name: value for name, value in new.items() if name != "once_key"}
-
-
-class RunOptions(TypedDict, total=False):
-    """How a task runs: see :meth:`tenure.Client.submit`."""
-
-    retries: int | None
-    timeout: float | timedelta | None
-    keep: float | timedelta | None
-    priority: int | None
-    needs: Mapping[str, str] | None
-    tenant: str | None
-    limits: str | Iterable[str]
-    one_per: str | None
-    at_most_once: bool
-    survive_outage: float | timedelta | None
-
-
-class SubmitOptions(RunOptions, total=False):
-    """The named arguments of :meth:`tenure.Client.submit`."""
-
-    key: str | None
-    start: When | None
-    deadline: When | None
-    after: Task | str | Iterable[Task | str]
-    after_any: Task | str | Iterable[Task | str]
-
-
-def running(options: RunOptions) -> dict[str, Any]:
-    """Return the fields that say how a task runs."""
-    timeout, needs, at_most_once = options.get("timeout"), options.get("needs"), options.get("at_most_once")
-    limits, keep, outage = options.get("limits", ()), options.get("keep"), options.get("survive_outage")
-    fields: dict[str, Any] = {
-        "retries": 0 if at_most_once and options.get("retries") is None else options.get("retries"),
-        "timeout_ms": None if timeout is None else millis(timeout),
-        "keep_ms": None if keep is None else millis(keep),
-        "priority": options.get("priority"),
-        "needs": dict(needs) if needs else None,
-        "tenant": options.get("tenant"),
-        "limits": ([limits] if isinstance(limits, str) else list(limits)) or None,
-        "one_per": options.get("one_per"),
-        "survive_outage_ms": None if outage is None else millis(outage),
-        "delivery": "at-most-once" if at_most_once else None,
-    }
-    return {name: value for name, value in fields.items() if value is not None}
-
-
-def planned(
-    start: When | None,
-    deadline: When | None,
-    after: Task | str | Iterable[Task | str],
-    after_any: Task | str | Iterable[Task | str],
-) -> dict[str, Any]:
-    """Return the fields for the conditions under which a task starts and counts."""
-    tasks, any_end = _ids(after), _ids(after_any)
-    if tasks and any_end:
-        raise ValueError("give only one of `after` and `after_any`")
-    fields = {**moment("start", start), **moment("deadline", deadline)}
-    if tasks or any_end:
-        fields["after"] = tasks or any_end
-    if any_end:
-        fields["any_end"] = True
-    return fields
-
-
-def _ids(tasks: Task | str | Iterable[Task | str]) -> list[str]:
-    listed = [tasks] if isinstance(tasks, (str, Task)) else tasks
-    return [task.id if isinstance(task, Task) else task for task in listed]

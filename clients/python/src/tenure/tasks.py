@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import json
 import os
+import sys
 import warnings
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import timedelta
 from functools import update_wrapper
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from weakref import WeakValueDictionary
 
+from ._calls.decorators import wrapped_by
+from ._calls.options import DECLARED, TaskOptions, fields_of, given
+from ._calls.retries import Errors, classes_of
 from ._forms.arguments import Parameters
+from ._forms.fields import check_options
 from ._forms.values import module_name
 from .attempts import Attempt, Fatal, Stopped, current
 
 if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
+    from typing_extensions import ParamSpec, Unpack
 
     P = ParamSpec("P")
 else:
@@ -36,24 +42,46 @@ class TaskFunction(Generic[P, R]):
         function: Callable[P, R],
         *,
         name: str | None = None,
-        retries: int | None = None,
-        timeout: float | timedelta | None = None,
+        retry_on: Errors | None = None,
+        **options: Unpack[TaskOptions],
     ) -> None:
+        check_options(options, TaskOptions)
         update_wrapper(self, function)
         #: The kind of task: the name of the function, unless another one is given.
         self.kind = name or function.__name__
-        self.retries = retries
-        self.timeout = timeout
-        self.function = function
-        self._parameters = Parameters(function)
+        self._declared = given(options)
+        fields_of(self._declared)  # A wrong value fails at the definition.
+        self.retries: int | None = self._declared.get("retries")
+        self.timeout = options.get("timeout")
+        #: The errors after which the task is tried again. ``None`` stands for all.
+        self.retry_on = None if retry_on is None else classes_of(retry_on)
+        self._set_function(function)
+        # `functools.wraps` copies the attributes of an object to a decorator above it, but not its methods.
+        vars(self)["with_args"] = type(self).with_args.__get__(self)
         self._origin = _Origin.of(function)
         #: True if the application has chosen the name, or if a worker of this process runs the function.
         self._owns_kind = name is not None
         if name is None:
             _DEFINED.setdefault(self.kind, {})[self._origin.module] = self._origin
+        MARKED[id(self)] = self
+
+    def _set_function(self, function: Callable[P, R]) -> None:
+        self.function = function
+        self._parameters = Parameters(function)
+        self._is_async = inspect.iscoroutinefunction(function)
+        #: The same task with the decorators above it.
+        self._decorated: TaskFunction[Any, Any] | None = None
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.function(*args, **kwargs)
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name):
+            # A decorator above tells an `async` function by its `__code__`, or before Python 3.11 by this mark.
+            if name == "_is_coroutine" and self._is_async:
+                return asyncio.coroutines._is_coroutine
+            return getattr(object.__getattribute__(self, "function"), name)
 
     def __reduce__(self) -> str:
         # Like a function, it is pickled by its name.
@@ -68,7 +96,7 @@ class TaskFunction(Generic[P, R]):
 
     def with_args(self, /, *args: Any, **kwargs: Any) -> Call[Any]:
         """Return a call to submit. Its arguments may have the names of options, such as ``timeout``."""
-        return Call(self, args, kwargs)
+        return Call(self._as_defined(), args, kwargs)
 
     def encode(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Return the input of a task for these arguments, as JSON data."""
@@ -78,6 +106,34 @@ class TaskFunction(Generic[P, R]):
         """Return the positional arguments for the input of a task."""
         return self._arguments(payload)[0]
 
+    def _options(self) -> dict[str, Any]:
+        return {**self._declared, "retries": self.retries, "timeout": self.timeout}
+
+    def _defaults(self) -> dict[str, Any]:
+        """Return the fields that a worker declares for tasks that were submitted by their name."""
+        return fields_of({name: value for name, value in self._options().items() if name in DECLARED})
+
+    def _left_to_submitter(self) -> list[str]:
+        """Return the options of the decorator that a worker cannot declare."""
+        return [name for name, value in self._declared.items() if value and name not in DECLARED]
+
+    def _as_defined(self) -> TaskFunction[Any, Any]:
+        """Return this task with the decorators that stand above it in its module."""
+        outer = self._in_module()
+        return self._within(outer) if outer is not self and self in wrapped_by(outer, TaskFunction) else self
+
+    def _in_module(self) -> Any:
+        return getattr(sys.modules.get(self.__module__), "__dict__", {}).get(self._origin.name)
+
+    def _within(self, wrapper: Any) -> TaskFunction[Any, Any]:
+        decorated = self._decorated
+        if decorated is None or decorated.function is not wrapper:
+            decorated = object.__new__(type(self))
+            vars(decorated).update(vars(self))
+            decorated._set_function(wrapper)
+            self._decorated = decorated
+        return decorated
+
     def _claim_kind(self, nodes: tuple[str, ...]) -> None:
         """Refuse a task for this cluster if its workers cannot tell this function from another one."""
         if self._owns_kind:
@@ -86,7 +142,7 @@ class TaskFunction(Generic[P, R]):
         if first.is_namesake(self._origin):
             raise _same_kind(self.kind, first, self._origin)
         for other in filter(self._origin.is_namesake, tuple(_DEFINED.get(self.kind, {}).values())):
-            warnings.warn(str(_same_kind(self.kind, self._origin, other)), RuntimeWarning, stacklevel=4)
+            warnings.warn(str(_same_kind(self.kind, self._origin, other)), RuntimeWarning, stacklevel=5)
 
     def _arguments(self, payload: bytes) -> tuple[list[Any], dict[str, Any]]:
         try:
@@ -99,7 +155,7 @@ class TaskFunction(Generic[P, R]):
 class Call(Generic[R_co]):
     """A function, or the kind of a task, with its arguments."""
 
-    kind: TaskFunction[Any, Any] | str
+    kind: Callable[..., Any] | str
     args: Sequence[Any] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict)
 
@@ -110,7 +166,7 @@ def task(function: Callable[P, R]) -> TaskFunction[P, R]: ...
 
 @overload
 def task(
-    *, name: str | None = None, retries: int | None = None, timeout: float | timedelta | None = None
+    *, name: str | None = None, retry_on: Errors | None = None, **options: Unpack[TaskOptions]
 ) -> Callable[[Callable[P, R]], TaskFunction[P, R]]: ...
 
 
@@ -118,19 +174,38 @@ def task(
     function: Callable[P, R] | None = None,
     *,
     name: str | None = None,
-    retries: int | None = None,
-    timeout: float | timedelta | None = None,
+    retry_on: Errors | None = None,
+    **options: Unpack[TaskOptions],
 ) -> TaskFunction[P, R] | Callable[[Callable[P, R]], TaskFunction[P, R]]:
     """Mark a function, also an ``async`` one, as a task that workers can run.
 
-    ``name`` is its kind in the cluster, ``retries`` the number of further attempts after failed ones, and ``timeout``
-    the limit for one attempt, in seconds or as a ``timedelta``.
+    ``name`` is its kind in the cluster. With ``retry_on``, only these errors and :class:`tenure.Retry` are followed by
+    another attempt. The options are defaults for those of :meth:`tenure.Client.submit`.
     """
 
     def mark(function: Callable[P, R]) -> TaskFunction[P, R]:
-        return TaskFunction(function, name=name, retries=retries, timeout=timeout)
+        return TaskFunction(function, name=name, retry_on=retry_on, **options)
 
     return mark if function is None else mark(function)
+
+
+def task_of(value: object) -> TaskFunction[Any, Any] | None:
+    """Return the task that a value stands for, if any. With decorators above :func:`task`, it runs them, too."""
+    for inner in wrapped_by(value, TaskFunction):
+        if inner is value:
+            return inner
+        # Any other function that merely uses a task must not take over its kind.
+        outer = inner._in_module()
+        if outer is value or (outer is None and inspect.getattr_static(value, "_origin", None) is inner._origin):
+            return inner._within(value)
+    return None
+
+
+def as_task(value: object) -> TaskFunction[Any, Any]:
+    """Return the task that a value stands for. Raises :class:`TypeError` if there is none."""
+    if (function := task_of(value)) is None:
+        raise TypeError(f"{value!r} is not a task; mark the function with @tenure.task, so that workers can run it")
+    return function
 
 
 def on_process_start(hook: Hook) -> Hook:
@@ -142,10 +217,10 @@ def on_process_start(hook: Hook) -> Hook:
     return hook
 
 
-def by_kind(functions: Iterable[TaskFunction[Any, Any]]) -> dict[str, TaskFunction[Any, Any]]:
+def by_kind(functions: Iterable[Callable[..., Any]]) -> dict[str, TaskFunction[Any, Any]]:
     """Return the functions of a worker by kind. Raises :class:`ValueError` for none, or for two of one kind."""
     found: dict[str, TaskFunction[Any, Any]] = {}
-    for function in functions:
+    for function in map(as_task, functions):
         first = found.setdefault(function.kind, function)
         if first.function is not function.function and not first._origin.is_same(function._origin):
             raise _same_kind(function.kind, first._origin, function._origin)
@@ -189,6 +264,9 @@ def _same_kind(kind: str, first: _Origin, second: _Origin) -> ValueError:
         f'give one of them another name, as in @tenure.task(name="{second.module}.{kind}")'
     )
 
+
+#: All tasks of this process, without the decorators above them.
+MARKED: WeakValueDictionary[int, TaskFunction[Any, Any]] = WeakValueDictionary()
 
 #: The functions that each process of a worker calls first.
 START_HOOKS: list[Callable[[], object]] = []

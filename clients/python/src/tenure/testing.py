@@ -17,7 +17,7 @@ import sysconfig
 import tempfile
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -30,11 +30,11 @@ from ._lifeline import Tied
 from ._worker.modules import functions_of
 from .client import Client
 from .errors import TenureError
-from .tasks import TaskFunction
+from .tasks import TaskFunction, as_task
 from .worker import Worker
 
 #: A function, a module with functions, or the name of one.
-Tasks = Union[TaskFunction[Any, Any], ModuleType, str]
+Tasks = Union[Callable[..., Any], ModuleType, str]
 
 
 @contextmanager
@@ -45,7 +45,7 @@ def cluster(*tasks: Tasks, nodes: int = 1, slots: int | None = None, processes: 
     functions run in threads of this process, so that they see its mocks, unless ``processes`` is given. The binary is
     ``TENURE_BINARY``, or the ``tenure`` of this environment or of ``PATH``.
     """
-    functions = [function for given in tasks for function in _functions(given)]
+    functions = _functions(tasks)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tenure-")))
         # No test may reach the cluster that the environment names.
@@ -70,10 +70,10 @@ def fixture(*tasks: Tasks, scope: str = "function", **options: Any) -> Any:
     return importlib.import_module("pytest").fixture(scope=scope)(tenure_cluster)
 
 
-def _functions(given: Tasks) -> list[TaskFunction[Any, Any]]:
-    if isinstance(given, TaskFunction):
-        return [given]
-    return functions_of(importlib.import_module(given) if isinstance(given, str) else given)
+def _functions(tasks: tuple[Tasks, ...]) -> list[TaskFunction[Any, Any]]:
+    given = [importlib.import_module(one) if isinstance(one, str) else one for one in tasks]
+    modules = [one for one in given if not callable(one)]
+    return [*map(as_task, filter(callable, given)), *functions_of(*modules)]
 
 
 def _binary() -> str:

@@ -9,9 +9,10 @@ from ._worker import modules
 from ._worker.children import ChildThread
 from ._worker.pool import Plan
 from ._worker.reports import Notes
+from ._worker.signals import draining
 from ._worker.supervisor import SLOTS, Supervisor, process_plan
 from .client import Client
-from .tasks import TaskFunction, by_kind
+from .tasks import by_kind
 
 
 class Worker:
@@ -26,7 +27,7 @@ class Worker:
 
     def __init__(
         self,
-        functions: Iterable[TaskFunction[Any, Any]],
+        functions: Iterable[Callable[..., Any]],
         *,
         slots: int | None = None,
         processes: int | None = None,
@@ -41,7 +42,9 @@ class Worker:
         known = by_kind(functions)
         if processes is not None:
             limits = {"slots": slots, "max_tasks": max_tasks, "max_memory": max_memory}
-            plan = process_plan(modules.sources_of(known), sorted(known), processes=processes, **limits)
+            plan = process_plan(
+                modules.sources_of(known), sorted(known), takes_all=False, processes=processes, **limits
+            )
         elif max_tasks is None and max_memory is None:
             plan = Plan(lambda listener, _: ChildThread(known, listener), False, 1, SLOTS if slots is None else slots)
         else:
@@ -54,7 +57,11 @@ class Worker:
         self._supervisor.stop()
 
     def run(self) -> None:
-        """Run tasks until :meth:`stop` is called from another thread or from a signal handler."""
+        """Run tasks until :meth:`stop` is called.
+
+        In the main thread, SIGTERM and Ctrl-C call it, unless the application has its own handlers for them.
+        """
         if modules.is_loading:
             raise RuntimeError('child processes import this module; run the worker under `if __name__ == "__main__":`')
-        self._supervisor.run()
+        with draining(self.stop, owns_process=False):
+            self._supervisor.run()

@@ -15,8 +15,8 @@ from real_cluster import RealCluster, shell
 from test_cluster import Cluster, double
 
 import tenure
+from tenure._calls.describe import describe
 from tenure.batch import uploads
-from tenure.submitted import describe
 
 PROGRAM = """import os, sys, tenure
 tenure.batch.uploads.PART_TASKS = 4
@@ -59,6 +59,14 @@ class Jobs(RealCluster):
         successor.add([], close=True)
         assert list(successor.results(60)) == []
         self.assertRaises(tenure.Conflict, job.remove)
+
+    def test_a_job_whose_inputs_have_escapes_is_resumed(self) -> None:
+        inputs = ["K\u00f6ln", ["\U0001f600\x7f", {"\u20ac"}], "\u00e9"]
+        with mock.patch("tenure._forms.text._JSON", json.JSONEncoder()):
+            self.client.job("old").add(IDLE, inputs[:2])
+        for _ in range(2):
+            assert self.client.job("old").add(IDLE, inputs) == range(1, 4)
+        self.assertRaises(tenure.Conflict, self.client.job("old").add, IDLE, inputs[::-1])
 
     def test_a_job_beyond_the_quota_is_refused_before_it_has_a_task(self) -> None:
         job, name = self.client.job("large"), "x" * 200
@@ -160,10 +168,10 @@ class Uploads(Cluster):
 
     def test_only_a_job_sorts_sets(self) -> None:
         calls = [tenure.Call("a", [[{frozenset(items)}]]) for items in ([0, 8], [8, 0])]
-        assert uploads.describe_member(calls[0], ()) == uploads.describe_member(calls[1], ())
+        assert uploads.describe_member(calls[0], (), {}) == uploads.describe_member(calls[1], (), {})
         assert "[2, 11]" in describe(double.with_args({2, 11}))["payload_text"]
         marked = double.with_args([{1}, "ü", 0.1])
-        assert uploads.describe_member(marked, ())["payload_text"] == describe(marked)["payload_text"]
+        assert uploads.describe_member(marked, (), {})["payload_text"] == describe(marked)["payload_text"]
 
     def test_parts_have_all_tasks_and_keep_their_limits(self) -> None:
         for seed in range(100):

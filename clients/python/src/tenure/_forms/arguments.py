@@ -1,7 +1,7 @@
 """The input of a task for the arguments of a function.
 
 No argument is ``null``, one argument is its value, and several are a list, as in Rust. Arguments that only a name can
-pass are ``{"$tenure": "call", "args": […], "kwargs": {…}}``.
+pass, and named ones of a decorated function, are ``{"$tenure": "call", "args": […], "kwargs": {…}}``.
 
 So a list can be one argument or several, and ``null`` one or none. Workers of release 0.3.0 and of other languages must
 read the same JSON, so the difference is in the white space after it: ``MARK``, and then ``GIVEN`` or ``DEFAULT`` for
@@ -16,6 +16,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from .text import json_text
 from .values import TAG, from_json, to_json
 
 MARK, GIVEN, DEFAULT = "  ", " ", "\t"
@@ -27,15 +28,16 @@ class Parameters:
     def __init__(self, function: Callable[..., Any]) -> None:
         self._signature = _signature(function)
         # A decorator may supply some arguments.
-        is_decorated = inspect.isfunction(function) and hasattr(function, "__wrapped__")
-        self._outer = _signature(function, follow_wrapped=False) if is_decorated else None
+        outer = function if inspect.isfunction(function) else function.__call__  # type: ignore[operator]
+        self._outer = _signature(outer, follow_wrapped=False) if hasattr(function, "__wrapped__") else None
         by_place = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
         self._positional = [one for one in self._signature.parameters.values() if one.kind in by_place]
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         """Return the input for these arguments. Raises :class:`TypeError` if they do not fit."""
         bound = self._bind(args, kwargs)
-        if bound is None:
+        # Only a decorator can tell a named argument from a positional one.
+        if bound is None or (kwargs and self._outer is not None):
             return encode(args, kwargs)
         given = set(bound.arguments)
         defaults = {one.name: one.default for one in self._positional if one.name not in given}
@@ -64,15 +66,22 @@ class Parameters:
             raise ValueError(error) from None
         return args, kwargs
 
-    def takes_name(self, name: str) -> bool:
-        """Return true if the function or its decorator takes an argument with this name."""
-        signatures = filter(None, (self._signature, self._outer))
-        return any(
-            one.name == name or one.kind is one.VAR_KEYWORD for it in signatures for one in it.parameters.values()
-        )
+    def has_name(self, name: str, count: int) -> bool:
+        """Return true if a parameter with this name is left after ``count`` positional arguments."""
+        one = self._signature.parameters.get(name)
+        is_named = one is not None and one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY)
+        return is_named and all(filled.name != name for filled in self._positional[:count])
+
+    def takes_name(self, name: str, count: int = 0) -> bool:
+        """Return true if the function or a decorator takes this named argument after ``count`` positional ones."""
+        outer = list(self._outer.parameters.values()) if self._outer else []
+        takes_any = any(one.kind is one.VAR_KEYWORD for one in (*self._signature.parameters.values(), *outer))
+        return takes_any or self.has_name(name, count) or any(one.name == name for one in outer)
 
     def _bind(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> inspect.BoundArguments | None:
-        """Return the arguments by their parameters, or ``None`` if they fit only a decorator."""
+        """Return the arguments by parameter, or ``None`` if they fill all by position or fit only a decorator."""
+        if not kwargs and len(args) == len(self._positional) == len(self._signature.parameters):
+            return None  # Binding would take much of the time of a short task.
         try:
             return self._signature.bind(*args, **kwargs)
         except TypeError:
@@ -121,13 +130,13 @@ def encode(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
     """Return the input for exactly these arguments."""
     values = to_json(args)
     if kwargs:
-        return json.dumps({TAG: "call", "args": values, "kwargs": to_json(kwargs)})
+        return json_text({TAG: "call", "args": values, "kwargs": to_json(kwargs)})
     is_clear = len(values) == 1 and values[0] is not None and not isinstance(values[0], list)
-    return json.dumps(values[0]) if is_clear else _marked(values, GIVEN * len(values))
+    return json_text(values[0]) if is_clear else _marked(values, GIVEN * len(values))
 
 
 def _marked(values: list[Any], marks: str) -> str:
-    return json.dumps(values[0] if len(values) == 1 else values or None) + MARK + marks
+    return json_text(values[0] if len(values) == 1 else values or None) + MARK + marks
 
 
 def _signature(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:

@@ -4,7 +4,7 @@ A value that has a JSON form of its own stays plain. Any other one becomes ``{"$
 such a value, tuples, enums and the keys of dictionaries keep their types, too.
 
 A text from the network never imports a module and never calls a function that it names. It can only name a registered
-type, or a dataclass, enum or named tuple of a module that is imported already.
+type, or a dataclass, enum, named tuple or pydantic model of a module that is imported already.
 """
 
 from __future__ import annotations
@@ -18,12 +18,15 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import cached_property
-from pathlib import Path
+from pathlib import Path, PurePosixPath, PureWindowsPath
 from types import ModuleType
 from typing import Any, NamedTuple, TypeVar
 from uuid import UUID
 from weakref import WeakValueDictionary
 from zoneinfo import ZoneInfo
+
+from . import models
+from .text import json_text
 
 T = TypeVar("T")
 
@@ -40,10 +43,10 @@ class _Type(NamedTuple):
 def register_type(
     cls: type[T], encode: Callable[[T], Any], decode: Callable[[Any], T], *, name: str | None = None
 ) -> None:
-    """Let values of exactly this class be arguments, results and checkpoints. Callers and workers must both call this.
+    """Let values of this class be arguments, results and checkpoints. Callers and workers must both call this.
 
     ``encode`` returns any value that can be sent, and ``decode`` gets that value. ``name`` is stored with the tasks. By
-    default it has the module and the name of the class.
+    default it has the module and the name of the class. Both also serve subclasses without a form of their own.
     """
     new = _Type(name or _name_of(cls), encode, decode)
     others = [other for other, known in _BY_CLASS.items() if known.name == new.name]
@@ -54,7 +57,7 @@ def register_type(
 
 def dumps(value: Any) -> str:
     """Return the JSON text of a value. Raises :class:`TypeError` if it has none."""
-    return json.dumps(to_json(value))
+    return json_text(to_json(value))
 
 
 def to_json(value: Any) -> Any:
@@ -85,7 +88,7 @@ def with_sorted_sets(text: str) -> str:
             data["value"].sort(key=json.dumps)
         return data
 
-    return json.dumps(json.loads(text, object_hook=sort)) + text[len(text.rstrip()) :] if TAG in text else text
+    return json_text(json.loads(text, object_hook=sort)) + text[len(text.rstrip()) :] if TAG in text else text
 
 
 def module_name(name: str) -> str:
@@ -115,9 +118,33 @@ def _to_json(value: Any, is_exact: bool) -> Any:
         if TAG in value or not all(type(key) is str or (not is_exact and isinstance(key, _SCALARS)) for key in value):
             return _tagged("dict", [list(item) for item in value.items()])
         return {key: _to_json(item, is_exact) for key, item in value.items()}
+    return _object_to_json(value)
+
+
+def _object_to_json(value: Any) -> dict[str, Any]:
+    cls = type(value)
+    base = next((_BY_CLASS[base] for base in cls.__mro__ if base in _BY_CLASS), None)
     if dataclasses.is_dataclass(cls):
-        return _tagged("dataclass", [_sent_name(cls), _attributes(value)])
+        try:
+            return _tagged("dataclass", [_sent_name(cls), _attributes(value)])
+        except TypeError:
+            if base is None:
+                raise
+    if base is not None:
+        return _tagged(base.name, base.encode(value))
+    if models.is_model(cls):
+        return _model_to_json(value)
     raise TypeError(f"a value of the type `{_name_of(cls)}` is not JSON serializable; see tenure.register_type")
+
+
+def _model_to_json(model: Any) -> dict[str, Any]:
+    try:
+        return _tagged("tenure:model", [_sent_name(type(model)), models.state_of(model)])
+    except TypeError:
+        # A field has a type that only pydantic knows, such as a URL.
+        if (text := models.json_of(model)) is None:
+            raise
+        return _tagged("tenure:model", [_sent_name(type(model)), text])
 
 
 def _tagged(name: str, value: Any) -> dict[str, Any]:
@@ -203,6 +230,17 @@ def _enum(parts: tuple[str, Any]) -> Any:
     return _class(parts[0], lambda cls: issubclass(cls, Enum))(parts[1])
 
 
+def _model(parts: tuple[str, Any]) -> Any:
+    name, state = parts
+    try:
+        cls = _class(name, models.is_model)
+    except ValueError:
+        if isinstance(state, str):
+            raise
+        cls = _class(name.partition("[")[0], models.is_model)  # `Page[int]` may be in no module.
+    return models.restored(cls, state)
+
+
 def _named_tuple(parts: tuple[str, list[Any]]) -> Any:
     return _class(parts[0], lambda cls: issubclass(cls, tuple) and hasattr(cls, "_fields"))(*parts[1])
 
@@ -210,7 +248,8 @@ def _named_tuple(parts: tuple[str, list[Any]]) -> Any:
 def _moment_text(moment: datetime | time) -> str:
     """Return a date or a time of day, with the name of its zone in brackets (RFC 9557)."""
     zone = moment.tzinfo.key if isinstance(moment.tzinfo, ZoneInfo) else None
-    return moment.isoformat() + (f"[{zone}]" if zone else "")
+    text = datetime.isoformat(moment) if isinstance(moment, datetime) else time.isoformat(moment)
+    return text + (f"[{zone}]" if zone else "")
 
 
 def _datetime(text: str) -> datetime:
@@ -228,6 +267,11 @@ def _time(text: str) -> time:
     return time.fromisoformat(text).replace(tzinfo=ZoneInfo(zone)) if zone else time.fromisoformat(text)
 
 
+def _span_parts(span: timedelta) -> list[int]:
+    plain = timedelta.__pos__(span)  # A subclass may give these attributes another meaning.
+    return [plain.days, plain.seconds, plain.microseconds]
+
+
 def _base64(data: bytes | bytearray) -> str:
     return base64.b64encode(data).decode()
 
@@ -238,13 +282,17 @@ _BY_CLASS: dict[type, _Type] = {
     datetime: _Type("datetime", _moment_text, _datetime),
     date: _Type("date", date.isoformat, date.fromisoformat),
     time: _Type("time", _moment_text, _time),
-    timedelta: _Type("timedelta", lambda span: [span.days, span.seconds, span.microseconds], lambda it: timedelta(*it)),
-    Decimal: _Type("decimal", str, Decimal),
-    UUID: _Type("uuid", str, UUID),
+    timedelta: _Type("timedelta", _span_parts, lambda it: timedelta(*it)),
+    Decimal: _Type("decimal", Decimal.__str__, Decimal),
+    UUID: _Type("uuid", UUID.__str__, UUID),
     bytes: _Type("bytes", _base64, base64.b64decode),
     bytearray: _Type("bytearray", _base64, lambda text: bytearray(base64.b64decode(text))),
     set: _Type("set", list, set),
     frozenset: _Type("frozenset", list, frozenset),
+    # Applications may have registered these names without a prefix.
+    Path: _Type("tenure:path", str, Path),
+    PurePosixPath: _Type("tenure:posix-path", str, PurePosixPath),
+    PureWindowsPath: _Type("tenure:windows-path", str, PureWindowsPath),
 }
 _BY_NAME = {known.name: known for known in _BY_CLASS.values()}
 
@@ -255,6 +303,7 @@ _RESERVED: dict[str, Callable[[Any], Any] | None] = {
     "dict": dict,
     "dataclass": _dataclass,
     "enum": _enum,
+    "tenure:model": _model,
     "call": None,
 }
 

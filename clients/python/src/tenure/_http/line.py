@@ -59,7 +59,9 @@ class Line:
         # The last call is short. It finds an answer that has arrived while this thread did not run.
         while True:
             left = self._left()
-            self._connection.settimeout(max(0.001, min(left, self._limit / LOOKS, LOOK_MAX)))
+            timeout = max(0.001, round(min(left, self._limit / LOOKS, LOOK_MAX), 3))
+            if timeout != self._connection.gettimeout():  # A change is a system call.
+                self._connection.settimeout(timeout)
             try:
                 result = function(argument)
             except socket.timeout as error:

@@ -14,6 +14,7 @@ import socket
 import ssl
 import threading
 import time
+import weakref
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
@@ -22,12 +23,14 @@ from urllib.parse import quote
 
 from .._clock import now
 from .._find import Place
-from .._fork import PerProcess
+from .._fork import PerProcess, process
+from .._forms.text import json_text
 from .._tokens import Hidden
 from ..errors import TenureError, Unavailable, of_problem
 from . import proxies
 from .exchange import exchange
 from .line import Line
+from .parent import parent_header
 from .proxies import Unreached
 
 
@@ -65,6 +68,7 @@ class Hangup:
         self._lock = threading.Lock()
         self._socket: socket.socket | None = None
         self._has_hung_up = False
+        self.is_withdrawn = False
 
     def hang_up(self) -> None:
         """Let the request raise :class:`HungUp`."""
@@ -73,11 +77,18 @@ class Hangup:
             if self._socket is not None:
                 socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # That of TLS is not safe between threads.
 
+    def withdraw(self) -> None:
+        """Let the node drop the request. An answer that it has sent is still read."""
+        with self._lock, suppress(OSError):
+            self.is_withdrawn = True
+            if self._socket is not None:
+                socket.socket.shutdown(self._socket, socket.SHUT_WR)
+
     def use(self, used: socket.socket | None) -> None:
         """Note the socket on which the request waits, or that it has none."""
         with self._lock:
             self._socket = used
-            if self._has_hung_up:
+            if self._has_hung_up or (self.is_withdrawn and used is not None):
                 raise HungUp
 
 
@@ -94,13 +105,17 @@ class _UnixConnection(http.client.HTTPConnection):
         self.sock.connect(self._path)
 
 
+#: The connections to each node, each with the time of its last answer, the oldest first.
+_Idle = dict[str, list[tuple[http.client.HTTPConnection, float]]]
+
+
 class _Connections:
     """The idle connections of one process, and its settings for TLS."""
 
     def __init__(self, place: Place) -> None:
         self.lock = threading.Lock()
-        #: The connections to each node, each with the time of its last answer.
-        self.idle: dict[str, list[tuple[http.client.HTTPConnection, float]]] = {}
+        self.idle: _Idle = {}
+        weakref.finalize(self, _close_all, self.idle, process()).atexit = False
         self.tls = ssl.create_default_context(cadata=place.authority) if place.authority else None
         self._authority, self._file = place.authority, place.authority_file
 
@@ -142,9 +157,7 @@ class Transport:
         own = self._connections.get()
         with own.lock:
             self._is_closed = True
-            idle, own.idle = own.idle, {}
-        for connection in (one for all_ in idle.values() for one, _ in all_):
-            connection.close()
+            _close_all(own.idle, process())
 
     def send(
         self,
@@ -176,6 +189,8 @@ class Transport:
         failure: TenureError | None = None
         # The refusal of a later try must not hide that an earlier one may have worked.
         is_write, maybe_applied = method != "GET", False
+        if is_write and path.startswith(("/v1/tasks", "/v1/jobs")):
+            headers = {**parent_header(), **(headers or {})}
         pause, is_first_round = 0.02, True
         hangup = hangup or Hangup()
         while True:
@@ -209,11 +224,11 @@ class Transport:
                             maybe_applied=True,
                         ) from None
                 except TenureError as error:
-                    reached, failure = True, error
                     error.maybe_applied |= maybe_applied
                     maybe_applied = is_write and error.maybe_applied
                     if not isinstance(error, Unavailable) or (error.maybe_applied and not repeatable):
                         raise
+                    reached, failure = True, error
                 else:
                     if not node:
                         self._first, self._answering = place, nodes[place]
@@ -274,7 +289,7 @@ class Transport:
         asked = now()
         sent = {"Host": _host(node), "X-Timeout-Ms": str(max(1, int((span - wait) * 750))), **headers}
         if isinstance(body, dict):
-            body = json.dumps(body).encode()
+            body = json_text(body).encode()
             sent["Content-Type"] = "application/json"
         connection, is_private = self._connection(node, span)
         if self.place.token and is_private:
@@ -301,7 +316,7 @@ class Transport:
             raise
         own, is_from_node = self._connections.get(), proxies.is_from_node(path, response)
         with own.lock:
-            keeps = response.is_reusable and is_from_node and not self._is_closed
+            keeps = response.is_reusable and is_from_node and not self._is_closed and not hangup.is_withdrawn
             if keeps:
                 own.idle.setdefault(node, []).append((connection, now()))
         if not keeps:
@@ -324,7 +339,8 @@ class Transport:
                 idle = own.idle.get(node)
                 if not idle:
                     break
-                connection, since = idle.pop()
+                # The newest one serves, so those of a burst grow old, and are closed.
+                connection, since = idle.pop(-1 if now() - idle[0][1] < IDLE_MAX else 0)
             if now() - since < IDLE_MAX and not _is_closed(connection):
                 return connection, is_local or is_encrypted
             connection.close()
@@ -338,6 +354,13 @@ class Transport:
             address = node[len("https://") :] if node.startswith("https://") else node
             return http.client.HTTPSConnection(address, timeout=span, context=own.tls), True
         return http.client.HTTPConnection(node, timeout=span), is_local
+
+
+def _close_all(idle: _Idle, owner: tuple[int, int]) -> None:
+    """Close idle connections, unless they belong to the process before a fork."""
+    while idle and owner == process():
+        for connection, _ in idle.popitem()[1]:
+            connection.close()
 
 
 def _is_closed(connection: http.client.HTTPConnection) -> bool:

@@ -10,24 +10,22 @@ import socket
 import sys
 import threading
 import traceback
-from collections.abc import Mapping
-from contextlib import suppress
-from typing import Any
+from types import ModuleType
 
 from .._clock import now
-from .._fork import process
 from ..attempts import CURRENT, Stopped
-from ..tasks import TaskFunction
-from . import capture, modules
+from . import capture, modules, programs, signals
+from .job import Job
 from .messages import Broken, Channel, Done, Failed, Interrupt, Lease, Memory, Message, Setup
 from .runner import Runner
+from .work import Work, raise_stopped
 
 
 def main(descriptor: int) -> None:
     """Import the modules of the worker, and run their functions."""
     os.set_inheritable(descriptor, False)
     channel = Channel(socket.socket(fileno=descriptor))
-    _ignore_requests_to_end()
+    signals.leave_to_supervisor()
     capture.redirect(channel)
     while (first := channel.receive()) == []:
         pass
@@ -39,35 +37,34 @@ def main(descriptor: int) -> None:
         faulthandler.enable()  # Other functions would go on while it writes.
     sys.path[:], sys.argv[:] = setup.path, setup.argv
     try:
-        functions = modules.load(setup.modules, setup.kinds)
+        _ProcessRunner(channel, modules.load(setup.modules), orders, setup).run()
     except modules.Unusable as error:
         channel.send(Broken(str(error)))
     except BaseException:
         channel.send(Broken(traceback.format_exc()))
-    else:
-        _ProcessRunner(channel, functions, orders, setup).run()
 
 
 class _ProcessRunner(Runner):
     """A runner that has its process to itself, so that it can interrupt functions and end them."""
 
-    def __init__(
-        self,
-        channel: Channel,
-        functions: Mapping[str, TaskFunction[Any, Any]],
-        orders: list[Message],
-        setup: Setup,
-    ) -> None:
-        super().__init__(channel, functions, setup.async_max)
+    owns_process = True
+
+    def __init__(self, channel: Channel, named: list[ModuleType], orders: list[Message], setup: Setup) -> None:
+        super().__init__(channel, {}, setup.async_max)
+        self._named = named
+        self._setup = setup
         #: The messages that have come with the setup.
         self._orders = orders
-        self._measures_memory = setup.measures_memory
         self._lease = float("inf")
         self._selector = selectors.DefaultSelector()
         self._selector.register(channel.socket, selectors.EVENT_READ)
 
     def prepared(self) -> None:
+        kinds, takes_all = self._setup.kinds, self._setup.takes_all
+        # A hook may have imported some.
+        self._functions = modules.find(self._named, kinds, takes_all=takes_all, note=self._notes.append)
         capture.add_logging()
+        programs.follow()
         if signal.getsignal(signal.SIGUSR1) == signal.SIG_DFL:
             signal.signal(signal.SIGUSR1, self._on_interrupt)
 
@@ -94,46 +91,33 @@ class _ProcessRunner(Runner):
     def handle(self, message: Message) -> None:
         if isinstance(message, Lease):
             self._lease = message.until
-        if isinstance(message, Interrupt):
-            self._interrupt(message.fence)
+        if isinstance(message, Interrupt) and (job := self.jobs.get(message.fence)):
+            threading.Thread(target=self._interrupt, args=(job,), name="tenure-interrupt", daemon=True).start()
         super().handle(message)
 
     def end(self, outcome: Done | Failed) -> None:
-        self.channel.send(*([Memory(_resident_memory())] if self._measures_memory else []), outcome)
+        self.channel.send(*([Memory(_resident_memory())] if self._setup.measures_memory else []), outcome)
 
-    def _interrupt(self, fence: int) -> None:
-        """Raise :class:`Stopped` in a function. If that hits other code, the supervisor ends the process."""
-        job, main_thread = self.jobs.get(fence), threading.main_thread().ident
-        thread = job.thread if job else None
-        if thread is None:
-            return
+    def _interrupt(self, job: Job) -> None:
+        """Interrupt a function and its work. If that hits other code, the supervisor ends the process."""
+        work = Work.of(job.attempt)
+        started = work.programs()  # Those that the function starts to clean up may finish.
+        has_handler = signal.getsignal(signal.SIGUSR1) == self._on_interrupt
         with self.channel.sending:  # No message may be cut.
-            if thread == main_thread and signal.getsignal(signal.SIGUSR1) == self._on_interrupt:
-                signal.pthread_kill(thread, signal.SIGUSR1)  # This also ends a call that waits.
-                return
-            with suppress(ImportError, AttributeError):  # Only CPython can do this.
-                import ctypes
-
-                ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(Stopped))
+            work.interrupt()
+            if (thread := job.thread) is not None:
+                if has_handler and thread == threading.main_thread().ident:
+                    signal.pthread_kill(thread, signal.SIGUSR1)  # This also ends a call that waits.
+                else:
+                    raise_stopped(thread)
+        if started:
+            work.end_programs(started)
 
     def _on_interrupt(self, *_: object) -> None:
         attempt = CURRENT.get(None)
         job = self.jobs.get(attempt.fence) if attempt else None
         if job is not None and job.thread is not None and job.attempt.stopped.is_set():
             raise Stopped
-
-
-def _ignore_requests_to_end() -> None:
-    """Leave SIGTERM and SIGINT to the supervisor. systemd sends them to all processes of a service."""
-    own = process()
-
-    def ignore(kind: int, _frame: object) -> None:
-        if process() != own:  # A task has forked this process, and ends it as `Pool.terminate` does.
-            signal.signal(kind, signal.SIG_DFL)
-            signal.raise_signal(kind)
-
-    for kind in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(kind, ignore)
 
 
 def _end_group() -> None:

@@ -18,6 +18,7 @@ from .._lifeline import Tied
 from ..tasks import TaskFunction
 from .messages import READ_MAX, Channel, Exit, Message, Output, Setup, frames
 from .runner import Runner
+from .threads import DAEMON
 
 
 class Listener(Protocol):
@@ -35,6 +36,8 @@ class Child:
         self._channel = Channel(end)
         self._listener = listener
         self._sending = threading.Lock()
+        #: The messages that leave with the next ones.
+        self._staged = bytearray()
         #: The bytes for which the socket had no room. A thread writes them as long as this is not ``None``.
         self._backlog: bytearray | None = None
 
@@ -42,9 +45,17 @@ class Child:
         """Begin to exchange messages."""
         threading.Thread(target=self._serve, name="tenure-child", daemon=True).start()
 
-    def send(self, *messages: Message) -> None:
-        data = frames(*messages)
+    def stage(self, *messages: Message) -> None:
+        """Keep messages until the next :meth:`send`, so that the child wakes once for all of them."""
         with self._sending:
+            self._staged += frames(*messages)
+
+    def send(self, *messages: Message) -> None:
+        self.stage(*messages)
+        with self._sending:
+            data, self._staged = self._staged, bytearray()
+            if not data:
+                return
             if self._backlog is not None:
                 self._backlog += data
                 return
@@ -55,7 +66,7 @@ class Child:
             except OSError:  # The child has ended.
                 return
             if rest:
-                self._backlog = bytearray(rest)
+                self._backlog = rest
                 threading.Thread(target=self._write_backlog, name="tenure-backlog", daemon=True).start()
 
     def kill(self) -> None:
@@ -108,7 +119,7 @@ class ChildThread(Child):
                 with suppress(OSError):
                     theirs.shutdown(socket.SHUT_RDWR)
 
-        threading.Thread(target=run, name="tenure-task", daemon=True).start()
+        threading.Thread(target=run, name="tenure-task", daemon=DAEMON).start()
 
 
 class ChildProcess(Child):

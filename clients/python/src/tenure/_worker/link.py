@@ -10,7 +10,7 @@ from typing import Any
 
 from .._clock import now
 from .._compat import is_unknown_field
-from .._http import Transport
+from .._http import Reply, Transport
 from ..errors import NotFound, TenureError, Unavailable
 
 
@@ -23,7 +23,7 @@ class Link:
         # Workers spread over the nodes. A registration that nobody knows, because the answer was lost, expires.
         first = random.SystemRandom().randrange(len(http.place.nodes))
         try:
-            reply = http.send("POST", "/v1/workers", description, repeatable=True, first=first)
+            reply = self._register(description, repeatable=True, first=first)
         except TenureError as error:
             if not is_unknown_field(error) or "labels" in description:
                 raise
@@ -32,7 +32,8 @@ class Link:
             reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first)
         #: A time before the registration.
         self.registered_at = reply.asked
-        registered = reply.json()
+        #: The answer of the present node, which says what it supports.
+        self.registered = registered = reply.json()
         self._worker: str = registered["worker"]
         self.ttl: float = registered["ttl_ms"] / 1000
         #: The address of the present node.
@@ -44,6 +45,24 @@ class Link:
         #: Not set from the beginning of a move until one has succeeded.
         self.is_settled = threading.Event()
         self.is_settled.set()
+
+    @property
+    def knows_parents(self) -> bool:
+        """True if the present node accepts ``parents`` in a poll."""
+        return bool(self.registered.get("knows_parents"))
+
+    @property
+    def lent_max(self) -> int:
+        """The number of attempts that may wait without a slot."""
+        return LENT_MAX if self.knows_parents else OLD_LENT_MAX if self.can_move else 0
+
+    def is_pending(self, task: str) -> bool:
+        """Return true if the present node says that a task waits for an attempt."""
+        try:
+            answer = self._http.send("GET", f"/v1/tasks/{task}", node=self.node, timeout=self.ttl / 4, once=True)
+            return bool(answer.json()["state"] == "pending")
+        except TenureError:
+            return False
 
     def ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
         """Send a request to the present node."""
@@ -86,12 +105,12 @@ class Link:
             try:
                 # A repetition would have the same number.
                 timeout = min(self.ttl / 5, end - asked)
-                self._http.send("POST", "/v1/workers", body, node=node, timeout=timeout, once=True)
+                registered = self._register(body, node=node, timeout=timeout, once=True).json()
             except TenureError as error:
                 if isinstance(error, NotFound) or error.code == "unauthorized":
                     raise
                 continue
-            self.node = node
+            self.node, self.registered = node, registered
             self.is_settled.set()
             return asked
         return None
@@ -100,6 +119,19 @@ class Link:
         """End the registration."""
         self._http.send("DELETE", f"/v1/workers/{self._worker}", node=self.node, repeatable=True, timeout=self.ttl)
 
+    def _register(self, body: dict[str, Any], **options: Any) -> Reply:
+        """Send a registration. A node of release 0.7.0 or before gets it without the defaults of the kinds."""
+        try:
+            return self._http.send("POST", "/v1/workers", body, **options)
+        except TenureError as error:
+            if not is_unknown_field(error) or "defaults" not in body:
+                raise
+        return self._register({name: value for name, value in body.items() if name != "defaults"}, **options)
+
 
 #: The pauses in seconds between the repetitions of a request that a proxy has refused.
 PROXY_PAUSES = (0.2, 0.4, 0.8)
+
+#: Number of slots that a node lets a worker lend. An older cluster may fill each with another parent and its thread.
+LENT_MAX = 16_384
+OLD_LENT_MAX = 4096

@@ -14,6 +14,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 from .._fork import ending_children, process
+from ..attempts import running
+from .threads import DAEMON
+from .work import Work
 
 
 class LoopThread:
@@ -23,20 +26,31 @@ class LoopThread:
         self.loop = asyncio.new_event_loop()
         self.loop.set_task_factory(_task)
         self.loop.set_default_executor(_Pool(thread_name_prefix="asyncio"))
-        self._thread = threading.Thread(target=self._run, name="tenure-async", daemon=True)
+        self._is_closed = False
+        self._thread = threading.Thread(target=self._run, name="tenure-async", daemon=DAEMON)
         self._thread.start()
 
     def close(self) -> None:
         """End the thread, after functions that were cancelled have had time to clean up."""
         asyncio.run_coroutine_threadsafe(_rest(), self.loop).result()
-        self.loop.call_soon_threadsafe(self.loop.stop)
+        self.loop.call_soon_threadsafe(self._stop)
         self._thread.join()
         self.loop.close()
 
+    def _stop(self) -> None:
+        self._is_closed = True
+        self.loop.stop()
+
     def _run(self) -> None:
+        """Run the loop, and again if the code of an attempt ends it."""
         _this_thread.loop = self.loop
-        with ending_children():
-            self.loop.run_forever()
+        while not self._is_closed:
+            try:
+                with ending_children():
+                    self.loop.run_forever()
+            except (SystemExit, KeyboardInterrupt) as error:
+                # An asyncio task passes the error on to its awaiter, but a callback has none.
+                self.loop.call_exception_handler({"message": "the event loop ignores an exit", "exception": error})
 
 
 async def _rest() -> None:
@@ -46,7 +60,10 @@ async def _rest() -> None:
 
 
 def _task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
-    return asyncio.Task(_Steps(coroutine) if asyncio.iscoroutine(coroutine) else coroutine, loop=loop, **options)
+    task = asyncio.Task(_Steps(coroutine) if asyncio.iscoroutine(coroutine) else coroutine, loop=loop, **options)
+    if attempt := running():
+        Work.of(attempt).add(task)
+    return task
 
 
 class _Steps(Coroutine[Any, Any, Any]):

@@ -24,6 +24,8 @@ class Setup(NamedTuple):
     measures_memory: bool
     #: The number of ``async`` functions that may wait without a slot.
     async_max: int
+    #: True if it also runs the tasks of the modules that these import.
+    takes_all: bool
     #: True if the process is meant for one function at a time.
     is_alone: bool = False
 
@@ -43,6 +45,12 @@ class Start(NamedTuple):
     survives: float = 0.0
     #: Its time limit in seconds, or zero.
     timeout: float = 0.0
+    headers: dict[str, str] | None = None
+    #: The task that has submitted this one.
+    parent: str | None = None
+    planned_at: str | None = None
+    #: True if the task is known to run again after it is handed back.
+    may_repeat: bool = False
 
 
 class Lease(NamedTuple):
@@ -84,6 +92,10 @@ class Ready(NamedTuple):
     kinds: list[str]
     #: Its variables that begin with ``TENURE_``. A module may have set them.
     settings: dict[str, str]
+    #: The options of the kinds that have any, for tasks that are submitted by name.
+    defaults: dict[str, dict[str, Any]]
+    #: Lines about its tasks, which the worker prints once.
+    notes: list[str]
 
 
 class Broken(NamedTuple):
@@ -112,6 +124,12 @@ class Waiting(NamedTuple):
 
     fence: int
     is_waiting: bool
+
+
+class Suspended(NamedTuple):
+    """An ``async`` function waits, and needs no slot until it ends."""
+
+    fence: int
 
 
 class Awaited(NamedTuple):
@@ -145,6 +163,8 @@ class Failed(NamedTuple):
     message: str
     retry: bool = True
     trace: str = ""
+    #: Time in milliseconds before the next attempt, in place of the backoff.
+    delay_ms: int | None = None
 
 
 class Memory(NamedTuple):
@@ -166,6 +186,7 @@ Message = Union[
     Output,
     Progress,
     Waiting,
+    Suspended,
     Awaited,
     Request,
     Done,

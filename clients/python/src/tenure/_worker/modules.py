@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import gc
 import importlib
 import os
 import sys
-from collections.abc import Iterable, Mapping
+import warnings
+from collections.abc import Callable, Collection, Iterable, Mapping
 from types import ModuleType
 from typing import Any
 
-from ..tasks import START_HOOKS, TaskFunction, by_kind
+from .._calls.hooks import ATTEMPT_HOOKS, SUBMIT_HOOKS
+from ..tasks import MARKED, START_HOOKS, TaskFunction, by_kind, task_of
 
 #: True while a child imports the modules of its worker.
 is_loading = False
@@ -19,39 +22,92 @@ class Unusable(Exception):
     """The modules are no basis for a worker."""
 
 
-def load(names: Iterable[str], kinds: Iterable[str] | None = None) -> dict[str, TaskFunction[Any, Any]]:
-    """Import modules, and return their functions of these kinds, by default of all."""
+def load(names: Iterable[str]) -> list[ModuleType]:
+    """Import the modules of a worker."""
     global is_loading
     is_loading = True
     try:
-        found = [function for name in names for function in functions_of(_import(name))]
+        return [_import(name) for name in names]
     finally:
         is_loading = False
-    wanted = None if kinds is None else set(kinds)
+
+
+def find(
+    named: Collection[ModuleType],
+    kinds: Collection[str] | None,
+    *,
+    takes_all: bool = False,
+    note: Callable[[str], object] = warnings.warn,
+) -> dict[str, TaskFunction[Any, Any]]:
+    """Return the tasks of these kinds. By default these are the tasks of the named modules, or all if they have none.
+
+    The named modules win a clash of kinds.
+    """
+    gc.collect()  # This drops the tasks whose names were defined again.
+    marked, own = _grouped(_marked()), _grouped(functions_of(*named))
+    wanted = kinds or (own if own and not takes_all else marked)
+    found = {}
+    for kind, functions in {**marked, **own}.items():
+        try:
+            if kind in wanted:
+                found.update(by_kind(functions))
+        except ValueError as error:
+            if kinds or kind in own:
+                raise Unusable(error) from None
+            note(f"leaves out `{kind}`: {error}")
+    if missing := sorted(set(kinds or ()) - set(found)):
+        raise Unusable(f"these modules have no task `{missing[0]}`")
     if not found:
         raise Unusable("no function of these modules is marked with @tenure.task")
-    try:
-        return by_kind(function for function in found if wanted is None or function.kind in wanted)
-    except ValueError as error:
-        raise Unusable(error) from None
+    if not kinds and (others := sorted(marked.keys() - wanted)):
+        note(f"leaves out the imported tasks {', '.join(others)}; to run them, name their modules or add --all-tasks")
+    return found
 
 
-def functions_of(module: ModuleType) -> list[TaskFunction[Any, Any]]:
-    """Return the tasks that a module defines or imports."""
+def functions_of(*modules: ModuleType) -> list[TaskFunction[Any, Any]]:
+    """Return the tasks that have a name in these modules, and those of other kinds that they or submodules define."""
     # `isinstance` would make a lazy object of a framework load itself.
-    return [value for value in list(vars(module).values()) if issubclass(type(value), TaskFunction)]
+    named = [one for module in modules for one in list(vars(module).values()) if issubclass(type(one), TaskFunction)]
+    taken, homes = {one.kind for one in named}, tuple(f"{module.__name__}." for module in modules)
+    defined = _grouped(one for one in _marked() if f"{one.__module__}.".startswith(homes) and _has_path(one))
+    return named + [group[0] for kind, group in defined.items() if kind not in taken and len(group) == 1]
 
 
 def sources_of(functions: Mapping[str, TaskFunction[Any, Any]]) -> list[str]:
     """Return the modules that another process must import for these functions, and for the hooks."""
-    names = [hook.__module__ for hook in START_HOOKS]
+    names = [hook.__module__ for hook in (*START_HOOKS, *ATTEMPT_HOOKS, *SUBMIT_HOOKS)]
     for kind, function in functions.items():
-        homes = (name for name in (function.__module__, *sys.modules) if isinstance(sys.modules.get(name), ModuleType))
-        home = next((name for name in homes if function in functions_of(sys.modules[name])), None)
+        home = _home(function)
         if home is None:
             raise ValueError(f"other processes cannot import the task `{kind}`; define it at the top level of a module")
         names.append(home)
     return [_main_source() if name == "__main__" else name for name in dict.fromkeys(names)]
+
+
+def _marked() -> list[TaskFunction[Any, Any]]:
+    return [function._as_defined() for function in list(MARKED.values())]
+
+
+def _has_path(function: TaskFunction[Any, Any]) -> bool:
+    """Return true unless a task was made in a call, which another process may not repeat."""
+    return "<" not in function._origin.name
+
+
+def _grouped(functions: Iterable[TaskFunction[Any, Any]]) -> dict[str, list[TaskFunction[Any, Any]]]:
+    groups: dict[str, list[TaskFunction[Any, Any]]] = {}
+    for function in functions:
+        groups.setdefault(function.kind, []).append(function)
+    return groups
+
+
+def _home(function: TaskFunction[Any, Any]) -> str | None:
+    """Return the name of a module whose import defines a task."""
+    for name in (function.__module__, *sys.modules):
+        module = sys.modules.get(name)
+        if isinstance(module, ModuleType) and function in map(task_of, list(vars(module).values())):
+            return name
+    is_in_class = "." in function._origin.name and _has_path(function)
+    return function.__module__ if is_in_class else None
 
 
 def _main_source() -> str:

@@ -17,8 +17,10 @@ from .._clock import now
 from .._forms.fields import decoded
 from .._http import Hangup, HungUp, Transport, may_pass
 from ..errors import NotFound, TenureError
+from .batches import SHORT, Batches, is_short
 from .link import Link
 from .messages import Start
+from .parents import Parents
 from .pool import Pool, Run
 from .reports import Notes, Reports
 from .waits import Waits
@@ -33,7 +35,7 @@ class Registration:
         self._pool = pool
         self._changed = pool.changed
         self._notes = notes
-        self._reports = Reports(self.link, notes, self._has_no_lease, self._forget)
+        self._reports = Reports(self.link, notes, Batches(self._expected_results), self._has_no_lease, self._forget)
         #: The attempts whose reports are not answered.
         self._held: dict[int, Run] = {}
         self._last_fence = 0
@@ -44,7 +46,12 @@ class Registration:
         #: The last error of a poll that was noted.
         self._refusal = ""
         self._polls = Hangup()
+        pool.on_unready = lambda: self._polls.withdraw()  # A time limit runs from the answer to the poll.
+        #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
+        self._busy_until = 0.0
         self._is_draining = False
+        #: The number of moves at the time when a node has last confirmed the drain.
+        self._drained_at: int | None = None
         self._is_lost = threading.Event()
         #: The time in which functions must end when the lease runs out, and the time at which they are asked to.
         self._margin = min(1.5, self._ttl / 6)
@@ -57,14 +64,8 @@ class Registration:
         waits = Waits(self.link, self._running, self._is_lost)
         threading.Thread(target=waits.watch, name="tenure-waits", daemon=True).start()
         try:
-            while not is_stopping.is_set() and not self._is_lost.is_set():
-                with self._changed:
-                    body, moves = self._next_poll(), self.link.moves
-                    if body is None:
-                        self._changed.wait(0.2)
-                        continue
-                if not self._fetch(body, moves):
-                    break
+            while not is_stopping.is_set() and not self._is_lost.is_set() and self._poll():
+                pass
             if not self._is_lost.is_set():
                 self._leave()
         finally:
@@ -81,30 +82,60 @@ class Registration:
         with self._changed:
             return [run for run in self._pool.runs() if run.owner is self._reports]
 
+    def _expected_results(self) -> int:
+        """Return the number of results that are likely to follow that of a short attempt."""
+        with self._changed:
+            refills = max(0, self._pool.room() - 1) if now() < self._busy_until else 0
+            return refills + sum(map(is_short, self._pool.runs()))
+
+    def _poll(self) -> bool:
+        """Wait a moment for room, and fill it. Returns false if the worker should end its registration."""
+        with self._changed:
+            # A slot gets its next task when its report is recorded. An earlier poll would return with only the first
+            # task of a round.
+            self._changed.wait_for(lambda: self._room() > len(self._held) - len(self._running()), REPORT_WAIT)
+            body, moves = self._next_poll(), self.link.moves
+            if not self._is_lost.is_set():
+                self._polls = Hangup()
+        return body is None or self._fetch(body, moves)
+
+    def _room(self) -> int:
+        """Return the number of attempts that a poll may ask for."""
+        if not self.link.is_settled.is_set() or (self._is_draining and self._drained_at != self.link.moves):
+            return 0
+        waiting = sum(run.is_waiting for run in self._pool.runs())
+        return self._pool.room() - max(0, waiting - self.link.lent_max)
+
     def _next_poll(self) -> dict[str, Any] | None:
         """Return the body of the next poll, if there is room for attempts."""
-        room = self._pool.room()
-        if room <= 0 or not self.link.is_settled.is_set():
+        if (room := self._room()) <= 0:
             return None
-        waiting = [run.start.fence for run in self._pool.runs() if run.is_waiting]
-        lent = waiting[:LENT_MAX] if self.link.can_move else []
-        room -= len(waiting) - len(lent)
-        return {"max": room, "held": list(self._held), **({"waiting": lent} if lent else {})} if room > 0 else None
+        body = {"max": room, "held": list(self._held)}
+        lent = [run for run in self._pool.runs() if run.is_waiting][: self.link.lent_max]
+        if lent:
+            body["waiting"] = [run.start.fence for run in lent]
+        # Coroutines without a slot are few, and lend to any task. A worker that stops gets tasks only for parents.
+        parents = [run.start.fence for run in lent if run.is_parent and (self._is_draining or not run.is_suspended)]
+        if parents and self.link.knows_parents:
+            body["parents"] = parents
+        return body
 
     def _fetch(self, body: dict[str, Any], moves: int) -> bool:
         """Start new attempts. Returns false if the worker should end its registration."""
         # Short, so that a worker that stops does not wait for long.
-        wait = min(1.0, self._ttl / 2)
+        wait = min(DRAIN_WAIT if self._is_draining else 1.0, self._ttl / 2)
         try:
             key = {"Idempotency-Key": str(self._answers)}
             body = {**body, "wait_ms": int(wait * 1000)}
             options = {"headers": key, "wait": wait, "timeout": self._ttl / 2, "once": True, "hangup": self._polls}
             polled = self.link.ask("poll", body, **options)
         except HungUp:
-            return False
+            return not self._is_lost.is_set()
         except NotFound:
             return self.link.can_move and not self._is_lost.wait(0.2)
         except TenureError as error:
+            if self._polls.is_withdrawn:
+                return True
             if not may_pass(error):
                 raise
             if error.code != "unreachable" and error.message != self._refusal:
@@ -118,8 +149,10 @@ class Registration:
             new = [given for given in polled["tasks"] if given["fence"] not in self._held]
             again = [given for given in new if given["fence"] <= self._last_fence and given["fence"] in self._ended]
             runs = [self._hold(given) for given in new if given not in again]
-        for run in runs:
-            self._start(run)
+            if len(self._held) >= self._pool.slots and "waiting" not in body:
+                self._busy_until = now() + 2 * SHORT
+        if runs:
+            self._start(runs)
         # No report gets through. The node takes these attempts back when this registration ends.
         for given in again:
             self._notes.event(f"{given['attempt']}: the node has sent it again, but it does not run twice")
@@ -137,42 +170,61 @@ class Registration:
             payload=decoded(given, "payload"),
             checkpoint=decoded(given, "checkpoint") if given.get("checkpoint") is not None else None,
             previous=given.get("previous"),
+            headers=given.get("headers"),
+            parent=given.get("parent"),
             survives=given.get("survive_outage_ms", 0) / 1000 if self.link.can_move else 0.0,
             timeout=given.get("timeout_ms", 0) / 1000,
+            planned_at=given.get("planned_at"),
+            may_repeat=_may_repeat(given),
         )
         run = self._held[start.fence] = Run(start, self._reports)
         self._last_fence = max(self._last_fence, start.fence)
         return run
 
-    def _start(self, run: Run) -> None:
-        self._notes.routine(f"{run.start.attempt} {run.start.kind}: begins")
+    def _start(self, runs: list[Run]) -> None:
+        self._notes.routine([f"{run.start.attempt} {run.start.kind}: begins" for run in runs])
         with self._changed:
-            is_placed = not self._has_no_lease() and self._pool.place(run)
-        if not is_placed:
-            self._reports.hand_back(run, "the worker cannot start it")
+            unplaced = runs if self._has_no_lease() else self._pool.place(runs)
+        for run in unplaced:
+            self._reports.hand_back(run, "no process of the worker is ready for it")
 
     def _forget(self, runs: list[Run]) -> None:
         with self._changed:
             for run in runs:
                 self._ended.append(run.start.fence)
                 self._held.pop(run.start.fence, None)
-            if self._is_draining:
-                self._changed.notify_all()
+            self._changed.notify_all()
 
     def _leave(self) -> None:
         """End the registration when all attempts have ended."""
+        self._is_draining = True
         self._drain()
-        with self._changed:
-            self._changed.wait_for(lambda: not self._held or self._is_lost.is_set())
+        parents, may_poll = Parents(self._notes.event, self.link.is_pending), True
+        while self._held and not self._is_lost.is_set():
+            with self._changed:
+                has_room = self._pool.room() > 0
+            stalled = parents.look(self._running(), has_room=has_room)
+            with self._changed:
+                why = "the worker stops, and the awaited task does not start"
+                self._pool.recall(stalled, why, min(GRACE, self._ttl / 2))
+            if self._drain() and may_poll and self.link.knows_parents and parents.are_left:
+                may_poll = self._poll()
+            else:
+                with self._changed:
+                    self._changed.wait_for(lambda: not self._held, DRAIN_WAIT)
         if not self._is_lost.is_set():
             self._lose()
             with suppress(TenureError):  # The node notices it later.
                 self.link.close()
 
-    def _drain(self) -> None:
-        self._is_draining = True
-        with suppress(TenureError):  # Attempts that the node gives to this worker are handed back at its end.
-            self.link.ask("drain", {}, timeout=self._ttl / 4)
+    def _drain(self) -> bool:
+        """Tell the present node that the worker stops. Returns true if the node knows it."""
+        moves = self.link.moves
+        if self._drained_at != moves and self.link.is_settled.is_set():
+            with suppress(TenureError):  # Attempts that the node gives to this worker are handed back at its end.
+                self.link.ask("drain", {}, timeout=self._ttl / 4)
+                self._drained_at = moves
+        return self._drained_at == moves
 
     # ---- the lease ----
 
@@ -287,8 +339,6 @@ class Registration:
             return False
         self._renew(asked)
         self._notes.event(f"goes on at the node at {self.link.node}")
-        if self._is_draining:
-            self._drain()
         with self._changed:
             self._changed.notify_all()
         return True
@@ -316,6 +366,17 @@ class Registration:
         return had_lease
 
 
+def _may_repeat(given: dict[str, Any]) -> bool:
+    """Return true if a task is not at-most-once. An older node shows that only once the task was handed back."""
+    return not given.get("at_most_once", (given.get("previous") or {}).get("end") != "not-held")
+
+
+#: Time in seconds for which a poll waits for the answers to reports. After 0.25 s, a node passes an attempt on.
+REPORT_WAIT = 0.1
+
+#: Time in seconds between two looks of a worker that stops.
+DRAIN_WAIT = 0.1
+
 #: Time in seconds from the order to stop a function to the end of its process.
 GRACE = 3.0
 
@@ -324,9 +385,6 @@ ORDER_TIMEOUT = 1.0
 
 #: Time in seconds that a killed process may take to end. A function in a thread may never end.
 KILL_TIME = 1.0
-
-#: Number of attempts that may wait for other tasks without a slot. Each has a thread.
-LENT_MAX = 4096
 
 #: Number of ended attempts that are remembered. A worker has no more slots.
 ENDED_MAX = 4096

@@ -11,13 +11,13 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
-from queue import Empty, SimpleQueue
 from typing import Any
 
 from .._clock import now
 from .._forms.fields import encoded
 from .._forms.text import sendable
 from ..errors import Lost, NotFound, TenureError, Unavailable
+from .batches import Batches
 from .link import Link
 from .messages import Answer, Done, Failed, Request
 from .pool import Run
@@ -30,7 +30,7 @@ class Notes:
     #: Gets the lines about the worker, and about attempts without a result.
     event: Callable[[str], None]
     #: Gets a line for the beginning and for the result of each attempt.
-    routine: Callable[[str], None]
+    routine: Callable[[list[str]], None]
 
 
 @dataclass
@@ -49,7 +49,12 @@ class Reports:
     """The reports of one registration."""
 
     def __init__(
-        self, link: Link, notes: Notes, is_lost: Callable[[], bool], on_end: Callable[[list[Run]], None]
+        self,
+        link: Link,
+        notes: Notes,
+        results: Batches,
+        is_lost: Callable[[], bool],
+        on_end: Callable[[list[Run]], None],
     ) -> None:
         self._link = link
         self._notes = notes
@@ -58,14 +63,14 @@ class Reports:
         self._threads = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="tenure-report")
         self._lock = threading.Lock()
         self._logs: dict[Run, _Log] = {}
-        #: Plain results. Those that come during a request travel together in the next one.
-        self._results: SimpleQueue[tuple[Run, Done] | None] = SimpleQueue()
+        #: Small results without effects or output.
+        self._results = results
         for _ in range(BATCHES_MAX):
             threading.Thread(target=self._send_results, name="tenure-results", daemon=True).start()
 
     def close(self) -> None:
         """Send nothing more."""
-        self._results.put(None)
+        self._results.close()
         self._threads.shutdown(wait=False)
 
     def write(self, run: Run, data: bytes) -> None:
@@ -95,27 +100,39 @@ class Reports:
 
     def end(self, run: Run, outcome: Done | Failed) -> None:
         name = f"{run.start.attempt} {run.start.kind}"
-        run.has_outcome = True
+        run.has_outcome, run.duration = True, now() - run.since
         if run.is_late:
             outcome = Failed(run.start.fence, f"timed out after {run.start.timeout:g}s")
         if isinstance(outcome, Failed):
             self.write(run, (outcome.trace or f"{outcome.message}\n").encode())
-            self._later(self._report, run, "fail", _failure(run, outcome))
+            self._later(self._report, run, "fail", {**_failure(run, outcome), **self._delay(run, outcome)})
             self._notes.event(f"{name}: {'stopped' if run.is_stopped else 'failed'}: {outcome.message}")
             for line in outcome.trace.splitlines():
                 self._notes.event(f"  {line}")
             return
         is_plain = not outcome.effects and len(outcome.output) <= PLAIN_MAX and run not in self._logs
         if is_plain and self._link.can_move and not run.is_stopped:
-            self._results.put((run, outcome))
+            self._results.add(run, outcome)
         else:
             self._later(self._report, run, "complete", _result(run, outcome))
-        self._notes.routine(f"{name}: done after {now() - run.since:.3f} s")
+            self._note_done([run])
 
     def hand_back(self, run: Run, why: str) -> None:
         self.write(run, f"{why}\n".encode())
         self._later(self._report, run, "release", {"fence": run.start.fence, "message": why})
         self._notes.event(f"{run.start.attempt} {run.start.kind}: handed back: {why}")
+
+    def _note_done(self, runs: list[Run]) -> None:
+        self._notes.routine([f"{run.start.attempt} {run.start.kind}: done after {run.duration:.3f} s" for run in runs])
+
+    def _delay(self, run: Run, failed: Failed) -> dict[str, int]:
+        """Return the field for the pause that a function has asked for."""
+        if failed.delay_ms is None:
+            return {}
+        if not self._link.registered.get("knows_retries"):
+            self._notes.event(f"{run.start.attempt}: its backoff applies; upgrade the cluster for a delay of its own")
+            return {}
+        return {"retry_after_ms": failed.delay_ms}
 
     def _later(self, function: Callable[..., None], *args: Any) -> bool:
         try:
@@ -158,10 +175,8 @@ class Reports:
             time.sleep(0.2)
 
     def _send_results(self) -> None:
-        while (first := self._results.get()) is not None:
-            batch = [first]
-            while len(batch) < BATCH_MAX and (result := _next(self._results)) is not None:
-                batch.append(result)
+        while batch := self._results.take():
+            self._note_done([run for run, _ in batch])
             recorded: set[int] = set()
             if not self._is_lost():
                 body = {"results": [_result(run, done) for run, done in batch]}
@@ -172,7 +187,6 @@ class Reports:
             for run, done in batch:
                 if done.fence not in recorded:
                     self._later(self._report, run, "complete", _result(run, done))
-        self._results.put(None)
 
     def _report(self, run: Run, verb: str, report: dict[str, Any]) -> None:
         try:
@@ -220,23 +234,11 @@ def _failure(run: Run, failed: Failed) -> dict[str, Any]:
     return {"attempt": run.start.attempt, "fence": failed.fence, **why}
 
 
-def _next(results: SimpleQueue[tuple[Run, Done] | None]) -> tuple[Run, Done] | None:
-    """Return the next result, if there is one. The sign of the end stays in the queue."""
-    try:
-        result = results.get_nowait()
-    except Empty:
-        return None
-    if result is None:
-        results.put(None)
-    return result
-
-
 #: Number of single requests at the same time.
 THREADS_MAX = 128
 
-#: Number of batches at the same time, of results in one, and the size in bytes above which a result travels alone.
+#: Number of batches at the same time, and the size in bytes above which a result travels alone.
 BATCHES_MAX = 2
-BATCH_MAX = 256
 PLAIN_MAX = 2048
 
 #: Size in bytes of the output that may wait for the node, and of the part in one request.

@@ -3,30 +3,33 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import inspect
 import itertools
 import json
 import os
+import sys
 import threading
+import time
 import traceback
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
 from contextvars import copy_context
-from dataclasses import dataclass
 from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
-from .._fork import ending_children, process
+from .._calls.describe import call_of, describe
+from .._clock import now
+from .._fork import process
 from .._forms.arguments import MARK
-from .._forms.fields import encoded
+from .._forms.fields import date_of, encoded
 from .._forms.text import sendable
-from .._forms.values import dumps
-from .._tokens import masked
-from ..attempts import CURRENT, Attempt, Fatal, Stopped, Wait
+from ..attempts import RUNNERS, Attempt, Stopped
 from ..errors import TenureError, of_problem
-from ..submitted import call_of, describe
 from ..tasks import START_HOOKS, TaskFunction
+from . import green, threads
+from .job import MESSAGE_MAX, Job
 from .loop import LoopThread
 from .messages import (
     Answer,
@@ -44,20 +47,10 @@ from .messages import (
     Request,
     Start,
     Stop,
+    Suspended,
     Waiting,
 )
-
-
-@dataclass(eq=False)
-class Job:
-    """An attempt in this child."""
-
-    start: Start
-    attempt: Attempt
-    #: The thread that is in the function, unless that is an ``async`` one.
-    thread: int | None = None
-    #: The awaited task that the supervisor knows of.
-    awaited: str | None = None
+from .work import Work
 
 
 class Runner:
@@ -67,14 +60,18 @@ class Runner:
     function can use signals, and connections that are bound to the thread that has opened them.
     """
 
+    owns_process = False
+
     def __init__(self, channel: Channel, functions: Mapping[str, TaskFunction[Any, Any]], async_max: int = 0) -> None:
         self.channel = channel
         self.jobs: dict[int, Job] = {}
         self._functions = functions
+        self._notes: list[str] = []
         self._process = process()
         self._loop: LoopThread | None = None
-        #: The ``async`` functions that wait, each with the wait that lends its slot. The first ``async_max`` have one.
-        self._awaiting: dict[Job, Wait | None] = {}
+        self._starting_loop = threading.Lock()
+        #: The ``async`` functions that wait. True for the first ``async_max``, which have lent their slots.
+        self._awaiting: dict[Job, bool] = {}
         self._async_max = async_max
         #: The queues of the threads without a job. The last one gets the next job.
         self._idle: list[SimpleQueue[Job | None]] = []
@@ -87,13 +84,17 @@ class Runner:
     def run(self) -> None:
         """Call the hooks, and then run attempts until the supervisor says that none follow."""
         try:
-            if self._prepare():
+            if reason := self._call_start_hooks():
+                self.channel.send(Broken(reason))
+            else:
                 self.prepared()
+                threads.pass_attempts_on()
+                RUNNERS[self] = self.owns_process
                 threading.Thread(target=self._listen, name="tenure-orders", daemon=True).start()
-                settings = {name: value for name, value in os.environ.items() if name.startswith("TENURE_")}
-                self.channel.send(Ready(sorted(map(str, self._functions)), settings))
+                self.channel.send(self._ready())
                 self._work(self._first)
         finally:
+            RUNNERS.pop(self, None)
             if self._loop is not None:
                 self._loop.close()
 
@@ -112,9 +113,9 @@ class Runner:
             job.attempt.stop()
         elif isinstance(message, Lease):
             reported = [(fence, job.attempt.reported) for fence, job in self.jobs.copy().items()]
-            for fence, now in reported:
-                if now is not None:
-                    self.channel.send(Progress(fence, *_plain_progress(*now)))
+            for fence, progress in reported:
+                if progress is not None:
+                    self.channel.send(Progress(fence, *_plain_progress(*progress)))
             self._send_awaited()
         elif isinstance(message, Answer) and (request := self._requests.pop(message.number, None)):
             if message.problem is None:
@@ -135,19 +136,32 @@ class Runner:
         if changes:
             self.channel.send(*changes)
 
-    def _prepare(self) -> bool:
-        functions = [*START_HOOKS, *(one.function for one in self._functions.values())]
-        if any(map(inspect.iscoroutinefunction, functions)):
-            self._loop = LoopThread()
+    def _call_start_hooks(self) -> str | None:
+        """Call the hooks, and return the reason if the child cannot start."""
         try:
             for hook in START_HOOKS:
-                called = hook()
-                if self._loop is not None and inspect.iscoroutine(called):
-                    asyncio.run_coroutine_threadsafe(called, self._loop.loop).result()
-        except Exception:
-            self.channel.send(Broken(traceback.format_exc()))
-            return False
-        return True
+                if reason := green.obstacle():
+                    return reason
+                if inspect.iscoroutine(called := hook()):
+                    asyncio.run_coroutine_threadsafe(called, self._event_loop()).result()
+            _renew_django_connections()  # A hook may have set Django up.
+        except BaseException:
+            return traceback.format_exc()
+        return green.obstacle()
+
+    def _ready(self) -> Ready:
+        settings = {name: value for name, value in os.environ.items() if name.startswith("TENURE_")}
+        defaults = {str(kind): fields for kind, one in self._functions.items() if (fields := one._defaults())}
+        for kind, one in self._functions.items():
+            if lacking := ", ".join(one._left_to_submitter()):
+                self._notes.append(f"if `{kind}` is submitted by its name, the submission must set {lacking}")
+        # An option may be a member of an enum, which a message cannot carry.
+        return Ready(sorted(map(str, self._functions)), settings, json.loads(json.dumps(defaults)), self._notes)
+
+    def _event_loop(self) -> asyncio.AbstractEventLoop:
+        with self._starting_loop:
+            self._loop = self._loop or LoopThread()
+        return self._loop.loop
 
     def _listen(self) -> None:
         try:
@@ -162,10 +176,12 @@ class Runner:
                 queue.put(None)
 
     def _start(self, start: Start) -> None:
-        job = self.jobs[start.fence] = Job(start, self._attempt(start))
-        function = self._functions.get(start.kind)
-        if self._loop is not None and function is not None and inspect.iscoroutinefunction(function.function):
-            self._loop.loop.call_soon_threadsafe(self._start_async, job)
+        job = self.jobs[start.fence] = Job(start, self._attempt(start), self._functions.get(start.kind))
+        if reason := green.obstacle():  # An earlier task has imported the library.
+            self.channel.send(Broken(reason))
+            self._finish(Failed(start.fence, reason))
+        elif job.function is not None and job.function._is_async:
+            self._event_loop().call_soon_threadsafe(self._start_async, job)
         elif self._is_first_idle:
             self._is_first_idle = False
             self._first.put(job)
@@ -174,11 +190,11 @@ class Runner:
         else:
             queue: SimpleQueue[Job | None] = SimpleQueue()
             queue.put(job)
-            threading.Thread(target=self._work, args=(queue,), name="tenure-task", daemon=True).start()
+            threading.Thread(target=self._work, args=(queue,), name="tenure-task", daemon=threads.DAEMON).start()
 
     def _work(self, queue: SimpleQueue[Job | None]) -> None:
         while not self._is_ending and (job := queue.get()) is not None:
-            outcome = copy_context().run(self._call, job)
+            outcome = copy_context().run(job.call, self._event_loop)
             # The next attempt may come as soon as the supervisor knows of this end.
             if queue is self._first:
                 self._is_first_idle = True
@@ -186,68 +202,45 @@ class Runner:
                 self._idle.append(queue)
             self._finish(outcome)
 
-    def _call(self, job: Job) -> Done | Failed:
-        try:
-            call = self._bound(job)
-            with ending_children():
-                try:
-                    job.thread = threading.get_ident()
-                    result = call()
-                    if inspect.iscoroutine(result):  # A plain decorator hides that the function is `async`.
-                        result = asyncio.run(result)
-                finally:
-                    job.thread = None
-            return _done(job.attempt, result)
-        except BaseException as error:
-            return _failed(job.attempt, error)
-
     def _start_async(self, job: Job) -> None:
-        running = asyncio.ensure_future(self._call_async(job))
-        running.add_done_callback(partial(self._finish_async, job))
+        running = job.spawn(job.call_async(), partial(self._finish_async, job))
         if self._async_max:
             # This comes after its first step, so a function that never waits keeps its slot.
             running.get_loop().call_soon(self._note_wait, job, running)
-        job.attempt.on_stop = partial(running.get_loop().call_soon_threadsafe, running.cancel)
-        if job.attempt.stopped.is_set():
-            running.cancel()
 
     def _note_wait(self, job: Job, running: asyncio.Future[Done | Failed]) -> None:
         if not running.done():
-            self._awaiting[job] = None
+            self._awaiting[job] = False
             self._lend_awaiting()
 
     def _lend_awaiting(self) -> None:
-        for job, wait in list(itertools.islice(self._awaiting.items(), self._async_max)):
-            if wait is None:
-                self._awaiting[job] = Wait(attempt=job.attempt)
+        for job, has_lent in list(itertools.islice(self._awaiting.items(), self._async_max)):
+            if not has_lent:
+                self._awaiting[job] = True
+                self.channel.send(Suspended(job.start.fence))
 
     def _finish_async(self, job: Job, running: asyncio.Future[Done | Failed]) -> None:
         # A coroutine that is cancelled before its first step has no outcome.
-        self._finish(_failed(job.attempt, Stopped()) if running.cancelled() else running.result())
-        if wait := self._awaiting.pop(job, None):
-            job.attempt._waits.discard(wait)  # The pool needs no message about an ended attempt.
+        self._finish(job.failed(Stopped()) if running.cancelled() else running.result())
+        if self._awaiting.pop(job, False):
             self._lend_awaiting()
 
-    async def _call_async(self, job: Job) -> Done | Failed:
-        try:
-            call = self._bound(job)
-            with ending_children():
-                result = await call()
-            return _done(job.attempt, result)
-        except BaseException as error:
-            return _failed(job.attempt, error)
-
-    def _bound(self, job: Job) -> Callable[[], Any]:
-        """Return the function with its arguments, and make its attempt the current one."""
-        function = self._functions.get(job.start.kind)
-        if function is None:
-            raise LookupError(f"the modules of the worker have changed, and have no task `{job.start.kind}`")
-        CURRENT.set(job.attempt)
-        args, kwargs = function._arguments(job.start.payload)
-        return partial(function.function, *args, **kwargs)
-
     def _finish(self, outcome: Done | Failed) -> None:
-        self.jobs.pop(outcome.fence, None)
+        attempt = self.jobs[outcome.fence].attempt
+        if attempt.stopped.is_set():
+            threading.Thread(target=self._await_work, args=(attempt, outcome), name="tenure-stop", daemon=True).start()
+        else:
+            self._report(outcome)
+
+    def _await_work(self, attempt: Attempt, outcome: Done | Failed) -> None:
+        """Report the end of a stopped attempt when its work has ended, since the next attempt may then begin."""
+        end = now() + WORK_TIMEOUT
+        while not Work.of(attempt).has_ended() and not self._is_ending and now() < end:
+            time.sleep(WORK_PAUSE)
+        self._report(outcome)
+
+    def _report(self, outcome: Done | Failed) -> None:
+        self.jobs.pop(outcome.fence).attempt._has_ended = True
         self.end(outcome)
 
     def _attempt(self, start: Start) -> Attempt:
@@ -262,14 +255,20 @@ class Runner:
             previous=start.previous,
             undo=partial(self._undo, fence),
             write=lambda _, line: self._log(fence, line),
+            kind=start.kind,
+            headers=start.headers,
+            parent=start.parent,
+            planned_at=date_of(start.planned_at),
         )
         attempt._on_wait = partial(self._lend, fence)
         return attempt
 
     def _undo(self, fence: int, kind: Any, args: Sequence[Any]) -> None:
-        new = describe(call_of(kind, args, {}))
+        new = describe(call_of(kind, args, {}), way="undo")
         payload = "" if new["payload_text"] in ("null", f"null{MARK}") else new["payload_text"]
-        self._request(fence, "undo", {"kind": str(new["kind"]), "payload": payload})
+        fields = {name: new[name] for name in ("kind", "headers") if name in new}
+        # A text may be a member of an enum, which a message cannot carry.
+        self._request(fence, "undo", {**json.loads(json.dumps(fields)), "payload": payload})
 
     def _request(self, fence: int, verb: str, body: dict[str, Any]) -> None:
         if process() != self._process:
@@ -292,33 +291,10 @@ class Runner:
             self.channel.send(Waiting(fence, is_waiting))
 
 
-def _done(attempt: Attempt, result: Any) -> Done:
-    try:
-        # An empty output stands for no result, as in Rust.
-        output = b"" if result is None else dumps(result).encode()
-        effects = json.loads(json.dumps(attempt.effects)) if attempt.effects else []
-    except Exception as error:
-        raise Fatal(f"the result cannot be sent: {error}") from error
-    if len(output) > OUTPUT_MAX:
-        raise Fatal(f"the result has {len(output)} bytes, more than the {OUTPUT_MAX} allowed")
-    return Done(attempt.fence, output, effects)
-
-
-def _failed(attempt: Attempt, error: BaseException) -> Failed:
-    # The first frame is ours.
-    frames = error.__traceback__ and (error.__traceback__.tb_next or error.__traceback__)
-    trace = masked("".join(traceback.format_exception(type(error), error, frames)))
-    if len(trace) > TRACE_MAX:
-        trace = f"{trace[: TRACE_MAX // 2]}\n…\n{trace[-TRACE_MAX // 2 :]}"
-    message = error.message if isinstance(error, Fatal) else f"{type(error).__name__}: {_text(error)}"
-    return Failed(attempt.fence, sendable(masked(message)[:MESSAGE_MAX]), not isinstance(error, Fatal), sendable(trace))
-
-
-def _text(error: BaseException) -> str:
-    try:
-        return str(error)
-    except Exception:
-        return "its text cannot be shown"
+def _renew_django_connections() -> None:
+    """Register the hooks that renew the connections of Django, if the application uses them."""
+    if "django.db" in sys.modules:
+        importlib.import_module("tenure.django._connections")
 
 
 def _plain_progress(fraction: Any, text: Any) -> tuple[float | None, str]:
@@ -330,9 +306,8 @@ def _plain_progress(fraction: Any, text: Any) -> tuple[float | None, str]:
     return part, sendable(str(text)[:MESSAGE_MAX])
 
 
-#: Maximum size of a result in bytes. A larger one must be stored elsewhere.
-OUTPUT_MAX = 1024 * 1024
+#: Time in seconds between two looks at the work of a stopped attempt.
+WORK_PAUSE = 0.05
 
-#: Length of the reason and of the trace of a failure, above which they are cut.
-MESSAGE_MAX = 4096
-TRACE_MAX = 64 * 1024
+#: Time in seconds after which these looks end. The supervisor has given the attempt up long before.
+WORK_TIMEOUT = 30.0

@@ -12,7 +12,7 @@ from typing import Any
 from .._http import Transport, may_pass
 from ..errors import TenureError
 from .children import ChildProcess
-from .messages import Setup
+from .messages import Ready, Setup
 from .pool import Plan, Pool
 from .registration import Registration
 from .reports import Notes
@@ -62,10 +62,12 @@ class Supervisor:
             pool.open(self._is_stopping)
             if pool.ready is None:
                 return
+            for line in pool.ready.notes:
+                self._notes.event(line)
             kinds, http, is_known = pool.ready.kinds, self._connect(pool.ready.settings), False
             while not self._is_stopping.is_set():
                 try:
-                    registration = Registration(http, self._description(kinds, pool.slots), pool, self._notes)
+                    registration = Registration(http, self._description(pool.ready, pool.slots), pool, self._notes)
                 except TenureError as error:
                     if not is_known or not may_pass(error):
                         raise
@@ -75,14 +77,16 @@ class Supervisor:
                 is_known, self._registration = True, registration
                 self.is_registered.set()
                 self._notes.event(f"runs {', '.join(kinds)} for the node at {registration.link.node}")
+                if pool.ready.defaults and not registration.link.registered.get("knows_retries"):
+                    self._notes.event("upgrade that node: tasks submitted by name lack the options of their decorators")
                 registration.serve(self._is_stopping)
         finally:
             pool.close()
 
-    def _description(self, kinds: list[str], slots: int) -> dict[str, Any]:
+    def _description(self, ready: Ready, slots: int) -> dict[str, Any]:
         host, pid = socket.gethostname(), os.getpid()
         return {
-            "kinds": kinds,
+            "kinds": ready.kinds,
             "slots": slots,
             "ttl_ms": int(self._ttl * 1000),
             "name": self._name or f"{host}:{pid}",
@@ -90,6 +94,7 @@ class Supervisor:
             "pid": pid,
             "can_move": True,
             **({"labels": self._labels} if self._labels else {}),
+            **({"defaults": ready.defaults} if ready.defaults else {}),
         }
 
 
@@ -101,11 +106,13 @@ def process_plan(
     slots: int | None,
     max_tasks: int | None,
     max_memory: int | None,
+    takes_all: bool,
 ) -> Plan:
     """Return the plan for processes that import these modules. Without ``processes``, there is one with threads."""
     path, argv = [os.path.abspath(folder) for folder in sys.path], [str(word) for word in sys.argv]
     async_max = ASYNC_MAX if processes is not None and slots is None else 0
-    setup = Setup(list(modules), None if kinds is None else list(kinds), path, argv, max_memory is not None, async_max)
+    wanted = None if kinds is None else list(kinds)
+    setup = Setup(list(modules), wanted, path, argv, max_memory is not None, async_max, takes_all)
     return Plan(
         launch=lambda listener, is_alone: ChildProcess(setup._replace(is_alone=is_alone), listener),
         has_processes=True,

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypedDict, Union
 
+from .._calls.describe import describe
+from .._calls.options import RunOptions, given
 from .._forms.fields import check_options
-from ..submitted import RunOptions, describe, keyless, running
-from ..tasks import Call, TaskFunction
+from ..tasks import Call, TaskFunction, task_of
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -22,7 +23,7 @@ class Hook:
     def __init__(self, task: TaskFunction[Any, Any] | str | Call[Any], /, **options: Unpack[RunOptions]) -> None:
         check_options(options, RunOptions)
         self._task = task
-        self._fields = running(options)
+        self._options = given(options)
 
 
 #: A hook, or only its function. Neither has a JSON form, so neither can be meant as the argument of a task.
@@ -48,21 +49,22 @@ class Failure(TypedDict):
 
 def describe_hook(hook: object, nodes: tuple[str, ...]) -> dict[str, Any]:
     """Return the description of a hook. Raises :class:`TypeError` for a function that cannot take the failure."""
-    if isinstance(hook, TaskFunction):
-        hook = Hook(hook)
+    if function := task_of(hook):
+        hook = Hook(function)
     if not isinstance(hook, Hook):
         raise TypeError(f"`on_failure` takes a function with @tenure.task or a tenure.Hook(…), not {hook!r}")
     if isinstance(hook._task, Call):
-        return keyless(describe(hook._task, nodes)) | hook._fields
-    new = keyless(describe(Call(hook._task, [{}]), nodes)) | hook._fields
+        return describe(hook._task, nodes, hook._options, "on_failure")
+    new = describe(Call(hook._task, [{}]), nodes, hook._options, "on_failure")
     del new["payload_text"]  # The node gives the failure to a hook without an input.
     return new
 
 
 def pop_hook(kind: object, kwargs: dict[str, Any]) -> object:
     """Remove ``on_failure`` from named arguments and return it, unless it is an argument of the scheduled function."""
-    is_hook = isinstance(kwargs.get("on_failure"), (Hook, TaskFunction))
-    if not is_hook and isinstance(kind, TaskFunction) and kind._parameters.takes_name("on_failure"):
+    value, function = kwargs.get("on_failure"), task_of(kind)
+    is_hook = isinstance(value, Hook) or task_of(value)
+    if not is_hook and function and function._parameters.takes_name("on_failure"):
         return None
     return kwargs.pop("on_failure", None)
 

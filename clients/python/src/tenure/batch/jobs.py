@@ -7,11 +7,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from .._calls.options import given
 from .._forms.fields import check_options, record, state_of
 from .._http import Transport, escape, with_query
 from .._http.polling import PATIENCE, Steps, end_of, poll, ready
 from ..attempts import Wait
-from ..errors import NotFound, TenureError, Unavailable
+from ..errors import Conflict, NotFound, TenureError, Unavailable
 from ..tasks import Call
 from . import uploads
 from .outputs import Absences, whole_result
@@ -75,10 +76,10 @@ class Job:
         """
         check_options(options, AddOptions)
         nodes = self._http.place.nodes
-        settings, shared = uploads.describe_settings(options, nodes), uploads.shared_fields(options)
+        settings, shared = uploads.describe_settings(options, nodes), given(options)
         signature, closes = uploads.signature_of(shared), options.get("close", False)
         calls = uploads.calls_of(kind, inputs)
-        tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes) | shared for call in calls)
+        tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, shared) for call in calls)
         with self._adding:
             if self._signature is None:
                 sample, total = uploads.sample_of(tasks, options)
@@ -88,7 +89,7 @@ class Job:
                 raise ValueError(f"all tasks of the job `{self.name}` need the options of its first `add`")
             elif options.get("total") not in (None, self._total):
                 raise ValueError(f"only the first `add` can set the `total` of the job `{self.name}`")
-            numbers = self._upload(tasks)
+            numbers = self._upload(self._added + 1, tasks)
             # The job may end as soon as it is closed, so it needs its hook first.
             if any(settings.values()):
                 self._post("settings", settings)
@@ -181,10 +182,18 @@ class Job:
         self._write("PUT", self._path, new if total is None else {**new, **uploads.announced(sample, total)})
         self._signature, self._total = signature, total
 
-    def _upload(self, tasks: Iterable[NewTask]) -> range:
-        first = end = self._added + 1
+    def _upload(self, first: int, tasks: Iterable[NewTask]) -> range:
+        end = first
         for part in uploads.parts_of(tasks):
-            self._post("tasks", {"first": end, "tasks": part})
+            try:
+                self._post("tasks", {"first": end, "tasks": part})
+            except Conflict as conflict:
+                if (escaped := [*map(uploads.in_ascii, part)]) == part:
+                    raise
+                try:
+                    self._upload(end, escaped)
+                except Conflict:
+                    raise conflict from None
             end += len(part)
         return range(first, end)
 

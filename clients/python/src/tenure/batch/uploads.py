@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from itertools import islice
 from typing import Any, TypedDict
 
+from .._calls.describe import describe
+from .._calls.options import TaskOptions, fields_of
 from .._forms.fields import millis
+from .._forms.text import json_text
 from .._forms.values import with_sorted_sets
-from ..submitted import RunOptions, describe, keyless, running
 from ..tasks import Call
 from .hooks import OnFailure, describe_hook
 
@@ -28,7 +31,7 @@ class JobSettings(TypedDict, total=False):
     on_failure: OnFailure | None
 
 
-class AddOptions(RunOptions, JobSettings, total=False):
+class AddOptions(TaskOptions, JobSettings, total=False):
     """The named arguments of :meth:`tenure.Job.add`."""
 
     close: bool
@@ -48,15 +51,10 @@ def describe_settings(given: JobSettings, nodes: tuple[str, ...]) -> dict[str, A
     }
 
 
-def shared_fields(options: RunOptions) -> dict[str, Any]:
-    """Return the fields that all tasks of a job have. Their records stay as long as the job."""
-    fields = running({**options, "keep": None})
-    fields.get("limits", []).sort()  # They may come from a set.
-    return fields
-
-
-def signature_of(shared: Mapping[str, Any]) -> str:
-    """Return a hash of the shared fields. Of a task, the cluster compares only the kind and the input."""
+def signature_of(options: Mapping[str, Any]) -> str:
+    """Return a hash of the options that each run must repeat. Of a task, the cluster compares the kind and input."""
+    shared = fields_of({**options, "keep": None, "headers": None})
+    shared.get("limits", []).sort()  # They may come from a set.
     return hashlib.sha256(json.dumps(shared, sort_keys=True).encode()).hexdigest()
 
 
@@ -73,10 +71,16 @@ def calls_of(kind: Any, inputs: Iterable[Any] | None) -> Iterator[Call[Any]]:
         yield item if inputs is None else Call(kind, [item])
 
 
-def describe_member(call: Call[Any], nodes: tuple[str, ...]) -> NewTask:
+def describe_member(call: Call[Any], nodes: tuple[str, ...], options: Mapping[str, Any]) -> NewTask:
     """Return the description of a task of a job. The cluster compares its input byte by byte."""
-    new = keyless(describe(call, nodes))
+    new = describe(call, nodes, options, "job")
+    new.pop("keep_ms", None)  # Its record stays as long as the job.
     return {**new, "payload_text": with_sorted_sets(new["payload_text"])}
+
+
+def in_ascii(task: NewTask) -> NewTask:
+    """Return a task with the input that earlier versions of the package send: it has escapes for all other letters."""
+    return {**task, "payload_text": re.sub("[^\\x00-~]+", lambda run: json.dumps(run[0])[1:-1], task["payload_text"])}
 
 
 def parts_of(tasks: Iterable[NewTask]) -> Iterator[list[NewTask]]:
@@ -84,7 +88,7 @@ def parts_of(tasks: Iterable[NewTask]) -> Iterator[list[NewTask]]:
     part: list[NewTask] = []
     size = 0
     for task in tasks:
-        own = len(json.dumps(task))
+        own = len(json_text(task).encode())
         if part and (len(part) == PART_TASKS or size + own > PART_BYTES):
             yield part
             part, size = [], 0
@@ -111,8 +115,8 @@ def announced(sample: Sequence[NewTask], total: int) -> dict[str, int]:
 
 def _weight(task: NewTask) -> int:
     """Return the bytes that a task needs beyond what every task needs, rounded up. See ``JobTask::weight``."""
-    size = len(task["payload_text"])
-    texts = sum(len(json.dumps(task[name])) for name in ("kind", "needs", "tenant") if name in task)
+    size = len(task["payload_text"].encode())
+    texts = sum(len(json.dumps(task[name])) for name in ("kind", "needs", "tenant", "headers") if name in task)
     limits = [*task.get("limits", ()), *filter(None, [task.get("one_per")])]
     permits = sum(PERMIT_BYTES + 2 * len(name.encode()) for name in limits) + (LIMITED_BYTES if limits else 0)
     return size + min(size, SUMMARY_MAX) + (UNPACKED_BYTES if size > PACKED_MAX else 0) + texts + permits

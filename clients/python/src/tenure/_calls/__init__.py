@@ -1,0 +1,1 @@
+"""The way from a call to its task and back: options, hooks, decorators and retries."""

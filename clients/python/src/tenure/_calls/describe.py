@@ -1,0 +1,96 @@
+"""The description of a new task, for all ways to submit one."""
+
+from __future__ import annotations
+
+import uuid
+import warnings
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
+from typing import Any
+
+from .._forms import arguments
+from ..tasks import Call, as_task, task_of
+from .hooks import SUBMIT_HOOKS, Submission, Way
+from .options import fields_of, given, merged
+
+
+def describe(
+    call: Call[Any],
+    nodes: tuple[str, ...] = (),
+    options: Mapping[str, Any] = MappingProxyType({}),
+    way: Way = "task",
+    shown: Call[Any] | None = None,
+) -> dict[str, Any]:
+    """Call the hooks, and return the description of a new task for these nodes.
+
+    The options replace those of the decorator, but the headers of both are merged. A single task always has a key, so
+    that it can be sent again. The cluster tells the others apart by a date or a number. If the call wraps that of
+    the user, the hooks get the arguments of ``shown``.
+    """
+    new = input_of(call, nodes)
+    declared, own = {} if isinstance(call.kind, str) else as_task(call.kind)._options(), given(options)
+    headers = {**declared.get("headers", {}), **own.get("headers", {})}
+    shown = shown or call
+    for hook in SUBMIT_HOOKS:
+        hook(Submission(new["kind"], shown.args, shown.kwargs, headers, way))
+    if way == "task":
+        # A token may allow only names with a certain beginning, which the kind has.
+        new["once_key"] = f"{new['kind'][:400]}#{uuid.uuid4().hex}"
+    return {**new, "queue": True, **fields_of({**merged(declared, own), "headers": headers})}
+
+
+def input_of(call: Call[Any], nodes: tuple[str, ...] = ()) -> dict[str, Any]:
+    """Return the fields with the kind and the input of a task."""
+    if isinstance(call.kind, str):
+        # The worker may be in any language, and a single list may stand for its arguments.
+        text = arguments.encode(call.args, call.kwargs)
+        return {"kind": call.kind, "payload_text": text.rstrip() if call.args else text}
+    function = as_task(call.kind)
+    function._claim_kind(nodes)
+    return {"kind": function.kind, "payload_text": function._parameters.encode(call.args, call.kwargs)}
+
+
+def call_of(kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call[Any]:
+    """Return the call for the arguments of a method whose other named arguments are options."""
+    if isinstance(kind, Call):
+        if args or kwargs:
+            raise TypeError(f"a Call already contains its arguments; remove the extra ones: {[*args, *kwargs]!r}")
+        return kind
+    if isinstance(kind, str) and kwargs:
+        raise TypeError(f"`{next(iter(kwargs))}` is not an option; use tenure.Call to give `{kind}` named arguments")
+    return Call(kind, args, kwargs)
+
+
+def pop_first(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> tuple[Any, tuple[Any, ...]]:
+    """Return the first argument of a method, and the others. If it is positional, its name is free for the function."""
+    if args:
+        return args[0], args[1:]
+    if name not in named:
+        raise TypeError(f"the argument `{name}` is missing")
+    return named.pop(name), ()
+
+
+def pop_options(
+    known: type, yielding: frozenset[str], kind: object, args: Sequence[Any], named: dict[str, Any]
+) -> dict[str, Any]:
+    """Remove the keys of a ``TypedDict`` from named arguments and return them.
+
+    Those in ``yielding`` stay if the function takes them. A name that could mean either gets a warning.
+    """
+    options = {name: named[name] for name in named if name in known.__annotations__}
+    if function := task_of(kind):
+        for name in tuple(options):
+            if name in yielding and function._parameters.takes_name(name, len(args)):
+                del options[name]
+                _warn(f"`{name}` goes to the function `{function.kind}`, and does not set the option of that name")
+            elif function._parameters.has_name(name, len(args)):
+                _warn(f"`{name}` sets an option of the task, and does not go to the function `{function.kind}`")
+    for name in options:
+        del named[name]
+    return options
+
+
+def _warn(text: str) -> None:
+    warnings.warn(
+        f"{text}; keep them apart, as in submit(f.with_args(ARGUMENTS), OPTIONS)", RuntimeWarning, stacklevel=4
+    )

@@ -1,0 +1,108 @@
+"""The hooks of an application: at each submission, and around each attempt."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Literal, TypeVar
+
+from ..attempts import Attempt
+
+#: The way in which a task is submitted. The last two store a task that the cluster submits later, again and again.
+Way = Literal["task", "job", "undo", "schedule", "on_failure"]
+
+
+@dataclass(frozen=True)
+class Submission:
+    """A task that is about to be submitted: see :func:`on_submit`."""
+
+    kind: str
+    args: Sequence[Any]
+    kwargs: Mapping[str, Any]
+    #: Texts that each attempt gets in :attr:`tenure.Attempt.headers`. A hook may change them.
+    headers: dict[str, str]
+    way: Way
+
+
+SubmitHook = TypeVar("SubmitHook", bound=Callable[[Submission], None])
+AttemptHook = TypeVar("AttemptHook", bound=Callable[[Attempt], object])
+
+
+def on_submit(hook: SubmitHook) -> SubmitHook:
+    """Mark a function that gets a :class:`Submission` for each task that this process submits.
+
+    It sees the context variables of the submitting code. If it raises an error, the task is not submitted.
+    """
+    if inspect.iscoroutinefunction(hook) or inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
+        raise TypeError(f"`on_submit` takes a function without `async` and `yield`, not {hook!r}")
+    if hook not in SUBMIT_HOOKS:
+        SUBMIT_HOOKS.append(hook)
+    return hook
+
+
+def around_attempt(hook: AttemptHook) -> AttemptHook:
+    """Mark a generator that gets the :class:`tenure.Attempt`, and at whose ``yield`` the function of the task runs.
+
+    It runs in the thread and the context of that function, whose error is raised at the ``yield``. The hook can raise
+    another error, but cannot turn a failure into a result. The hook that was marked first is the outermost.
+
+    A function that returns a context manager works, too. An ``async`` generator surrounds only ``async`` functions.
+    """
+    if inspect.iscoroutinefunction(hook):
+        raise TypeError(f"{hook!r} needs a `yield`, at which the function of the task runs")
+    manager: Any = hook
+    if inspect.isgeneratorfunction(manager):
+        manager = contextmanager(manager)
+    elif inspect.isasyncgenfunction(manager):
+        manager = asynccontextmanager(manager)
+    ATTEMPT_HOOKS[hook] = manager, inspect.isasyncgenfunction(inspect.unwrap(hook))
+    return hook
+
+
+def around(attempt: Attempt) -> ExitStack:
+    """Enter the hooks for a function that runs in this thread, and return the context manager that leaves them."""
+    with ExitStack() as stack:
+        for manager, is_async in tuple(ATTEMPT_HOOKS.values()):
+            if not is_async:
+                _enter(stack, manager, attempt)
+        return stack.pop_all()
+
+
+@asynccontextmanager
+async def around_async(attempt: Attempt, *, only_async: bool = False) -> AsyncIterator[None]:
+    """Surround a coroutine with the hooks. With ``only_async``, it comes from a function within :func:`around`."""
+    async with AsyncExitStack() as stack:
+        for manager, is_async in tuple(ATTEMPT_HOOKS.values()):
+            if is_async:
+                entered = manager(attempt)
+                await entered.__aenter__()
+                stack.push_async_exit(partial(_leave_async, entered))
+            elif not only_async:
+                _enter(stack, manager, attempt)
+        yield
+
+
+def _enter(stack: ExitStack | AsyncExitStack, hook: Callable[[Attempt], Any], attempt: Attempt) -> None:
+    manager = hook(attempt)
+    if not isinstance(manager, AbstractContextManager):
+        raise TypeError(f"the hook {hook!r} has no `yield`, and has returned no context manager")
+    manager.__enter__()
+    stack.push(partial(_leave, manager))
+
+
+# These two drop the answer of the context manager, so that it cannot swallow an error.
+def _leave(manager: Any, *error: object) -> None:
+    manager.__exit__(*error)
+
+
+async def _leave_async(manager: Any, *error: object) -> None:
+    await manager.__aexit__(*error)
+
+
+SUBMIT_HOOKS: list[Callable[[Submission], None]] = []
+
+#: For each hook, the function that returns its context manager, and true if that is an ``async`` one.
+ATTEMPT_HOOKS: dict[Callable[[Attempt], object], tuple[Callable[[Attempt], Any], bool]] = {}

@@ -1,0 +1,125 @@
+"""The options of a task, and the fields of the request that each one sets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
+
+from .._forms.fields import millis, moment
+
+if TYPE_CHECKING:
+    from ..sessions import Session
+    from ..submitted import Task
+
+
+class RunOptions(TypedDict, total=False):
+    """The options that every task can have, also a failure hook: see :meth:`tenure.Client.submit`."""
+
+    retries: int | None
+    backoff: float | timedelta | None
+    backoff_max: float | timedelta | None
+    jitter: Literal["quarter", "full", "none"] | None
+    timeout: float | timedelta | None
+    keep: float | timedelta | None
+    priority: int | None
+    needs: Mapping[str, str] | None
+    tenant: str | None
+    limits: str | Iterable[str]
+    one_per: str | None
+    at_most_once: bool
+    survive_outage: float | timedelta | None
+    headers: Mapping[str, str] | None
+
+
+class TaskOptions(RunOptions, total=False):
+    """The options of :func:`tenure.task`, and of the tasks of jobs and schedules."""
+
+    start: datetime | timedelta | None
+    deadline: datetime | timedelta | None
+
+
+class SubmitOptions(TaskOptions, total=False):
+    """The options of :meth:`tenure.Client.submit`."""
+
+    key: str | None
+    after: Task | str | Iterable[Task | str]
+    after_any: Task | str | Iterable[Task | str]
+    attached_to: Session | str | None
+
+
+def given(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options of a task that are set among these arguments. The result can be used for several tasks."""
+    found = {name: value for name, value in options.items() if name in FIELDS and value is not None}
+    for name in found.keys() & {"limits", "after", "after_any"}:
+        items = found[name]
+        found[name] = list(items) if isinstance(items, Iterable) and not isinstance(items, str) else [items]
+    if found.get("after") and found.get("after_any"):
+        raise ValueError("give only one of `after` and `after_any`")
+    if found.get("at_most_once"):
+        found.setdefault("retries", 0)
+    return found
+
+
+def merged(general: Mapping[str, Any], specific: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options of both. The specific ones win, also over another option that would defeat them."""
+    found = {**general, **specific}
+    if specific.get("at_most_once") and "retries" not in specific:
+        found["retries"] = 0
+    if specific.get("backoff") and found.get("backoff_max") and "backoff_max" not in specific:
+        found["backoff_max"] = max(found["backoff"], found["backoff_max"], key=millis)
+    return found
+
+
+def fields_of(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of a new task. An option that is not set has none, so that older nodes accept the task."""
+    return {field: item for name, value in given(options).items() for field, item in FIELDS[name](value).items()}
+
+
+def _id(thing: Task | Session | str) -> str:
+    return thing if isinstance(thing, str) else thing.id
+
+
+def _jitter(name: str) -> str:
+    if name not in ("quarter", "full", "none"):
+        raise ValueError(f'`jitter` is "quarter", "full" or "none", not {name!r}')
+    return name
+
+
+def _headers(headers: Mapping[str, str]) -> dict[str, str]:
+    for name, value in headers.items():
+        if not isinstance(name, str) or not isinstance(value, str):
+            raise TypeError(f"names and values of headers are texts, but {name!r} has a `{type(value).__name__}`")
+    return dict(headers)
+
+
+#: For each option, the function that returns its fields.
+FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
+    "retries": lambda count: {"retries": count},
+    "backoff": lambda span: {"backoff_ms": millis(span)},
+    "backoff_max": lambda span: {"backoff_max_ms": millis(span)},
+    "jitter": lambda name: {"jitter": _jitter(name)},
+    "timeout": lambda span: {"timeout_ms": millis(span)},
+    "keep": lambda span: {"keep_ms": millis(span)},
+    "priority": lambda number: {"priority": number},
+    "needs": lambda labels: {"needs": dict(labels)} if labels else {},
+    "tenant": lambda name: {"tenant": name},
+    "limits": lambda names: {"limits": names} if names else {},
+    "one_per": lambda name: {"one_per": name},
+    "at_most_once": lambda is_set: {"delivery": "at-most-once"} if is_set else {},
+    "survive_outage": lambda span: {"survive_outage_ms": millis(span)},
+    "headers": lambda headers: {"headers": _headers(headers)} if headers else {},
+    "start": lambda when: moment("start", when),
+    "deadline": lambda when: moment("deadline", when),
+    "key": lambda key: {"once_key": key} if key else {},
+    "after": lambda tasks: {"after": [*map(_id, tasks)]} if tasks else {},
+    "after_any": lambda tasks: {"after": [*map(_id, tasks)], "any_end": True} if tasks else {},
+    "attached_to": lambda session: {"attached_to": _id(session)},
+}
+
+#: The options that give way to a parameter with their name, because release 0.7.0 passes them to the function.
+YIELDING = frozenset({"backoff", "backoff_max", "jitter", "headers", "attached_to", "survive_outage"})
+YIELDING_IN_SCHEDULES = YIELDING | {"start", "deadline"}
+
+#: The options that a worker declares for the tasks that were submitted without them.
+DECLARED = ("retries", "backoff", "backoff_max", "jitter", "timeout")

@@ -1,0 +1,74 @@
+"""The errors after which a task is tried again, and the delay that it asks for."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+from email.utils import mktime_tz, parsedate_tz
+from typing import Union
+
+from .._forms.fields import millis
+from ..attempts import Fatal, Stopped
+
+#: One class of errors, or several.
+Errors = Union[type[BaseException], Iterable[type[BaseException]]]
+
+
+class Retry(Exception):
+    """Raised by a task: this attempt has failed, and the next one should start ``after`` a time.
+
+    That is a number of seconds, a ``timedelta``, a date, or the text of the HTTP header ``Retry-After``. With ``None``
+    or a text that cannot be read, the backoff applies. The attempt counts against the ``retries`` of the task.
+    """
+
+    def __init__(
+        self,
+        message: str = "the task has asked for a retry",
+        *,
+        after: float | timedelta | datetime | str | None = None,
+    ) -> None:
+        super().__init__(message)
+        seconds = _header_seconds(after) if isinstance(after, str) else _seconds(after)
+        #: The delay in seconds.
+        self.after = None if seconds is None else min(max(0.0, seconds), DELAY_MAX)
+
+
+def classes_of(errors: Errors) -> tuple[type[BaseException], ...]:
+    """Return the classes in the option ``retry_on``. Raises :class:`TypeError` for anything else."""
+    classes = tuple(errors) if isinstance(errors, Iterable) else (errors,)
+    if not all(isinstance(cls, type) and issubclass(cls, BaseException) for cls in classes):
+        raise TypeError(f"`retry_on` takes classes of exceptions, not {errors!r}")
+    return classes
+
+
+def verdict(error: BaseException, retry_on: tuple[type[BaseException], ...] | None) -> tuple[bool, int | None]:
+    """Return true if another attempt may follow this error, and the delay in milliseconds that replaces the backoff."""
+    if isinstance(error, Retry):
+        return True, None if error.after is None else millis(error.after)
+    if isinstance(error, Fatal):
+        return False, None
+    # A stop is no error of the function.
+    return retry_on is None or isinstance(error, (*retry_on, Stopped, asyncio.CancelledError)), None
+
+
+def _seconds(after: float | timedelta | datetime | None) -> float | None:
+    if isinstance(after, datetime):
+        return after.timestamp() - time.time()
+    return after.total_seconds() if isinstance(after, timedelta) else after
+
+
+def _header_seconds(text: str) -> float | None:
+    """Return the delay in a number of seconds or in an HTTP date (RFC 9110, 10.2.3)."""
+    try:
+        if text.strip().replace(".", "", 1).isdecimal():
+            return float(text)
+        date = parsedate_tz(text)
+        return None if date is None else mktime_tz(date) - time.time()
+    except (ValueError, OverflowError, IndexError):
+        return None
+
+
+#: The longest delay of the cluster, in seconds.
+DELAY_MAX = 30 * 24 * 3600.0

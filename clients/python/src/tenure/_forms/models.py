@@ -1,0 +1,46 @@
+"""The parts in which a model of pydantic 2 travels. Only the application imports that package."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+
+def is_model(cls: type) -> bool:
+    """Return true for a subclass of ``pydantic.BaseModel``."""
+    return issubclass(cls, getattr(sys.modules.get("pydantic.main"), "BaseModel", ())) and hasattr(cls, "model_fields")
+
+
+def state_of(model: Any) -> dict[str, Any]:
+    """Return the values of a model, from which it is restored without another validation."""
+    return {"fields": _fields(model), "set": sorted(model.model_fields_set), "private": model.__pydantic_private__}
+
+
+def json_of(model: Any) -> str | None:
+    """Return the JSON text that pydantic makes of a model, or ``None`` if that changes a field, such as a secret."""
+    try:
+        text: str = model.model_dump_json(by_alias=True, round_trip=True)
+        return text if _fields(model.model_validate_json(text)) == _fields(model) else None
+    except ValueError:
+        return None
+
+
+def restored(cls: Any, state: dict[str, Any] | str) -> Any:
+    """Return the model for a result of :func:`state_of` or :func:`json_of`. Newer fields get their defaults."""
+    if isinstance(state, str):
+        return cls.model_validate_json(state)
+    fields = state["fields"]
+    for name, field in cls.model_fields.items():
+        if name not in fields and field.is_required():
+            raise ValueError(f"the field `{name}` of `{cls.__name__}` is missing")
+    model = cls.model_construct(_fields_set=set(state["set"]), **fields)
+    # That has called `model_post_init`, whose changes the fields have already.
+    vars(model).update({name: fields[name] for name in cls.model_fields if name in fields})
+    if model.__pydantic_private__ is not None:
+        model.__pydantic_private__.update(state["private"] or {})
+    return model
+
+
+def _fields(model: Any) -> dict[str, Any]:
+    declared = {name: value for name, value in vars(model).items() if name in type(model).model_fields}
+    return {**declared, **(model.model_extra or {})}

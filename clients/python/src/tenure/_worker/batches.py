@@ -1,0 +1,65 @@
+"""The batches in which results travel.
+
+A request and a commit cost more processor time than several short tasks. So the results of short tasks wait for each
+other for a moment. The master refills their slots in the same commit, and one poll fetches the next round.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+
+from .._clock import now
+from .messages import Done
+from .pool import Run
+
+
+class Batches:
+    """Results that are not sent yet. ``expected`` returns the number of results that are likely to follow soon."""
+
+    def __init__(self, expected: Callable[[], int]) -> None:
+        self._expected = expected
+        self._changed = threading.Condition()
+        self._results: list[tuple[Run, Done]] = []
+        #: The next batch leaves with so many results, or at this time.
+        self._wanted = 1
+        self._due = 0.0
+        self._is_closed = False
+
+    def add(self, run: Run, done: Done) -> None:
+        with self._changed:
+            if not self._results:
+                self._wanted = min(1 + self._expected(), WANTED_MAX) if is_short(run) else 1
+                self._due = now() + GATHERING
+            self._results.append((run, done))
+            if len(self._results) in (1, self._wanted):
+                self._changed.notify()
+
+    def take(self) -> list[tuple[Run, Done]]:
+        """Wait for the next batch. It is empty only after :meth:`close`."""
+        with self._changed:
+            while len(self._results) < self._wanted and not self._is_closed:
+                if self._results and now() >= self._due:
+                    break
+                self._changed.wait(self._due - now() if self._results else None)
+            batch, self._results = self._results[:BATCH_MAX], self._results[BATCH_MAX:]
+            return batch
+
+    def close(self) -> None:
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+
+
+def is_short(run: Run) -> bool:
+    """Return true if an attempt has only just begun, and does not wait."""
+    return now() - run.since < SHORT and not run.is_waiting
+
+
+#: Time in seconds up to which an attempt counts as short, and for which its result waits at most.
+SHORT = 0.01
+GATHERING = 0.003
+
+#: Number of results at which a batch waits no longer, and the most that it has.
+WANTED_MAX = 32
+BATCH_MAX = 256

@@ -1,0 +1,99 @@
+"""The command that runs a worker: its options, its lines and its exit code."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from .._forms.text import printable
+from .._http import Transport
+from .._lifeline import reap_orphans
+from ..client import Client
+from ..errors import TenureError
+from .cores import cores
+from .reports import Notes
+from .signals import draining
+from .supervisor import Supervisor, process_plan
+
+
+def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
+    """Run the tasks of these modules with the parsed options, and return the exit code."""
+    limits = {name: options[name] for name in ("processes", "slots", "max_tasks", "max_memory")}
+    plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], **limits)
+    notes = Notes(event=_say, routine=(lambda lines: None) if options["quiet"] else _say_all)
+    try:
+        supervisor = Supervisor(plan, _connect, notes, ttl=10.0, name=options["name"], labels=dict(options["label"]))
+    except ValueError as error:
+        _say(f"error: {error}")
+        return 2
+
+    reap_orphans()
+    try:
+        with draining(supervisor.stop, owns_process=True):
+            supervisor.run()
+    except TenureError as error:
+        _say(f"error: {error}".rstrip(), keep="\n")
+        return 3 if error.code == "unreachable" else 1
+    return 0
+
+
+def _connect(settings: Mapping[str, str]) -> Transport:
+    os.environ.update(settings)
+    return Client()._http
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options that :func:`run` needs."""
+    add = parser.add_argument
+    add("--kind", action="append", help="run only tasks of this kind; can be repeated")
+    add("--all-tasks", action="store_true", help="also run the tasks of all modules that are imported")
+    add(
+        "--processes", type=_processes, metavar="N", help="number of processes, or `auto` for one per core [default: 1]"
+    )
+    add("--slots", type=_count, metavar="N", help="tasks at the same time in each [default: 4, or 1 with --processes]")
+    add("--max-tasks", type=_count, metavar="N", help="renew a process after this many tasks")
+    add(
+        "--max-memory", type=_size, metavar="SIZE", help="renew a process that has more memory after a task, as in 2GiB"
+    )
+    add("--name", help="name in `tenure worker ls` and in histories [default: HOST:PID]")
+    add("--label", type=_label, action="append", default=[], metavar="KEY=VALUE", help="a label that tasks can need")
+    add("-q", "--quiet", action="store_true", help="print no lines for attempts that succeed")
+
+
+def _count(text: str) -> int:
+    if not re.fullmatch(r"0*[1-9][0-9]{0,17}", text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number of at least 1")
+    return int(text)
+
+
+def _processes(text: str) -> int:
+    return cores() if text == "auto" else _count(text)
+
+
+def _size(text: str) -> int:
+    found = re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]+)?) ?([kmgt])(i?)b?", text.lower())
+    if not found or not float(found[1]):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a size; use for example 500MB or 2GiB")
+    return int(float(found[1]) * (1024 if found[3] else 1000) ** (1 + "kmgt".index(found[2])))
+
+
+def _label(text: str) -> tuple[str, str]:
+    key, separator, value = text.partition("=")
+    if not key or not separator:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a label; use KEY=VALUE")
+    return key, value
+
+
+def _say(line: str, keep: str = "") -> None:
+    _say_all([line], keep)
+
+
+def _say_all(lines: list[str], keep: str = "") -> None:
+    with suppress(OSError):  # The terminal is gone, or the disk is full.
+        sys.stderr.write("".join(f"{printable(line, keep)}\n" for line in lines))
+        sys.stderr.flush()

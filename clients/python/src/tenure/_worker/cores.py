@@ -1,0 +1,36 @@
+"""The number of processors that a worker may use."""
+
+from __future__ import annotations
+
+import math
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+
+def cores() -> int:
+    """Return the number of usable processors. The quota of a container counts, rounded up."""
+    visible = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
+    return min([visible, *quotas(Path("/"))])
+
+
+def quotas(root: Path) -> Iterator[int]:
+    """Yield the quotas of the control group of this process and of the groups above it, in whole processors."""
+    with suppress(OSError, ValueError):
+        for line in (root / "proc/self/cgroup").read_text().splitlines():
+            _, controllers, path = line.split(":", 2)
+            if not controllers:
+                mount, files = root / "sys/fs/cgroup", ["cpu.max"]
+            elif "cpu" in controllers.split(","):
+                mount, files = root / "sys/fs/cgroup/cpu", ["cpu.cfs_quota_us", "cpu.cfs_period_us"]
+            else:
+                continue
+            # A container may see its own group as the top one.
+            own = Path(path.lstrip("/"))
+            for group in (own, *own.parents):
+                with suppress(OSError, ValueError):  # A group without a quota has no file, or "max".
+                    quota, period = (int(word) for file in files for word in (mount / group / file).read_text().split())
+                    if quota > 0 and period > 0:
+                        yield math.ceil(quota / period)

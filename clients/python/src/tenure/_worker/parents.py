@@ -1,0 +1,59 @@
+"""The attempts that wait for other tasks while their worker stops.
+
+The cluster still gives the worker their children, unless it is too old. If an awaited task does not start anywhere, its
+parent is handed back, unless that may be an at-most-once task.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from .._clock import now
+from .pool import Run
+
+
+class Parents:
+    """The waiting parents of a worker that stops."""
+
+    def __init__(self, note: Callable[[str], None], is_pending: Callable[[str], bool]) -> None:
+        self._note = note
+        self._is_pending = is_pending
+        #: The oldest task that each one waits for, and the time at which that began or was last checked.
+        self._waits: dict[Run, tuple[str | None, float]] = {}
+
+    @property
+    def are_left(self) -> bool:
+        """True if an attempt that has waited was still running at the last look."""
+        return bool(self._waits)
+
+    def look(self, runs: list[Run], *, has_room: bool) -> list[Run]:
+        """Tell the user about new parents among these attempts, and return those that should be handed back."""
+        self._waits = {run: self._waits[run] for run in runs if run in self._waits}
+        parents = [run for run in runs if run.is_parent and not run.is_stopped]
+        for run in parents:
+            if run not in self._waits:
+                self._note(f"{run.start.attempt} {run.start.kind}: waits for other tasks; {_plan(run)}")
+            # A parent that polls waits for no task between two of its waits.
+            if run not in self._waits or run.awaited not in (None, self._waits[run][0]):
+                self._waits[run] = run.awaited, now()
+        repeatable = [run for run in parents if run.start.may_repeat]
+        # One request at each look leaves time for the polls.
+        oldest = min(repeatable, key=lambda run: self._waits[run][1], default=None)
+        return [oldest] if oldest and has_room and self._is_stalled(oldest) else []
+
+    def _is_stalled(self, run: Run) -> bool:
+        task, since = self._waits[run]
+        if now() - since < STALL_TIMEOUT:
+            return False
+        self._waits[run] = task, now()
+        return task is not None and self._is_pending(task)
+
+
+def _plan(run: Run) -> str:
+    if run.start.may_repeat:
+        return "it is handed back if they do not start"
+    return "it may be an at-most-once task, so the worker ends only after them"
+
+
+#: Time in seconds for which a parent waits for one pending task before it is handed back.
+STALL_TIMEOUT = 10.0

@@ -1,0 +1,193 @@
+"""The children of a pool: their starts, renewals and ends."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from ..._clock import now
+from ..children import EXIT_TIME, Child, Listener
+from ..messages import (
+    Broken,
+    Exit,
+)
+from .runs import Run
+
+
+@dataclass(frozen=True)
+class Plan:
+    """The size of a pool, and the limits of its children."""
+
+    #: Starts a child, which is meant for one function at a time or not.
+    launch: Callable[[Listener, bool], Child]
+    #: False if the children are threads, which nothing can end.
+    has_processes: bool
+    children: int
+    slots: int
+    max_tasks: int | None = None
+    max_memory: int | None = None
+
+
+@dataclass(eq=False)
+class State:
+    """The state of a child."""
+
+    #: True if it runs only suspects, and ends with them.
+    is_apart: bool
+    runs: dict[int, Run] = field(default_factory=dict)
+    #: The number of them whose slots are lent.
+    waiting: int = 0
+    #: The number of attempts that it has got.
+    given: int = 0
+    since: float = field(default_factory=now)
+    #: True if the worker has said that its start takes long.
+    is_slow: bool = False
+    is_ready: bool = False
+    #: True if it gets no more attempts.
+    is_retiring: bool = False
+    is_killed: bool = False
+    #: The time by which it must have ended, after it was told to.
+    exit_at: float | None = None
+    #: The last task that was handed back to await its start.
+    expected: str | None = None
+    #: The time at which a process for suspects ends if it has got none.
+    spare_until: float = float("inf")
+    #: The reason why it cannot start.
+    broken: str | None = None
+
+    @property
+    def is_serving(self) -> bool:
+        return self.is_ready and not self.is_retiring
+
+    @property
+    def busy(self) -> int:
+        return len(self.runs) - self.waiting
+
+
+class Processes:
+    """Keeps the children of a plan. The caller holds the lock of the pool, and calls :meth:`tick` on ``timers``."""
+
+    def __init__(self, plan: Plan, listener: Listener, timers: threading.Event) -> None:
+        self.states: dict[Child, State] = {}
+        #: The reason why the last child has not started.
+        self.broken: str | None = None
+        #: Time in seconds that the last start of a child has taken.
+        self.start_time = 0.0
+        self.is_closed = False
+        self._plan = plan
+        self._listener = listener
+        self._timers = timers
+        self._next_launch = 0.0
+
+    def serving(self) -> int:
+        """Return the number of children that take attempts."""
+        return sum(state.is_serving for state in self.states.values())
+
+    def room(self, state: State) -> int:
+        """Return the number of attempts that a child takes before it is full or retires."""
+        free = max(0, self._plan.slots - state.busy)
+        return min(free, self._plan.max_tasks - state.given) if self._plan.max_tasks else free
+
+    def least_busy(self, is_wanted: Callable[[State], bool]) -> Child | None:
+        wanted = {child: state for child, state in self.states.items() if is_wanted(state)}
+        return min(wanted, key=lambda it: (not wanted[it].is_ready, wanted[it].busy, wanted[it].waiting), default=None)
+
+    def launch(self, *, is_apart: bool = False) -> Child | None:
+        try:
+            child = self._plan.launch(self._listener, is_apart or self._plan.slots == 1)
+        except OSError as error:
+            self.pause(str(error))
+            return None
+        self.states[child] = State(is_apart, is_retiring=is_apart)
+        child.start()
+        return child
+
+    def replenish(self) -> None:
+        """Start the children that are missing. One that retires is replaced as soon as it has a free slot."""
+        states = [state for state in self.states.values() if not state.is_apart]
+        present = sum(not state.is_retiring or state.busy >= self._plan.slots for state in states)
+        for _ in range(self._plan.children - present):
+            if not self.is_closed and now() >= self._next_launch:
+                self.launch()
+
+    def retire(self, child: Child, state: State) -> None:
+        state.is_retiring = True
+        self._dismiss_if_done(child, state)
+        self.replenish()
+
+    def _dismiss_if_done(self, child: Child, state: State) -> None:
+        if not state.runs and state.exit_at is None:
+            child.send(Exit())
+            state.exit_at = now() + (EXIT_TIME if state.is_ready else 0.0)
+            self._timers.set()
+
+    def apart(self) -> Child | None:
+        """Return a process for a suspect. If there are many, they share some, and each crash divides them further."""
+
+        def is_open(state: State) -> bool:
+            return state.is_apart and state.exit_at is None and not state.is_killed
+
+        is_full = sum(map(is_open, self.states.values())) >= APART_MAX
+        spare = self.least_busy(lambda state: is_open(state) and state.is_ready and not state.runs)
+        return spare or (self.least_busy(is_open) if is_full else self.launch(is_apart=True))
+
+    def find_slow_starts(self) -> bool:
+        """Return true if the start of another child has become slow."""
+        starting = (state for state in self.states.values() if not state.is_ready and not state.is_slow)
+        slow = [state for state in starting if now() > state.since + SLOW_START]
+        for state in slow:
+            state.is_slow = True
+        return bool(slow)
+
+    def kill(self, child: Child) -> None:
+        state = self.states[child]
+        state.is_killed = state.is_retiring = True
+        child.kill()
+
+    def note_ready(self, state: State) -> None:
+        """Note that a child has started."""
+        self.start_time = now() - state.since
+        if state.is_apart:
+            state.spare_until = now() + SPARE_TIME
+        state.is_ready = True
+
+    def note_broken(self, state: State, message: Broken) -> None:
+        """Note that a child cannot start, and will end."""
+        state.broken, state.is_retiring = message.reason, True
+        state.exit_at, self._next_launch = now() + EXIT_TIME, now() + EXIT_TIME
+        self._timers.set()
+
+    def tick(self) -> None:
+        """End the children whose time has passed, and start those that are missing."""
+        for child, state in self.states.items():
+            if state.spare_until <= now():
+                self._dismiss_if_done(child, state)
+            if not state.is_killed and state.exit_at is not None and state.exit_at <= now():
+                self.kill(child)
+        self.replenish()
+
+    def close(self) -> None:
+        """Let each child end after its attempts, and start no others."""
+        self.is_closed = True
+        for child, state in self.states.items():
+            state.is_retiring = True
+            self._dismiss_if_done(child, state)
+
+    def pause(self, reason: str) -> None:
+        """Put off the next start, because one has failed."""
+        self.broken, self._next_launch = reason, now() + LAUNCH_PAUSE
+        self._timers.set()
+
+
+#: Number of processes for suspects. Each needs the memory of a child.
+APART_MAX = 8
+
+#: Time in seconds for which such a process waits for a suspect that was handed back. Another worker may have got it.
+SPARE_TIME = 60.0
+
+#: Time in seconds before the next try, if a child has not started.
+LAUNCH_PAUSE = 1.0
+
+#: Time in seconds after which the worker says that a child has not started yet.
+SLOW_START = 30.0

@@ -1,0 +1,78 @@
+"""An attempt as the supervisor sees it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from ..._clock import now
+from ..messages import (
+    Answer,
+    Done,
+    Failed,
+    Progress,
+    Request,
+    Start,
+)
+
+
+class Owner(Protocol):
+    """The receiver of the events of an attempt."""
+
+    def write(self, run: Run, data: bytes) -> None:
+        """Take output."""
+
+    def request(self, run: Run, request: Request, answer: Callable[[Answer], None]) -> None:
+        """Send a request to the node."""
+
+    def end(self, run: Run, outcome: Done | Failed) -> None:
+        """Take the outcome."""
+
+    def hand_back(self, run: Run, why: str) -> None:
+        """Take an attempt that has ended through no fault of its own."""
+
+
+@dataclass(eq=False)
+class Run:
+    """An attempt in the supervisor."""
+
+    start: Start
+    owner: Owner
+    since: float = field(default_factory=now)
+    progress: Progress | None = None
+    #: True while it waits for other tasks.
+    is_parent: bool = False
+    #: True if it is an ``async`` function that needs no slot.
+    is_suspended: bool = False
+    #: The reason why the worker has stopped it, if it is to be handed back.
+    recalled: str | None = None
+    #: True if it was stopped for the lack of a lease. Nothing more is said about it.
+    is_given_up: bool = False
+    #: True if the worker itself has stopped it at its time limit. It fails, whatever the function returns.
+    is_late: bool = False
+    #: True once the function has ended. Its result may wait for the end of an outage, beyond the time limit.
+    has_outcome: bool = False
+    #: The time in seconds until then.
+    duration: float = 0.0
+    #: The oldest task that it waited for at the last heartbeat.
+    awaited: str | None = None
+    #: The times of the next steps against a function that must stop.
+    interrupt_at: float | None = None
+    kill_at: float | None = None
+
+    @property
+    def is_stopped(self) -> bool:
+        return self.kill_at is not None
+
+    @property
+    def is_waiting(self) -> bool:
+        """True if its slot is lent."""
+        return self.is_parent or self.is_suspended
+
+    def end(self, outcome: Done | Failed) -> None:
+        """Tell the owner that the function has ended. After a recall, even a result may be partial."""
+        if self.recalled is None:
+            self.owner.end(self, outcome)
+        else:
+            self.owner.hand_back(self, self.recalled)

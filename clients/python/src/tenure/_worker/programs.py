@@ -1,0 +1,68 @@
+"""Adds the processes that an attempt starts or uses to its work."""
+
+from __future__ import annotations
+
+import inspect
+import os
+from concurrent.futures import ProcessPoolExecutor
+from itertools import count, takewhile
+from multiprocessing.process import BaseProcess
+from subprocess import Popen
+from typing import Any
+
+from ..attempts import STARTED_BY, Attempt
+from .threads import Method, wrap
+from .work import IS_POOLED, Work
+
+
+def follow() -> None:
+    """Wrap the methods of the standard library that give work to other processes."""
+    os.environ[STARTED_BY] = str(os.getpid())
+    wrap(Popen, "__init__", _open)
+    wrap(BaseProcess, "start", _start)
+    wrap(ProcessPoolExecutor, "submit", _submit)
+
+
+def _open(attempt: Attempt, open: Method, program: Popen[Any], /, *args: Any, **kwargs: Any) -> None:
+    call, work = _POPEN.bind(program, *args, **kwargs), Work.of(attempt)
+    given = call.arguments.get("env")
+    variables = _inherited() if given is None else given
+    # An environment that the application has put together gets no further variable.
+    if STARTED_BY in list(variables) and os.path.realpath("/proc/self") == f"/proc/{os.getpid()}":
+        call.arguments["env"] = {**variables, **work.mark_program()}
+        open(*call.args, **call.kwargs)
+    else:
+        open(program, *args, **kwargs)
+        work.add_unmarked(program.pid)
+
+
+def _inherited() -> dict[str, str]:
+    """Return the environment of this process, or nothing. ``os.environ`` lacks the changes of C code and ``putenv``."""
+    try:
+        import ctypes
+
+        table = ctypes.POINTER(ctypes.c_char_p).in_dll(ctypes.pythonapi, "environ")
+    except (ImportError, AttributeError, ValueError):
+        return {}
+    # No Python code runs between the entries, so no thread that holds the interpreter lock can move the table.
+    entries = list(takewhile(bool, map(table.__getitem__, count())))
+    return {name: value for name, _, value in (os.fsdecode(entry).partition("=") for entry in entries) if name}
+
+
+def _start(attempt: Attempt, start: Method, process: BaseProcess) -> None:
+    if not IS_POOLED.get():
+        Work.of(attempt).add(process)
+    start(process)
+
+
+def _submit(attempt: Attempt, submit: Method, /, *args: Any, **kwargs: Any) -> Any:
+    token = IS_POOLED.set(True)
+    try:
+        future = submit(*args, **kwargs)
+    finally:
+        IS_POOLED.reset(token)
+    Work.of(attempt).add(future)
+    return future
+
+
+_POPEN = inspect.signature(Popen.__init__)

@@ -1,0 +1,58 @@
+"""The signals that ask a worker to end."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from .._fork import process
+
+
+@contextmanager
+def draining(stop: Callable[[], None], *, owns_process: bool) -> Iterator[None]:
+    """Let the first signal in the block call ``stop``, and the second one end the program.
+
+    A worker that does not own its process leaves the handlers of the application alone. Only the main thread can handle
+    signals, so this does nothing in other threads.
+    """
+    defaults = (signal.SIG_DFL, signal.default_int_handler)
+    before = {kind: signal.getsignal(kind) for kind in ENDING if owns_process or signal.getsignal(kind) in defaults}
+
+    def drain() -> None:
+        for kind, handler in before.items():
+            signal.signal(kind, _die if owns_process or handler == signal.SIG_DFL else handler)
+        stop()
+
+    try:
+        for kind in before:
+            _handle(kind, drain)
+    except ValueError:  # This is not the main thread. Under eventlet, `threading` cannot tell.
+        before.clear()
+    try:
+        yield
+    finally:
+        for kind, handler in before.items():
+            signal.signal(kind, handler or signal.SIG_DFL)
+
+
+def leave_to_supervisor() -> None:
+    """Ignore the signals in a child. systemd sends them to all processes of a service."""
+    for kind in ENDING:
+        _handle(kind, lambda: None)
+
+
+def _handle(kind: int, action: Callable[[], None]) -> None:
+    """Handle a signal in this process. A fork of it still ends, which ``Pool.terminate`` relies on."""
+    own = process()
+    signal.signal(kind, lambda *_: action() if process() == own else _die(kind))
+
+
+def _die(kind: int, _frame: object = None) -> None:
+    signal.signal(kind, signal.SIG_DFL)
+    signal.raise_signal(kind)
+    os._exit(128 + kind)  # The first process of a container gets no signal that it does not handle.
+
+
+ENDING = (signal.SIGTERM, signal.SIGINT)

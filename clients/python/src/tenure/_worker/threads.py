@@ -1,0 +1,106 @@
+"""Passes an attempt on to the threads that work for it.
+
+Python gives a new thread an empty context and has no hook for its start, so this module wraps methods of the standard
+library. Outside of an attempt, the wrappers change nothing.
+
+* A thread belongs to the attempt that starts it, unless it was made a daemon. Libraries do that for their services.
+* The threads of a pool belong to none. Each call belongs to the attempt that submits it.
+* The threads of this package, whose names begin with ``tenure-``, belong to none.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import cache, wraps
+from types import MethodType
+from typing import Any
+
+from ..attempts import CURRENT, THREAD, Attempt, Stopped, running
+from .work import IS_POOLED, Work
+
+Method = Callable[..., Any]
+
+
+@cache
+def pass_attempts_on() -> None:
+    """Wrap the methods, once."""
+    from multiprocessing.pool import ThreadPool  # A program that only submits tasks need not load it.
+
+    wrap(threading.Thread, "start", _start)
+    wrap(ThreadPoolExecutor, "submit", _submit)
+    for name in ("apply_async", "map", "map_async", "starmap", "starmap_async", "imap", "imap_unordered"):
+        wrap(ThreadPool, name, _apply)
+
+
+def wrap(cls: type, name: str, wrapper: Method) -> None:
+    """Within attempts, call ``wrapper`` in place of a method. It gets the attempt, the method and its arguments."""
+    method = getattr(cls, name)
+
+    @wraps(method)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        attempt = running()
+        return method(*args, **kwargs) if attempt is None else wrapper(attempt, method, *args, **kwargs)
+
+    setattr(cls, name, call)
+
+
+def _start(attempt: Attempt, start: Method, thread: threading.Thread) -> None:
+    run = thread.run
+
+    def run_within(_: threading.Thread) -> None:
+        vars(thread).pop("run", None)
+        THREAD.starter = attempt
+        CURRENT.set(attempt)
+        run()
+
+    if thread.daemon in (False, DAEMON) and not thread.name.startswith(OWN) and not IS_POOLED.get():
+        vars(thread)["run"] = MethodType(run_within, thread)  # Sentry wraps it, too, and expects a method.
+        Work.of(attempt).add(thread)
+    _detached(start, thread)
+
+
+def _submit(attempt: Attempt, submit: Method, pool: Any, function: Method, /, *args: Any, **kwargs: Any) -> Any:
+    # The subclass `InterpreterPoolExecutor` pickles its calls.
+    if not pool._thread_name_prefix.startswith(OWN) and type(pool).__module__ != "concurrent.futures.interpreter":
+        function = _bound(attempt, function)
+    return _detached(submit, pool, function, *args, **kwargs)
+
+
+def _apply(attempt: Attempt, apply: Method, pool: object, /, func: Method, *args: Any, **kwargs: Any) -> Any:
+    return apply(pool, _bound(attempt, func), *args, **kwargs)
+
+
+def _detached(method: Method, /, *args: Any, **kwargs: Any) -> Any:
+    with _within(None):
+        return method(*args, **kwargs)
+
+
+def _bound(attempt: Attempt, function: Method) -> Method:
+    work, is_cleanup = Work.of(attempt), attempt.stopped.is_set()
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        with _within(attempt), work.call():
+            if attempt.stopped.is_set() and (attempt._has_ended or not is_cleanup):
+                raise Stopped
+            return function(*args, **kwargs)
+
+    return call
+
+
+@contextmanager
+def _within(attempt: Attempt | None) -> Iterator[None]:
+    token = CURRENT.set(attempt)
+    try:
+        yield
+    finally:
+        CURRENT.reset(token)
+
+
+#: The beginning of the names of this package's threads.
+OWN = "tenure-"
+
+#: The ``daemon`` flag of the threads that run functions. A new thread inherits this very value, unless it gets its own.
+DAEMON: Any = 2

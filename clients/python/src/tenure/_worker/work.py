@@ -1,0 +1,145 @@
+"""The work that an attempt has started beside its function: threads, calls in pools, coroutines and programs.
+
+A stopped attempt has ended only when this work has. Until then the supervisor goes on with the steps of the stop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from pathlib import Path
+from typing import Any
+from weakref import WeakKeyDictionary, WeakSet
+
+from .._fork import PerProcess
+from ..attempts import STARTED_BY, Attempt, Stopped
+
+
+class Work:
+    """The work of one attempt. Any thread may use it."""
+
+    def __init__(self, fence: int) -> None:
+        self._mark = f"{os.getpid()}:{fence}"
+        self._has_programs = False
+        #: The ids of the programs whose descendants cannot be found.
+        self._unmarked: list[int] = []
+        #: True if one of them ran at the interrupt. Only the end of the process group is then sure to end its work.
+        self._is_untraceable = False
+        self._lock = threading.RLock()
+        self._parts: WeakSet[Any] = WeakSet()
+        #: The threads of pools that are in a call of the attempt.
+        self._calling: set[int] = set()
+
+    @staticmethod
+    def of(attempt: Attempt) -> Work:
+        known = _WORK.get()
+        return known.get(attempt) or known.setdefault(attempt, Work(attempt.fence))
+
+    def add(self, part: object) -> None:
+        """Note a thread, a process of ``multiprocessing``, or a future."""
+        with self._lock:
+            self._parts.add(part)
+
+    @contextmanager
+    def call(self) -> Iterator[None]:
+        """Note that this thread works for the attempt during the block."""
+        thread = threading.get_ident()
+        try:
+            self._calling.add(thread)
+            yield
+        finally:
+            with self._lock:
+                self._calling.discard(thread)
+
+    def mark_program(self) -> dict[str, str]:
+        """Return the variable by which a program and its descendants are found, also after their parents have ended."""
+        self._has_programs = True
+        return {STARTED_BY: self._mark}
+
+    def add_unmarked(self, pid: int) -> None:
+        """Note a program that lacks that variable."""
+        with self._lock:
+            self._unmarked = [*filter(_exists, self._unmarked), pid]
+
+    def threads(self) -> list[threading.Thread]:
+        """Return its threads that are alive."""
+        with self._lock:
+            return [part for part in self._parts if isinstance(part, threading.Thread) and part.is_alive()]
+
+    def has_ended(self) -> bool:
+        """Return true if nothing works for the attempt."""
+        with self._lock:
+            if self._calling or any(map(_is_active, self._parts)):
+                return False
+        return not (self._is_untraceable or any(map(_exists, self._unmarked)) or self.programs())
+
+    def programs(self) -> set[int]:
+        """Return the ids of its marked programs."""
+        if not self._has_programs:
+            return set()
+        found, entry = set(), f"{STARTED_BY}={self._mark}\0".encode()
+        for pid in filter(str.isdecimal, os.listdir("/proc")):
+            with suppress(OSError):
+                if entry in Path("/proc", pid, "environ").read_bytes():
+                    found.add(int(pid))
+        return found
+
+    def interrupt(self) -> None:
+        """Interrupt the calls and cancel the coroutines. A whole thread is left alone, since a library may own it."""
+        with self._lock:
+            self._is_untraceable = any(map(_exists, self._unmarked))
+            for thread in self._calling.copy():
+                raise_stopped(thread)
+            for part in self._parts:
+                if isinstance(part, asyncio.Task):
+                    part.get_loop().call_soon_threadsafe(part.cancel)
+
+    def end_programs(self, programs: set[int]) -> None:
+        """Ask these programs to end. If one goes on, kill all programs of the attempt."""
+        _send(programs, signal.SIGTERM)
+        time.sleep(TERM_TIME)
+        left = self.programs()
+        if left & programs:
+            _send(left, signal.SIGKILL)
+
+
+def raise_stopped(thread: int) -> None:
+    """Raise :class:`Stopped` in a thread, as soon as it runs Python code."""
+    with suppress(ImportError, AttributeError):  # Only CPython can do this.
+        import ctypes
+
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(Stopped))
+
+
+def _is_active(part: Any) -> bool:
+    try:
+        return bool(part.is_alive() if hasattr(part, "is_alive") else not part.done())
+    except ValueError:  # The process is closed.
+        return False
+
+
+def _exists(pid: int) -> bool:
+    with suppress(ProcessLookupError):
+        return os.getpgid(pid) >= 0
+    return False
+
+
+def _send(programs: set[int], kind: int) -> None:
+    for pid in programs:
+        with suppress(OSError):
+            os.kill(pid, kind)
+
+
+#: True while a pool may start its processes and their monitor, which serve all attempts.
+IS_POOLED = ContextVar("tenure_is_pooled", default=False)
+
+_WORK: PerProcess[WeakKeyDictionary[Attempt, Work]] = PerProcess(WeakKeyDictionary)
+
+#: Time in seconds from SIGTERM to SIGKILL. It is less than the time from an interrupt to the end of the child.
+TERM_TIME = 0.8

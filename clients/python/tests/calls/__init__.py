@@ -1,0 +1,1 @@
+"""Tests of options, hooks, decorators and retries."""

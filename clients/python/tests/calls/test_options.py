@@ -1,0 +1,114 @@
+"""The options of the decorator, of ``submit`` and of schedules."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import json
+import unittest
+import warnings
+from datetime import datetime, timedelta
+from typing import Any
+
+from mock_cluster import MockCluster
+from real_cluster import TESTS
+
+import tenure
+from tenure._calls.options import FIELDS, SubmitOptions, TaskOptions, fields_of
+
+SCHEMAS = json.loads((TESTS.parents[2] / "node/api/src/openapi/openapi.json").read_text())["components"]["schemas"]
+
+MINUTE = timedelta(minutes=1)
+SHARED = {
+    **dict.fromkeys(["backoff", "backoff_max", "timeout", "keep", "survive_outage", "start", "deadline"], MINUTE),
+    **dict.fromkeys(["retries", "priority"], 7),
+    **dict.fromkeys(["tenant", "limits", "one_per"], "name"),
+    **dict.fromkeys(["needs", "headers"], {"a": "b"}),
+    "jitter": "full",
+    "at_most_once": True,
+}
+
+#: The options that concern one task, which the server refuses for a schedule.
+SINGLE = {"key": "k", "after": "t1", "after_any": "t1", "attached_to": "s1"}
+
+
+def properties(schema: str) -> set[str]:
+    return set(SCHEMAS[schema]["properties"])
+
+
+class Options(unittest.TestCase):
+    def setUp(self) -> None:
+        self.cluster = MockCluster()
+        self.addCleanup(self.cluster.__exit__)
+        self.client = tenure.Client(self.cluster.nodes)
+        self.addCleanup(self.client.close)
+
+    def sent(self, *args: Any, **named: Any) -> Any:
+        return self.cluster.tasks[self.client.submit(*args, **named).id]
+
+    def scheduled(self, *args: Any, **named: Any) -> Any:
+        return self.cluster.schedules[self.client.schedule("plan", *args, **named).name]
+
+    def test_each_field_of_the_server_has_an_option(self) -> None:
+        samples = [*SHARED.items(), *SINGLE.items(), ("start", datetime.now()), ("deadline", datetime.now())]
+        fields = {field for name, value in samples for field in self.sent("kind", **{name: value})}
+        assert properties("NewTask") - fields == {"payload_base64"}
+        assert all(fields_of({name: value}).keys() <= properties("NewTask") for name, value in samples)
+
+        dates = {*self.scheduled("kind", every=1), *self.scheduled("kind", cron="@daily", on_failure=tenure.Hook("a"))}
+        assert properties("NewSchedule") <= dates
+
+        defaults = SCHEMAS["NewWorker"]["properties"]["defaults"]["additionalProperties"]["$ref"].rpartition("/")[2]
+        assert properties(defaults) == tenure.task(name="all", **SHARED)(lambda: 0)._defaults().keys()
+
+    def test_the_decorator_submit_and_schedules_take_the_same_options(self) -> None:
+        assert TaskOptions.__annotations__.keys() == SHARED.keys()
+        assert SubmitOptions.__annotations__.keys() == FIELDS.keys() == {*SHARED, *SINGLE}
+        plain, marked = tenure.task(name="plain")(lambda: 0), tenure.task(name="marked", **SHARED)(lambda: 0)
+        plans = [self.scheduled(plain, every=1, **SHARED)["task"], self.scheduled(marked, every=1)["task"]]
+        for new in (self.sent(plain, **SHARED), self.sent(marked), *plans):
+            assert fields_of(SHARED).items() <= new.items()
+        assert not fields_of(SHARED).keys() & self.sent(plain).keys(), "a field would replace the default of a worker"
+
+    def test_a_submission_replaces_the_options_of_the_decorator_and_adds_headers(self) -> None:
+        marked = tenure.task(name="marked", **{**SHARED, "limits": iter(["db"])})(lambda: 0)
+        new = self.sent(marked, retries=0, timeout=None, at_most_once=False, start=datetime.now(), headers={"c": "d"})
+        assert (new["retries"], new["timeout_ms"], new["headers"]) == (0, 60_000, {"a": "b", "c": "d"})
+        assert not new.keys() & {"delivery", "start_in_ms"}
+        new = self.sent(marked, at_most_once=True)
+        assert (new["retries"], new["limits"], new["headers"]) == (0, ["db"], {"a": "b"})
+        assert self.sent(marked, backoff=90)["backoff_max_ms"] == 90_000
+        assert self.sent(marked, backoff=30)["backoff_max_ms"] == 60_000
+
+    def test_a_wrong_option_fails_at_the_definition(self) -> None:
+        for wrong in ({"key": "k"}, {"jitter": True}, {"headers": {"a": 1}}, {"retry_on": "OSError"}, {"backoff": -1}):
+            self.assertRaises((TypeError, ValueError), tenure.task(**wrong), lambda: 0)
+
+    def test_a_parameter_with_the_name_of_an_option_gets_a_warning_and_a_way_out(self) -> None:
+        read = tenure.task(name="read")(lambda user, key="all": 0)
+        with self.assertWarnsRegex(RuntimeWarning, "`key` sets an option.*with_args") as warned:
+            assert self.sent(read, "ann", key="mail")["once_key"] == "mail"
+        assert warned.filename == __file__
+        with warnings.catch_warnings():
+            warnings.simplefilter("error")
+            assert self.sent(read.with_args("bob", key="mail"), key="1")["payload"] == ["bob", "mail"]
+            assert self.sent(read, "bob", "mail", key="2")["payload"] == ["bob", "mail"]
+
+    def test_a_function_keeps_the_arguments_that_release_0_7_0_gave_it(self) -> None:
+        wrap = functools.wraps(lambda: 0)
+        for function in (lambda headers=None: 0, lambda **more: 0, wrap(lambda **more: print(more))):
+            with self.assertWarnsRegex(RuntimeWarning, "`headers` goes to the function"):
+                new = self.sent(tenure.task(name="fetch")(function), headers={"a": "text"})
+            assert "headers" not in new and "text" in new["payload_text"]
+        assert "headers" in self.sent(tenure.task(name="fetch")(wrap(lambda *args: 0)), headers={"a": "b"})
+        with self.assertWarns(RuntimeWarning):
+            plan = self.scheduled(tenure.task(name="sum")(lambda start: 0), every=1, start=5)
+        assert plan["task"]["payload_text"] == "5"
+
+    def test_the_names_of_our_own_parameters_are_free(self) -> None:
+        named = {"kind": 1, "name": 2, "function": 3}
+        notify = tenure.task(name="notify")(lambda kind, name, function: 0)
+        task = asyncio.run(tenure.AsyncClient(self.client).submit(notify, **named))
+        assert self.cluster.tasks[task.id]["payload"] == [1, 2, 3]
+        assert self.scheduled(notify, every=1, **named)["task"]["payload_text"].rstrip() == "[1, 2, 3]"
+        assert self.sent(kind="a")["kind"] == self.client.schedule(name="plan", kind="a", every=1).kind

@@ -1,0 +1,1 @@
+"""Tests of the traffic between the package and the nodes."""

@@ -1,0 +1,1 @@
+"""Tests of workers in the surroundings of real applications."""
