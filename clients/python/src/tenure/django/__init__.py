@@ -1,0 +1,8 @@
+"""Tenure in a Django project: add ``"tenure.django"`` to ``INSTALLED_APPS``.
+
+The tasks of ``django.tasks`` and of its backport then go to the cluster, and ``manage.py tenure_worker`` runs them.
+"""
+
+from ._submit import client, submit_on_commit
+
+__all__ = ["client", "submit_on_commit"]

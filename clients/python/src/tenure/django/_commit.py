@@ -1,0 +1,70 @@
+"""Submissions that wait for the commit of a transaction."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from django.db import DEFAULT_DB_ALIAS, connections
+
+from ..errors import Unavailable
+from ._settings import configured
+
+
+def on_commit(submit: Callable[[], object], new: Mapping[str, Any], using: str = DEFAULT_DB_ALIAS) -> None:
+    """Submit a described task at the commit. Unlike ``transaction.on_commit``, this opens no connection."""
+    connection = connections[using]
+    if connection.in_atomic_block and not configured().is_immediate:
+        Commit.of(connection).add(connection, submit, new)
+    elif connection.in_atomic_block or (connection.connection is not None and not connection.autocommit):
+        connection.on_commit(submit)  # Django refuses this in a manual transaction, whose commit it does not report.
+    else:
+        submit()
+
+
+class Commit:
+    """The submissions of one transaction.
+
+    Django drops all callbacks behind one that raises an error. So the first error is kept until the last submission.
+    """
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._errors: list[Exception] = []
+
+    @classmethod
+    def of(cls, connection: Any) -> Commit:
+        """Return the instance for the open transaction."""
+        ends = (getattr(callback, "func", None) for _, callback, _ in reversed(connection.run_on_commit))
+        return next((end for end in ends if isinstance(end, cls)), cls())
+
+    def add(self, connection: Any, submit: Callable[[], object], new: Mapping[str, Any]) -> None:
+        """Register a submission, and behind it a possible end."""
+        self._count += 1
+        connection.on_commit(partial(self._submit, submit, new))
+        # The end belongs to no savepoint, because it must outlast a rollback of the last submission.
+        connection.run_on_commit.append((set(), partial(self, self._count), False))
+
+    def __call__(self, number: int) -> None:
+        """Raise the first error if the submission with this number was the last."""
+        if number == self._count and self._errors:
+            errors, self._errors = self._errors, []
+            raise errors[0]
+
+    def _submit(self, submit: Callable[[], object], new: Mapping[str, Any]) -> None:
+        # Each further task would wait for the cluster just as long.
+        if self._errors and isinstance(self._errors[-1], Unavailable):
+            _log_loss(new, "was not", self._errors[-1])
+            return
+        try:
+            submit()
+        except Exception as error:
+            self._errors.append(error)
+            _log_loss(new, "may not have been" if getattr(error, "maybe_applied", False) else "was not", error)
+
+
+def _log_loss(new: Mapping[str, Any], verb: str, error: Exception) -> None:
+    text = "the task %r with the key %r %s submitted, although its transaction has committed: %s"
+    logging.getLogger("tenure").error(text, new["kind"], new["once_key"], verb, error)

@@ -1,0 +1,124 @@
+"""Django's ``TaskResult``, and its form in the cluster.
+
+The input of a task is an :class:`Envelope`. The output repeats it beside the return value, because the cluster drops
+the input of a task that is done.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, TypedDict
+
+from django.conf import settings
+from django.utils import timezone
+
+from .._forms.fields import date_of, decoded, result_of
+from ._interfaces import Interface, interface_of
+
+
+class Envelope(TypedDict):
+    """One call of ``enqueue``. It names no code: the kind of the task chooses among the declared functions."""
+
+    id: str
+    args: list[Any]
+    kwargs: dict[str, Any]
+    backend: str
+    queue_name: str
+    priority: int
+    run_after: str | None
+    enqueued_at: str | None
+
+
+def envelope_of(task: Any, id: str, args: Any, kwargs: Any) -> Envelope:
+    """Return the input for a call of a task."""
+    plain = interface_of(task).plain
+    return Envelope(
+        id=id,
+        args=plain(args),
+        kwargs=plain(kwargs),
+        backend=task.backend,
+        queue_name=task.queue_name,
+        priority=int(task.priority),
+        run_after=task.run_after and task.run_after.isoformat(),
+        enqueued_at=timezone.now().isoformat(),
+    )
+
+
+def new_result(task: Any, envelope: Envelope) -> Any:
+    """Return the result of a call that has had no attempt. It has its own copy of the arguments."""
+    interface = interface_of(task)
+    return interface.Result(
+        task=task.using(
+            backend=envelope["backend"],
+            queue_name=envelope["queue_name"],
+            priority=envelope["priority"],
+            run_after=_date(envelope["run_after"]),
+        ),
+        id=envelope["id"],
+        status=interface.Status.READY,
+        enqueued_at=_date(envelope["enqueued_at"]),
+        started_at=None,
+        last_attempted_at=None,
+        finished_at=None,
+        args=interface.plain(envelope["args"]),
+        kwargs=interface.plain(envelope["kwargs"]),
+        backend=envelope["backend"],
+        errors=[],
+        worker_ids=[],
+        # Only django-tasks 0.11 has this field.
+        **({"metadata": {}} if "metadata" in interface.Result.__dataclass_fields__ else {}),
+    )
+
+
+def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any:
+    """Return the result for the status of a task in the cluster."""
+    interface, result = interface_of(task), new_result(task, envelope)
+    states = {"pending": interface.Status.READY, "assigned": interface.Status.RUNNING, "done": interface.SUCCESSFUL}
+    starts = [event for event in view["history"] if event["event"] == "assigned"]
+    workers = [event.get("worker_name") or "" for event in starts]
+    update(
+        result,
+        status=states.get(view["state"], interface.Status.FAILED),
+        started_at=_date(starts[0].get("date")) if starts else None,
+        last_attempted_at=_date(starts[-1].get("date")) if starts else None,
+        finished_at=_date(view.get("ended_at")),
+        # Django counts the attempts by this list, and a long history lacks its oldest events.
+        worker_ids=[""] * (view["attempts"] - len(workers)) + workers,
+        errors=_errors(interface, view),
+        _return_value=result_of(view)["value"] if view["state"] == "done" else None,
+    )
+    return result
+
+
+def update(result: Any, **fields: Any) -> None:
+    """Set fields of a frozen result, as Django's own backends do."""
+    for name, value in fields.items():
+        object.__setattr__(result, name, value)
+
+
+def _errors(interface: Interface, view: Mapping[str, Any]) -> list[Any]:
+    """Return the errors of the attempts. The cluster has a traceback only for the error that has ended the task."""
+    failures = [event for event in view["history"] if event["event"] == "failed"]
+    errors = [_error(interface, event.get("error") or event["text"]) for event in failures]
+    if view["is_final"] and view["state"] != "done":
+        if failures and view["state"] == "failed" and failures[-1] is view["history"][-1]:
+            errors.pop()
+        message = view.get("message") or f"the task is {view['state']}"
+        if view["state"] == "cancelled":
+            message = f"cancelled: {message}"  # The reason must not be taken for a class, which Django would import.
+        errors.append(_error(interface, message, decoded(view, "output").decode(errors="replace")))
+    return errors
+
+
+def _error(interface: Interface, message: str, traceback: str = "") -> Any:
+    """Return the error for a message. That of a time limit, a crash or a cancellation names no class."""
+    named = re.match(r"(\w+\.[\w.<>]+): ", message)
+    path = named[1] if named else "tenure.errors.TaskFailed"
+    return interface.Error(exception_class_path=path, traceback=traceback or message)
+
+
+def _date(text: str | None) -> datetime | None:
+    date = date_of(text)
+    return timezone.make_naive(date) if date and date.tzinfo and not settings.USE_TZ else date

@@ -1,0 +1,107 @@
+"""Submission of a task when the transaction of the caller commits."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+from collections.abc import Awaitable, Mapping
+from contextvars import copy_context
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Any
+
+from asgiref.sync import async_to_sync
+from django.db import DEFAULT_DB_ALIAS
+
+from .._calls.describe import describe
+from .._calls.options import SubmitOptions
+from .._clock import now
+from .._forms.text import printable
+from .._http import Transport
+from ..attempts import CURRENT, Attempt
+from ..client import Client
+from ..errors import TenureError
+from ..tasks import Call, as_task
+from ._commit import on_commit
+from ._settings import configured
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+def client() -> Client:
+    """Return the client that the project shares. The first call finds the cluster, as :class:`tenure.Client` does."""
+    return _client(Transport.test_place and Transport.test_place.nodes)
+
+
+@lru_cache(maxsize=1)
+def _client(_test_nodes: object) -> Client:
+    return Client()
+
+
+def submit_on_commit(call: Call[Any], /, *, using: str = DEFAULT_DB_ALIAS, **options: Unpack[SubmitOptions]) -> None:
+    """Submit ``function.with_args(…)`` when the transaction on the database ``using`` commits, or at once without one.
+
+    The options are those of :meth:`tenure.Client.submit`. The arguments are checked and copied before the commit.
+    """
+    if not isinstance(call, Call):
+        raise TypeError(f"{call!r} is not a call; use submit_on_commit(function.with_args(ARGUMENTS), OPTIONS)")
+    for name in options.keys() - SubmitOptions.__annotations__.keys():
+        raise TypeError(f"`{name}` is not an option; give the arguments of the function to `with_args`")
+    new = describe(call, options=options)
+    on_commit(partial(run_here, call, new) if configured().is_immediate else partial(send, new), new, using)
+
+
+def send(new: dict[str, Any]) -> None:
+    """Submit a described task, and log a warning if no worker can run it."""
+    http = client()._http
+    task = http.send("POST", "/v1/tasks", new, repeatable=True).json()["id"]
+    checked, demand = _checked(http, now() // CHECK_INTERVAL), (new["kind"], *new.get("needs", {}).items())
+    if demand not in checked:
+        checked.add(demand)
+        _warn_without_worker(http, task)
+
+
+@lru_cache(maxsize=1)
+def _checked(_http: Transport, _interval: float) -> set[object]:
+    """Return the kinds and labels whose workers were checked in this interval."""
+    return set()
+
+
+def _warn_without_worker(http: Transport, task: str) -> None:
+    try:
+        reasons = http.send("GET", f"/v1/tasks/{task}/explain").json()["reasons"]
+    except TenureError:
+        return  # The task is recorded, so the caller must not get an error.
+    for reason in reasons:
+        if hint := HINTS.get(reason["code"]):
+            logging.getLogger("tenure").warning("%s waits: %s; %s", task, printable(reason["text"]), hint)
+
+
+def run_here(call: Call[Any], new: Mapping[str, Any]) -> None:
+    """Run a described task once in this thread, with the arguments that a worker would get."""
+    if isinstance(call.kind, str):
+        raise TypeError(f"`{call.kind}` is only a name, and needs a cluster; use tenure.django.testing.cluster()")
+    function = as_task(call.kind)
+    args, kwargs = function._arguments(new["payload_text"].encode())
+    attempt = Attempt(
+        task="t0", attempt="t0#1", fence=0, once_key=new["once_key"], kind=new["kind"], headers=new.get("headers", {})
+    )
+    context = copy_context()
+    context.run(CURRENT.set, attempt)
+    result = context.run(function.function, *args, **kwargs)
+    if inspect.isawaitable(result):
+        context.run(async_to_sync(_wait_for), result)
+
+
+async def _wait_for(result: Awaitable[object]) -> None:
+    await result
+
+
+#: The remedies for the reasons why no worker takes a task.
+HINTS = {
+    "no-handler": "start `manage.py tenure_worker`, and import the task in the module `tasks` of an installed app",
+    "no-label": "start `manage.py tenure_worker` with its `--queue` or `--label`",
+}
+
+#: The interval in seconds in which a process checks the workers of a kind once.
+CHECK_INTERVAL = 60

@@ -1,0 +1,159 @@
+"""The backend for ``django.tasks`` and for its backport.
+
+A result needs its id before the transaction commits, and so before the cluster knows the task. The id is therefore
+random, and is part of the once key of the task.
+"""
+
+from __future__ import annotations
+
+import re
+import uuid
+from collections import deque
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+
+from .._calls.describe import describe
+from .._forms.fields import decoded, result_of
+from ..errors import NotFound, TenureError
+from ..tasks import Call
+from ._commit import on_commit
+from ._interfaces import INTERFACES, Interface, interface_of
+from ._results import envelope_of, new_result, stored_result
+from ._settings import configured
+from ._submit import client, run_here, send
+from ._tasks import DECLARED, announce, discover, function_of, labels_of
+
+if not INTERFACES:
+    raise ImproperlyConfigured("this version of Django has no `django.tasks`; install the package django-tasks")
+_Base: Any = INTERFACES[0].Backend
+
+
+class TenureBackend(_Base):
+    """Submits Django's tasks to the cluster, and reads their results."""
+
+    supports_defer = True
+    supports_async_task = True
+    supports_get_result = True
+    supports_priority = True
+
+    def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
+        if params.get("OPTIONS"):
+            raise ImproperlyConfigured(f"TASKS[{alias!r}] takes no OPTIONS; move them to TENURE['OPTIONS']['*']")
+        super().__init__(alias, params)
+        self.enqueue_on_commit = params.get("ENQUEUE_ON_COMMIT", True)
+
+    @cached_property
+    def _interface(self) -> Interface:
+        """The interface that has made this instance. Both read the same ``TASKS``."""
+        return next((one for one in INTERFACES if one.backends[self.alias] is self), INTERFACES[0])
+
+    @property
+    def task_class(self) -> Any:
+        """The class of the tasks that the decorator makes."""
+        return self._interface.Task
+
+    def validate_task(self, task: Any) -> None:
+        """Check a task, and declare it. Django calls this for each task that it makes."""
+        interface_of(task).Backend.validate_task(self, task)
+        DECLARED.setdefault(task.module_path, task)
+
+    def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """Submit a task when the transaction on the default database commits, or at once without one."""
+        self.validate_task(task)
+        envelope = envelope_of(task, uuid.uuid4().hex, args, kwargs)
+        result, call = new_result(task, envelope), function_of(task.module_path).with_args(envelope)
+        needs = configured().options_of(task.module_path).get("needs") or {}
+        options = {
+            "key": _key(result.id),
+            "priority": envelope["priority"] or None,
+            "start": task.run_after,
+            "needs": {**needs, **labels_of(task.queue_name)},
+        }
+        new = describe(call, options=options, shown=Call(call.kind, tuple(args), kwargs))
+
+        def submit() -> None:
+            if configured().is_immediate:
+                _run_immediately(call, new, result)
+            else:
+                send(new)
+                announce("task_enqueued", result)
+
+        # A task of django-tasks before 0.10 can decide this by itself.
+        waits = getattr(task, "enqueue_on_commit", None)
+        if self.enqueue_on_commit if waits is None else waits:
+            on_commit(submit, new)
+        else:
+            submit()
+        return result
+
+    def get_result(self, result_id: str) -> Any:
+        """Return the present state of a task. It exists from the commit until its record expires."""
+        if configured().is_immediate:
+            for result in _IMMEDIATE_RESULTS.copy():
+                if result.id == result_id:
+                    return result
+        elif re.fullmatch("[0-9a-f]{32}", str(result_id)):
+            with suppress(NotFound):
+                return self._read(result_id)
+        raise self._interface.NoResult(result_id)
+
+    def _read(self, result_id: str) -> Any:
+        view = client().find_task(_key(result_id))
+        if view is None:
+            raise self._interface.NoResult(result_id)
+        path = view["kind"].removeprefix(configured().PREFIX)
+        if path not in DECLARED:
+            discover()
+        if path not in DECLARED:
+            raise self._interface.NoResult(f"{result_id} belongs to {path!r}, which this project does not declare")
+        payload = None if view["state"] == "done" else _input(view["id"])
+        # This has the names of the workers, too. It is read last, because the task may have ended and lost its input.
+        view = client().task(view["id"]).status()
+        envelope = result_of(view)["envelope"] if payload is None else function_of(path).decode(payload)[0]
+        return stored_result(DECLARED[path], envelope, view)
+
+    def save_metadata(self, result_id: str, metadata: Mapping[str, Any]) -> None:
+        """Refuse a feature that only django-tasks 0.11 has."""
+        raise NotImplementedError("Tenure stores no metadata; use tenure.current().progress or checkpoint")
+
+
+def _key(result_id: str) -> str:
+    return f"{configured().PREFIX}django#{result_id}"
+
+
+def _input(task: str) -> bytes | None:
+    """Return the input of a task, or ``None`` if the task is done."""
+    try:
+        return decoded(client()._http.send("GET", f"/v1/tasks/{task}/input").json(), "input")
+    except TenureError as error:
+        if error.code != "ended":
+            raise
+        return None
+
+
+def _run_immediately(call: Call[Any], new: Mapping[str, Any], result: Any) -> None:
+    """Run a task in this thread. Its error goes into the result, as with a worker."""
+
+    def keep(task_result: Any, **_: object) -> None:
+        if task_result.id == result.id:
+            _IMMEDIATE_RESULTS.appendleft(task_result)
+
+    announce("task_enqueued", result)
+    started = interface_of(result.task).signals.task_started
+    started.connect(keep)
+    try:
+        with suppress(Exception, SystemExit):
+            run_here(call, new)
+    finally:
+        started.disconnect(keep)
+    result.refresh()
+
+
+#: The latest results of tasks that ran without a cluster.
+_IMMEDIATE_RESULTS: deque[Any] = deque(maxlen=10_000)
+
+__all__ = ["TenureBackend"]

@@ -1,0 +1,38 @@
+"""``manage.py tenure_worker``."""
+
+from __future__ import annotations
+
+import fnmatch
+import sys
+from argparse import ArgumentParser
+from typing import Any
+
+from django.core.management.base import BaseCommand
+from django.db import connections
+
+from ...._worker import command
+from ..._settings import configured
+from ..._tasks import DECLARED, discover, known_queues, labels_of
+
+
+class Command(BaseCommand):
+    """Runs a worker whose processes set up the project."""
+
+    help = "Runs the tasks of this project: those of django.tasks, and functions that are marked with @tenure.task."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        about = "a queue of django.tasks to serve; can be repeated [default: all that settings and decorators name]"
+        parser.add_argument("--queue", action="append", metavar="NAME", help=about)
+        command.add_options(parser)
+
+    def handle(self, *_: str, **options: Any) -> None:
+        discover()
+        connections.close_all()  # Only the children use the database.
+        for pattern in configured().OPTIONS:
+            if not fnmatch.filter(DECLARED, pattern):
+                self.stderr.write(f"warning: {pattern!r} in TENURE['OPTIONS'] matches no task of django.tasks")
+        labels = labels_of(*options["queue"] or known_queues())
+        options["label"] = [*labels.items(), *options["label"]]
+        options["quiet"] |= options["verbosity"] == 0
+        if code := command.run(["tenure.django._project"], options):
+            sys.exit(code)

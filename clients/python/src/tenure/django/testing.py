@@ -1,0 +1,29 @@
+"""A real cluster and a worker for the tests of a Django project."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from .. import testing
+from .._worker import modules
+from ..client import Client
+from ..worker import Worker
+from ._tasks import known_queues, labels_of, make_functions
+
+
+@contextmanager
+def cluster(*, slots: int = 1) -> Iterator[Client]:
+    """Start an empty cluster and a worker for all tasks of the project, like :func:`tenure.testing.cluster`.
+
+    The tasks run in threads of this process, so they use the database of the tests. They see only committed data, which
+    needs a ``TransactionTestCase``.
+    """
+    make_functions()
+    with testing.cluster() as client:
+        worker = Worker(modules.find((), None).values(), slots=slots, labels=labels_of(*known_queues()), client=client)
+        with testing._running(worker):
+            yield client
+
+
+__all__ = ["cluster"]

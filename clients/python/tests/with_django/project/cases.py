@@ -1,0 +1,200 @@
+"""The tests of the project, for the interface that the variable INTERFACE names."""
+
+import asyncio
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+from datetime import timedelta
+from unittest import mock
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import transaction
+from django.test import TestCase, TransactionTestCase, override_settings
+from django.utils import timezone
+from shop import tasks, urls
+
+import tenure.django.testing
+import tenure.testing
+from tenure._calls.hooks import SUBMIT_HOOKS
+from tenure.django import submit_on_commit
+from tenure.django._interfaces import interface_of
+from tenure.django._settings import Settings
+
+INTERFACE = interface_of(tasks.echo)
+
+
+@tasks.interface.task
+def unknown_to_workers():
+    pass
+
+
+def finished(result):
+    end = time.monotonic() + 60
+    while not result.is_finished:
+        assert time.monotonic() < end, result
+        time.sleep(0.02)
+        result.refresh()
+    return result
+
+
+class WithoutCluster(TestCase):
+    def test_tasks_run_at_the_commit(self):
+        tasks.seen.clear()
+        with self.captureOnCommitCallbacks(execute=True):
+            done, failed = tasks.echo.enqueue(1), tasks.divide.enqueue(1, 0)
+            submit_on_commit(tasks.note.with_args(2))
+            self.assertEqual(tasks.seen, [])
+        self.assertEqual(tasks.seen, [1, 2])
+        self.assertEqual(tasks.echo.get_result(done.id).return_value, [[1], {}])
+        self.assertIs(failed.errors[0].exception_class, ZeroDivisionError)
+
+    def test_a_hook_gets_the_arguments_of_the_caller(self):
+        seen = []
+        self.addCleanup(SUBMIT_HOOKS.remove, tenure.on_submit(seen.append))
+        tasks.echo.enqueue(1, shop="north")
+        self.assertEqual([(one.args, one.kwargs) for one in seen], [((1,), {"shop": "north"})])
+
+    def test_an_exit_and_too_large_a_value_are_failures(self):
+        with self.captureOnCommitCallbacks(execute=True):
+            results = tasks.leave.enqueue(), tasks.echo.enqueue("x" * 600_000)
+        self.assertEqual([result.errors[0].exception_class for result in results], [SystemExit, tenure.Fatal])
+
+    def test_mistakes_are_raised_before_the_commit(self):
+        self.assertRaises(TypeError, tasks.echo.enqueue, object())
+        self.assertRaises(TypeError, submit_on_commit, tasks.note.with_args())
+        self.assertRaisesRegex(TypeError, "with_args", submit_on_commit, tasks.note)
+        self.assertRaisesRegex(TypeError, "retrys", submit_on_commit, tasks.note.with_args(1), retrys=1)
+        with override_settings(TENURE={"OPTIONS": {"*": {"retrys": 1}}}):
+            self.assertRaisesRegex(ImproperlyConfigured, "retrys", tasks.echo.enqueue)
+
+    def test_a_later_pattern_can_forbid_the_retries_of_an_earlier_one(self):
+        settings = Settings(OPTIONS={"*": {"retries": 3}, "*.charge": {"at_most_once": True}})
+        self.assertEqual(settings.options_of("shop.charge"), {"retries": 0, "at_most_once": True})
+
+    def test_a_backend_can_ignore_transactions(self):
+        backend = {"BACKEND": "tenure.django.backend.TenureBackend", "ENQUEUE_ON_COMMIT": False}
+        self.addCleanup(INTERFACE.reload_backends)
+        with override_settings(TASKS={"default": backend}):
+            INTERFACE.reload_backends()
+            self.assertEqual(tasks.divide.enqueue(6, 3).return_value, 2)
+
+
+class WithCluster(TransactionTestCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        stack = ExitStack()
+        cls.addClassCleanup(stack.close)
+        cls.cluster = stack.enter_context(tenure.django.testing.cluster())
+
+    def test_a_result_has_its_call_and_its_dates(self):
+        start, kwargs = timezone.now() + timedelta(seconds=0.2), {"key": {"$tenure": "call"}, "id": "ü"}
+        task = tasks.echo.using(priority=-100, queue_name="mail", run_after=start)
+        result = tasks.echo.get_result(finished(task.enqueue((1, 2), **kwargs)).id)
+        self.assertEqual((result.task, result.args, result.kwargs), (task, [[1, 2]], kwargs))
+        self.assertEqual((result.return_value, result.attempts, result.errors), ([[[1, 2]], kwargs], 1, []))
+        self.assertTrue(result.enqueued_at < result.started_at == result.last_attempted_at <= result.finished_at)
+        with override_settings(USE_TZ=False):
+            self.assertIsNone(tasks.echo.get_result(result.id).finished_at.tzinfo)
+
+    def test_only_a_commit_submits(self):
+        tasks.seen.clear()
+        with transaction.atomic():
+            with transaction.atomic():
+                dropped = tasks.echo.enqueue("dropped")
+                submit_on_commit(tasks.note.with_args("dropped"))
+                transaction.set_rollback(True)
+            items = ["kept"]
+            submit_on_commit(tasks.note.with_args(items), priority=1)
+            kept = tasks.echo.enqueue(items)
+            items.clear()
+            self.assertRaises(INTERFACE.NoResult, kept.refresh)
+        finished(kept)
+        self.assertEqual(tasks.seen, [["kept"], ["kept"]])
+        for id in (dropped.id, "t1", "", "../status"):
+            self.assertRaises(INTERFACE.NoResult, tasks.echo.get_result, id)
+
+    def test_a_refused_task_does_not_drop_the_others_of_its_transaction(self):
+        with self.assertLogs("tenure", "ERROR") as logs, self.assertRaises(tenure.TenureError), transaction.atomic():
+            submit_on_commit(tasks.note.with_args(1), key="refused", one_per="x" * 1000)
+            later = tasks.echo.enqueue()
+            with transaction.atomic():
+                tasks.echo.enqueue()
+                transaction.set_rollback(True)
+        self.assertEqual(finished(later).errors, [])
+        [line] = logs.output
+        self.assertIn("'refused' was not submitted", line)
+
+    def test_a_commit_waits_once_for_a_lost_cluster_and_names_each_task(self):
+        lost = mock.patch("tenure.django.backend.send", side_effect=tenure.Unavailable("no master", maybe_applied=True))
+        raises = self.assertRaises(tenure.Unavailable)
+        with lost as send, self.assertLogs("tenure", "ERROR") as logs, raises, transaction.atomic():
+            first, second = tasks.echo.enqueue(), tasks.echo.enqueue()
+        send.assert_called_once()
+        self.assertRegex("".join(logs.output), f"{first.id}' may not have been .*{second.id}' was not ")
+
+    def test_a_manual_transaction_is_refused(self):
+        transaction.set_autocommit(False)
+        self.addCleanup(transaction.set_autocommit, True)
+        self.assertRaises(transaction.TransactionManagementError, tasks.echo.enqueue)
+
+    def test_each_failed_attempt_has_its_error(self):
+        retried, failed = finished(tasks.decline.enqueue(1)), finished(tasks.decline.enqueue(2))
+        self.assertEqual((retried.return_value, retried.attempts), (retried.id, 2))
+        self.assertEqual([error.exception_class for error in retried.errors], [tasks.Declined])
+        self.assertEqual([error.exception_class for error in failed.errors], [tasks.Declined] * 2)
+        self.assertIn("in decline", failed.errors[-1].traceback)
+        self.assertEqual(tasks.decline.get_result(failed.id).args, [2])
+
+    def test_a_coroutine_sends_the_signals_and_is_not_retried(self):
+        states = []
+
+        def note(task_result, **_):
+            states.append(task_result.status)
+
+        for signal in ("task_enqueued", "task_started", "task_finished"):
+            getattr(INTERFACE.signals, signal).connect(note)
+        result = finished(asyncio.run(tasks.divide.aenqueue(1, 0)))
+        self.assertEqual([error.exception_class for error in result.errors], [ZeroDivisionError])
+        self.assertCountEqual(states, ["READY", "RUNNING", "FAILED"])
+
+    def test_a_cancelled_task_has_failed(self):
+        result = tasks.echo.using(run_after=timezone.now() + timedelta(days=1)).enqueue(7)
+        self.assertEqual(tasks.echo.get_result(result.id).status, "READY")
+        self.cluster.task(next(self.cluster.tasks(state="waiting"))["id"]).cancel("shop.example: too late")
+        self.assertIs(finished(result).errors[0].exception_class, tenure.TaskFailed)
+        self.assertIn("too late", result.errors[0].traceback)
+
+    def test_a_lost_connection_is_renewed(self):
+        for _ in range(2):
+            self.cluster.submit(tasks.lose_connection).result(60)
+            self.assertEqual(finished(tasks.lose_async_connection.enqueue()).errors, [])
+
+    def test_an_input_cannot_name_code(self):
+        task = self.cluster.submit("team/shop.tasks.echo", {"func": "os.getpid"})
+        self.assertRaisesRegex(tenure.TaskFailed, "submit it with `enqueue`", task.result, 60)
+
+
+class WithCommand(TransactionTestCase):
+    def test_the_worker_finds_the_tasks_of_its_queues(self):
+        command = [sys.executable, "-m", "django", "tenure_worker", "--queue", "default", "--slots", "1", "--name", "w"]
+        with tenure.testing.cluster() as cluster, ExitStack() as stack:
+            with self.assertLogs("tenure"):
+                low, high = (tasks.echo.using(priority=priority).enqueue() for priority in (-100, 100))
+            worker = stack.enter_context(subprocess.Popen(command, stderr=subprocess.PIPE, text=True))
+            stack.callback(worker.kill)
+            self.assertLessEqual(finished(high).started_at, finished(low).started_at)
+            self.assertEqual(low.worker_ids, ["w"])
+            self.assertEqual(finished(urls.beside_a_view.enqueue()).return_value, "found")
+            self.assertEqual(finished(tasks.of_a_reusable_app.using(queue_name="default").enqueue()).errors, [])
+            cluster.submit(tasks.note, 1).result(60)
+
+            with self.assertLogs("tenure") as logs:
+                unknown_to_workers.using(run_after=timezone.now() + timedelta(days=1)).enqueue()
+                tasks.of_a_reusable_app.enqueue()
+            self.assertRegex("".join(logs.output), "unknown_to_workers.*module `tasks`.*queue.mail.*--queue")
+
+            worker.terminate()
+            self.assertIn("'*.misspelt' in TENURE['OPTIONS'] matches no task", worker.communicate(timeout=60)[1])
+            self.assertEqual(worker.returncode, 0)

@@ -1,0 +1,59 @@
+import os
+from importlib import import_module
+
+import django_tasks
+from asgiref.sync import sync_to_async
+from django.db import connection
+
+import tenure
+
+interface = import_module(os.environ["INTERFACE"])
+seen = []
+
+
+class Declined(Exception):
+    pass
+
+
+@interface.task
+def echo(*args, **kwargs):
+    seen.extend(args)
+    return [args, kwargs]
+
+
+@django_tasks.task(queue_name="mail")
+def of_a_reusable_app():
+    return "sent"
+
+
+@interface.task(takes_context=True)
+def decline(context, attempts):
+    if context.attempt <= attempts:
+        raise Declined(f"attempt {context.attempt}")
+    return context.task_result.id
+
+
+@interface.task
+async def divide(a, b):
+    return a / b
+
+
+@tenure.task(retries=0)
+def lose_connection():
+    connection.cursor().execute("select 1")
+    connection.connection.close()
+
+
+@interface.task
+async def lose_async_connection():
+    await sync_to_async(lose_connection)()
+
+
+@tenure.task
+def note(value):
+    seen.append(value)
+
+
+@interface.task
+def leave():
+    raise SystemExit(3)

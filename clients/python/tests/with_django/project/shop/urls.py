@@ -1,0 +1,8 @@
+from .tasks import interface
+
+urlpatterns = []
+
+
+@interface.task
+def beside_a_view():
+    return "found"
