@@ -245,6 +245,10 @@ deliberate_bugs! {
     IgnoresDepths,
     /// Gives no children to a worker that is ending (D42).
     EndsWithoutChildren,
+    /// Lets a prefetched attempt wait for a slot for ever (D43).
+    KeepsPrefetched,
+    /// Lets an at-most-once attempt wait at the node for a slot (D44).
+    PrefetchesAtMostOnce,
     /// Stores the checkpoint of an attempt that was replaced (D15).
     ReportsWithoutFence,
     /// Leaves the date out of the entries, so that decisions use an old one or none (D16).

@@ -313,7 +313,7 @@ impl Table {
 
     /// Returns true if a worker has the attempt, or may still fetch it.
     fn serves(&self, relayed: &Relayed) -> bool {
-        let may_fetch = |worker: &Worker| worker.takes_attempts() && relayed.is_free_for(worker);
+        let may_fetch = |worker: &Worker| worker.takes(relayed.fence()) && relayed.is_free_for(worker);
         match (relayed.owner, &relayed.holder) {
             (Some(owner), holder) => self.at(owner).is_some_and(|(_, worker)| holder.is_some() || may_fetch(worker)),
             (None, Some(holder)) => self.workers.contains_key(holder),
@@ -323,8 +323,10 @@ impl Table {
 }
 
 impl Worker {
-    fn takes_attempts(&self) -> bool {
-        self.slots > 0 && (!self.is_closed || self.has_parents)
+    /// Returns true if the worker may still fetch the attempt with this fence.
+    fn takes(&self, fence: Fence) -> bool {
+        let is_recalled = self.stay.as_ref().is_some_and(|stay| fence <= stay.recalled);
+        self.slots > 0 && (!self.is_closed || self.has_parents) && !is_recalled
     }
 
     fn address(&self) -> Option<Address> {

@@ -50,6 +50,8 @@ pub(super) struct Candidates<'a> {
     free: usize,
     /// True if workers with shares get nothing.
     pub(super) skips_shared: bool,
+    /// True if workers get tasks beyond their slots. It must not become true while a [`Choice`] exists.
+    pub(super) may_prefetch: bool,
     pub(super) jobs: JobRoom<'a>,
 }
 
@@ -59,7 +61,7 @@ struct Candidate<'a> {
     location: NodeId,
     session: SessionId,
     load: usize,
-    slots: u32,
+    offer: &'a WorkerOffer,
     /// The free slots of each kind. Attempts of which only the number is known are missing here.
     room: Room<'a>,
     depths: Option<Box<DepthRoom>>,
@@ -98,7 +100,7 @@ struct Ranking<'a> {
 impl<'a> Candidates<'a> {
     pub(super) fn new(ground: Ground<'a>) -> Self {
         let (free, jobs) = (ground.workers.offers().all().free.len(), ground.live_tasks.job_room());
-        Self { ground, met: BTreeMap::new(), free, skips_shared: false, jobs }
+        Self { ground, met: BTreeMap::new(), free, skips_shared: false, may_prefetch: false, jobs }
     }
 
     /// Returns true if any worker has room.
@@ -134,6 +136,12 @@ impl<'a> Candidates<'a> {
         session
     }
 
+    /// Returns true if a worker that a [`Choice`] has returned would only prefetch the task.
+    pub(super) fn is_busy(&mut self, node: NodeId) -> bool {
+        let candidate = self.meet(node);
+        candidate.load >= candidate.offer.capacity() as usize
+    }
+
     /// Gives a worker no further tasks.
     pub(super) fn close(&mut self, node: NodeId) {
         if self.ground.workers.offers().offer(node).is_some() && self.meet(node).has_room() {
@@ -155,10 +163,11 @@ impl<'a> Candidates<'a> {
 
     /// Returns the standing of a worker, if it has room for this kind and depth.
     fn standing(&mut self, node: NodeId, need: &Need) -> Option<Standing> {
-        let own = self.ground.own;
+        let (own, may_prefetch) = (self.ground.own, self.may_prefetch);
         let candidate = self.meet(node);
         let closed = candidate.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
-        let standing = Standing::new(node, candidate.load, candidate.slots, closed, candidate.location == own);
+        let standing = Standing::new(node, candidate.load, candidate.offer, closed, candidate.location == own);
+        let standing = standing.filter(|standing| may_prefetch || !standing.is_busy);
         standing.filter(|_| candidate.is_open && candidate.room.has(&need.kind) && !closed.contains(need.depth))
     }
 
@@ -184,7 +193,7 @@ impl<'a> Candidate<'a> {
             location: worker.location(node),
             session: session.session,
             load: worker.busy_slots(),
-            slots: session.offer.capacity(),
+            offer: &session.offer,
             room,
             depths: DepthRoom::of(worker),
             is_open: !worker.is_full,
@@ -193,7 +202,7 @@ impl<'a> Candidate<'a> {
     }
 
     fn has_room(&self) -> bool {
-        self.is_open && self.load < self.slots as usize
+        self.is_open && self.load < self.offer.max_load()
     }
 }
 
@@ -275,6 +284,7 @@ impl<'a> Choice<'a> {
     /// Reads the index until no unread worker can come before the first one that was read.
     fn read_index(&mut self, candidates: &Candidates<'_>) {
         while let Some(&next) = self.unread.clone().next()
+            && (candidates.may_prefetch || !next.is_busy)
             && self.read.peek().is_none_or(|first| (self.best, next) < first.0)
         {
             if next.closed.contains(self.need().depth) {

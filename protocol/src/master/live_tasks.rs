@@ -157,6 +157,11 @@ impl LiveTasks {
         self.fresh.has_held_back()
     }
 
+    /// Returns true if a ready task may be granted before its worker has a free slot. That happens only once.
+    pub(super) fn may_prefetch(&self, id: TaskId) -> bool {
+        !self.items.contains_key(&id) && self.fresh.may_prefetch(id)
+    }
+
     /// Returns the orders to start no attempts.
     pub(super) fn pauses(&self) -> &Pauses {
         self.fresh.pauses()

@@ -45,9 +45,12 @@ pub(super) struct Listing {
 /// The position of a worker among those with room. The least one gets the next task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Standing {
-    /// The depths for which it has no room. They come first, so that one search passes all workers with the same ones.
+    /// True if its slots are taken, and it would only prefetch the task (D44).
+    pub(super) is_busy: bool,
+    /// The depths for which it has no room. They come early, so that one search passes all workers with the same ones.
     pub(super) closed: Depths,
     /// The load divided by the slots, with 64 binary places. These tell all fractions of 32-bit numbers apart.
+    /// The slots of a busy worker include those for prefetching.
     share: u64,
     is_at_master: bool,
     pub(super) node: NodeId,
@@ -154,10 +157,18 @@ impl Group {
 }
 
 impl Standing {
-    /// Returns the standing of a worker, if it has a free slot.
-    pub(super) fn new(node: NodeId, load: usize, slots: u32, closed: Depths, is_at_master: bool) -> Option<Self> {
-        let share = u64::try_from(((load as u128) << 64).checked_div(u128::from(slots))?).ok()?;
-        Some(Self { closed, share, is_at_master, node })
+    /// Returns the standing of a worker, if it has room.
+    pub(super) fn new(
+        node: NodeId,
+        load: usize,
+        offer: &WorkerOffer,
+        closed: Depths,
+        is_at_master: bool,
+    ) -> Option<Self> {
+        let is_busy = load >= offer.capacity() as usize;
+        let slots = if is_busy { offer.max_load() } else { offer.capacity() as usize };
+        let share = u64::try_from(((load as u128) << 64).checked_div(slots as u128)?).ok()?;
+        Some(Self { is_busy, closed, share, is_at_master, node })
     }
 
     /// Returns the last possible standing with the same closed depths.

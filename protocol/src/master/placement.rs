@@ -4,6 +4,8 @@
 //!
 //! * A worker gets no more attempts than it has slots, and only tasks whose kind and labels it offers. If slots belong to
 //!   certain kinds, no other kind uses them: see [`Share`](crate::worker::Share).
+//! * As an exception, a worker that prefetches gets tasks for which no equally good worker has a slot. Nothing is
+//!   prefetched past a task that must wait for a slot (D44).
 //! * A worker at which parents wait gets a limited number of tasks of each depth; see `depths`.
 //! * The highest priority that any worker can take goes first. Among equal priorities, tenants take turns: the one
 //!   whose last start is longest ago goes first, with its oldest task.
@@ -57,6 +59,7 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Vec<
         return Vec::new();
     }
     let mut placements = isolate(ground, &mut candidates, limit);
+    candidates.may_prefetch = ground.live_tasks.isolated().next().is_none();
     let (mut order, mut choices) = (Order::default(), Vec::new());
     // The last demand, and the number of tenants in a row whose demands differ in nothing else.
     let (mut last, mut tenants): (Option<Wish<'_>>, usize) = (None, 0);
@@ -92,7 +95,13 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Vec<
         && let Some(Next { task, tenant, choice: number }) = order.next(turns)
     {
         let choice = choices[number].as_mut().expect("only tasks with a choice are in the order");
-        let Some(node) = choice.pick(&mut candidates) else {
+        let mut picked = choice.pick(&mut candidates);
+        if picked.is_some_and(|node| candidates.is_busy(node)) && !ground.live_tasks.may_prefetch(task) {
+            // No slot would ever be free for this task if those after it were prefetched.
+            candidates.may_prefetch = false;
+            picked = choice.pick(&mut candidates);
+        }
+        let Some(node) = picked else {
             // No worker gets room for these tasks, because loads only grow in this loop.
             order.close(number);
             continue;

@@ -160,7 +160,7 @@ impl WorkerTable {
         let listed = self.workers.get(&node).and_then(|worker| {
             let (offer, location) = (&worker.present(self.now)?.offer, worker.location(node));
             let closed = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
-            let standing = Standing::new(node, worker.busy_slots(), offer.capacity(), closed, location == self.own);
+            let standing = Standing::new(node, worker.busy_slots(), offer, closed, location == self.own);
             let listing = Listing { location, standing: standing.filter(|_| !worker.is_full) };
             let is_drained = self.pauses.is_drained(node) || self.pauses.is_drained(location);
             (offer.capacity() > 0 && !is_drained).then_some((offer, listing))

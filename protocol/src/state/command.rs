@@ -383,6 +383,8 @@ numbered_in_old_form! {
         2 => pub zone_label: Option<Box<str>>,
         /// The bounds on its tasks while parents wait there. They count from cluster version 8 on.
         8 => pub nesting: Option<super::Nesting>,
+        /// The number of attempts that may wait at its node for a slot (D43).
+        9 => pub prefetch: u32,
     }
 }
 

@@ -17,6 +17,7 @@ use super::announcement::Announcement;
 use super::attempts::{Attempts, Ended, Running, Stopping};
 use super::message::{AbortCause, Config, Input, Run, ToMaster};
 use super::outside::Moved;
+use super::prefetch::{PREFETCH_MAX, Prefetch};
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
@@ -24,7 +25,7 @@ use crate::profile::shortened;
 use crate::state::bounds::check_offer;
 use crate::state::compat::PackedOptions;
 use crate::state::compat::shares::Share;
-use crate::state::{Begun, Depth, Nesting, Outcome, Refused, TaskEffect, WorkerOffer, check_result};
+use crate::state::{Begun, Delivery, Depth, Nesting, Outcome, Refused, TaskEffect, WorkerOffer, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -62,6 +63,7 @@ pub struct Worker {
     most_lent: u32,
     /// The bounds on the use of these slots.
     nesting: Option<Nesting>,
+    pub(super) prefetch: Prefetch,
     /// True if the attempts run in a program outside of this node.
     is_outside: bool,
 }
@@ -109,17 +111,19 @@ impl Worker {
             lent: 0,
             most_lent: 0,
             nesting: None,
+            prefetch: Prefetch::default(),
             is_outside: false,
         }
     }
 
     /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
+        let prefetched = self.prefetch.size();
         // Deadlines come first: an input must not use a session that has already ended by this clock.
         self.on_time(now, effects);
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
-            Input::Finished { fence, outcome } => self.on_finished(fence, outcome, effects),
+            Input::Finished { fence, outcome } => self.on_finished(now, fence, outcome, effects),
             Input::LinkUp { node } => {
                 self.links.insert(node);
             }
@@ -128,11 +132,14 @@ impl Worker {
             Input::Stop => self.on_stop(now, effects),
             Input::Tick => {}
             Input::Shares(shares) => self.on_shares(now, shares),
-            Input::Lost { fence, may_have_started } => self.on_lost(fence, may_have_started, effects),
+            Input::Lost { fence, may_have_started } => self.on_lost(now, fence, may_have_started, effects),
             Input::Lend { fence, loan } => self.attempts.lend(fence, loan),
             Input::Began { .. } | Input::Outside(..) => {}
         }
         self.lend(now);
+        if self.prefetch.size() != prefetched {
+            self.announce_offer(now);
+        }
         self.speak(now, effects);
     }
 
@@ -145,7 +152,8 @@ impl Worker {
         let stop = self.attempts.running().values().map(|running| running.deadline).min().unwrap_or(Nanos::NEVER);
         let goodbye = if let RunState::Draining(until) = self.run_state { until } else { Nanos::NEVER };
         let outage = self.survivors().map(|(_, until)| until).min().unwrap_or(Nanos::NEVER);
-        speak.min(end).min(stop).min(goodbye).min(outage).min(self.attempts.loans.next_deadline())
+        let offer = self.attempts.loans.next_deadline().min(self.prefetch.next_deadline());
+        speak.min(end).min(stop).min(goodbye).min(outage).min(offer)
     }
 
     /// Returns true if the worker has left the cluster. Before that, its attempts have ended and their results were
@@ -239,6 +247,7 @@ impl Worker {
     // ---- time ----
 
     fn on_time(&mut self, now: Nanos, effects: &mut Effects) {
+        self.prefetch.on_time(now, self.config.offer.slots);
         if self.session.is_some_and(|session| session.end <= now) {
             effects.note("the session of this worker has expired, by the clock of this node");
             self.lapse(now, effects);
@@ -422,18 +431,14 @@ impl Worker {
             return;
         }
         let shares = self.shares.iter().flatten();
-        // The master may have granted it for a slot that was lent until a moment ago.
-        let has_room =
-            self.running() < self.slots_with(self.most_lent) as usize && self.attempts.ended().len() < ENDED_MAX;
         let has_handler =
             shares.map(|share| &share.kinds).chain([&self.config.offer.kinds]).any(|kinds| kinds.contains(&grant.kind));
         // The master may have granted it before it heard that the program for this kind is gone.
         let was_offered = !has_handler && self.shares.is_some();
         let is_wanted = self.min_depth().is_some_and(|min_depth| options.depth() >= min_depth);
-        if !is_wanted || !has_room || is_known || was_offered {
+        if !is_wanted || !self.has_room(grant.delivery) || is_known || was_offered {
             let never_started = self.attempts.decline(fence, attempt);
-            self.say(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
-            return;
+            return self.hand_back(now, attempt, fence, never_started, effects);
         }
         if !has_handler {
             let outcome = failure(&no_handler(&grant.kind, &self.config.offer), false);
@@ -444,7 +449,27 @@ impl Worker {
         // executor reports nothing.
         let is_timed = !grant.timeout.is_zero() && !self.is_outside;
         let deadline = if is_timed { now + grant.timeout + LAST_WORDS } else { Nanos::NEVER };
+        if self.prefetch.is_expected() && self.running() >= self.slots_with(self.lent) as usize {
+            self.prefetch.queue(now, fence);
+        }
         self.start(grant, options, deadline, effects);
+    }
+
+    /// Returns true if the worker can hold one more attempt. The master may have granted it for a slot that was lent
+    /// until a moment ago.
+    fn has_room(&self, delivery: Delivery) -> bool {
+        let may_wait = delivery == Delivery::AtLeastOnce || is_on(Bug::PrefetchesAtMostOnce);
+        let extra = if may_wait && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
+        self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX
+    }
+
+    fn hand_back(&mut self, now: Nanos, attempt: Attempt, fence: Fence, never_started: bool, effects: &mut Effects) {
+        self.say(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
+        if never_started && self.prefetch.is_expected() {
+            self.prefetch.pause(now);
+            // The master takes this worker for full until its next request.
+            self.speak_at = self.speak_at.min(now + FULL_PAUSE);
+        }
     }
 
     fn start(&mut self, grant: Grant, options: PackedOptions, deadline: Nanos, effects: &mut Effects) {
@@ -466,7 +491,11 @@ impl Worker {
 
     /// Handles the return of a handler. If the handler was told to stop, its success is reported, and the log judges it
     /// (D5). Its failure is not, because it only says that the handler was stopped.
-    fn on_finished(&mut self, fence: Fence, outcome: Outcome, effects: &mut Effects) {
+    fn on_finished(&mut self, now: Nanos, fence: Fence, outcome: Outcome, effects: &mut Effects) {
+        self.prefetch.on_end(fence);
+        if matches!(outcome, Outcome::Done { .. }) {
+            self.prefetch.on_result(now, self.running(), self.config.offer.slots);
+        }
         if let Some(&Running { attempt, is_late: true, .. }) = self.attempts.running().get(&fence) {
             return self.report(fence, attempt, failure("it ran longer than it may", true), effects);
         }
@@ -495,6 +524,9 @@ impl Worker {
     /// Offers one more slot for each handler that waits for another task (D17).
     fn lend(&mut self, now: Nanos) {
         let lent = self.attempts.loans.lent();
+        if lent > 0 {
+            self.prefetch.on_loan(now);
+        }
         let slots = self.slots_with(lent);
         let is_idle = self.running() < slots as usize;
         self.attempts.loans.on_time(now, is_idle);
@@ -532,11 +564,10 @@ impl Worker {
 
     /// Hands an attempt back whose program outside of this node is lost. Its handler still has to return. If that program
     /// had a result ready, the result may still be reported.
-    fn on_lost(&mut self, fence: Fence, may_have_started: bool, effects: &mut Effects) {
+    fn on_lost(&mut self, now: Nanos, fence: Fence, may_have_started: bool, effects: &mut Effects) {
         let lost = if may_have_started { self.attempts.stop(fence) } else { self.attempts.call_off(fence) };
         if let Some(Running { attempt, .. }) = lost {
-            let never_started = !may_have_started;
-            self.say(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
+            self.hand_back(now, attempt, fence, !may_have_started, effects);
         }
     }
 
@@ -680,9 +711,10 @@ impl Worker {
             offer.slots = 0;
         }
         offer.nesting = self.nesting;
-        // The field takes the room of a label, and the worker may have used them all.
-        if offer.nesting.is_some() && check_offer(&offer).is_err() {
-            offer.nesting = None;
+        offer.prefetch = self.prefetch.size();
+        // These fields take the room of a label, and the worker may have used them all.
+        if (offer.nesting.is_some() || offer.prefetch > 0) && check_offer(&offer).is_err() {
+            (offer.nesting, offer.prefetch) = (None, 0);
         }
         offer
     }
@@ -731,6 +763,9 @@ pub const LAST_WORDS: Duration = Duration::from_secs(2);
 
 /// The delay of a `Hello` for each lent slot.
 const HELLO_PAUSE: Duration = Duration::from_micros(2);
+
+/// The time from a hand-back to the next request, at a worker that prefetches. Several hand-backs share that request.
+const FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Size in bytes above which a link has no room for two results at once.
 const LARGE: usize = 224 * 1024;

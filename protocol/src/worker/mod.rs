@@ -25,6 +25,7 @@ mod loans;
 mod machine;
 mod message;
 mod outside;
+mod prefetch;
 #[cfg(test)]
 mod tests;
 mod workers;
@@ -35,4 +36,5 @@ pub use loans::LENT_MAX;
 pub use machine::{GRACE, LAST_WORDS, Worker};
 pub use message::{AbortCause, Config, Held, Input, Loan, Run, ToMaster};
 pub use outside::{Address, FromOutside, Moved, News, OutsideInput, Registration};
+pub use prefetch::{PREFETCH_MAX, PREFETCH_WAIT};
 pub use workers::Workers;

@@ -57,6 +57,8 @@ pub enum OutsideInput {
     Heard(u64),
     /// The program takes this many attempts at a time from now on.
     Slots(u32),
+    /// The program allows the node to keep attempts ready beyond its slots.
+    AllowPrefetch,
     /// The program is ending, and takes only the tasks that its waiting parents may need.
     Close,
     /// The program has left. Its session ends when all its attempts have returned.
@@ -97,6 +99,8 @@ pub struct Moved {
 pub enum News {
     /// Pass this attempt on to the program, unless it has brought it along.
     Start(Run),
+    /// Report the attempts up to this fence as lost, unless the program has fetched them.
+    Recall(Fence),
     /// The signs of life up to this number may be answered.
     Renewed(u64),
     /// The lease of the program has run out. Its attempts must be reported as lost.
@@ -165,6 +169,9 @@ impl OutsideWorker {
         }
         self.machine.step(now, input, &mut inner);
         self.pass_on(inner, effects);
+        if let Some(fence) = self.machine.prefetch.take_recall(now) {
+            self.tell(News::Recall(fence), effects);
+        }
         let end = self.machine.session_end();
         let is_covered = |end: Nanos| now + shortened(self.program.ttl) <= end || is_on(Bug::LeaseOutlivesSession);
         if let Some(number) = self.unanswered.take_if(|_| end.is_some_and(is_covered)) {

@@ -132,6 +132,10 @@ impl Workers {
                 worker.machine.set_slots(now, slots);
                 Input::Tick
             }),
+            OutsideInput::AllowPrefetch => self.step_at(now, address, effects, |worker| {
+                worker.machine.prefetch.allow(now);
+                Input::Tick
+            }),
             OutsideInput::Close => self.step_at(now, address, effects, |worker| {
                 worker.machine.close(now);
                 Input::Tick

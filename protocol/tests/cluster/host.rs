@@ -83,6 +83,8 @@ pub struct Host {
     pub relayed: BTreeMap<Fence, Relayed>,
     /// The attempts, also relayed ones, that wait for other tasks and lend their slots.
     pub lenders: BTreeMap<Fence, Loan>,
+    /// True if there ever was one.
+    pub has_lent: bool,
     /// The error of its wall clock in milliseconds, and the global time at which it is corrected.
     pub wrong_clock: Option<(i64, u64)>,
     /// The sessions on which its application relies, each with its end in global time.
@@ -268,6 +270,7 @@ impl Host {
             handlers: BTreeMap::new(),
             relayed: BTreeMap::new(),
             lenders: BTreeMap::new(),
+            has_lent: false,
             wrong_clock: None,
             kept: BTreeMap::new(),
             guards: Guards::default(),

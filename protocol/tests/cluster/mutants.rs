@@ -68,6 +68,8 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
     (Bug::IgnoresDepths, "D40", include_str!("scripts/parents/d40_a_lent_slot_goes_to_a_child.txt")),
     (Bug::EndsWithoutChildren, "I13", include_str!("scripts/parents/d42_a_draining_node_runs_children.txt")),
     (Bug::LendsOnlyToChildren, "I13", include_str!("scripts/parents/d41_an_idle_slot_goes_to_any_task.txt")),
+    (Bug::KeepsPrefetched, "D43", include_str!("scripts/outside_workers/d43_a_prefetched_task_goes_back.txt")),
+    (Bug::PrefetchesAtMostOnce, "D44", include_str!("scripts/outside_workers/d44_at_most_once_is_not_prefetched.txt")),
     (Bug::PinsNothing, "D30", include_str!("scripts/cluster/d30_a_result_stays_for_its_follower.txt")),
     (Bug::HookNeedsRoom, "N1", include_str!("scripts/hooks/n2_a_hook_needs_no_room.txt")),
     (Bug::HookStartsHook, "N1", include_str!("scripts/hooks/n3_a_failed_hook_starts_no_hook.txt")),

@@ -225,6 +225,7 @@ impl Stage {
             }
             "outside" => self.world.start_program(self.host(words.plain[0])),
             "silence" => self.world.programs[0].cut_until = self.world.time + span(words.plain[0]),
+            "warm-up" => self.world.warm_up(self.host(words.plain[0])).expect("no invariant is broken"),
             "poll-late" => self.world.programs[0].late_by = Some(span(words.plain[0])),
             "lend" => {
                 let (at, task) = (self.host(words.plain[0]), self.named(words.plain[1]));

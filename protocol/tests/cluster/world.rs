@@ -15,6 +15,7 @@ mod endings;
 mod errands;
 mod inside;
 mod offers;
+mod prefetch;
 pub mod programs;
 
 use std::collections::BTreeMap;

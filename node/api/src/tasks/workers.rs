@@ -192,6 +192,9 @@ pub struct RegisteredWorker {
     /// True if its polls may have `parents`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_parents: bool,
+    /// True if its polls may have `prefetch`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_prefetch: bool,
     /// Time for which the worker may be silent.
     pub ttl_ms: u64,
     /// The id of the node.
@@ -222,6 +225,10 @@ pub struct PollTasks {
     /// Send it only if the registration had `knows_parents`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub parents: Vec<u64>,
+    /// True if the node may keep attempts ready beyond the worker's slots from here on, while its tasks are short. The
+    /// worker then counts its slots itself, with `max`. Send it only if the registration had `knows_prefetch`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub prefetch: bool,
 }
 
 /// Attempts for a worker.
@@ -233,6 +240,9 @@ pub struct PolledTasks {
     pub schema: Schema,
     /// The attempts. There are none if the wait has expired.
     pub tasks: Vec<PolledTask>,
+    /// True if the poll had `prefetch`, and further attempts wait at the node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_more: bool,
     /// True if the node is shutting down. The worker should move to another node, or end its attempts and register there.
     pub is_leaving: bool,
 }
@@ -296,6 +306,8 @@ pub struct PolledTask {
 pub struct PreviousAttempt {
     /// The number of the attempt, counted from 1.
     pub number: u32,
+    /// The number of attempts before it that were handed back before they began.
+    pub skipped: u32,
     /// The id of the node that ran it, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,

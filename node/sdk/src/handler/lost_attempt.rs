@@ -34,6 +34,8 @@ use crate::handler::task_cx::TaskCx;
 pub struct LostAttempt {
     /// The number of the attempt, counted from one.
     pub number: u32,
+    /// The number of attempts before it that were handed back before they began.
+    pub skipped: u32,
     /// The node that ran it, if that is known.
     pub node: Option<NodeId>,
     /// The way in which it ended.
@@ -88,11 +90,14 @@ impl LostAttempt {
             HistoryEvent::Assigned(node) if line.attempt == number => Some(node),
             _ => None,
         });
-        Some(Self { number, node, end, checkpoint: None })
+        let earlier = history.iter().filter(|line| line.attempt < number);
+        let skipped =
+            earlier.filter(|line| line.what == HistoryEvent::Released(ReleaseCause::HandedBack)).count() as u32;
+        Some(Self { number, skipped, node, end, checkpoint: None })
     }
 
     fn unknown(number: u32) -> Self {
-        Self { number, node: None, end: AttemptEnd::Unknown, checkpoint: None }
+        Self { number, skipped: 0, node: None, end: AttemptEnd::Unknown, checkpoint: None }
     }
 }
 
@@ -112,7 +117,7 @@ impl From<&LostAttempt> for PreviousAttempt {
             ),
             AttemptEnd::Unknown => (PreviousEnd::Unknown, None),
         };
-        Self { number: lost.number, node: lost.node.map(|node| node.to_string()), end, message }
+        Self { number: lost.number, skipped: lost.skipped, node: lost.node.map(|node| node.to_string()), end, message }
     }
 }
 
@@ -179,7 +184,9 @@ mod tests {
             line(4, handed_back()),
             line(5, HistoryEvent::Assigned(NodeId(5))),
         ];
-        let lost = |number, end| Some(LostAttempt { number, node: Some(NodeId(number.into())), end, checkpoint: None });
+        let lost = |number, end| {
+            Some(LostAttempt { number, skipped: 1, node: Some(NodeId(number.into())), end, checkpoint: None })
+        };
         let taken_back = AttemptEnd::TakenBack(ReleaseCause::Evidence);
         assert_eq!(LostAttempt::before(2, &history[..3]), None);
         assert_eq!(LostAttempt::before(3, &history[..5]), lost(2, AttemptEnd::Failed("no".into())));

@@ -89,8 +89,16 @@ async fn register(
     let (worker, ttl) = state.in_time(&headers, state.node.http_workers().register(new)).await?;
     let (id, node) =
         (gets_session.then(|| worker_id(&worker, token).to_string()), state.node.identity().node.to_string());
-    let answer =
-        RegisteredWorker { schema: Schema, worker, id, knows_parents, ttl_ms: millis(ttl), node, knows_retries: true };
+    let answer = RegisteredWorker {
+        schema: Schema,
+        worker,
+        id,
+        knows_parents,
+        knows_prefetch: gets_session,
+        ttl_ms: millis(ttl),
+        node,
+        knows_retries: true,
+    };
     Ok(Reply::new(answer).status(StatusCode::CREATED))
 }
 

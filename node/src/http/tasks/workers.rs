@@ -62,7 +62,8 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTasks>) -> Answer<PolledTasks> {
     let body = body::counted(body, &shapes::HELD)?;
-    let PollTasks { max, wait_ms, held, waiting, parents } = read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
+    let PollTasks { max, wait_ms, held, waiting, parents, prefetch } =
+        read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
     let workers = state.node.http_workers();
     let ttl = state.in_time(&headers, workers.renew(&id, admission::token())).await?;
     state.declare_defaults(&headers, &id).await?;
@@ -74,14 +75,15 @@ async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTas
         return Err(invalid(format!("the Idempotency-Key of a poll may have at most {KEY_MAX} bytes")));
     }
     let (waiting, parents, max) = (fences(waiting), fences(parents), max.unwrap_or(1) as usize);
-    let poll = Poll { held: held.as_deref(), waiting: &waiting, parents: &parents, key: key.as_deref(), max };
+    let poll = Poll { held: held.as_deref(), waiting: &waiting, parents: &parents, key: key.as_deref(), max, prefetch };
     let fetched = tokio::select! {
         fetched = workers.fetch(&id, poll, wait, || state.answer(admission::confirm())) => fetched?,
         () = state.stopping.cancelled() => Vec::new(),
     };
     workers.touch(&id, admission::token())?;
+    let has_more = prefetch && workers.has_offer(&id, Poll::default())?;
     let tasks = fetched.into_iter().map(polled).collect();
-    Ok(PolledTasks { schema: Schema, tasks, is_leaving })
+    Ok(PolledTasks { schema: Schema, tasks, has_more, is_leaving })
 }
 
 async fn heartbeat(

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::Diagnostic;
 use protocol::Fence;
 use protocol::state::Delivery;
-use protocol::worker::{Input, Loan};
+use protocol::worker::{Input, Loan, OutsideInput};
 use sdk::handler::task_error::TaskError;
 use tokio::sync::Notify;
 
@@ -34,6 +34,8 @@ pub(crate) struct Poll<'a> {
     pub(crate) key: Option<&'a str>,
     /// The maximum number of attempts.
     pub(crate) max: usize,
+    /// True if the worker allows prefetching. Attempts whose reports are pending may then have left their slots.
+    pub(crate) prefetch: bool,
 }
 
 impl<'a> Poll<'a> {
@@ -112,6 +114,10 @@ impl HttpWorkers {
         }
         worker.polls += u64::from(poll.held.is_some());
         worker.has_parents = !poll.parents.is_empty();
+        if let Some(stay) = worker.stay.as_mut().filter(|stay| poll.prefetch && !stay.prefetches) {
+            stay.prefetches = true;
+            self.tell(Input::Outside(stay.address, OutsideInput::AllowPrefetch));
+        }
         let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
         let mut loans: BTreeMap<_, _> = poll.waiting.iter().map(|&fence| (fence, Loan::ToAny)).collect();
         loans.extend(poll.parents.iter().map(|&fence| (fence, Loan::ToChildren)));
@@ -152,7 +158,7 @@ impl HttpWorkers {
     }
 
     /// Returns true if an attempt waits that this poll could get.
-    fn has_offer(&self, id: &str, poll: Poll<'_>) -> Result<bool, Diagnostic> {
+    pub(crate) fn has_offer(&self, id: &str, poll: Poll<'_>) -> Result<bool, Diagnostic> {
         let table = self.lock();
         let worker = table.workers.get(id).ok_or_else(|| unknown(id))?;
         Ok(table.attempts.of(worker.address()).any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
@@ -169,8 +175,8 @@ impl HttpWorkers {
             return Ok(Some(Vec::new()));
         }
         let runs = |one: &&Relayed| one.runs_at(id) && one.loan == Loan::None && !one.is_unanswered(id, poll);
-        let room =
-            poll.max.min((worker.slots as usize).saturating_sub(attempts.of(worker.address()).filter(runs).count()));
+        let taken_slots = if poll.prefetch { 0 } else { attempts.of(worker.address()).filter(runs).count() };
+        let room = poll.max.min((worker.slots as usize).saturating_sub(taken_slots));
         // Repeated attempts come first. One that found no room would count as dropped at the next poll.
         let (repeated, others): (Vec<_>, Vec<_>) =
             attempts.of_mut(worker.address()).partition(|one| one.is_unanswered(id, poll));

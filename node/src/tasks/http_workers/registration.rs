@@ -49,6 +49,10 @@ pub(super) struct Stay {
     pub(super) brought: BTreeMap<Fence, Duration>,
     /// True if it gets no attempts until it polls again.
     pub(super) is_away: bool,
+    /// True if it has allowed prefetching.
+    pub(super) prefetches: bool,
+    /// The highest fence of a recall. It also holds for an attempt whose handler has not begun yet.
+    pub(super) recalled: Fence,
     /// Its defaults, until the cluster has recorded them.
     undeclared: KindDefaults,
     /// The number of its signs of life.
@@ -97,6 +101,8 @@ impl HttpWorkers {
             address,
             brought: brought.unwrap_or_default(),
             is_away,
+            prefetches: false,
+            recalled: Fence(0),
             undeclared: defaults,
             heard: 0,
             renewed: watch::Sender::new(Ok(0)),
@@ -197,10 +203,23 @@ impl HttpWorkers {
             News::Ended(Some(why)) => drop(stay.renewed.send_replace(Err(why))),
             News::Silent => tracing::info!(worker = %address.worker, "an HTTP worker is silent and was removed"),
             News::Ended(None) => {}
+            News::Recall(through) => {
+                let id = id.clone();
+                return self.recall(&mut table, &id, through);
+            }
             News::Start(_) => return,
         }
         let id = id.clone();
         self.remove_from(&mut table, &id);
+    }
+
+    /// Hands back the attempts up to a fence that a worker has not fetched.
+    fn recall(&self, table: &mut Table, id: &str, through: Fence) {
+        if let Some(Worker { stay: Some(stay), .. }) = table.workers.get_mut(id) {
+            stay.recalled = stay.recalled.max(through);
+            let owner = stay.address;
+            self.call_off(table, Some(owner));
+        }
     }
 
     fn note_life(&self, table: &mut Table, id: &str, token: Option<TokenHash>) -> Result<SignOfLife, Diagnostic> {

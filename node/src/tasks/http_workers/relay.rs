@@ -102,7 +102,7 @@ impl HttpWorkers {
         let (is_served, owner) = (table.serves(&relayed), relayed.owner);
         table.attempts.insert(fence, relayed);
         if !is_served {
-            // Its worker has left since the attempt was granted.
+            // Its worker has left since the attempt was granted, or the attempt was recalled.
             self.call_off(&mut table, owner);
         }
         drop(table);

@@ -51,11 +51,26 @@ impl Fixture {
     }
 
     fn register(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Result<String, Diagnostic> {
+        let new = self.share(kinds, slots, ttl);
+        self.workers.register(new).now_or_never().expect("a share waits for nothing").map(|(id, _)| id)
+    }
+
+    /// Registers a worker with one slot.
+    async fn register_with_session(&self) -> (String, Address) {
+        let new = Registration { gets_session: true, ..self.share(&["resize"], 1, LONG) };
+        let mut registered = pin!(self.workers.register(new));
+        assert!(registered.as_mut().now_or_never().is_none());
+        let address = self.workers.lock().workers.values().find_map(Worker::address).unwrap();
+        self.workers.hear(address, News::Renewed(u64::MAX));
+        (registered.await.unwrap().0, address)
+    }
+
+    fn share(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Registration {
         let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();
         let revocation = self.revoked.clone().cancelled_owned().boxed();
         let (offer, program) =
             (WorkerOffer { kinds, slots, ..WorkerOffer::default() }, Program { ttl, ..Program::default() });
-        let new = Registration {
+        Registration {
             offer,
             defaults: Default::default(),
             program,
@@ -63,8 +78,7 @@ impl Fixture {
             moved: None,
             token: None,
             revocation,
-        };
-        self.workers.register(new).now_or_never().expect("a share waits for nothing").map(|(id, _)| id)
+        }
     }
 
     /// Starts an attempt of this kind.
@@ -83,7 +97,7 @@ impl Fixture {
             timeout: Duration::ZERO,
             once_key: None,
         };
-        let (handler, _) = self.workers.handler(&grant, None);
+        let handler = self.workers.handler_by_kind(&grant);
         let payload = grant.payload.clone();
         let cx = TaskCx::new(
             &Run { grant, epoch: Epoch(1), options: Default::default() },
@@ -270,6 +284,26 @@ async fn a_worker_that_drains_keeps_what_it_has_and_the_rest_is_handed_back() {
     assert_eq!(fixture.lost(), [Input::Lost { fence: Fence(2), may_have_started: false }]);
     assert!(fixture.workers.finish(&id, Fence(1), Ok(Bytes::new())));
     assert!(first.await.unwrap().is_ok());
+}
+
+#[tokio::test]
+async fn a_recall_hands_back_only_the_attempts_that_were_not_fetched() {
+    let fixture = Fixture::new();
+    let (id, address) = fixture.register_with_session().await;
+    let start = |fence| fixture.start(fence, CancellationToken::new());
+    let fetch = async |held| {
+        let poll = Poll { held: Some(held), max: 1, prefetch: true, ..Poll::default() };
+        fixture.workers.fetch(&id, poll, LONG, allow).await.unwrap()[0].cx.fence()
+    };
+    let [_fetched, recalled, _later] = [1, 2, 4].map(start);
+    assert_eq!(fetch(&[]).await, Fence(1));
+    assert!(fixture.told.lock().unwrap().contains(&Input::Outside(address, OutsideInput::AllowPrefetch)));
+    fixture.workers.hear(address, News::Recall(Fence(3)));
+    assert!(recalled.await.unwrap().is_err());
+    assert!(start(3).await.unwrap().is_err(), "the recall has overtaken this handler");
+    assert_eq!(fixture.lost(), [2, 3].map(|fence| Input::Lost { fence: Fence(fence), may_have_started: false }));
+    assert_eq!(fetch(&[Fence(1)]).await, Fence(4), "the only slot is free before the report");
+    assert!(fixture.workers.finish(&id, Fence(1), Ok(Bytes::new())));
 }
 
 #[tokio::test]

@@ -441,3 +441,56 @@ fn tenants_share_the_slots_of_one_placement() {
     let count = |tasks: &[TaskId]| tasks.iter().filter(|&&task| bench.is_granted(task)).count();
     assert_eq!((count(&large), count(&small)), (5, 3));
 }
+
+/// Returns a master at which `B` prefetches two attempts beyond its one slot, and `C` has these slots.
+fn with_prefetching(slots: u32) -> Bench {
+    let mut bench = Bench::with_workers(&[(B, 1), (C, slots)]);
+    let prefetching = crate::state::WorkerOffer { slots: 1, prefetch: 2, ..offer().into() };
+    bench.hello_offering(B, prefetching.into(), &[]);
+    bench.settle();
+    bench
+}
+
+#[test]
+fn a_task_is_prefetched_only_if_no_slot_is_free() {
+    let mut bench = with_prefetching(3);
+    let tasks = bench.submit_all(vec![echo(); 7]);
+    bench.settle();
+    assert_eq!(tasks[..6].iter().map(|&task| bench.grant(task).0).collect::<Vec<_>>(), [B, C, C, C, B, B]);
+    assert!(!bench.is_granted(tasks[6]));
+}
+
+#[test]
+fn a_later_attempt_is_neither_prefetched_nor_starved() {
+    let mut bench = with_prefetching(0);
+    let tasks = bench.submit_all(vec![echo(); 6]);
+    bench.settle();
+    let [first, second, third] = [0, 1, 2].map(|at| bench.grant(tasks[at]).1);
+    bench.hear(B, ToMaster::HandBack { task: tasks[2], fence: third.fence, never_started: true });
+    bench.settle();
+    bench.renew(B, &[first, second], 0);
+    for held in [first, second] {
+        bench.settle();
+        assert!(!tasks[2..].iter().any(|&task| bench.is_granted(task)));
+        bench.hear(B, ToMaster::Finish { task: held.attempt.task, fence: held.fence, outcome: done() });
+    }
+    bench.settle();
+    assert!(tasks[2..5].iter().all(|&task| bench.is_granted(task)));
+}
+
+#[test]
+fn a_task_whose_grant_counts_as_its_start_waits_for_a_slot() {
+    let limits = TaskLimits { one_per: Some("customer-17".into()), ..TaskLimits::default() };
+    let deadline = Some(crate::state::When::In(Duration::from_secs(60)));
+    for (spec, plan) in [
+        (once(), None),
+        (echo(), Some(TaskPlan { limits, ..TaskPlan::default() })),
+        (echo(), Some(TaskPlan { deadline, ..TaskPlan::default() })),
+    ] {
+        let mut bench = with_prefetching(0);
+        let plans = plan.into_iter().map(|plan| (2, plan)).collect();
+        bench.operate(Operation::SubmitPlanned { tasks: vec![echo(), echo(), spec, echo()], plans });
+        bench.settle();
+        assert_eq!([1, 2, 3, 4].map(|id| bench.is_granted(TaskId(id))), [true, true, false, false]);
+    }
+}

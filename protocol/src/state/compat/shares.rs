@@ -64,7 +64,7 @@ impl<'a> Room<'a> {
             room.places.insert(kind, known.unwrap_or(room.shares.len() - 1));
         }
         let shared: usize = room.shares.iter().map(|(_, slots)| slots).sum();
-        room.rest = (offer.capacity() as usize).saturating_sub(shared);
+        room.rest = offer.max_load().saturating_sub(shared);
         room
     }
 

@@ -335,7 +335,11 @@ impl Tasks {
 
     /// Returns the tasks that wait for their first attempt. The copy is cheap.
     pub(super) fn waiting(&self) -> WaitingTasks {
-        self.waiting.clone().with_jobs(self.jobs.room()).with_version(self.version)
+        self.waiting
+            .clone()
+            .with_jobs(self.jobs.room())
+            .with_plans(&self.plans, &self.permits)
+            .with_version(self.version)
     }
 
     /// Returns the pending tasks that have had an attempt. The copy is cheap.

@@ -83,7 +83,7 @@ enum Moment {
 }
 
 /// The part of a plan that is still to be fulfilled, without the tasks to wait for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::state) struct Conditions {
     start: Option<Moment>,
     deadline: Option<Moment>,
@@ -106,6 +106,12 @@ pub(super) struct Plans {
     /// The time in milliseconds by which the date is ahead of the cluster's clock, if a node has told it.
     ahead_ms: Option<u64>,
     digest: Sum,
+}
+
+impl Conditions {
+    pub(super) fn has_deadline(&self) -> bool {
+        self.deadline.is_some()
+    }
 }
 
 impl TaskPlan {
@@ -174,6 +180,11 @@ impl Plans {
     /// Returns all tasks that must not start yet.
     pub(super) fn held_back(&self) -> impl Iterator<Item = TaskId> {
         self.conditions.keys().copied().filter(move |task| self.holds_back(*task))
+    }
+
+    /// Returns a cheap copy of the conditions of all tasks.
+    pub(super) fn conditions(&self) -> OrdMap<TaskId, Conditions> {
+        self.conditions.clone()
     }
 
     /// Returns true if the deadline of the task has passed.

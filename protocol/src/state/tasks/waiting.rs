@@ -13,17 +13,22 @@
 //! * Tasks of one queue are ordered by priority, then by age.
 //! * `bytes` is the sum of [`Need::bytes`] over the needs of all tasks, whether they are in a queue or held back.
 
+mod slot_bound;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use self::slot_bound::SlotBound;
+use super::limits::permits::Permits;
+use super::plans::Plans;
 use super::record::Record;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::compat::split_labels;
 use crate::state::compat::{OWN_LABELS, PackedOptions, label_group};
-use crate::state::{Depth, Pauses, TaskSpec, WorkerOffer};
+use crate::state::{Delivery, Depth, Pauses, TaskSpec, WorkerOffer};
 use crate::types::{JobId, TaskId};
 use crate::version::Version;
 
@@ -66,6 +71,7 @@ pub struct WaitingTasks {
     jobs: OrdMap<JobId, i64>,
     /// True if the cluster records the depths of tasks. Only the master's copy has it.
     has_depths: bool,
+    slot_bound: SlotBound,
 }
 
 impl Need {
@@ -205,6 +211,9 @@ impl WaitingTasks {
         let queue = self.queues.entry(Arc::new(need)).or_default();
         self.bytes += if queue.is_empty() { bytes } else { 0 };
         self.len += usize::from(queue.insert(place).is_none());
+        if task.spec().delivery == Delivery::AtMostOnce {
+            self.slot_bound.at_most_once.insert(place.1);
+        }
     }
 
     /// Removes a task.
@@ -212,6 +221,9 @@ impl WaitingTasks {
         let need = task.need();
         let Some(queue) = self.queues.get_mut(&need) else { return };
         self.len -= usize::from(queue.remove(&task.place()).is_some());
+        if task.spec().delivery == Delivery::AtMostOnce {
+            self.slot_bound.at_most_once.remove(&task.place().1);
+        }
         if queue.is_empty() {
             self.queues.remove(&need);
             self.bytes -= if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
@@ -307,6 +319,17 @@ impl WaitingTasks {
     /// Adds the room of jobs, for the master.
     pub(super) fn with_jobs(self, jobs: OrdMap<JobId, i64>) -> Self {
         Self { jobs, ..self }
+    }
+
+    /// Adds the limits and the deadlines of tasks, for the master.
+    pub(super) fn with_plans(mut self, plans: &Plans, permits: &Permits) -> Self {
+        (self.slot_bound.planned, self.slot_bound.limited) = (plans.conditions(), permits.tasks());
+        self
+    }
+
+    /// Returns true if a task in the queues may be granted before its worker has a free slot.
+    pub(crate) fn may_prefetch(&self, task: TaskId) -> bool {
+        !self.slot_bound.contains(task)
     }
 
     /// Adds the rules of a cluster version, for the master.

@@ -23,7 +23,8 @@ impl DepthBounds {
     pub fn follow(&mut self, change: &ClusterChange, state: &State) -> Verdict {
         if let ClusterChange::NodeOpened(opened) = change {
             let (bound, offer) = (self.0.entry(opened.session).or_default(), &opened.offer);
-            bound.per_depth = bound.per_depth.max(offer.nesting.map_or(offer.slots, |it| it.per_depth));
+            bound.per_depth =
+                bound.per_depth.max(offer.nesting.map_or(offer.slots + offer.prefetch, |it| it.per_depth));
             bound.has_parents = offer.nesting.is_some();
         }
         if let ClusterChange::Assigned(granted) = change

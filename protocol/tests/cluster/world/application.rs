@@ -135,6 +135,8 @@ impl World {
             let is_full = self.check.oracle.unfinished - self.check.oracle.parked > room.min(40);
             let (call, work, timeout) = if let Some(call) = self.draw_backlog(at) {
                 call
+            } else if let Some(call) = self.draw_short_tasks(at, is_full) {
+                call
             } else if let Some(call) = self.draw_job_call(at, is_full) {
                 call
             } else if let Some(call) = self.draw_policy_call(at, is_full) {

@@ -55,9 +55,11 @@ struct Held {
 
 /// An attempt that a node holds for a program.
 pub struct Relayed {
-    address: Address,
-    run: Run,
-    is_fetched: bool,
+    pub(super) address: Address,
+    pub(super) run: Run,
+    pub(super) is_fetched: bool,
+    /// The time at which it came, if it has found no free slot.
+    pub(super) queued_at: Option<u64>,
     must_stop: bool,
 }
 
@@ -163,11 +165,13 @@ impl World {
             News::Start(run) => {
                 let fence = run.grant.fence;
                 let is_fetched = run.grant.payload == BROUGHT;
-                self.hosts[at].relayed.insert(fence, Relayed { address, run, is_fetched, must_stop: false });
+                let queued_at = (!is_fetched && self.lacks_slot(at, address)).then_some(self.time);
+                self.hosts[at].relayed.insert(fence, Relayed { address, run, is_fetched, queued_at, must_stop: false });
                 if let Some(held) = program.and_then(|program| self.programs[program].held.get(&fence)) {
                     self.tell_worker(at, Input::Began { fence, ran: Duration::from_nanos(self.time - held.since) });
                 }
             }
+            News::Recall(through) => self.recall(at, address, through),
             News::Renewed(sent) => {
                 if let Some(program) = reached.map(|program| &mut self.programs[program])
                     && (std::mem::take(&mut program.has_lapsed) || program.lease.is_none_or(|until| self.time < until))
@@ -220,6 +224,9 @@ impl World {
         }
         let Program { address, at, .. } = self.programs[index];
         self.tell_worker(at, Input::Outside(address, OutsideInput::Heard(time)));
+        if self.options.has_prefetch {
+            self.tell_worker(at, Input::Outside(address, OutsideInput::AllowPrefetch));
+        }
     }
 
     /// Stops all attempts of a program, which then has a new id.
@@ -266,6 +273,7 @@ impl World {
 
     /// Lets a program fetch attempts, learn which must stop, and report, if it reaches its node.
     fn exchange(&mut self, index: usize) {
+        self.check_prefetched();
         let Program { address, at, lease, has_arrived, cut_until, .. } = self.programs[index];
         let is_reached = cut_until <= self.time && self.hosts[at].paused_until <= self.time;
         if !is_reached || !has_arrived || lease.is_none_or(|until| until <= self.time) {
@@ -275,6 +283,9 @@ impl World {
         for (fence, is_fetched, must_stop) in
             own.map(|(&fence, it)| (fence, it.is_fetched, it.must_stop)).collect::<Vec<_>>()
         {
+            if !is_fetched && self.lacks_slot(at, address) {
+                continue;
+            }
             match self.programs[index].held.get_mut(&fence) {
                 _ if !is_fetched => self.poll_for(index, fence),
                 None => self.end_relayed(at, fence, stopped()),
@@ -322,6 +333,7 @@ impl World {
             seen.push(Seen::Fetched(grant.attempt, at));
         }
         if let Some((span, outcome)) = behaviour(&grant.kind, grant.attempt, fence, self.dice.any()) {
+            let span = if self.options.has_prefetch && grant.kind == KINDS[0] { span / 100 } else { span };
             let what = ToProgram::Returns(fence, outcome);
             self.queue.add(self.time + span.as_nanos() as u64, Happening::Program { program: index, what });
         }
@@ -334,7 +346,7 @@ impl World {
         self.tell_worker(at, Input::Began { fence, ran: Duration::ZERO });
     }
 
-    fn end_relayed(&mut self, at: usize, fence: Fence, outcome: Outcome) {
+    pub(super) fn end_relayed(&mut self, at: usize, fence: Fence, outcome: Outcome) {
         self.hosts[at].relayed.remove(&fence);
         self.hosts[at].lenders.remove(&fence);
         self.tell_worker(at, Input::Finished { fence, outcome });
@@ -345,7 +357,7 @@ impl World {
     }
 }
 
-fn stopped() -> Outcome {
+pub(super) fn stopped() -> Outcome {
     Outcome::Failed { message: "stopped".into(), retry: true, output: bytes::Bytes::new() }
 }
 

@@ -125,7 +125,7 @@ impl Link {
         let (wait, held, waiting) = (self.ttl / 2, running.fences(), running.waiting());
         let max = u32::try_from((slots + waiting.len()).saturating_sub(held.len())).ok();
         let parents = if self.knows_parents() { waiting.clone() } else { Vec::new() };
-        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting, parents };
+        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting, parents, prefetch: false };
         self.send(workers::POLL.request(&self.worker, &body).header("idempotency-key", &key.to_string()), wait).await
     }
 

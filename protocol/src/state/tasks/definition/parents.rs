@@ -38,9 +38,14 @@ pub struct Nesting {
 }
 
 impl WorkerOffer {
-    /// Returns the number of attempts that the worker may have at a time.
+    /// Returns the number of attempts that the worker may run at a time.
     pub(crate) fn capacity(&self) -> u32 {
         self.nesting.map_or(self.slots, |nesting| nesting.slots)
+    }
+
+    /// Returns the number of attempts that it may have, including prefetched ones.
+    pub(crate) fn max_load(&self) -> usize {
+        self.capacity().saturating_add(self.prefetch) as usize
     }
 }
 

@@ -47,7 +47,7 @@ use crate::state::tasks::waiting::{Need, Place};
 use crate::types::{ClusterTime, JobId, TaskId};
 
 /// A task that names limits.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::state) struct LimitedTask {
     pub(in crate::state::tasks) names: Vec<Arc<str>>,
     one_per: Option<Arc<str>>,
@@ -68,7 +68,7 @@ pub(in crate::state) struct LimitedTask {
 }
 
 /// The stage of a task that names limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::state) enum Stage {
     /// Its plan or a doubt holds it back, or it is about to line up for the first time.
     Planned,
@@ -245,6 +245,11 @@ impl Permits {
     /// Returns the hash of all limits and limited tasks. It is zero if there are none, as in builds without limits.
     pub(in crate::state::tasks) fn digest(&self) -> u64 {
         self.digest.value()
+    }
+
+    /// Returns a cheap copy of the tasks that name limits.
+    pub(in crate::state::tasks) fn tasks(&self) -> OrdMap<TaskId, Arc<LimitedTask>> {
+        self.tasks.clone()
     }
 
     /// Returns true if the task names limits.

@@ -23,7 +23,7 @@ use crate::state::digest::{Tag, fingerprint};
 use crate::types::TaskId;
 
 /// The priority and the turn of a task in line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename = "Seat")]
 pub(in crate::state) struct PermitSeat {
     /// The priority of the task, or a higher one if the task is old.

@@ -1,0 +1,173 @@
+//! Prefetching: the attempts that wait at the node for a slot of a fast program (D43).
+//!
+//! A short task takes less time than the commit that refills its slot. So a busy worker asks for about as many further
+//! attempts as it ends in one [`WINDOW`]. They stay at the node, which therefore knows that they have not begun.
+//!
+//! # Invariants
+//!
+//! * An attempt beyond the slots is recalled after [`PREFETCH_WAIT`], or when a loan ends the prefetching.
+//! * The size doubles, halves or falls further, so that the offer rarely changes.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::mutants::{Bug, is_on};
+use crate::types::{Fence, Nanos};
+
+/// The pace of a worker, and its attempts beyond its slots.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Prefetch {
+    /// The time from which results count. `None` unless the program has allowed prefetching.
+    counts_from: Option<Nanos>,
+    window: Option<Window>,
+    /// The number of attempts that the worker asks for beyond its slots.
+    size: u32,
+    /// The time until which a grant may rest on an offer with a size above zero.
+    expected_until: Option<Nanos>,
+    /// The attempts that came without a free slot and have not ended, each with the time of its recall.
+    queued: VecDeque<(Nanos, Fence)>,
+}
+
+/// A period that begins with a result while all slots are taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Window {
+    end: Nanos,
+    results: u32,
+}
+
+impl Prefetch {
+    pub(super) fn allow(&mut self, now: Nanos) {
+        self.counts_from.get_or_insert(now);
+    }
+
+    pub(super) fn size(&self) -> u32 {
+        self.size
+    }
+
+    /// Returns true if the master may send attempts beyond the slots.
+    pub(super) fn is_expected(&self) -> bool {
+        self.expected_until.is_some()
+    }
+
+    /// Counts a success. `running` includes its attempt.
+    pub(super) fn on_result(&mut self, now: Nanos, running: usize, slots: u32) {
+        if running >= slots as usize && self.counts_from.is_some_and(|from| from <= now) {
+            self.window.get_or_insert(Window { end: now + WINDOW, results: 0 });
+        }
+        if let Some(window) = &mut self.window {
+            window.results += 1;
+            self.size = self.size.max(window.size(slots));
+        }
+    }
+
+    /// Ends the window if its time has come, and asks for less if the worker has slowed down.
+    pub(super) fn on_time(&mut self, now: Nanos, slots: u32) {
+        let earlier = self.expected_until.filter(|&until| now < until);
+        self.expected_until = if self.size > 0 { Some(now + PAUSE) } else { earlier };
+        let Some(ended) = self.window.take_if(|window| window.end <= now) else { return };
+        if ended.results <= self.size / 2 {
+            self.size = ended.size(slots);
+        }
+        self.window = (self.size > 0).then_some(Window { end: now + WINDOW, results: 0 });
+    }
+
+    /// Asks for nothing for a while, because the present tasks do not suit it.
+    pub(super) fn pause(&mut self, now: Nanos) {
+        self.counts_from = self.counts_from.and(Some(now + PAUSE));
+        (self.size, self.window) = (0, None);
+    }
+
+    /// Pauses, and makes all recalls due. A lent slot must not go to a parent that waits here (D40).
+    pub(super) fn on_loan(&mut self, now: Nanos) {
+        if self.size > 0 {
+            self.queued.iter_mut().for_each(|(due, _)| *due = now);
+        }
+        self.pause(now);
+    }
+
+    /// Records an attempt that has found no free slot.
+    pub(super) fn queue(&mut self, now: Nanos, fence: Fence) {
+        if !is_on(Bug::KeepsPrefetched) {
+            self.queued.push_back((now + PREFETCH_WAIT, fence));
+        }
+    }
+
+    /// Forgets an attempt whose handler has returned.
+    pub(super) fn on_end(&mut self, fence: Fence) {
+        self.queued.retain(|&(_, queued)| queued != fence);
+    }
+
+    /// Removes the attempts whose recall is due, and returns the highest of their fences.
+    pub(super) fn take_recall(&mut self, now: Nanos) -> Option<Fence> {
+        std::iter::from_fn(|| self.queued.pop_front_if(|(due, _)| *due <= now)).map(|(_, fence)| fence).max()
+    }
+
+    /// Returns the time of the next recall, or at which the size may fall.
+    pub(super) fn next_deadline(&self) -> Nanos {
+        let end = self.window.filter(|_| self.size > 0).map_or(Nanos::NEVER, |window| window.end);
+        self.queued.front().map_or(end, |&(due, _)| due.min(end))
+    }
+}
+
+impl Window {
+    /// Returns the size for this pace. It is zero unless each slot has had two tasks.
+    fn size(self, slots: u32) -> u32 {
+        let is_fast = self.results >= PREFETCH_MIN.max(slots.saturating_mul(2));
+        if is_fast { PREFETCH_MAX.min(1 << self.results.ilog2()) } else { 0 }
+    }
+}
+
+/// The greatest number of attempts that a worker asks for beyond its slots.
+pub const PREFETCH_MAX: u32 = 64;
+
+/// The least one. A slower worker hardly waits for commits.
+const PREFETCH_MIN: u32 = 16;
+
+/// The longest time for which an attempt waits for a slot at the node.
+pub const PREFETCH_WAIT: Duration = Duration::from_millis(200);
+
+/// The time over which the pace is measured. At half that pace, an attempt still starts before its recall.
+const WINDOW: Duration = Duration::from_millis(80);
+
+/// The time without prefetching after a hand-back or a loan.
+const PAUSE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the size after each of some windows with so many results, at a worker with this load and these slots.
+    fn sizes(mut prefetch: Prefetch, running: usize, slots: u32, results: &[u32]) -> Vec<u32> {
+        let mut now = Nanos(0);
+        let window = |&results: &u32| {
+            (0..results).for_each(|_| prefetch.on_result(now, running, slots));
+            now = now + WINDOW;
+            prefetch.on_time(now, slots);
+            prefetch.size()
+        };
+        results.iter().map(window).collect()
+    }
+
+    fn allowed() -> Prefetch {
+        Prefetch { counts_from: Some(Nanos(0)), ..Prefetch::default() }
+    }
+
+    #[test]
+    fn the_size_follows_the_pace_without_flapping() {
+        assert_eq!(sizes(allowed(), 8, 8, &[15, 16, 15, 500, 33, 32, 0]), [0, 16, 16, 64, 64, 32, 0]);
+    }
+
+    #[test]
+    fn only_a_busy_worker_with_short_tasks_prefetches_and_only_if_it_may() {
+        assert_eq!(sizes(allowed(), 7, 8, &[500]), [0]);
+        assert_eq!(sizes(allowed(), 400, 400, &[500]), [0]);
+        assert_eq!(sizes(Prefetch::default(), 8, 8, &[500]), [0]);
+    }
+
+    #[test]
+    fn a_pause_ends() {
+        let mut prefetch = allowed();
+        prefetch.pause(Nanos(0));
+        assert_eq!(sizes(prefetch, 8, 8, &[64; 64])[62..], [0, 64]);
+    }
+}
