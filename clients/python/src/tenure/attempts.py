@@ -118,6 +118,11 @@ class Attempt:
         """The number of the attempt within its task, from 1."""
         return int(self.attempt.rpartition("#")[2])
 
+    @property
+    def repeats(self) -> int:
+        """The number of earlier attempts that may have begun. Unlike :attr:`number`, it leaves out the others."""
+        return int(self.previous["number"] - self.previous.get("skipped", 0)) if self.previous else 0
+
     def stop(self) -> None:
         """Note that the attempt has lost its right to run. An ``async`` function is cancelled."""
         self.stopped.set()

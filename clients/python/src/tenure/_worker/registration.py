@@ -17,7 +17,7 @@ from .._clock import now
 from .._forms.fields import decoded
 from .._http import Hangup, HungUp, Transport, may_pass
 from ..errors import NotFound, TenureError
-from .batches import SHORT, Batches, is_short
+from .batches import SHORT, WANTED_MAX, Batches, is_short
 from .link import Link
 from .messages import Start
 from .parents import Parents
@@ -49,6 +49,8 @@ class Registration:
         pool.on_unready = lambda: self._polls.withdraw()  # A time limit runs from the answer to the poll.
         #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
         self._busy_until = 0.0
+        #: True if prefetched attempts waited at the node after the last poll.
+        self._has_more = False
         self._is_draining = False
         #: The number of moves at the time when a node has last confirmed the drain.
         self._drained_at: int | None = None
@@ -84,6 +86,8 @@ class Registration:
 
     def _expected_results(self) -> int:
         """Return the number of results that are likely to follow that of a short attempt."""
+        if self._has_more:
+            return WANTED_MAX
         with self._changed:
             refills = max(0, self._pool.room() - 1) if now() < self._busy_until else 0
             return refills + sum(map(is_short, self._pool.runs()))
@@ -91,13 +95,19 @@ class Registration:
     def _poll(self) -> bool:
         """Wait a moment for room, and fill it. Returns false if the worker should end its registration."""
         with self._changed:
-            # A slot gets its next task when its report is recorded. An earlier poll would return with only the first
-            # task of a round.
-            self._changed.wait_for(lambda: self._room() > len(self._held) - len(self._running()), REPORT_WAIT)
+            self._changed.wait_for(self._is_poll_due, REPORT_WAIT)
             body, moves = self._next_poll(), self.link.moves
             if not self._is_lost.is_set():
                 self._polls = Hangup()
         return body is None or self._fetch(body, moves)
+
+    def _is_poll_due(self) -> bool:
+        """Return true if a slot is free, and the node can fill it.
+
+        Without prefetched attempts, a slot gets its next task when its report is recorded. An earlier poll would return
+        with only the first task of a round.
+        """
+        return self._room() > (0 if self._has_more else len(self._held) - len(self._running()))
 
     def _room(self) -> int:
         """Return the number of attempts that a poll may ask for."""
@@ -111,6 +121,8 @@ class Registration:
         if (room := self._room()) <= 0:
             return None
         body = {"max": room, "held": list(self._held)}
+        if self.link.registered.get("knows_prefetch"):
+            body["prefetch"] = True
         lent = [run for run in self._pool.runs() if run.is_waiting][: self.link.lent_max]
         if lent:
             body["waiting"] = [run.start.fence for run in lent]
@@ -146,6 +158,7 @@ class Registration:
             if self.link.moves != moves or self._has_no_lease():
                 return True  # The next node does not know that the worker has these attempts.
             self._answers += 1
+            self._has_more = self._pool.wakes_when_idle = polled.get("has_more", False)
             new = [given for given in polled["tasks"] if given["fence"] not in self._held]
             again = [given for given in new if given["fence"] <= self._last_fence and given["fence"] in self._ended]
             runs = [self._hold(given) for given in new if given not in again]

@@ -76,7 +76,8 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
     """Return the result for the status of a task in the cluster."""
     interface, result = interface_of(task), new_result(task, envelope)
     states = {"pending": interface.Status.READY, "assigned": interface.Status.RUNNING, "done": interface.SUCCESSFUL}
-    starts = [event for event in view["history"] if event["event"] == "assigned"]
+    skipped = {event["attempt"] for event in view["history"] if event.get("cause") == "handed-back"}
+    starts = [event for event in view["history"] if event["event"] == "assigned" and event["attempt"] not in skipped]
     workers = [event.get("worker_name") or "" for event in starts]
     update(
         result,
@@ -85,7 +86,7 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
         last_attempted_at=_date(starts[-1].get("date")) if starts else None,
         finished_at=_date(view.get("ended_at")),
         # Django counts the attempts by this list, and a long history lacks its oldest events.
-        worker_ids=[""] * (view["attempts"] - len(workers)) + workers,
+        worker_ids=[""] * (view["attempts"] - len(skipped) - len(workers)) + workers,
         errors=_errors(interface, view),
         _return_value=result_of(view)["value"] if view["state"] == "done" else None,
     )

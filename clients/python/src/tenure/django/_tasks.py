@@ -97,7 +97,7 @@ def _start(task: Any, envelope: Envelope) -> Any:
     attempt, interface, now = current(), interface_of(task), timezone.now()
     attempt._qualifies_errors = True
     result = new_result(task, envelope)
-    workers = [""] * (attempt.number - 1) + [f"{socket.gethostname()}:{os.getpid()}"]
+    workers = [""] * attempt.repeats + [f"{socket.gethostname()}:{os.getpid()}"]
     update(result, status=interface.Status.RUNNING, started_at=now, last_attempted_at=now, worker_ids=workers)
     announce("task_started", result)
     return result

@@ -17,7 +17,7 @@ from shop import tasks, urls
 import tenure.django.testing
 import tenure.testing
 from tenure._calls.hooks import SUBMIT_HOOKS
-from tenure.django import submit_on_commit
+from tenure.django import _results, submit_on_commit
 from tenure.django._interfaces import interface_of
 from tenure.django._settings import Settings
 
@@ -146,6 +146,16 @@ class WithCluster(TransactionTestCase):
         self.assertEqual([error.exception_class for error in failed.errors], [tasks.Declined] * 2)
         self.assertIn("in decline", failed.errors[-1].traceback)
         self.assertEqual(tasks.decline.get_result(failed.id).args, [2])
+
+    def test_an_attempt_that_has_not_begun_does_not_count(self):
+        history = [
+            {"attempt": 1, "event": "assigned", "worker_name": "busy"},
+            {"attempt": 1, "event": "released", "cause": "handed-back"},
+            {"attempt": 2, "event": "assigned", "worker_name": "idle"},
+        ]
+        view = {"state": "assigned", "is_final": False, "attempts": 2, "history": history}
+        with mock.patch.object(_results, "new_result", return_value=tasks.echo.enqueue()):
+            self.assertEqual(_results.stored_result(tasks.echo, {}, view).worker_ids, ["idle"])
 
     def test_a_coroutine_sends_the_signals_and_is_not_retried(self):
         states = []

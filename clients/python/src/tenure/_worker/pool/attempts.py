@@ -57,6 +57,8 @@ class Pool:
         self.ready: Ready | None = None
         #: Called when a new attempt would have to wait for the start of a child.
         self.on_unready: Callable[[], None] = lambda: None
+        #: True if ``changed`` is notified as soon as a child has ended all its attempts.
+        self.wakes_when_idle = False
         self._plan = plan
         self._note = note
         #: The attempts that must stop, with their children.
@@ -248,6 +250,8 @@ class Pool:
             state.waiting -= run.is_waiting
             run.awaited = None
             self._stopping.pop(run, None)
+            if self.wakes_when_idle and not state.runs:
+                self.changed.notify_all()
             if state.is_retiring:
                 self._retire(child, state)
         return run
