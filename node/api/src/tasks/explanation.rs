@@ -122,9 +122,6 @@ pub struct Budget {
     pub failures: u32,
     /// The wait before the first retry, without its random part. It doubles with every further one.
     pub backoff_ms: u64,
-    /// The longest wait, if one is set. Otherwise the doubling ends at an hour.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backoff_max_ms: Option<u64>,
     /// The number of attempts whose worker died.
     pub worker_deaths: u32,
     /// The number of such attempts after which the task fails.
@@ -137,8 +134,7 @@ impl From<&TaskDetails> for Budget {
         Self {
             retries: policy.retries,
             failures: task.failures,
-            backoff_ms: millis(policy.backoff),
-            backoff_max_ms: policy.backoff_max.map(millis),
+            backoff_ms: millis(policy.backoff_max.map_or(policy.backoff, |max| max.min(policy.backoff))),
             worker_deaths: task.deaths,
             worker_deaths_max: MAX_DEATHS,
         }

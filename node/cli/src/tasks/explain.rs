@@ -33,7 +33,7 @@ pub(crate) fn lines(explanation: &Explanation, output: &Output) -> Vec<String> {
         lines.extend(repeats.iter().map(|reason| format!("  {}", reason.text)));
     }
     if let Some(budget) = budget {
-        lines.push(budget_in_words(budget));
+        lines.push(budget_in_words(budget, None));
     }
     lines
 }

@@ -253,7 +253,8 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
                 output.line(format!("  progress: {progress}"));
             }
             if let Some(budget) = task.budget.as_ref().filter(|_| task.state != TaskState::Done) {
-                output.line(format!("  {}", budget_in_words(budget)));
+                let backoff_max_ms = task.options.as_ref().and_then(|options| options.backoff_max_ms);
+                output.line(format!("  {}", budget_in_words(budget, backoff_max_ms)));
             }
             if let Some(dead) = &task.replay_of {
                 output.line(format!("  it replays {dead}"));
@@ -282,9 +283,9 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
 }
 
 /// Says how many retries are used, how long they wait, and how many workers have died.
-pub(crate) fn budget_in_words(budget: &Budget) -> String {
-    let Budget { retries, failures, backoff_ms, backoff_max_ms, worker_deaths, worker_deaths_max } = *budget;
-    let first = times::exact(backoff_ms.min(backoff_max_ms.unwrap_or(u64::MAX)));
+pub(crate) fn budget_in_words(budget: &Budget, backoff_max_ms: Option<u64>) -> String {
+    let Budget { retries, failures, backoff_ms, worker_deaths, worker_deaths_max } = *budget;
+    let first = times::exact(backoff_ms);
     let bound = backoff_max_ms.map(|max_ms| format!(", up to {}", times::exact(max_ms))).unwrap_or_default();
     let pause = match retries {
         0 => String::new(),
@@ -325,18 +326,11 @@ mod tests {
 
     #[test]
     fn the_budget_shows_failures_apart_from_dead_workers() {
-        let budget = Budget {
-            retries: 3,
-            failures: 4,
-            backoff_ms: 1_000,
-            backoff_max_ms: None,
-            worker_deaths: 1,
-            worker_deaths_max: 3,
-        };
+        let budget = Budget { retries: 3, failures: 4, backoff_ms: 1_000, worker_deaths: 1, worker_deaths_max: 3 };
         let pause = "the first after 1s and each later one after twice the time";
-        assert_eq!(budget_in_words(&budget), format!("retries: 3 of 3 used, {pause}; dead workers: 1 of 3"));
-        assert!(budget_in_words(&Budget { backoff_max_ms: Some(5_000), ..budget }).contains("time, up to 5s;"));
+        assert_eq!(budget_in_words(&budget, None), format!("retries: 3 of 3 used, {pause}; dead workers: 1 of 3"));
+        assert!(budget_in_words(&budget, Some(5_000)).contains("time, up to 5s;"));
         let once = Budget { retries: 0, failures: 1, worker_deaths: 0, ..budget };
-        assert_eq!(budget_in_words(&once), "retries: 0 of 0 used; dead workers: 0 of 3");
+        assert_eq!(budget_in_words(&once, None), "retries: 0 of 0 used; dead workers: 0 of 3");
     }
 }
