@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._calls.options import SubmitOptions
+from ._calls.signatures import takes
 from ._fork import PerProcess
 from ._http.polling import Steps, ready_in
 from .actors import Actor, ActorView
@@ -98,7 +99,8 @@ class AsyncClient:
     @overload
     async def submit(self, kind: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
 
-    async def submit(self, /, *args: Any, **named: Any) -> Task[Any]:  # type: ignore[misc]
+    @takes("kind", options=SubmitOptions)  # type: ignore[misc]
+    async def submit(self, *args: Any, **named: Any) -> Task[Any]:
         """Submit a task, as :meth:`tenure.Client.submit` does."""
         return await self._call(self._client.submit, *args, **named)
 
@@ -136,7 +138,8 @@ class AsyncClient:
         self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
     ) -> Schedule: ...
 
-    async def schedule(self, /, *args: Any, **named: Any) -> Schedule:  # type: ignore[misc]
+    @takes("name", "kind", options=ScheduleOptions)  # type: ignore[misc]
+    async def schedule(self, *args: Any, **named: Any) -> Schedule:
         """Add or replace a schedule, as :meth:`tenure.Client.schedule` does."""
         return await self._call(self._client.schedule, *args, **named)
 

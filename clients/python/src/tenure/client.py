@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 
 from ._calls.describe import call_of, describe, pop_first, pop_options
 from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions
+from ._calls.signatures import takes
 from ._claims import acquire
 from ._ends import Ends
 from ._find import find
@@ -119,7 +120,8 @@ class Client:
     @overload
     def submit(self, kind: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
 
-    def submit(self, /, *args: Any, **named: Any) -> Task[Any]:  # type: ignore[misc]
+    @takes("kind", options=SubmitOptions)  # type: ignore[misc]
+    def submit(self, *args: Any, **named: Any) -> Task[Any]:
         """Submit a function, a :class:`tenure.Call` or a kind of task, and return a handle for it.
 
         Named arguments that are no options are those of the function. If it has a parameter with the name of an option,
@@ -157,7 +159,8 @@ class Client:
         self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
     ) -> Schedule: ...
 
-    def schedule(self, /, *args: Any, **named: Any) -> Schedule:  # type: ignore[misc]
+    @takes("name", "kind", options=ScheduleOptions)  # type: ignore[misc]
+    def schedule(self, *args: Any, **named: Any) -> Schedule:
         """Submit a task again and again. This replaces the schedule with the same name.
 
         The dates are a ``cron`` expression in the time zone ``tz``, by default UTC, or have the interval ``every``.

@@ -124,7 +124,7 @@ class Schedules:
 def describe_schedule(task: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the description of a new schedule."""
     cron, tz, every = options.get("cron"), options.get("tz"), options.get("every")
-    new = {"task": task, "overlap": options.get("overlap", "skip"), "missed": options.get("missed", "once")}
+    new = {"task": task, "overlap": options.get("overlap") or "skip", "missed": options.get("missed") or "once"}
     if (cron is None) == (every is None):
         raise ValueError("a schedule needs either `cron` or `every`")
     if every is not None:

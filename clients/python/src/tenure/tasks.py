@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary
 from ._calls.decorators import wrapped_by
 from ._calls.options import DECLARED, TaskOptions, fields_of, given
 from ._calls.retries import Errors, classes_of
+from ._calls.signatures import takes
 from ._forms.arguments import Parameters
 from ._forms.fields import check_options
 from ._forms.values import module_name
@@ -37,6 +38,7 @@ Hook = TypeVar("Hook", bound=Callable[[], object])
 class TaskFunction(Generic[P, R]):
     """A function that workers can run. Calling it runs it here."""
 
+    @takes(options=TaskOptions)
     def __init__(
         self,
         function: Callable[P, R],
@@ -170,6 +172,7 @@ def task(
 ) -> Callable[[Callable[P, R]], TaskFunction[P, R]]: ...
 
 
+@takes(options=TaskOptions)
 def task(
     function: Callable[P, R] | None = None,
     *,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import inspect
 import json
 import unittest
 import warnings
@@ -48,6 +49,16 @@ class Options(unittest.TestCase):
 
     def scheduled(self, *args: Any, **named: Any) -> Any:
         return self.cluster.schedules[self.client.schedule("plan", *args, **named).name]
+
+    def test_the_signatures_name_the_options_with_defaults_that_work(self) -> None:
+        for function in (tenure.task, tenure.TaskFunction, tenure.AsyncClient.submit, tenure.AsyncClient.schedule):
+            assert SHARED.keys() <= inspect.signature(function).parameters.keys()
+        for method, named in [(self.client.submit, {}), (self.client.schedule, {"name": "plan", "every": 1})]:
+            call = inspect.signature(method).bind(kind="kind", **named)
+            call.apply_defaults()
+            assert SHARED.keys() <= call.kwargs.keys()
+            method(*call.args, **call.kwargs)
+        assert dict(self.cluster.schedules["plan"]) == self.scheduled("kind", every=1)
 
     def test_each_field_of_the_server_has_an_option(self) -> None:
         samples = [*SHARED.items(), *SINGLE.items(), ("start", datetime.now()), ("deadline", datetime.now())]
