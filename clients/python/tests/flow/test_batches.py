@@ -15,8 +15,8 @@ from tenure._worker.pool import Run
 class Gathering(unittest.TestCase):
     def sent(self, results: int, *, expected: int, short: float = 3600.0, gathering: float = 3600.0) -> int:
         """Return the size of the first batch."""
-        waiting = Batches(lambda: expected)
         with mock.patch.multiple(batches, SHORT=short, GATHERING=gathering), ThreadPoolExecutor(1) as sender:
+            waiting = Batches(lambda: expected)
             batch = sender.submit(waiting.take)
             for fence in range(results):
                 waiting.add(Run(mock.Mock(), mock.Mock()), Done(fence, b"", []))
@@ -34,3 +34,14 @@ class Gathering(unittest.TestCase):
 
     def test_a_result_leaves_without_those_that_do_not_come(self) -> None:
         assert self.sent(1, expected=7, gathering=0.001) == 1
+
+    def test_a_result_waits_longer_only_while_the_node_has_further_attempts(self) -> None:
+        with mock.patch.multiple(batches, SHORT=3600.0, GATHERING=0.0, PREFETCHED_GATHERING=3600.0):
+            waiting = Batches(lambda: 7)
+            self.addCleanup(waiting.close)
+            waiting.set_prefetched(True)
+            waiting.add(Run(mock.Mock(), mock.Mock()), Done(1, b"", []))
+            batch = ThreadPoolExecutor(1).submit(waiting.take)
+            waiting.add(Run(mock.Mock(), mock.Mock()), Done(2, b"", []))
+            waiting.set_prefetched(False)
+            assert len(batch.result(20)) == 2

@@ -21,27 +21,36 @@ class Batches:
         self._expected = expected
         self._changed = threading.Condition()
         self._results: list[tuple[Run, Done]] = []
-        #: The next batch leaves with so many results, or at this time.
+        #: The next batch leaves with so many results, or so long after its first one.
         self._wanted = 1
-        self._due = 0.0
+        self._gathering = GATHERING
+        self._since = 0.0
         self._is_closed = False
 
     def add(self, run: Run, done: Done) -> None:
         with self._changed:
             if not self._results:
                 self._wanted = min(1 + self._expected(), WANTED_MAX) if is_short(run) else 1
-                self._due = now() + GATHERING
+                self._since = now()
             self._results.append((run, done))
             if len(self._results) in (1, self._wanted):
                 self._changed.notify()
+
+    def set_prefetched(self, has_more: bool) -> None:
+        """Let results wait longer while the node has prefetched attempts, since no slot then waits for a commit."""
+        with self._changed:
+            before, self._gathering = self._gathering, PREFETCHED_GATHERING if has_more else GATHERING
+            if self._gathering < before:
+                self._changed.notify_all()
 
     def take(self) -> list[tuple[Run, Done]]:
         """Wait for the next batch. It is empty only after :meth:`close`."""
         with self._changed:
             while len(self._results) < self._wanted and not self._is_closed:
-                if self._results and now() >= self._due:
+                left = self._since + self._gathering - now()
+                if self._results and left <= 0:
                     break
-                self._changed.wait(self._due - now() if self._results else None)
+                self._changed.wait(left if self._results else None)
             batch, self._results = self._results[:BATCH_MAX], self._results[BATCH_MAX:]
             return batch
 
@@ -59,6 +68,7 @@ def is_short(run: Run) -> bool:
 #: Time in seconds up to which an attempt counts as short, and for which its result waits at most.
 SHORT = 0.01
 GATHERING = 0.003
+PREFETCHED_GATHERING = 0.02
 
 #: Number of results at which a batch waits no longer, and the most that it has.
 WANTED_MAX = 32

@@ -35,7 +35,8 @@ class Registration:
         self._pool = pool
         self._changed = pool.changed
         self._notes = notes
-        self._reports = Reports(self.link, notes, Batches(self._expected_results), self._has_no_lease, self._forget)
+        self._batches = Batches(self._expected_results)
+        self._reports = Reports(self.link, notes, self._batches, self._has_no_lease, self._forget)
         #: The attempts whose reports are not answered.
         self._held: dict[int, Run] = {}
         self._last_fence = 0
@@ -164,6 +165,7 @@ class Registration:
             runs = [self._hold(given) for given in new if given not in again]
             if len(self._held) >= self._pool.slots and "waiting" not in body:
                 self._busy_until = now() + 2 * SHORT
+        self._batches.set_prefetched(self._has_more)
         if runs:
             self._start(runs)
         # No report gets through. The node takes these attempts back when this registration ends.
