@@ -69,6 +69,8 @@ pub enum HostInput {
     Reply(Fence, MessageId, TurnResult),
     /// The answer to the [`HostOrder::Report`] with this number.
     Judged(u64, Vec<bool>),
+    /// The singleton with this fence has failed or ends by itself. Further messages stay in the log for the next one.
+    Ending(Fence),
     /// The singleton with this fence has stopped, after [`HostOrder::Stop`] or by itself.
     Stopped(Fence),
 }
@@ -114,7 +116,7 @@ enum Stage {
     Working,
     /// The last batches are in progress.
     Revoked,
-    /// The singleton was told to stop.
+    /// The singleton was told to stop, or ends by itself.
     Stopping,
     /// The last reports are in flight.
     Stopped,
@@ -168,10 +170,8 @@ impl ActorHost {
                     self.on_verdict(id, is_accepted);
                 }
             }
-            HostInput::Stopped(fence) => {
-                self.batches.retain(|(of, _), _| *of != fence);
-                self.grants.entry(fence).and_modify(|grant| grant.stage = Stage::Stopped);
-            }
+            HostInput::Ending(fence) => self.on_end(fence, Stage::Stopping),
+            HostInput::Stopped(fence) => self.on_end(fence, Stage::Stopped),
         }
     }
 
@@ -218,6 +218,11 @@ impl ActorHost {
                 }
             }
         }
+    }
+
+    fn on_end(&mut self, fence: Fence, stage: Stage) {
+        self.batches.retain(|(of, _), _| *of != fence);
+        self.grants.entry(fence).and_modify(|grant| grant.stage = stage);
     }
 
     fn on_batch(&mut self, batch: MessageBatch) {

@@ -14,7 +14,11 @@ use super::{LONG, index_of, until, with_cluster};
 struct Scribe {
     steps: Arc<Mutex<Vec<Fence>>>,
     notes: Arc<Mutex<Vec<u32>>>,
+    forgotten: Arc<Mutex<Option<Forgotten>>>,
 }
+
+/// An instance, and a call that it has not answered.
+type Forgotten = (ActorRef<Request>, RpcReplyPort<u64>);
 
 #[derive(RactorClusterMessage)]
 enum Request {
@@ -25,6 +29,9 @@ enum Request {
     Fence(RpcReplyPort<u64>),
     #[rpc]
     Panic(RpcReplyPort<u64>),
+    /// Keeps the port, so that the host waits for this reply after the end of the instance.
+    #[rpc]
+    Forget(RpcReplyPort<u64>),
 }
 
 impl Actor for Scribe {
@@ -40,7 +47,7 @@ impl Actor for Scribe {
 
     async fn handle(
         &self,
-        _: ActorRef<Request>,
+        myself: ActorRef<Request>,
         request: Request,
         fence: &mut Fence,
     ) -> Result<(), ActorProcessingErr> {
@@ -54,6 +61,7 @@ impl Actor for Scribe {
             Request::Note(number) => self.notes.lock().unwrap().push(number),
             Request::Fence(reply) => reply.send(fence.0)?,
             Request::Panic(_) => panic!("on purpose"),
+            Request::Forget(reply) => *self.forgotten.lock().unwrap() = Some((myself, reply)),
         }
         Ok(())
     }
@@ -69,7 +77,7 @@ impl Actor for Scribe {
 #[test]
 fn one_instance_runs_at_a_time_and_a_drain_loses_no_message() {
     let scribe = Scribe::default();
-    let Scribe { steps, notes } = scribe.clone();
+    let Scribe { steps, notes, .. } = scribe.clone();
     with_cluster(
         |nodes| nodes.singleton("scribe", move |fence| (scribe.clone(), fence)),
         async |mut cluster| {
@@ -116,6 +124,24 @@ fn the_backlog_of_a_slow_singleton_stays_in_the_log() {
             until(async || naps() >= 10).await;
             let waiting = client.inspect_singleton("scribe").await.unwrap().waiting as usize;
             assert!(waiting + naps() >= 399, "only {waiting} are in the log");
+        },
+    );
+}
+
+#[test]
+fn an_instance_that_has_failed_takes_no_further_message() {
+    let scribe = Scribe::default();
+    let forgotten = scribe.forgotten.clone();
+    with_cluster(
+        |nodes| nodes.nodes(1).singleton("scribe", move |fence| (scribe.clone(), fence)),
+        async |cluster| {
+            let scribe = cluster.client(0).timeout(LONG).singleton::<Request>("scribe").await.unwrap();
+            cast!(scribe, Request::Forget(tokio::sync::oneshot::channel().0.into())).unwrap();
+            let first = call!(scribe, Request::Fence).unwrap();
+            let (instance, _port) = forgotten.lock().unwrap().take().unwrap();
+            assert!(call!(instance, Request::Panic).is_err());
+            instance.wait(None).await.unwrap();
+            assert!(call!(scribe, Request::Fence).unwrap() > first);
         },
     );
 }

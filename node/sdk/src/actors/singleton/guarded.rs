@@ -2,6 +2,11 @@
 //!
 //! Killing an actor is not enough: after a pause of its process, it could run before the signal is sent.
 
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt as _;
+use protocol::Fence;
+use protocol::hosting::HostInput;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use crate::actors::host::Member;
@@ -11,6 +16,7 @@ use crate::coordination::guard::run_under;
 pub(super) struct Guarded<A> {
     pub(super) actor: A,
     pub(super) member: Member,
+    pub(super) fence: Fence,
 }
 
 type Outcome<T> = Result<T, ActorProcessingErr>;
@@ -18,8 +24,15 @@ type Outcome<T> = Result<T, ActorProcessingErr>;
 impl<A> Guarded<A> {
     async fn guard<T>(&self, callback: impl Future<Output = Outcome<T>>) -> Outcome<T> {
         let Member { kind, session, .. } = &self.member;
-        let outcome = run_under(|| session.step(false), || session.lost(), callback).await?;
-        outcome.inspect_err(|why| tracing::warn!(%why, "{kind} has failed"))
+        let callback = AssertUnwindSafe(callback).catch_unwind();
+        let caught = run_under(|| session.step(false), || session.lost(), callback).await?;
+        let outcome =
+            caught.unwrap_or_else(|panic| Err(format!("it panicked: {}", actors::panic_message(&*panic)).into()));
+        outcome.inspect_err(|why| {
+            tracing::warn!(%why, "{kind} has failed");
+            // ractor drops the mailbox before it changes the status, so the status would come too late.
+            self.member.tell(HostInput::Ending(self.fence));
+        })
     }
 }
 
@@ -38,6 +51,7 @@ impl<A: Actor> Actor for Guarded<A> {
     }
 
     async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Outcome<()> {
+        self.member.tell(HostInput::Ending(self.fence));
         self.guard(async { self.actor.post_stop(myself, state).await }).await
     }
 

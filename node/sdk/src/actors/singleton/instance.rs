@@ -69,7 +69,7 @@ async fn live<A: Actor>(
 ) -> Result<(), Error> {
     member.session.step(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
     let (actor, arguments) = make(fence);
-    let guarded = Guarded { actor, member: member.clone() };
+    let guarded = Guarded { actor, member: member.clone(), fence };
     let (actor, mut task) =
         Actor::spawn(None, guarded, arguments).await.map_err(|why| Error::Invalid(why.to_string()))?;
     tracing::info!(%fence, "{} runs on this node", member.kind);
@@ -81,6 +81,7 @@ async fn live<A: Actor>(
         _ = &mut task => false,
         () = instance.serve(batches) => instance.actor.drain().is_ok() & task.await.is_ok(),
     };
+    member.tell(HostInput::Ending(fence));
     let _ = tokio::time::timeout(LAST_REPLIES, std::mem::take(&mut instance.replies).join_all()).await;
     if !was_stopped {
         tracing::warn!(%fence, "{} has ended by itself, and starts again", member.kind);
