@@ -76,7 +76,7 @@ enum End {
 impl Attempts {
     /// Records that the handler of an attempt starts.
     pub(super) fn start(&mut self, fence: Fence, running: Running) {
-        if self.top_parent().is_some_and(|depth| depth < running.depth) {
+        if self.loans.top_parent().is_some_and(|depth| depth < running.depth) {
             self.loans.on_child();
         }
         self.running.insert(fence, running);
@@ -114,14 +114,9 @@ impl Attempts {
 
     /// Records the loan of an attempt, if it runs.
     pub(super) fn lend(&mut self, fence: Fence, loan: Loan) {
-        if self.running.contains_key(&fence) {
-            self.loans.set(fence, loan);
+        if let Some(running) = self.running.get(&fence) {
+            self.loans.set(fence, running.depth, loan);
         }
-    }
-
-    /// Returns the least depth of the attempts that wait for tasks.
-    pub(super) fn top_parent(&self) -> Option<Depth> {
-        self.loans.parents().iter().map(|fence| self.running[fence].depth).min()
     }
 
     /// Records that all attempts up to this fence may have started, although nothing else is known of them.
@@ -211,8 +206,7 @@ impl Attempts {
     }
 
     fn take(&mut self, fence: Fence) -> Option<Running> {
-        self.loans.on_end(fence);
-        self.running.remove(&fence)
+        self.running.remove(&fence).inspect(|running| self.loans.on_end(fence, running.depth))
     }
 
     fn bury(&mut self, fence: Fence, gone: Gone) {

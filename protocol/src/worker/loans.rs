@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use super::message::Loan;
 use crate::mutants::{Bug, is_on};
+use crate::state::Depth;
 use crate::types::{Fence, Nanos};
 
 /// The loans of the running attempts.
@@ -20,8 +21,8 @@ use crate::types::{Fence, Nanos};
 pub(super) struct Loans {
     /// The attempts that lend their slots.
     lent: BTreeSet<Fence>,
-    /// Those of them that wait for tasks.
-    parents: BTreeSet<Fence>,
+    /// Those of them that wait for tasks, by depth.
+    parents: BTreeSet<(Depth, Fence)>,
     /// Those of these that are not overdue.
     bounded: BTreeSet<Fence>,
     /// The attempts that have ever waited for tasks, each with true if it is overdue.
@@ -34,18 +35,12 @@ pub(super) struct Loans {
 
 impl Loans {
     /// Records the loan of a running attempt.
-    pub(super) fn set(&mut self, fence: Fence, loan: Loan) {
+    pub(super) fn set(&mut self, fence: Fence, depth: Depth, loan: Loan) {
         let is_parent = loan == Loan::ToChildren;
         let is_bounded = is_parent && !*self.known.entry(fence).or_default();
-        let sets =
-            [(&mut self.lent, loan != Loan::None), (&mut self.parents, is_parent), (&mut self.bounded, is_bounded)];
-        for (set, is_member) in sets {
-            if is_member {
-                set.insert(fence);
-            } else {
-                set.remove(&fence);
-            }
-        }
+        set_member(&mut self.lent, fence, loan != Loan::None);
+        set_member(&mut self.parents, (depth, fence), is_parent);
+        set_member(&mut self.bounded, fence, is_bounded);
     }
 
     /// Records that an attempt has started below a waiting parent.
@@ -54,8 +49,8 @@ impl Loans {
     }
 
     /// Forgets an attempt that no longer runs.
-    pub(super) fn on_end(&mut self, fence: Fence) {
-        self.set(fence, Loan::None);
+    pub(super) fn on_end(&mut self, fence: Fence, depth: Depth) {
+        self.set(fence, depth, Loan::None);
         self.known.remove(&fence);
     }
 
@@ -85,9 +80,9 @@ impl Loans {
         (idle_since + pause).min(since + pause * BUSY_PAUSES)
     }
 
-    /// Returns the attempts that wait for tasks.
-    pub(super) fn parents(&self) -> &BTreeSet<Fence> {
-        &self.parents
+    /// Returns the least depth of the attempts that wait for tasks.
+    pub(super) fn top_parent(&self) -> Option<Depth> {
+        self.parents.first().map(|&(depth, _)| depth)
     }
 
     /// Returns the number of lent slots.
@@ -101,7 +96,15 @@ impl Loans {
     }
 }
 
-fn count(lenders: &BTreeSet<Fence>) -> u32 {
+fn set_member<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
+    if is_member {
+        set.insert(item);
+    } else {
+        set.remove(&item);
+    }
+}
+
+fn count<T>(lenders: &BTreeSet<T>) -> u32 {
     lenders.len().min(LENT_MAX as usize) as u32
 }
 
@@ -121,7 +124,7 @@ mod tests {
     /// Returns the seconds at which three parents become overdue. `disturb` is called once a second.
     fn overdue_at(disturb: impl Fn(&mut Loans)) -> Vec<u64> {
         let mut loans = Loans::default();
-        (1..=3).for_each(|fence| loans.set(Fence(fence), Loan::ToChildren));
+        (1..=3).for_each(|fence| loans.set(Fence(fence), Depth::TOP, Loan::ToChildren));
         let has_one_more = |&second: &u64| {
             let (now, before) = (Nanos(0) + Duration::from_secs(second), loans.bounded());
             disturb(&mut loans);
@@ -140,8 +143,8 @@ mod tests {
     #[test]
     fn a_parent_stays_overdue_in_its_next_wait() {
         let wait_again = |loans: &mut Loans| {
-            loans.set(Fence(1), Loan::None);
-            loans.set(Fence(1), Loan::ToChildren);
+            loans.set(Fence(1), Depth::TOP, Loan::None);
+            loans.set(Fence(1), Depth::TOP, Loan::ToChildren);
         };
         assert_eq!(overdue_at(wait_again), [1, 3, 6]);
     }

@@ -10,6 +10,8 @@
 //! * A session is renewed only with the master that welcomed the worker in the current epoch and on the current link.
 //!   Any other master gets a `Hello`. So does one that may not know the present offer.
 
+mod offer;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -17,15 +19,14 @@ use super::announcement::Announcement;
 use super::attempts::{Attempts, Ended, Running, Stopping};
 use super::message::{AbortCause, Config, Input, Run, ToMaster};
 use super::outside::Moved;
-use super::prefetch::{PREFETCH_MAX, Prefetch};
+use super::prefetch::Prefetch;
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
-use crate::state::bounds::check_offer;
 use crate::state::compat::PackedOptions;
 use crate::state::compat::shares::Share;
-use crate::state::{Begun, Delivery, Depth, Nesting, Outcome, Refused, TaskEffect, WorkerOffer, check_result};
+use crate::state::{Begun, Nesting, Outcome, Refused, TaskEffect, WorkerOffer, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -200,18 +201,6 @@ impl Worker {
         }
     }
 
-    pub(super) fn set_slots(&mut self, now: Nanos, slots: u32) {
-        if std::mem::replace(&mut self.config.offer.slots, slots) != slots {
-            self.announce_offer(now);
-        }
-    }
-
-    /// Takes only the tasks that waiting parents may need, from here on.
-    pub(super) fn close(&mut self, now: Nanos) {
-        self.is_closed = true;
-        self.announce_offer(now);
-    }
-
     pub(super) fn has_link(&self, node: NodeId) -> bool {
         self.links.contains(&node)
     }
@@ -372,13 +361,6 @@ impl Worker {
         self.speak_at = now;
     }
 
-    /// Schedules a `Hello` for this time at the latest, because the offer has changed.
-    fn announce_offer(&mut self, by: Nanos) {
-        self.announcement.on_change();
-        self.is_welcome = false;
-        self.speak_at = self.speak_at.min(by);
-    }
-
     fn on_welcome(&mut self, now: Nanos, offered: Session, effects: &mut Effects) {
         if self.run_state == RunState::Gone || offered.end <= now {
             return;
@@ -455,14 +437,6 @@ impl Worker {
         self.start(grant, options, deadline, effects);
     }
 
-    /// Returns true if the worker can hold one more attempt. The master may have granted it for a slot that was lent
-    /// until a moment ago.
-    fn has_room(&self, delivery: Delivery) -> bool {
-        let may_wait = delivery == Delivery::AtLeastOnce || is_on(Bug::PrefetchesAtMostOnce);
-        let extra = if may_wait && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
-        self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX
-    }
-
     fn hand_back(&mut self, now: Nanos, attempt: Attempt, fence: Fence, never_started: bool, effects: &mut Effects) {
         self.say(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
         if never_started && self.prefetch.is_expected() {
@@ -514,54 +488,6 @@ impl Worker {
         }
     }
 
-    fn on_shares(&mut self, now: Nanos, shares: Vec<Share>) {
-        if self.shares.as_ref() != Some(&shares) {
-            self.shares = Some(shares);
-            self.announce_offer(now);
-        }
-    }
-
-    /// Offers one more slot for each handler that waits for another task (D17).
-    fn lend(&mut self, now: Nanos) {
-        let lent = self.attempts.loans.lent();
-        if lent > 0 {
-            self.prefetch.on_loan(now);
-        }
-        let slots = self.slots_with(lent);
-        let is_idle = self.running() < slots as usize;
-        self.attempts.loans.on_time(now, is_idle);
-        let per_depth = slots - self.attempts.loans.bounded();
-        let nesting = self.min_depth().map(|min_depth| Nesting { slots, per_depth, min_depth });
-        let nesting =
-            nesting.filter(|it| self.config.offer.slots > 0 && (per_depth < slots || it.min_depth > Depth::TOP));
-        if (self.lent, self.nesting) != (lent, nesting) {
-            (self.lent, self.nesting) = (lent, nesting);
-            self.most_lent = self.most_lent.max(lent);
-            // A `Hello` names all attempts, so a worker with many of them collects its changes for longer.
-            self.announce_offer(now + HELLO_PAUSE * lent);
-        }
-    }
-
-    /// Returns the slots of this worker and its shares, with so many lent ones.
-    fn slots_with(&self, lent: u32) -> u32 {
-        let shared = self.shares.iter().flatten().map(|share| share.slots);
-        shared.chain([self.config.offer.slots, lent]).fold(0, u32::saturating_add)
-    }
-
-    /// Returns the least depth of the tasks that this worker takes, if it takes any. One that is ending takes those
-    /// below its waiting parents, which could not end otherwise (D42).
-    fn min_depth(&self) -> Option<Depth> {
-        if self.is_open() {
-            return Some(Depth::TOP);
-        }
-        self.attempts.top_parent().filter(|_| !self.is_stopping()).map(Depth::below)
-    }
-
-    /// Returns true unless the node or the program is ending.
-    fn is_open(&self) -> bool {
-        self.run_state == RunState::Working && !self.is_closed
-    }
-
     /// Hands an attempt back whose program outside of this node is lost. Its handler still has to return. If that program
     /// had a result ready, the result may still be reported.
     fn on_lost(&mut self, now: Nanos, fence: Fence, may_have_started: bool, effects: &mut Effects) {
@@ -581,7 +507,7 @@ impl Worker {
     fn on_drain(&mut self, now: Nanos, effects: &mut Effects) {
         if self.run_state == RunState::Working {
             effects.note(format!("draining: {} attempts still run", self.running()));
-            if self.attempts.top_parent().is_some() {
+            if self.attempts.loans.top_parent().is_some() {
                 effects.note("some of them wait for other tasks, so children may still start here");
             }
             self.run_state = RunState::Draining(Nanos::NEVER);
@@ -699,25 +625,6 @@ impl Worker {
     fn listener(&self) -> Option<NodeId> {
         self.master.filter(|master| *master == self.config.node || self.links.contains(master))
     }
-
-    /// Returns what this node and its shares can run.
-    fn offer(&self) -> WorkerOffer {
-        let mut offer = self.config.offer.clone();
-        if offer.slots > 0 {
-            offer.slots = offer.slots.saturating_add(self.lent);
-        }
-        Share::add_all(self.shares.as_deref().unwrap_or_default(), &mut offer);
-        if !self.is_open() {
-            offer.slots = 0;
-        }
-        offer.nesting = self.nesting;
-        offer.prefetch = self.prefetch.size();
-        // These fields take the room of a label, and the worker may have used them all.
-        if (offer.nesting.is_some() || offer.prefetch > 0) && check_offer(&offer).is_err() {
-            (offer.nesting, offer.prefetch) = (None, 0);
-        }
-        offer
-    }
 }
 
 fn is_large(outcome: &Outcome) -> bool {
@@ -761,17 +668,11 @@ pub const GRACE: Duration = Duration::from_millis(100);
 /// Time that an attempt has to end and to report its output, after its timeout or after its node was told to stop.
 pub const LAST_WORDS: Duration = Duration::from_secs(2);
 
-/// The delay of a `Hello` for each lent slot.
-const HELLO_PAUSE: Duration = Duration::from_micros(2);
-
 /// The time from a hand-back to the next request, at a worker that prefetches. Several hand-backs share that request.
 const FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Size in bytes above which a link has no room for two results at once.
 const LARGE: usize = 224 * 1024;
-
-/// The number of results that may wait for their judgement. A worker that has so many takes no more attempts.
-const ENDED_MAX: usize = 1024;
 
 /// The maximum length of a failure message, in bytes.
 const MESSAGE_MAX: usize = 4096;

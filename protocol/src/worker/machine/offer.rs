@@ -1,0 +1,112 @@
+//! The offer of a worker: its own slots, those of its shares, the lent ones, and the room for prefetched attempts.
+
+use std::time::Duration;
+
+use super::{RunState, Worker};
+use crate::mutants::{Bug, is_on};
+use crate::state::bounds::check_offer;
+use crate::state::{Delivery, Depth, Nesting, WorkerOffer};
+use crate::types::Nanos;
+use crate::worker::{PREFETCH_MAX, Share};
+
+impl Worker {
+    /// Returns what this node and its shares can run.
+    pub(super) fn offer(&self) -> WorkerOffer {
+        let mut offer = self.config.offer.clone();
+        if offer.slots > 0 {
+            offer.slots = offer.slots.saturating_add(self.lent);
+        }
+        Share::add_all(self.shares.as_deref().unwrap_or_default(), &mut offer);
+        if !self.is_open() {
+            offer.slots = 0;
+        }
+        offer.nesting = self.nesting;
+        offer.prefetch = self.prefetch.size();
+        // These fields take the room of a label, and the worker may have used them all.
+        if (offer.nesting.is_some() || offer.prefetch > 0) && check_offer(&offer).is_err() {
+            (offer.nesting, offer.prefetch) = (None, 0);
+        }
+        offer
+    }
+
+    /// Schedules a `Hello` for this time at the latest, because the offer has changed.
+    pub(super) fn announce_offer(&mut self, by: Nanos) {
+        self.announcement.on_change();
+        self.is_welcome = false;
+        self.speak_at = self.speak_at.min(by);
+    }
+
+    pub(in crate::worker) fn set_slots(&mut self, now: Nanos, slots: u32) {
+        if std::mem::replace(&mut self.config.offer.slots, slots) != slots {
+            self.announce_offer(now);
+        }
+    }
+
+    /// Takes only the tasks that waiting parents may need, from here on.
+    pub(in crate::worker) fn close(&mut self, now: Nanos) {
+        self.is_closed = true;
+        self.announce_offer(now);
+    }
+
+    pub(super) fn on_shares(&mut self, now: Nanos, shares: Vec<Share>) {
+        if self.shares.as_ref() != Some(&shares) {
+            self.shares = Some(shares);
+            self.announce_offer(now);
+        }
+    }
+
+    /// Offers one more slot for each handler that waits for another task (D17).
+    pub(super) fn lend(&mut self, now: Nanos) {
+        let lent = self.attempts.loans.lent();
+        if lent > 0 {
+            self.prefetch.on_loan(now);
+        }
+        let slots = self.slots_with(lent);
+        let is_idle = self.running() < slots as usize;
+        self.attempts.loans.on_time(now, is_idle);
+        let per_depth = slots - self.attempts.loans.bounded();
+        let nesting = self.min_depth().map(|min_depth| Nesting { slots, per_depth, min_depth });
+        let nesting =
+            nesting.filter(|it| self.config.offer.slots > 0 && (per_depth < slots || it.min_depth > Depth::TOP));
+        if (self.lent, self.nesting) != (lent, nesting) {
+            (self.lent, self.nesting) = (lent, nesting);
+            self.most_lent = self.most_lent.max(lent);
+            // A `Hello` names all attempts, so a worker with many of them collects its changes for longer.
+            self.announce_offer(now + HELLO_PAUSE * lent);
+        }
+    }
+
+    /// Returns true if the worker can hold one more attempt. The master may have granted it for a slot that was lent
+    /// until a moment ago.
+    pub(super) fn has_room(&self, delivery: Delivery) -> bool {
+        let may_wait = delivery == Delivery::AtLeastOnce || is_on(Bug::PrefetchesAtMostOnce);
+        let extra = if may_wait && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
+        self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX
+    }
+
+    /// Returns the slots of this worker and its shares, with so many lent ones.
+    pub(super) fn slots_with(&self, lent: u32) -> u32 {
+        let shared = self.shares.iter().flatten().map(|share| share.slots);
+        shared.chain([self.config.offer.slots, lent]).fold(0, u32::saturating_add)
+    }
+
+    /// Returns the least depth of the tasks that this worker takes, if it takes any. One that is ending takes those
+    /// below its waiting parents, which could not end otherwise (D42).
+    pub(super) fn min_depth(&self) -> Option<Depth> {
+        if self.is_open() {
+            return Some(Depth::TOP);
+        }
+        self.attempts.loans.top_parent().filter(|_| !self.is_stopping()).map(Depth::below)
+    }
+
+    /// Returns true unless the node or the program is ending.
+    fn is_open(&self) -> bool {
+        self.run_state == RunState::Working && !self.is_closed
+    }
+}
+
+/// The delay of a `Hello` for each lent slot.
+const HELLO_PAUSE: Duration = Duration::from_micros(2);
+
+/// The number of results that may wait for their judgement. A worker that has so many takes no more attempts.
+const ENDED_MAX: usize = 1024;
