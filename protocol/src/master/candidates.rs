@@ -139,7 +139,7 @@ impl<'a> Candidates<'a> {
     /// Returns true if a worker that a [`Choice`] has returned would only prefetch the task.
     pub(super) fn is_busy(&mut self, node: NodeId) -> bool {
         let candidate = self.meet(node);
-        candidate.load >= candidate.offer.capacity() as usize
+        candidate.offer.is_busy_at(candidate.load)
     }
 
     /// Gives a worker no further tasks.

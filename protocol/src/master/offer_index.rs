@@ -165,7 +165,7 @@ impl Standing {
         closed: Depths,
         is_at_master: bool,
     ) -> Option<Self> {
-        let is_busy = load >= offer.capacity() as usize;
+        let is_busy = offer.is_busy_at(load);
         let slots = if is_busy { offer.max_load() } else { offer.capacity() as usize };
         let share = u64::try_from(((load as u128) << 64).checked_div(slots as u128)?).ok()?;
         Some(Self { is_busy, closed, share, is_at_master, node })

@@ -43,6 +43,11 @@ impl WorkerOffer {
         self.nesting.map_or(self.slots, |nesting| nesting.slots)
     }
 
+    /// Returns true if so many attempts leave no slot free.
+    pub(crate) fn is_busy_at(&self, load: usize) -> bool {
+        load >= self.capacity() as usize
+    }
+
     /// Returns the number of attempts that it may have, including prefetched ones.
     pub(crate) fn max_load(&self) -> usize {
         self.capacity().saturating_add(self.prefetch) as usize
