@@ -11,9 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::store::spare;
-use api::tasks::parent;
-use api::trace_context::Span;
-use api::types::{Encoding, PreviousAttempt, TaskProgress, given};
+use api::types::{Encoding, TaskProgress, given};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -25,6 +23,7 @@ use tempfile::TempDir;
 
 use super::group::Io;
 use super::runner::Runner;
+use super::variables::Variables;
 use super::written::Written;
 use super::{Order, waiting};
 use crate::handler::effects::Effects;
@@ -91,14 +90,8 @@ impl ExecHandler {
         Ok(Files { effects, progress, waiting, folder })
     }
 
-    /// Returns the command with its environment. `about` has the variables that describe the attempt.
-    pub(super) fn command(
-        &self,
-        order: &Order,
-        about: impl IntoIterator<Item = (&'static str, String)>,
-        previous: Option<&PreviousAttempt>,
-        files: &Files,
-    ) -> Result<Command, TaskError> {
+    /// Returns the command with its environment.
+    pub(super) fn command(&self, order: &Order, variables: Variables, files: &Files) -> Result<Command, TaskError> {
         let (program, args) =
             order.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
         let mut command = Command::new(&program.0, args.iter().map(|word| &word.0));
@@ -109,8 +102,7 @@ impl ExecHandler {
         command
             .set(self.http.iter().map(|http| ("TENURE_NODES", http)))
             .set(order.env.iter().map(|(name, value)| (name, &value.0)))
-            .set(about)
-            .set(described(previous))
+            .set(variables.into_pairs())
             .set([("TENURE_EFFECTS", &files.effects), ("TENURE_PROGRESS", &files.progress)])
             .set([(waiting::VARIABLE, &files.waiting)]);
         Ok(command)
@@ -126,18 +118,7 @@ impl RawHandler for ExecHandler {
             let input = order.stdin()?;
             cx.need_time();
             let files = self.files()?;
-            let about = [
-                ("TENURE_TASK", cx.task().to_string()),
-                ("TENURE_ATTEMPT", cx.attempt().to_string()),
-                ("TENURE_FENCE", cx.fence().to_string()),
-                ("TENURE_ONCE_KEY", cx.once_key().to_owned()),
-                parent::variable(cx.task(), cx.fence().0),
-                ("TENURE_PLANNED_AT", cx.planned_at_text().unwrap_or_default()),
-                ("TENURE_HEADERS", serde_json::json!(cx.headers()).to_string()),
-            ];
-            let about = about.into_iter().chain(cx.span().into_iter().flat_map(Span::variables));
-            let previous = cx.previous().await.as_ref().map(PreviousAttempt::from);
-            let command = self.command(&order, about, previous.as_ref(), &files)?;
+            let command = self.command(&order, Variables::at_node(cx).await, &files)?;
             let stop = async {
                 cx.cancelled().await;
                 cx.grace() / 5 * 4
@@ -157,15 +138,6 @@ impl RawHandler for ExecHandler {
         }
         .boxed()
     }
-}
-
-/// Returns the variables that describe the previous attempt. They are empty if there was none, because the node may have
-/// such variables itself.
-fn described(previous: Option<&PreviousAttempt>) -> [(&'static str, String); 2] {
-    let end = previous.map(|previous| previous.end.to_string()).unwrap_or_default();
-    let message = previous.and_then(|previous| previous.message.clone()).unwrap_or_default();
-    // A variable cannot contain this character.
-    [("TENURE_PREVIOUS", end), ("TENURE_PREVIOUS_ERROR", message.replace('\0', " "))]
 }
 
 impl Files {

@@ -28,6 +28,7 @@ mod program;
 mod report;
 mod runner;
 mod tail;
+mod variables;
 mod waiting;
 mod written;
 

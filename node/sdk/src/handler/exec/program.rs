@@ -8,8 +8,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::tasks::parent;
-use api::trace_context::Span;
 use api::types::{CompleteAttempt, FailAttempt, PolledTask, TaskProgress, decoded, encoded};
 use bytes::Bytes;
 use protocol::{Attempt, TaskId};
@@ -18,6 +16,7 @@ use serde_json::Value;
 use super::Order;
 use super::group::Io;
 use super::handler::{ExecHandler, Files};
+use super::variables::Variables;
 use super::written::Written;
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::{AttemptLog, Limits, TaskLogs};
@@ -148,18 +147,7 @@ impl Program {
             env: env.map(|(name, value)| (name.to_owned(), Word(value))).collect(),
             ..Order::default()
         };
-        let about = [
-            ("TENURE_TASK", task.id.clone()),
-            ("TENURE_ATTEMPT", task.attempt.clone()),
-            ("TENURE_FENCE", task.fence.to_string()),
-            ("TENURE_ONCE_KEY", task.once_key.clone()),
-            parent::variable(&task.id, task.fence),
-            ("TENURE_PLANNED_AT", task.planned_at.clone().unwrap_or_default()),
-            ("TENURE_HEADERS", serde_json::json!(task.headers).to_string()),
-        ];
-        let span = task.traceparent.clone().map(|parent| Span { parent, state: task.tracestate.clone() });
-        let about = about.into_iter().chain(span.iter().flat_map(Span::variables));
-        let command = self.handler.command(&order, about, task.previous.as_ref(), files)?;
+        let command = self.handler.command(&order, Variables::outside(task), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
         let io = Io { input, written: Written::default(), log: log.clone() };
         let end = self.handler.runner.execute(order, command, io, stop).await?;

@@ -1,0 +1,67 @@
+//! The environment variables that tell a command about its attempt.
+
+use api::tasks::parent;
+use api::trace_context::Span;
+use api::types::{PolledTask, PreviousAttempt};
+use serde_json::{Value, json};
+
+use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
+
+/// The facts about an attempt that its command gets, at a node and at an outside worker alike.
+pub(super) struct Variables {
+    task: String,
+    attempt: String,
+    fence: u64,
+    once_key: String,
+    planned_at: Option<String>,
+    headers: Value,
+    span: Option<Span>,
+    previous: Option<PreviousAttempt>,
+}
+
+impl Variables {
+    pub(super) async fn at_node(cx: &TaskCx) -> Self {
+        Self {
+            task: cx.task().to_string(),
+            attempt: cx.attempt().to_string(),
+            fence: cx.fence().0,
+            once_key: cx.once_key().to_owned(),
+            planned_at: cx.planned_at_text(),
+            headers: json!(cx.headers()),
+            span: cx.span().cloned(),
+            previous: cx.previous().await.as_ref().map(PreviousAttempt::from),
+        }
+    }
+
+    pub(super) fn outside(task: &PolledTask) -> Self {
+        Self {
+            task: task.id.clone(),
+            attempt: task.attempt.clone(),
+            fence: task.fence,
+            once_key: task.once_key.clone(),
+            planned_at: task.planned_at.clone(),
+            headers: json!(task.headers),
+            span: task.traceparent.clone().map(|parent| Span { parent, state: task.tracestate.clone() }),
+            previous: task.previous.clone(),
+        }
+    }
+
+    /// Returns the names and values. A missing fact is empty, so that the command inherits no other value.
+    pub(super) fn into_pairs(self) -> Vec<(&'static str, String)> {
+        let (end, error) =
+            self.previous.map(|previous| (previous.end.to_string(), previous.message)).unwrap_or_default();
+        let pairs = [
+            parent::variable(&self.task, self.fence),
+            ("TENURE_TASK", self.task),
+            ("TENURE_ATTEMPT", self.attempt),
+            ("TENURE_FENCE", self.fence.to_string()),
+            ("TENURE_ONCE_KEY", self.once_key),
+            ("TENURE_PLANNED_AT", self.planned_at.unwrap_or_default()),
+            ("TENURE_HEADERS", self.headers.to_string()),
+            ("TENURE_PREVIOUS", end),
+            // A variable cannot contain this character.
+            ("TENURE_PREVIOUS_ERROR", error.unwrap_or_default().replace('\0', " ")),
+        ];
+        pairs.into_iter().chain(self.span.iter().flat_map(Span::variables)).collect()
+    }
+}
