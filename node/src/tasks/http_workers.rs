@@ -33,7 +33,6 @@ use futures_util::future::select_all;
 use protocol::state::{TokenHash, WorkerOffer};
 use protocol::worker::{Address, Input, Loan, OutsideInput};
 use protocol::{Fence, NodeId};
-use sdk::handler::task_cx::TaskCx;
 use sdk::handler::task_error::TaskError;
 use tokio::sync::{Notify, oneshot};
 
@@ -204,7 +203,7 @@ impl HttpWorkers {
     /// Hands back an attempt that a worker no longer runs. Does nothing if the worker does not have it.
     pub(crate) fn release(&self, id: &str, fence: Fence, why: String) {
         let Some(held) = self.held(id, fence) else { return };
-        if is_loss_free(&held.cx) && !held.cx.is_cancelled() {
+        if held.is_loss_free() && !held.cx.is_cancelled() {
             // This comes before the end of the handler, which would otherwise count as a failure.
             self.tell(Input::Lost { fence, may_have_started: true });
         }
@@ -280,7 +279,7 @@ impl HttpWorkers {
         let mut unserved = Vec::new();
         for relayed in table.attempts.of(owner).filter(|one| one.reply.is_some() && !table.serves(one)) {
             let fence = relayed.fence();
-            let may_be_cause = relayed.holder.is_some() && !is_loss_free(&relayed.attempt.cx);
+            let may_be_cause = relayed.holder.is_some() && !relayed.attempt.is_loss_free();
             // An attempt that has exceeded its time limit has failed, whatever becomes of its worker.
             let is_stopped = relayed.attempt.cx.is_cancelled();
             if !may_be_cause && !is_stopped {
@@ -354,9 +353,13 @@ impl Relayed {
     }
 }
 
-/// Returns true if the loss of this attempt does not count as a failure of its task.
-fn is_loss_free(cx: &TaskCx) -> bool {
-    cx.attempt().number < FREE_LOSSES
+impl Outside {
+    /// Returns true if the loss of this attempt does not count as a failure of its task.
+    fn is_loss_free(&self) -> bool {
+        // The history is not read for an attempt that comes from another node.
+        let unknown = if self.is_brought { self.cx.attempt().number } else { 1 };
+        self.previous.as_ref().map_or(unknown, |previous| previous.number - previous.skipped + 1) < FREE_LOSSES
+    }
 }
 
 fn unknown(id: &str) -> Diagnostic {
@@ -364,7 +367,8 @@ fn unknown(id: &str) -> Diagnostic {
         .hint("it did not poll in time, or the node has restarted; register again with POST /v1/workers")
 }
 
-/// The number of the attempt from which on the loss of its worker counts as a failure.
+/// The number of the attempt from which on the loss of its worker counts as a failure. Attempts that
+/// certainly never began are left out.
 const FREE_LOSSES: u32 = 10;
 
 /// Maximum length of the reason for a refused report, in characters.

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 from real_cluster import RealCluster
 
 import tenure
+from tenure._worker.pool.suspects import Suspects
 
 
 class Prefetch(RealCluster):
@@ -39,3 +41,8 @@ class Prefetch(RealCluster):
     def test_only_attempts_that_may_have_begun_are_repeats(self) -> None:
         previous = {"number": 3, "skipped": 1}
         assert tenure.Attempt(task="t1", attempt="t1#4", fence=9, once_key="", previous=previous).repeats == 2
+
+    def test_a_hand_back_makes_no_suspect(self) -> None:
+        suspects, lost = Suspects(shares_processes=True), {"number": 2, "end": "not-held"}
+        assert mock.Mock(previous=lost) in suspects
+        assert mock.Mock(previous={**lost, "skipped": 1}) not in suspects

@@ -19,7 +19,7 @@ use protocol::worker::{Input, Loan, OutsideInput};
 use sdk::handler::task_error::TaskError;
 use tokio::sync::Notify;
 
-use super::{HttpWorkers, Outside, Relayed, Table, is_loss_free, unknown};
+use super::{HttpWorkers, Outside, Relayed, Table, unknown};
 
 /// A worker's request for attempts.
 #[derive(Clone, Copy, Default)]
@@ -148,7 +148,7 @@ impl HttpWorkers {
             Some(why) => TaskError::fatal(format!("the report of the worker was refused: {why}")),
             None => TaskError::retry("the worker has dropped the attempt, and no report has reached the node"),
         };
-        if !relayed.has_begun && is_loss_free(cx) {
+        if !relayed.has_begun && relayed.attempt.is_loss_free() {
             self.tell(Input::Lost { fence: cx.fence(), may_have_started: true });
         }
         if let Some(reply) = relayed.reply.take() {

@@ -23,7 +23,8 @@ class Suspects:
         if start.previous is None:
             return False
         # It may have crashed another worker. A single attempt is also handed back when a worker is lost.
-        is_repeated = start.previous.get("end") == "not-held" and start.previous.get("number", 0) > 1
+        begun = start.previous.get("number", 0) - start.previous.get("skipped", 0)
+        is_repeated = start.previous.get("end") == "not-held" and begun > 1
         has_crashed = is_crash(start.previous.get("message"))
         return self._tasks.get(start.task, self._shares_processes and (is_repeated or has_crashed))
 
