@@ -27,8 +27,7 @@ def describe(
     that it can be sent again. The cluster tells the others apart by a date or a number. If the call wraps that of
     the user, the hooks get the arguments of ``shown``.
     """
-    new = input_of(call, nodes)
-    declared, own = {} if isinstance(call.kind, str) else as_task(call.kind)._options(), given(options)
+    (new, declared), own = _resolve(call, nodes), given(options)
     headers = {**declared.get("headers", {}), **own.get("headers", {})}
     shown = shown or call
     for hook in SUBMIT_HOOKS:
@@ -39,15 +38,16 @@ def describe(
     return {**new, "queue": True, **fields_of({**merged(declared, own), "headers": headers})}
 
 
-def input_of(call: Call[Any], nodes: tuple[str, ...] = ()) -> dict[str, Any]:
-    """Return the fields with the kind and the input of a task."""
+def _resolve(call: Call[Any], nodes: tuple[str, ...]) -> tuple[dict[str, Any], Mapping[str, Any]]:
+    """Return the fields with the kind and the input of a task, and the options of its decorator."""
     if isinstance(call.kind, str):
         # The worker may be in any language, and a single list may stand for its arguments.
         text = arguments.encode(call.args, call.kwargs)
-        return {"kind": call.kind, "payload_text": text.rstrip() if call.args else text}
+        return {"kind": call.kind, "payload_text": text.rstrip() if call.args else text}, {}
     function = as_task(call.kind)
     function._claim_kind(nodes)
-    return {"kind": function.kind, "payload_text": function._parameters.encode(call.args, call.kwargs)}
+    text = function._parameters.encode(call.args, call.kwargs)
+    return {"kind": function.kind, "payload_text": text}, function._options()
 
 
 def call_of(kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call[Any]:

@@ -56,16 +56,12 @@ def given(options: Mapping[str, Any]) -> dict[str, Any]:
         found[name] = list(items) if isinstance(items, Iterable) and not isinstance(items, str) else [items]
     if found.get("after") and found.get("after_any"):
         raise ValueError("give only one of `after` and `after_any`")
-    if found.get("at_most_once"):
-        found.setdefault("retries", 0)
-    return found
+    return _with_implied(found)
 
 
 def merged(general: Mapping[str, Any], specific: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options of both. The specific ones win, also over another option that would defeat them."""
-    found = {**general, **specific}
-    if specific.get("at_most_once") and "retries" not in specific:
-        found["retries"] = 0
+    found = {**general, **_with_implied(specific)}
     if specific.get("backoff") and found.get("backoff_max") and "backoff_max" not in specific:
         found["backoff_max"] = max(found["backoff"], found["backoff_max"], key=millis)
     return found
@@ -74,6 +70,10 @@ def merged(general: Mapping[str, Any], specific: Mapping[str, Any]) -> dict[str,
 def fields_of(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields of a new task. An option that is not set has none, so that older nodes accept the task."""
     return {field: item for name, value in given(options).items() for field, item in FIELDS[name](value).items()}
+
+
+def _with_implied(options: Mapping[str, Any]) -> dict[str, Any]:
+    return {"retries": 0, **options} if options.get("at_most_once") else dict(options)
 
 
 def _id(thing: Task | Session | str) -> str:

@@ -50,8 +50,7 @@ class Registration:
         pool.on_unready = lambda: self._polls.withdraw()  # A time limit runs from the answer to the poll.
         #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
         self._busy_until = 0.0
-        #: True if prefetched attempts waited at the node after the last poll.
-        self._has_more = False
+        pool.has_prefetched = False
         self._is_draining = False
         #: The number of moves at the time when a node has last confirmed the drain.
         self._drained_at: int | None = None
@@ -87,7 +86,7 @@ class Registration:
 
     def _expected_results(self) -> int:
         """Return the number of results that are likely to follow that of a short attempt."""
-        if self._has_more:
+        if self._pool.has_prefetched:
             return WANTED_MAX
         with self._changed:
             refills = max(0, self._pool.room() - 1) if now() < self._busy_until else 0
@@ -108,7 +107,7 @@ class Registration:
         Without prefetched attempts, a slot gets its next task when its report is recorded. An earlier poll would return
         with only the first task of a round.
         """
-        return self._room() > (0 if self._has_more else len(self._held) - len(self._running()))
+        return self._room() > (0 if self._pool.has_prefetched else len(self._held) - len(self._running()))
 
     def _room(self) -> int:
         """Return the number of attempts that a poll may ask for."""
@@ -159,13 +158,13 @@ class Registration:
             if self.link.moves != moves or self._has_no_lease():
                 return True  # The next node does not know that the worker has these attempts.
             self._answers += 1
-            self._has_more = self._pool.wakes_when_idle = polled.get("has_more", False)
+            self._pool.has_prefetched = polled.get("has_more", False)
             new = [given for given in polled["tasks"] if given["fence"] not in self._held]
             again = [given for given in new if given["fence"] <= self._last_fence and given["fence"] in self._ended]
             runs = [self._hold(given) for given in new if given not in again]
             if len(self._held) >= self._pool.slots and "waiting" not in body:
                 self._busy_until = now() + 2 * SHORT
-        self._batches.set_prefetched(self._has_more)
+        self._batches.set_prefetched(self._pool.has_prefetched)
         if runs:
             self._start(runs)
         # No report gets through. The node takes these attempts back when this registration ends.

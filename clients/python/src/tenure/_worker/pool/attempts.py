@@ -57,8 +57,8 @@ class Pool:
         self.ready: Ready | None = None
         #: Called when a new attempt would have to wait for the start of a child.
         self.on_unready: Callable[[], None] = lambda: None
-        #: True if ``changed`` is notified as soon as a child has ended all its attempts.
-        self.wakes_when_idle = False
+        #: True if attempts waited at the node after the last poll. ``changed`` is then notified when a child is idle.
+        self.has_prefetched = False
         self._plan = plan
         self._note = note
         #: The attempts that must stop, with their children.
@@ -250,7 +250,7 @@ class Pool:
             state.waiting -= run.is_waiting
             run.awaited = None
             self._stopping.pop(run, None)
-            if self.wakes_when_idle and not state.runs:
+            if self.has_prefetched and not state.runs:
                 self.changed.notify_all()
             if state.is_retiring:
                 self._retire(child, state)
