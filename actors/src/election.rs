@@ -231,6 +231,7 @@ impl Views {
                     is_news
                 });
             }
+            Event::Warning(line) => tracing::warn!("{line}"),
             Event::Note(line) => tracing::info!(target: "actors::election", "{line}"),
             Event::Fatal(why) => self.fatal.raise(why),
             Event::Violation(violation) => self.violations.report(*violation),

@@ -50,6 +50,7 @@ impl Master {
 
     fn step(&mut self, input: Input) {
         self.driver.step(input, |event| match event {
+            Event::Warning(line) => tracing::warn!("{line}"),
             Event::Note(line) => tracing::info!("{line}"),
             other => tracing::debug!(?other, "event ignored"),
         });

@@ -105,6 +105,49 @@ mod zookeeper;
 #[doc(inline)]
 pub use api::diagnostic;
 pub use api::types::{Budget, Explanation, Reason, ReasonCode};
+/// Makes a durable actor of an `impl` block. Each method has its own arguments and reply.
+///
+/// ```
+/// struct Visits;
+///
+/// #[tenure::actor]
+/// impl Visits {
+///     const KIND: &str = "visits";
+///     type State = u64;
+///
+///     pub fn add(&self, count: &mut u64, more: u64) -> u64 {
+///         *count += more;
+///         *count
+///     }
+/// }
+///
+/// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = tenure::Node::builder("shop").ephemeral().actor(Visits).start().await?;
+/// assert_eq!(node.client().to::<Visits>("home").add(2).await?, 2);
+/// # Ok(()) }
+/// ```
+///
+/// * `KIND`, `State`, `VERSION`, `TIMEOUT`, `RETRY` and `upgrade` are those of [`DurableActor`](actor::DurableActor).
+/// * Clients reach the `pub` functions. Only actors and timers reach those with `#[internal]`.
+/// * A method takes `&self`, and may be `async`. It may take references to the state and the [`Turn`](actor::Turn), and
+///   an `#[answer]` from [`Pending::then`](actor::Pending::then). Its other parameters are the arguments.
+/// * It returns a reply, or a `Result`. The error is a rejection of your own type, an [`ActorError`](actor::ActorError),
+///   or a [`MethodError`](actor::MethodError) for both.
+///
+/// The macro goes by the name `Result`, and the compiler refuses an alias with another name:
+///
+/// ```compile_fail,E0080
+/// # struct Door;
+/// type Outcome = Result<(), String>;
+///
+/// #[tenure::actor]
+/// impl Door {
+/// #   const KIND: &str = "door";
+/// #   type State = bool;
+///     pub fn open(&self) -> Outcome { Err("it is locked".into()) }
+/// }
+/// ```
+pub use macros::actor;
 /// Turns an `async fn` into a kind of task.
 ///
 /// ```no_run
@@ -194,11 +237,18 @@ pub use self::node::builder::SNAPSHOT_EVERY_MIN;
 pub use self::tasks::builtin;
 pub use self::zookeeper::ZooKeeperPort;
 
-/// Durable actors: one actor for each key, whose state the cluster stores. Begin with [`DurableActor`](actor::DurableActor).
+/// Durable actors: one actor for each key, whose state the cluster stores. Begin with [`#[actor]`](macro@actor).
 pub mod actor {
     pub use protocol::MessageId;
-    pub use protocol::state::{ActorCounts, ActorFailure, ActorKindView, ActorLine, ActorState, ActorView, DeadLetter};
-    pub use sdk::actors::{ActorError, ActorKind, Address, Call, DurableActor, Turn};
+    pub use protocol::state::{
+        ActorCounts, ActorFailure, ActorKindView, ActorLine, ActorRetry, ActorState, ActorView, DeadLetter,
+    };
+    #[doc(hidden)]
+    pub use sdk::actors::expansion;
+    pub use sdk::actors::{
+        ActorError, ActorKind, ActorMethods, Address, Call, CallError, DurableActor, MethodCall, MethodError, Pending,
+        Turn,
+    };
 }
 
 /// The types that most programs need.
@@ -220,6 +270,10 @@ mod guides {
     struct Counter;
     #[doc = include_str!("../../docs/guide/actors/durable.md")]
     struct Durable;
+    #[doc = include_str!("../../docs/guide/actors/errors.md")]
+    struct ActorErrors;
+    #[doc = include_str!("../../docs/guide/actors/effects.md")]
+    struct ActorEffects;
     #[doc = include_str!("../../docs/guide/coordination/election.md")]
     struct Election;
     #[doc = include_str!("../../docs/guide/languages/rust.md")]

@@ -433,14 +433,19 @@ impl Judge<'_> {
 
     fn actors(&mut self, ActorOperation { kind, action }: &ActorOperation) -> Result<(), Forbidden> {
         match action {
-            ActorAction::Send { .. } => self.need(ClientRole::Submitter, Scope::Name(&kind.name)),
+            ActorAction::Send { .. } | ActorAction::SendEach { .. } | ActorAction::NoteStart { .. } => {
+                self.need(ClientRole::Submitter, Scope::Name(&kind.name))
+            }
             ActorAction::Report { session, reports } => {
                 self.need(ClientRole::Submitter, Scope::Name(&kind.name))?;
                 self.session(*session)?;
                 reports.iter().flat_map(HostReport::effects).try_for_each(|effect| match effect {
                     TurnEffect::Send(to, _) => self.need(ClientRole::Submitter, Scope::Name(&to.kind.name)),
                     TurnEffect::Submit(task) => self.task_spec(task),
-                    TurnEffect::SetTimer { .. } | TurnEffect::CancelTimer(_) | TurnEffect::CancelTimers => Ok(()),
+                    TurnEffect::SetTimer { .. }
+                    | TurnEffect::CancelTimer(_)
+                    | TurnEffect::CancelTimers
+                    | TurnEffect::Await(_) => Ok(()),
                 })
             }
             ActorAction::Remove(_) | ActorAction::RetryDead(_) | ActorAction::RemoveDead(_) => {

@@ -114,6 +114,8 @@ pub enum Event {
     },
     /// A line for the log.
     Note(String),
+    /// A line for the log that needs the attention of an operator.
+    Warning(String),
     /// This node must stop. The text gives the reason, for example a failed store.
     Fatal(String),
     /// The invariant monitor of this node has seen a broken promise.

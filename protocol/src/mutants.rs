@@ -285,6 +285,16 @@ deliberate_bugs! {
     IgnoresOnceOfCalls,
     /// Passes messages to a singleton before the log has taken them out of the mailbox (H10).
     PassesBeforeTaking,
+    /// Counts a host that has released its shard in order against the message that it ran (H7).
+    BlamesOrderlyHosts,
+    /// Gives the next holder of a shard the batch of an actor whose turn still runs at the former one (H11).
+    IgnoresHoldovers,
+    /// Lets a host start the next batch of a removed actor while its last turn still runs (H11).
+    OverlapsTurns,
+    /// Replays a dead letter with a new id, and without its once key (H12).
+    ReplaysAsNew,
+    /// Tells a waiting actor of no failure (H13).
+    AnswersOnlySuccess,
     /// Grants members of a job beyond its limit, and after its stop (J4, J5).
     IgnoresJobRoom,
     /// Counts a member as ended while its attempt is stopping (J3).

@@ -50,7 +50,8 @@ impl Version {
     pub const V7: Self = Self(7);
 
     /// The first version in which a restore or a recovery holds back the tasks that run at most once. Attempts report
-    /// their waits and warnings, and revoked shards have a time. Records that grow have numbered fields.
+    /// their waits and warnings, and revoked shards have a time. Records that grow have numbered fields. Actors have
+    /// holdovers, answers, rejections and policies for retries, and a replayed message keeps its id.
     pub const V8: Self = Self(8);
 
     /// The newest version that this build speaks.
@@ -121,7 +122,8 @@ impl Operation {
             Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
                 schedule.fields_since().max(schedule.task.options.fields_since()).max(Version::V8)
             }
-            Self::Shards(_) | Self::Actors(_) => Version::V6,
+            Self::Shards(_) => Version::V6,
+            Self::Actors(operation) => operation.since(),
             Self::SubmitWith { options, .. } => options.values().map(|it| it.since()).fold(Version::V4, Ord::max),
             Self::Report { .. } | Self::RemoveEnded(_) => Version::V4,
             Self::Purge(_)

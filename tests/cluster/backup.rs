@@ -34,7 +34,7 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
     }
     let outside = (0..4).find(|&index| cluster.answer(index).part == Part::Member).expect("three vote");
     let saved = save(&cluster, outside, &file);
-    assert_eq!(["keys", "tasks", "counters"].map(|kind| &saved[kind]), [1, 2, 1], "{saved}");
+    assert_eq!(["keys", "tasks", "counters", "actors"].map(|kind| &saved[kind]), [1, 2, 1, 0], "{saved}");
     let of_a_voter = save(&cluster, (outside + 1) % 4, &file.with_extension("other"));
     assert_eq!(of_a_voter["digest"], saved["digest"]);
     let names = fs::read_dir(cluster.processes.folder()).expect("it is there").flatten();

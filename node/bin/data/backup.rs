@@ -22,7 +22,7 @@ use cli::shell::output::{Format, Output, Paint};
 use cli::shell::signals::interrupted;
 use jiff::Timestamp;
 use protocol::replica::Successor;
-use protocol::state::Contents;
+use protocol::state::{Contents, actors_in_chunk};
 use protocol::{ClusterId, NodeId};
 use serde::Serialize;
 use tempfile::NamedTempFile;
@@ -78,7 +78,8 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         },
         Verb::Verify { file } => {
             let backup = read(&file)?;
-            let report = Report::new(&file, &backup.description, &backup.saved.state().contents(), backup.bytes);
+            let state = backup.saved.state();
+            let report = Report::new(&file, &backup.description, &state.contents(), state.actor_count(), backup.bytes);
             report.print(None, &frame.output);
             Ok(Exit::OK)
         }
@@ -90,12 +91,15 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     let mut target = Target::new(file, output)?;
     let mut download = frame.cluster()?.open(&status::BACKUP.path(())).await?;
-    let (mut decoder, mut description) = (Decoder::default(), None);
+    let (mut decoder, mut description, mut actors) = (Decoder::default(), None, 0);
     while let Some(bytes) = download.next().await? {
         decoder.add(&bytes);
         while let Some(piece) = decoder.next_piece().map_err(|error| broken(&download.node, &error))? {
-            if let Piece::Description(found) = piece {
-                description = Some(*found);
+            match piece {
+                Piece::Description(found) => description = Some(*found),
+                // The form of the description is fixed, and has no such count.
+                Piece::Chunk(chunk) => actors += actors_in_chunk(&chunk),
+                Piece::End(_) => {}
             }
         }
         target.write(&bytes, output)?;
@@ -103,7 +107,7 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     let len = decoder.finish().map_err(|error| broken(&download.node, &error))?;
     target.finish()?;
     let description = description.expect("a whole backup has a description");
-    let report = Report::new(file, &description, &description.contents, len);
+    let report = Report::new(file, &description, &description.contents, actors, len);
     match target {
         Target::File { .. } => report.print(None, output),
         // The backup itself is on stdout.
@@ -135,7 +139,8 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
         folder: &folder,
         at_most_once,
     };
-    Report::new(&args.file, &description, &saved.state().contents(), bytes).print(Some(restored), output);
+    Report::new(&args.file, &description, &saved.state().contents(), saved.state().actor_count(), bytes)
+        .print(Some(restored), output);
     at_most_once.warn(output);
     warn_of_clock(saved.state(), Some(description.unix_ms), output);
     output.note("Next:");
@@ -254,7 +259,9 @@ struct Report {
     tasks: u64,
     counters: u64,
     rights: u64,
-    /// The hash of keys, tasks and counters.
+    /// The number of durable actors with a stored state.
+    actors: u64,
+    /// The hash of keys, tasks, counters and actors.
     digest: String,
     /// The hash of the whole state, as in `tenure status`.
     state_hash: String,
@@ -271,7 +278,7 @@ struct Restored<'a> {
 }
 
 impl Report {
-    fn new(file: &Path, description: &Description, contents: &Contents, bytes: u64) -> Self {
+    fn new(file: &Path, description: &Description, contents: &Contents, actors: u64, bytes: u64) -> Self {
         let time = i64::try_from(description.unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let Contents { summary, counters, digest } = contents;
         Self {
@@ -287,6 +294,7 @@ impl Report {
             tasks: contents.tasks(),
             counters: *counters,
             rights: summary.rights,
+            actors,
             digest: format!("{digest:016x}"),
             state_hash: format!("{:016x}", summary.hash),
         }
@@ -295,7 +303,11 @@ impl Report {
     /// Returns the content on one line.
     fn in_words(&self) -> String {
         let Self { bytes, index, digest, .. } = self;
-        format!("{bytes} bytes: {}  at entry {index}  digest {digest}", self.counts())
+        format!(
+            "{bytes} bytes: {}  {}  at entry {index}  digest {digest}",
+            self.counts(),
+            counted(self.actors, "actor")
+        )
     }
 
     fn counts(&self) -> String {
@@ -315,7 +327,7 @@ impl Report {
                 line("backup", format!("{}  {} bytes", self.file, self.bytes));
                 line("cluster", format!("{}  {}", self.cluster, output.paint(Paint::Dim, &self.cluster_id)));
                 line("saved", format!("{saved}  at entry {} of epoch {}", self.index, self.epoch));
-                line("holds", format!("{}  {}", self.counts(), counted(self.rights, "right")));
+                line("holds", [self.counts(), counted(self.rights, "right"), counted(self.actors, "actor")].join("  "));
                 line("digest", self.digest.clone());
                 if let Some(Restored { cluster, cluster_id, folder, .. }) = restored {
                     let done = output.symbol("✓");

@@ -33,7 +33,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use self::compat::SeenVersion;
 pub use self::internals::ClientInternals;
-use crate::actors::Received;
+use crate::actors::{Outbox, Received};
 use crate::coordination::session::Session;
 use crate::error::{self, Error};
 use crate::handler::outputs::{StoredAnswer, StoredQuestion};
@@ -72,6 +72,7 @@ pub struct Client {
     /// The slot of the attempt that has got this client.
     pub(crate) slot: Slot,
     memo: Arc<Memo>,
+    outbox: Arc<Outbox>,
 }
 
 /// The data that all clients of one backend share.
@@ -131,6 +132,7 @@ impl Client {
             ways,
             slot: Slot::default(),
             memo: Arc::default(),
+            outbox: Arc::default(),
         }
     }
 
@@ -145,6 +147,7 @@ impl Client {
     #[must_use]
     pub fn stale(mut self) -> Self {
         self.consistency = Consistency::Stale;
+        self.outbox = Arc::default();
         self
     }
 
@@ -284,6 +287,10 @@ impl Client {
     /// not delayed.
     pub(crate) async fn way(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.ways).acquire_owned().await.expect("nobody closes it")
+    }
+
+    pub(crate) fn outbox(&self) -> &Outbox {
+        &self.outbox
     }
 
     pub(crate) fn received(&self) -> &Received {

@@ -158,13 +158,16 @@ impl Node {
     /// Waits until this node is in a cluster that has a working master. From then on, the cluster answers requests
     /// through this node. Cancellation safe.
     ///
+    /// The node then also hosts its kinds of actor, so no new message reaches code with a lower version. If the cluster
+    /// refuses a kind, for example because it is too old for actors, the node logs that and keeps trying.
+    ///
     /// The node may not be a voter yet, and may not hold the data yet. [`Node::seated`] waits for that, too.
     pub async fn ready(&self) {
         let began = std::time::Instant::now();
         loop {
             match self.status().await {
                 Some(status) if status.cluster != ClusterId::NONE && status.leader.is_some() && status.master_fresh => {
-                    return;
+                    return self.hosts.joined().await;
                 }
                 _ => polling::pause(began.elapsed(), POLL).await,
             }
@@ -182,6 +185,7 @@ impl Node {
         while readiness::checks(&*self.inside, DISK_MAX).await.iter().any(|check| check.failure.is_some()) {
             polling::pause(began.elapsed(), SEAT_POLL).await;
         }
+        self.hosts.joined().await;
     }
 
     /// Waits until this node cannot continue, and returns the reason: its disk failed, it does not belong to the
@@ -264,7 +268,7 @@ impl Node {
         drop(zookeeper);
         inside.is_leaving.store(true, Ordering::Relaxed);
         let began = std::time::Instant::now();
-        hosts.drain(tokio::time::timeout(drain, inside.is_last())).await;
+        hosts.drain(drain, inside.is_last()).await;
         let drain = drain.saturating_sub(began.elapsed());
         let last_answers = async {
             if let Some(server) = server {

@@ -150,7 +150,7 @@ impl TestCluster {
     pub async fn shutdown(&mut self, index: usize, drain: Duration) {
         self.resume(index);
         let member = &mut self.members[index];
-        std::mem::take(&mut member.hosts).drain(tokio::time::sleep(drain)).await;
+        std::mem::take(&mut member.hosts).drain(drain, std::future::pending::<()>()).await;
         match std::mem::replace(&mut member.state, State::Down(None)) {
             State::Up(node_runtime) => node_runtime.shutdown(drain, std::future::pending(), async {}).await,
             down => member.state = down,
@@ -372,6 +372,9 @@ impl Builder {
             cluster.members.push(member);
         }
         cluster.master().await;
+        for member in &cluster.members {
+            member.hosts.joined().await;
+        }
         Ok(cluster)
     }
 }

@@ -6,35 +6,46 @@
 //!
 //! * A batch runs at most once under one grant.
 //! * A singleton gets a message only after the log has taken it out of the mailbox (H10 in `docs/internals/rules.md`).
-//! * A grant is released only after its work has stopped, and all its reports are answered (H1).
+//! * A grant is released only after its work has stopped, and all its reports are answered (H1). Turns that still
+//!   run are the exception: they become holdovers, and are reported after the release is answered (H11).
+//! * An actor has one batch in progress, also if an operator has removed it meanwhile (H11).
 //! * The numbers of batches and of writes in flight are bounded.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::{GrantEvent, Grants};
+use super::run::too_large;
+use super::{GrantEvent, Grants, HostInput, HostOrder};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
 use crate::state::{
     ActorAction, ActorFailure, ActorOperation, Fetch, HostReport, HostWork, Mail, MessageBatch, SetId, SetPurpose,
-    ShardAction, ShardOperation, TurnResult, Turns,
+    ShardAction, ShardOperation, TurnResult,
 };
-use crate::types::{Fence, MessageId, Revision, SessionId};
+use crate::types::{Fence, Revision, SessionId};
+use crate::version::Version;
 
 /// The host. Its driver passes all waiting inputs to [`ActorHost::step`], and then takes all orders. It drops the host
-/// and all its work when the session ends, or is no member any more.
+/// and all its work when the session ends, or when the host [has ended](ActorHost::has_ended).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ActorHost {
     kind: SetId,
     session: SessionId,
     /// The version of the code.
     version: u32,
+    /// The version that the cluster has at least.
+    cluster: Version,
+    membership: Membership,
     seen: Grants,
     grants: BTreeMap<Fence, Grant>,
     /// The batches in progress.
     batches: BTreeMap<BatchId, Batch>,
     /// The suspect ones among them. Only the first has begun, so that the end of this process blames no other.
     suspects: VecDeque<BatchId>,
+    /// The durable actors with a batch that is announced or runs, each with the batch that must wait for it.
+    busy: BTreeMap<Arc<str>, Option<MessageBatch>>,
+    /// The releases in flight that make holdovers, each with the reports that must not overtake it.
+    releasing: BTreeMap<Fence, Vec<HostReport>>,
     unsent: VecDeque<HostReport>,
     /// The batches of the reports in flight, by the numbers of their writes.
     sent: BTreeMap<u64, Vec<BatchId>>,
@@ -45,51 +56,6 @@ pub struct ActorHost {
     /// The number of messages that a singleton takes at once.
     capacity: usize,
     orders: VecDeque<HostOrder>,
-}
-
-/// Inputs of the host.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum HostInput {
-    /// The answer to [`HostOrder::Fetch`].
-    Mail(Mail),
-    /// The singleton with this fence has started. No message is taken before, so a failed start loses none.
-    Started(Fence),
-    /// The singleton can handle so many messages soon. It takes no more, because they would be lost with it.
-    Capacity(usize),
-    /// The end of [`HostOrder::Run`].
-    Ran {
-        /// The fence of the batch.
-        fence: Fence,
-        /// The stamp of the batch.
-        stamp: Revision,
-        /// The turns of a durable actor. `None` for a singleton.
-        turns: Option<Turns>,
-    },
-    /// The singleton with this fence has answered a call.
-    Reply(Fence, MessageId, TurnResult),
-    /// The answer to the [`HostOrder::Report`] with this number.
-    Judged(u64, Vec<bool>),
-    /// The singleton with this fence has failed or ends by itself. Further messages stay in the log for the next one.
-    Ending(Fence),
-    /// The singleton with this fence has stopped, after [`HostOrder::Stop`] or by itself.
-    Stopped(Fence),
-}
-
-/// Orders of the host. The driver repeats each request until it is answered.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum HostOrder {
-    /// Sends a linearizable query for mail.
-    Fetch(Fetch),
-    /// Starts the singleton under this fence.
-    Start(Fence),
-    /// Runs a batch of a durable actor, or passes it to the singleton.
-    Run(MessageBatch),
-    /// Writes reports, under this number.
-    Report(u64, ActorOperation),
-    /// Stops the singleton with this fence.
-    Stop(Fence),
-    /// Releases grants. The host needs no answer.
-    Release(ShardOperation),
 }
 
 /// The fence and the stamp of a batch.
@@ -123,6 +89,13 @@ enum Stage {
     Released,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Membership {
+    Member,
+    Draining,
+    Left,
+}
+
 impl ActorHost {
     /// Returns the host for a session that has joined the set of this kind with this version.
     #[must_use]
@@ -131,10 +104,14 @@ impl ActorHost {
             kind,
             session,
             version,
+            cluster: Version::V6,
+            membership: Membership::Member,
             seen: Grants::default(),
             grants: BTreeMap::new(),
             batches: BTreeMap::new(),
             suspects: VecDeque::new(),
+            busy: BTreeMap::new(),
+            releasing: BTreeMap::new(),
             unsent: VecDeque::new(),
             sent: BTreeMap::new(),
             writes: 0,
@@ -153,6 +130,10 @@ impl ActorHost {
                 self.seen.update(&holding).into_iter().for_each(|event| self.on_grant(event));
                 batches.into_iter().for_each(|batch| self.on_batch(batch));
             }
+            HostInput::Left => self.membership = Membership::Left,
+            HostInput::Draining if self.membership == Membership::Left => {}
+            HostInput::Draining => self.membership = Membership::Draining,
+            HostInput::Version(version) => self.cluster = version,
             HostInput::Started(fence) => {
                 self.starting.take_if(|starting| *starting == fence);
                 if let Some((&id, _)) = self.batches.first_key_value() {
@@ -163,7 +144,7 @@ impl ActorHost {
             HostInput::Ran { fence, stamp, turns } => self.on_ran((fence, stamp), turns),
             HostInput::Reply(fence, id, result) => {
                 let work = HostWork::Reply(id, storable(result));
-                self.unsent.push_back(HostReport { key: "".into(), fence, stamp: Revision(0), work });
+                self.unsent.push_back(HostReport { key: "".into(), fence, stamp: NO_STAMP, work });
             }
             HostInput::Judged(number, verdicts) => {
                 for (id, is_accepted) in self.sent.remove(&number).into_iter().flatten().zip(verdicts) {
@@ -177,6 +158,7 @@ impl ActorHost {
 
     /// Returns the orders that follow from the inputs so far.
     pub fn take_orders(&mut self) -> impl Iterator<Item = HostOrder> + use<> {
+        self.hold_over();
         while !self.unsent.is_empty() && self.sent.len() < WRITES_MAX {
             self.send_reports();
         }
@@ -189,6 +171,13 @@ impl ActorHost {
     #[must_use]
     pub fn batches(&self) -> usize {
         self.batches.len()
+    }
+
+    /// Returns true if the session is no member any more, and has no holdovers to complete.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        let was_removed = || self.grants.values().any(|grant| grant.stage != Stage::Released);
+        self.membership == Membership::Left && (self.batches.is_empty() || was_removed())
     }
 
     fn is_singleton(&self) -> bool {
@@ -209,6 +198,7 @@ impl ActorHost {
                 if let Some(Grant { stage: stage @ Stage::Working, .. }) = self.grants.get_mut(&grant.fence) {
                     *stage = Stage::Revoked;
                 }
+                self.drop_waiting_suspects(grant.fence);
             }
             GrantEvent::Ended(grant) => {
                 let stage = self.grants.remove(&grant.fence).map(|grant| grant.stage);
@@ -226,13 +216,23 @@ impl ActorHost {
     }
 
     fn on_batch(&mut self, batch: MessageBatch) {
+        let Some(grant) = self.grants.get_mut(&batch.fence).filter(|grant| batch.stamp > grant.newest) else { return };
+        grant.newest = batch.stamp;
+        match self.busy.get_mut(&batch.key) {
+            Some(next) if !is_on(Bug::OverlapsTurns) => *next = Some(batch),
+            _ => self.begin(batch),
+        }
+    }
+
+    fn begin(&mut self, batch: MessageBatch) {
         let id @ (fence, stamp) = (batch.fence, batch.stamp);
-        let Some(grant) = self.grants.get_mut(&fence).filter(|grant| stamp > grant.newest) else { return };
-        grant.newest = stamp;
-        if grant.stage != Stage::Working || self.must_leave(&batch) {
+        if self.grants.get(&fence).is_none_or(|grant| grant.stage != Stage::Working) || self.must_leave(&batch) {
             return;
         }
-        // A batch that became ready after the grant has had no other host.
+        if !self.is_singleton() {
+            self.busy.insert(batch.key.clone(), None);
+        }
+        // A batch that became ready after the grant has had no other host, unless it was a holdover.
         if !self.is_singleton() && Fence::from(stamp) > fence {
             return self.run(batch);
         }
@@ -268,17 +268,44 @@ impl ActorHost {
         self.orders.push_back(HostOrder::Run(batch));
     }
 
-    fn on_ran(&mut self, id @ (fence, stamp): BatchId, turns: Option<Turns>) {
+    fn on_ran(&mut self, id @ (fence, stamp): BatchId, turns: Option<HostWork>) {
         if let (Some(Batch::Running(key)), Some(turns)) = (self.batches.remove(&id), turns) {
             self.batches.insert(id, Batch::Reported);
-            self.unsent.push_back(HostReport { key, fence, stamp, work: HostWork::Turns(turns) });
+            let report = HostReport { key: key.clone(), fence, stamp, work: turns };
+            match self.releasing.get_mut(&fence) {
+                Some(waiting) => waiting.push(report),
+                None => self.unsent.push_back(report),
+            }
+            self.on_idle(&key);
         }
     }
 
-    fn on_verdict(&mut self, id: BatchId, is_accepted: bool) {
-        if let Some(Batch::Announced(batch)) = self.batches.remove(&id).filter(|_| is_accepted) {
-            self.run(batch);
-        } else if self.suspects.pop_front_if(|first| *first == id).is_some()
+    /// Begins the batch that has waited for the last one of this actor.
+    fn on_idle(&mut self, key: &str) {
+        if let Some(next) = self.busy.remove(key).flatten() {
+            self.begin(next);
+        }
+    }
+
+    /// Leaves the suspects that have not begun under a revoked grant to the next holder.
+    fn drop_waiting_suspects(&mut self, fence: Fence) {
+        for id in self.suspects.split_off(self.suspects.len().min(1)) {
+            if id.0 != fence {
+                self.suspects.push_back(id);
+            } else if let Some(Batch::Announced(batch)) = self.batches.remove(&id) {
+                self.busy.remove(&batch.key);
+            }
+        }
+    }
+
+    fn on_verdict(&mut self, id @ (fence, stamp): BatchId, is_accepted: bool) {
+        match self.batches.remove(&id) {
+            Some(Batch::Announced(batch)) if is_accepted => return self.run(batch),
+            Some(Batch::Announced(batch)) => self.on_idle(&batch.key),
+            None if stamp == NO_STAMP => self.unsent.extend(self.releasing.remove(&fence).into_iter().flatten()),
+            _ => {}
+        }
+        if self.suspects.pop_front_if(|first| *first == id).is_some()
             && let Some(&next) = self.suspects.front()
         {
             self.announce(next);
@@ -299,12 +326,33 @@ impl ActorHost {
         self.orders.push_back(HostOrder::Report(self.writes, ActorOperation { kind: self.kind.clone(), action }));
     }
 
+    /// Releases the revoked grants whose only work is turns that still run.
+    fn hold_over(&mut self) {
+        if self.is_singleton() || self.cluster < Version::V8 {
+            return;
+        }
+        for (&fence, grant) in self.grants.iter_mut().filter(|(_, grant)| grant.stage == Stage::Revoked) {
+            let running = self.batches.range(under(fence)).map(|(&(_, stamp), batch)| match batch {
+                Batch::Running(key) => Some((key.clone(), stamp)),
+                Batch::Announced(_) | Batch::Reported => None,
+            });
+            if let Some(running) = running.collect::<Option<Vec<_>>>()
+                && (1..=HOLDOVERS_MAX).contains(&running.len())
+            {
+                grant.stage = Stage::Released;
+                self.releasing.insert(fence, Vec::new());
+                let key = running[0].0.clone();
+                self.unsent.push_back(HostReport { key, fence, stamp: NO_STAMP, work: HostWork::Release(running) });
+            }
+        }
+    }
+
     /// Takes the next steps for the revoked grants that have no batch in progress.
     fn wind_down(&mut self) {
         let (is_singleton, mut released) = (self.is_singleton(), Vec::new());
         let has_replies = is_singleton && !self.sent.is_empty();
         for (&fence, Grant { stage, .. }) in &mut self.grants {
-            let is_idle = || self.batches.range((fence, Revision(0))..(fence.next(), Revision(0))).next().is_none();
+            let is_idle = || self.batches.range(under(fence)).next().is_none();
             if *stage == Stage::Revoked && is_idle() {
                 self.orders.extend(is_singleton.then_some(HostOrder::Stop(fence)));
                 *stage =
@@ -324,6 +372,8 @@ impl ActorHost {
     /// Asks for as many batches as there is room for. A singleton gets one at a time, so the others stay in the log.
     fn fetch(&mut self) {
         let room = if self.is_singleton() { 1 } else { BATCHES_MAX }.saturating_sub(self.batches.len());
+        // A member that drains gets no batches, and must hear of its revocations.
+        let room = room.max(usize::from(self.membership == Membership::Draining));
         if self.is_fetching || room == 0 {
             return;
         }
@@ -338,18 +388,27 @@ impl ActorHost {
     }
 }
 
+/// Returns the ids of all batches under a grant.
+fn under(fence: Fence) -> std::ops::Range<BatchId> {
+    (fence, NO_STAMP)..(fence.next(), NO_STAMP)
+}
+
 /// Returns the result of a singleton in a size that can be reported.
 fn storable(result: TurnResult) -> TurnResult {
     match result {
-        Ok(reply) if reply.len() > MAX_ACTOR_VALUE => {
-            Err(ActorFailure::Refused(format!("{} bytes of reply exceed the limit of {MAX_ACTOR_VALUE}", reply.len())))
-        }
+        Ok(reply) if reply.len() > MAX_ACTOR_VALUE => Err(too_large(reply.len(), MAX_ACTOR_VALUE, "bytes of reply")),
         result => result.map_err(ActorFailure::shortened),
     }
 }
 
 /// The number of durable actors of one kind that a host runs at the same time.
 const BATCHES_MAX: usize = 4_096;
+
+/// The number of turns with which a shard is released, so that their keys fit into one operation.
+const HOLDOVERS_MAX: usize = 1_024;
+
+/// The stamp of a report that is about no batch.
+const NO_STAMP: Revision = Revision(0);
 
 /// The number of batches in one answer.
 const FETCH_MAX: usize = 256;

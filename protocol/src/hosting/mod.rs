@@ -5,8 +5,10 @@
 
 mod grants;
 mod host;
+mod message;
 mod run;
 
 pub use grants::{GrantEvent, Grants};
-pub use host::{ActorHost, HostInput, HostOrder};
-pub use run::{Handled, Run};
+pub use host::ActorHost;
+pub use message::{HostInput, HostOrder};
+pub use run::{Handled, Run, check_readable};

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * A failed turn leaves no trace: the next turn sees the state from before it (H6 in `docs/internals/rules.md`).
-//! * No turn follows the failure of a message without a caller, because that message is tried again first (H5).
+//! * No turn follows a failure that is no reply, because that message may be tried again first (H5).
 //! * The turns of a run fit into one operation.
 
 use std::collections::VecDeque;
@@ -12,7 +12,10 @@ use bytes::Bytes;
 
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_ACTOR_VALUE, MAX_TURN_BYTES, MAX_TURN_EFFECTS};
-use crate::state::{ActorFailure, ActorMessage, MessageBatch, StateChange, TurnEffect, Turns, result_size};
+use crate::state::{
+    ActorFailure, ActorMessage, ActorRetry, HostWork, MessageBatch, StateChange, TurnEffect, Turns, result_size,
+};
+use crate::version::Version;
 
 /// A batch in progress. The host may finish it after any turn, and gets the other messages again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -21,6 +24,9 @@ pub struct Run {
     /// The state after the last successful turn, with its version.
     state: Option<(Bytes, u32)>,
     version: u32,
+    retry: ActorRetry,
+    /// True if the cluster knows rejections, answers and policies.
+    has_version_8: bool,
     turns: Turns,
     /// The size of the results and effects so far, in bytes.
     bytes: usize,
@@ -38,17 +44,29 @@ pub struct Handled {
 }
 
 impl Run {
-    /// Begins to run a batch with code of this version.
+    /// Begins to run a batch with code of this version and policy, in a cluster that has at least the version `cluster`.
     #[must_use]
-    pub fn new(batch: MessageBatch, version: u32) -> Self {
+    pub fn new(batch: MessageBatch, version: u32, retry: ActorRetry, cluster: Version) -> Self {
         let state = batch.state.map(|state| (state.value, state.version));
-        Self { messages: batch.messages.into(), state, version, turns: Turns::default(), bytes: 0 }
+        let has_version_8 = cluster >= Version::V8;
+        let retry = if has_version_8 { retry } else { ActorRetry::DEFAULT };
+        Self {
+            messages: batch.messages.into(),
+            state,
+            version,
+            retry,
+            has_version_8,
+            turns: Turns::default(),
+            bytes: 0,
+        }
     }
 
     /// Returns the message of the next turn, or `None` if the run is complete.
     #[must_use]
     pub fn message(&self) -> Option<&ActorMessage> {
-        self.messages.front().filter(|_| self.bytes < RUN_BYTES && self.turns.effects.len() < RUN_EFFECTS)
+        let has_room = self.bytes < RUN_BYTES && self.turns.effects.len() < RUN_EFFECTS;
+        // A message without a caller waits for code that can read the state.
+        self.messages.front().filter(|next| has_room && (next.is_call || self.state().is_ok()))
     }
 
     /// Returns the state for the next turn, with its version.
@@ -57,24 +75,19 @@ impl Run {
     ///
     /// [`ActorFailure::UnreadableState`] if newer code has written the state.
     pub fn state(&self) -> Result<Option<(&Bytes, u32)>, ActorFailure> {
-        match &self.state {
-            Some((_, newer)) if *newer > self.version => Err(ActorFailure::UnreadableState(format!(
-                "it has version {newer}, and the code of the host has version {}",
-                self.version
-            ))),
-            state => Ok(state.as_ref().map(|(value, version)| (value, *version))),
-        }
+        let Some((value, version)) = &self.state else { return Ok(None) };
+        check_readable(*version, self.version).map(|()| Some((value, *version)))
     }
 
     /// Records the outcome of the next turn.
     pub fn record(&mut self, outcome: Result<Handled, ActorFailure>) {
         let Some(message) = self.messages.pop_front() else { return };
-        let result = outcome.and_then(Handled::checked).map(|handled| self.apply(handled));
+        let result = self.storable(outcome).map(|handled| self.apply(handled));
         let result = match result.map_err(ActorFailure::shortened) {
             Err(_) if !message.is_call && is_on(Bug::SkipsFailedMessages) => Ok(Bytes::new()),
             result => result,
         };
-        if result.is_err() && !message.is_call {
+        if result.as_ref().is_err_and(|failure| !self.retry.is_reply(message.is_call, failure)) {
             self.messages.clear();
         }
         self.bytes += result_size(&result);
@@ -83,8 +96,25 @@ impl Run {
 
     /// Returns the recorded turns.
     #[must_use]
-    pub fn finish(self) -> Turns {
-        self.turns
+    pub fn finish(self) -> HostWork {
+        match self.retry {
+            ActorRetry::DEFAULT => HostWork::Turns(self.turns),
+            retry => HostWork::TurnsUnder(retry, self.turns),
+        }
+    }
+
+    /// Returns an outcome in a form that the cluster can record.
+    fn storable(&self, outcome: Result<Handled, ActorFailure>) -> Result<Handled, ActorFailure> {
+        match outcome {
+            Ok(handled) if !self.has_version_8 && handled.effects.iter().any(TurnEffect::is_wait) => {
+                Err(ActorFailure::Refused("an answer needs cluster version 8: upgrade all nodes first".into()))
+            }
+            Err(ActorFailure::Rejected { text, .. }) if !self.has_version_8 => Err(ActorFailure::Failed(text)),
+            Err(ActorFailure::Rejected { reason, .. }) if reason.len() > MAX_ACTOR_VALUE => {
+                Err(too_large(reason.len(), MAX_ACTOR_VALUE, "bytes of a rejection"))
+            }
+            outcome => outcome?.checked(),
+        }
     }
 
     /// Takes over the state and the effects of a turn, and returns its reply.
@@ -110,12 +140,26 @@ impl Handled {
             (self.effects.iter().map(TurnEffect::size).sum(), MAX_TURN_BYTES, "bytes of messages, tasks and timers"),
         ];
         match sizes.into_iter().find(|(size, limit, _)| size > limit) {
-            Some((size, limit, unit)) => {
-                Err(ActorFailure::Refused(format!("{size} {unit} exceed the limit of {limit}")))
-            }
+            Some((size, limit, unit)) => Err(too_large(size, limit, unit)),
             None => Ok(self),
         }
     }
+}
+
+/// Checks that code of one version may read a state of another.
+///
+/// # Errors
+///
+/// [`ActorFailure::UnreadableState`] if the state is newer.
+pub fn check_readable(stored: u32, code: u32) -> Result<(), ActorFailure> {
+    if stored > code {
+        return Err(ActorFailure::UnreadableState(format!("it has version {stored}, and the code has version {code}")));
+    }
+    Ok(())
+}
+
+pub(super) fn too_large(size: usize, limit: usize, unit: &str) -> ActorFailure {
+    ActorFailure::Refused(format!("{size} {unit} exceed the limit of {limit}"))
 }
 
 /// The size in bytes, and the number of effects, from which on no further turn joins a run.

@@ -24,7 +24,7 @@ use super::placement;
 use super::turns::Turns;
 use super::worker_state::{Opening, Report};
 use super::worker_table::WorkerTable;
-use crate::effects::{Effects, Local};
+use crate::effects::{Effects, Event, Local};
 use crate::profile::{Profile, stretch};
 use crate::replica;
 use crate::state::bounds::COMMAND_BYTES;
@@ -383,6 +383,7 @@ impl Master {
             | ClusterChange::Shards(_)
             | ClusterChange::Mail { .. }
             | ClusterChange::Replied(_) => {}
+            ClusterChange::DeadLetter(dead) => effects.publish.push(Event::Warning(dead.1.in_words(&dead.0))),
             ClusterChange::NextExpiry(time) => {
                 self.next_expiry = time;
                 self.expire_after = now;

@@ -186,6 +186,7 @@ impl Monitor {
                 | ClusterChange::Shards(_)
                 | ClusterChange::Mail { .. }
                 | ClusterChange::Replied(_)
+                | ClusterChange::DeadLetter(_)
                 | ClusterChange::Job(_)
                 | ClusterChange::Tree(_)
                 | ClusterChange::Submitted(_)

@@ -74,8 +74,10 @@ impl State {
         // The command may have ended a task that had permits, or submitted one that needs them. An entry has many
         // commands, so each does only as much of this work as it has caused, and `Expire` does the rest.
         let rest = if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };
-        let steps = rest + 2 * (changes.len() - known);
+        // Replicas of earlier releases must count the same, and they do not report dead letters.
+        let steps = rest + 2 * changes[known..].iter().filter(|it| !matches!(it, ClusterChange::DeadLetter(_))).count();
         self.tasks.admit(steps, &mut Step { time: self.time, revision: &mut self.revision, changes });
+        self.answer_actors(known, changes);
         self.settle(before, changes);
         answer.unwrap_or_else(Answer::Refused)
     }
@@ -156,6 +158,8 @@ impl State {
         }
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.keys.end_session(session, step);
+        // This comes first, so that the next holder takes these batches for ones that have had a host.
+        self.actors.end_session(session, step);
         self.rights.end_session(session, step);
     }
 
@@ -307,7 +311,7 @@ impl State {
         })
     }
 
-    fn change_shards(
+    pub(super) fn change_shards(
         &mut self,
         operation: &ShardOperation,
         changes: &mut Vec<ClusterChange>,

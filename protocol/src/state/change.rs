@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::state::compat::PackedOptions;
 use crate::state::{
-    ClientEnd, Host, KeyChange, Outside, Refused, ReturnedTasks, RightChange, SetId, Setbacks, ShardChange,
+    ClientEnd, DeadLetter, Host, KeyChange, Outside, Refused, ReturnedTasks, RightChange, SetId, Setbacks, ShardChange,
     StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks, WorkerOffer,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, JobId, MessageId, NodeId, SessionId, TaskId};
@@ -201,6 +201,8 @@ pub enum ClusterChange {
     },
     /// The reply to a message was stored. This is for its caller, not for the master.
     Replied(MessageId),
+    /// A message for an actor of this kind was set aside.
+    DeadLetter(Box<(SetId, DeadLetter)>),
     /// A job or one of its members changed.
     Job(JobId),
 }

@@ -173,6 +173,14 @@ pub(super) enum Tag {
     Defaults,
     /// A task whose record a follower keeps.
     Pin,
+    /// The origin and the place of a message.
+    MessageNote,
+    /// The wait of an actor for an answer.
+    ActorWait,
+    /// A turn that goes on after the release of its shard.
+    Holdover,
+    /// The failed start of a singleton.
+    FailedStart,
 }
 
 /// Returns the hash of the canonical encoding of a value.

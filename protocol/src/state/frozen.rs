@@ -55,7 +55,8 @@ impl State {
     /// Returns counts and hashes of the content. Takes constant time.
     #[must_use]
     pub fn contents(&self) -> Contents {
-        let parts = [self.keys.digest(), self.tasks.lasting_digest(), self.counters.digest(), self.actors.digest()];
+        let parts =
+            [self.keys.digest(), self.tasks.lasting_digest(), self.counters.digest(), self.actors.lasting_digest()];
         Contents {
             summary: self.summary(),
             counters: self.counters.len() as u64,

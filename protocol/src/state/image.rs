@@ -307,6 +307,22 @@ pub(super) struct Head {
     digest: u64,
 }
 
+/// Counts the stored states of actors in a chunk of an image. Records of later releases are skipped.
+#[must_use]
+pub fn actors_in_chunk(mut chunk: &[u8]) -> u64 {
+    let is_state =
+        |record: &&[u8]| matches!(wire::decode(record, wire::MAX_ENCODED), Ok(Item::Actor(ActorItem::State(..))));
+    std::iter::from_fn(|| take_record(&mut chunk)).filter(is_state).count() as u64
+}
+
+/// Removes the first record from a chunk, if it is complete.
+fn take_record<'a>(chunk: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (len, rest) = chunk.split_first_chunk::<4>()?;
+    let (record, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    *chunk = rest;
+    Some(record)
+}
+
 impl Restore {
     /// Adds the next chunk.
     ///
@@ -316,11 +332,8 @@ impl Restore {
     pub fn take(&mut self, chunk: &[u8]) -> Result<(), ImageError> {
         let mut rest = chunk;
         while !rest.is_empty() {
-            let (len, after) = rest.split_first_chunk::<4>().ok_or(ImageError::Misplaced("an incomplete record"))?;
-            let len = u32::from_le_bytes(*len) as usize;
-            let (record, after) = after.split_at_checked(len).ok_or(ImageError::Misplaced("an incomplete record"))?;
+            let record = take_record(&mut rest).ok_or(ImageError::Misplaced("an incomplete record"))?;
             self.add(wire::decode(record, wire::MAX_ENCODED).map_err(|why| self.unreadable(why))?)?;
-            rest = after;
         }
         Ok(())
     }
@@ -378,6 +391,7 @@ impl Restore {
             Item::Version(version) => {
                 state.version = version;
                 state.tasks.begin_version(version);
+                state.actors.begin_version(version);
                 state.rights.shards.begin_version(version, state.time);
                 version > Version::FIRST
             }

@@ -55,8 +55,9 @@ use std::sync::Arc;
 pub(crate) use actors::result_size;
 pub use actors::{
     ActorAction, ActorAnswer, ActorCounts, ActorFailure, ActorId, ActorKindView, ActorLine, ActorMessage,
-    ActorOperation, ActorQuery, ActorState, ActorView, DeadLetter, Fetch, HostReport, HostWork, Mail, MessageBatch,
-    NewMessage, ReplyState, Sent, StateChange, TurnEffect, TurnResult, Turns,
+    ActorOperation, ActorQuery, ActorRetry, ActorState, ActorView, Answered, DeadLetter, FAILED_START_KEEP, Fetch,
+    HostReport, HostWork, Mail, MessageBatch, MessageOrigin, NewMessage, ReplyState, Sent, StateChange, StuckActor,
+    StuckCause, TurnEffect, TurnResult, Turns,
 };
 pub use answer::*;
 pub use calendar::Calendar;
@@ -66,7 +67,7 @@ pub use compat::{Agenda, Description, NextTick, NodeView, Offer};
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
 pub(crate) use forecast::Renewals;
 pub use frozen::{Contents, FrozenId, FrozenState};
-pub use image::{ImageError, Restore};
+pub use image::{ImageError, Restore, actors_in_chunk};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
 pub use outside::{Outside, OutsideAttempts, OutsidePage, OutsideView, Program};
 pub use owners::{About, Host, OpenSession, SessionView};

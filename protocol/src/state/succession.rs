@@ -107,6 +107,7 @@ impl State {
         self.revision = self.revision.next();
         let successor = self.clients.open(self.revision, &OpenSession { ttl, about }, self.time);
         self.keys.transfer(id, successor);
+        self.actors.holdovers.transfer(id, successor);
         self.rights.transfer(id, successor, &mut self.revision);
     }
 }

@@ -42,6 +42,7 @@ impl State {
         }
         self.version = self.version.max(version);
         self.tasks.begin_version(self.version);
+        self.actors.begin_version(self.version);
         self.rights.shards.begin_version(self.version, self.time);
         if version == Version::V8 {
             self.review_offers();

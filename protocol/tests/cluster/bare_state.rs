@@ -142,7 +142,7 @@ impl BareState {
     }
 }
 
-fn restored(image: impl Iterator<Item = Bytes>) -> State {
+pub fn restored(image: impl Iterator<Item = Bytes>) -> State {
     let mut restore = Restore::default();
     image.for_each(|chunk| restore.take(&chunk).expect("a valid chunk"));
     restore.finish().expect("a valid image")

@@ -98,6 +98,12 @@ fn swarm_with_shards_and_actors() {
 }
 
 #[test]
+fn swarm_of_actors_under_pressure() {
+    let first = number("TENURE_FIRST_SEED").unwrap_or(0);
+    hosting::run_under_pressure(first..first + swarm_size().div_ceil(4));
+}
+
+#[test]
 fn swarm_with_changing_offers() {
     let count = swarm_size().div_ceil(8);
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);

@@ -172,6 +172,8 @@ async fn a_state_is_upgraded_or_refused_and_never_reset() {
     node.shutdown(LONG).await;
 
     let node = builder().actor(Successor).start().await.unwrap();
+    node.ready().await;
+    assert_eq!(node.client().actor_kinds("", 1).await.unwrap()[0].hosts, 1);
     let call = |key| node.client().timeout(LONG).actor::<Successor>(key).call(());
     assert_eq!(call("good").await.unwrap(), "7 of version 1");
     assert!(call("bad").await.is_err_and(is_unreadable));
@@ -180,6 +182,8 @@ async fn a_state_is_upgraded_or_refused_and_never_reset() {
     let node = builder().actor(Puppet::default()).start().await.unwrap();
     let call = |key| node.client().timeout(LONG).actor::<Puppet>(key).call(vec![]);
     assert!(call("good").await.is_err_and(is_unreadable));
+    let read = node.client().actor::<Puppet>("good").state().await;
+    assert!(read.unwrap_err().to_string().contains("it has version 2"));
     assert_eq!(call("bad").await, Ok(-7.0));
     node.shutdown(LONG).await;
 }

@@ -1,6 +1,8 @@
 //! Shards, singletons and durable actors in a `TestCluster`, as an application uses them.
 
+mod deployments;
 mod durable;
+mod methods;
 mod shards;
 #[cfg(feature = "ractor-0-16")]
 mod singleton;

@@ -3,8 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use protocol::state::{Query, Stalls, StuckCause};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call, cast};
 use ractor_cluster::RactorClusterMessage;
+use sdk::client::ClientInternals as _;
+use tenure::actor::ActorFailure;
 use tenure::prelude::*;
 
 use super::{LONG, index_of, until, with_cluster};
@@ -14,6 +17,7 @@ use super::{LONG, index_of, until, with_cluster};
 struct Scribe {
     steps: Arc<Mutex<Vec<Fence>>>,
     notes: Arc<Mutex<Vec<u32>>>,
+    stops: Arc<Mutex<u32>>,
     forgotten: Arc<Mutex<Option<Forgotten>>>,
 }
 
@@ -25,6 +29,9 @@ enum Request {
     Tick,
     Note(u32),
     Nap,
+    Poll,
+    #[rpc]
+    Large(RpcReplyPort<String>),
     #[rpc]
     Fence(RpcReplyPort<u64>),
     #[rpc]
@@ -54,6 +61,11 @@ impl Actor for Scribe {
         self.steps.lock().unwrap().push(*fence);
         match request {
             Request::Tick => {}
+            Request::Poll => {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                myself.cast(Request::Poll)?;
+            }
+            Request::Large(reply) => reply.send("x".repeat(200_000))?,
             Request::Nap => {
                 tokio::time::sleep(Duration::from_millis(60)).await;
                 self.notes.lock().unwrap().push(0);
@@ -67,6 +79,7 @@ impl Actor for Scribe {
     }
 
     async fn post_stop(&self, _: ActorRef<Request>, fence: &mut Fence) -> Result<(), ActorProcessingErr> {
+        *self.stops.lock().unwrap() += 1;
         // A slow stop gives an early successor the time to show.
         tokio::time::sleep(Duration::from_millis(200)).await;
         self.steps.lock().unwrap().push(*fence);
@@ -142,6 +155,41 @@ fn an_instance_that_has_failed_takes_no_further_message() {
             assert!(call!(instance, Request::Panic).is_err());
             instance.wait(None).await.unwrap();
             assert!(call!(scribe, Request::Fence).unwrap() > first);
+        },
+    );
+}
+
+#[test]
+fn a_caller_learns_why_its_call_failed_and_a_polling_singleton_stops_in_order() {
+    let scribe = Scribe::default();
+    let stops = scribe.stops.clone();
+    with_cluster(
+        |nodes| nodes.nodes(1).singleton("scribe", move |fence| (scribe.clone(), fence)),
+        async |mut cluster| {
+            let client = cluster.client(0).timeout(LONG);
+            let large = client.call_singleton("scribe", Request::Large).await;
+            assert!(matches!(large, Err(Error::Actor(ActorFailure::Refused(_)))), "{large:?}");
+            let panic = ActorFailure::Failed("the singleton has failed: it panicked: on purpose".into());
+            assert_eq!(client.call_singleton("scribe", Request::Panic).await, Err(Error::Actor(panic)));
+
+            let scribe = client.singleton::<Request>("scribe").await.unwrap();
+            cast!(scribe, Request::Poll).unwrap();
+            call!(scribe, Request::Fence).unwrap();
+            cluster.shutdown(0, LONG).await;
+            assert_eq!(*stops.lock().unwrap(), 1);
+        },
+    );
+}
+
+#[test]
+fn the_cluster_learns_why_a_singleton_does_not_start() {
+    with_cluster(
+        |nodes| nodes.nodes(1).singleton::<Scribe>("scribe", |_| panic!("no device")),
+        async |cluster| {
+            let client = cluster.client(0).timeout(LONG);
+            let why = StuckCause::NotStarted("its closure panicked: no device".into());
+            let stalls = async || Stalls::try_from(client.read(Query::Stalls { prefix: "".into() }).await.unwrap());
+            until(async || stalls().await.unwrap().actors.iter().any(|stuck| stuck.cause == why)).await;
         },
     );
 }

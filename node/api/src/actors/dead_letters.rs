@@ -13,7 +13,7 @@ endpoints! {
     /// List the dead letters of a kind, oldest first.
     LIST: Endpoint<Name, PageQuery, DeadLetters> = GET "/v1/dead-letters/{kind}", "listDeadLetters";
 
-    /// Append dead letters to their mailboxes again, with new ids.
+    /// Append dead letters to their mailboxes again, with their ids and once keys.
     RETRY: Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters> =
         POST "/v1/dead-letters/{kind}/retry", "retryDeadLetters";
 

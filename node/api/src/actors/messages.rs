@@ -74,8 +74,11 @@ words! {
 pub struct ActorFailure {
     /// The reason, for programs.
     pub reason: ActorFailureReason,
-    /// The text, for people. For `failed`, it is the handler's own.
+    /// The text, for people. For `failed` and `rejected`, it is the handler's own.
     pub detail: String,
+    /// If rejected: the handler's reason, as any JSON value.
+    #[serde(deserialize_with = "JsonText::present", skip_serializing_if = "Option::is_none")]
+    pub rejection: Option<JsonText>,
 }
 
 words! {
@@ -93,6 +96,8 @@ words! {
         KillsHosts = "kills-hosts",
         /// An operator removed the actor while the message waited.
         Removed = "removed",
+        /// The handler has rejected the message.
+        Rejected = "rejected",
     }
 }
 
@@ -125,8 +130,13 @@ impl From<state::ActorFailure> for ActorFailure {
             state::ActorFailure::Refused(_) => ActorFailureReason::Refused,
             state::ActorFailure::KillsHosts => ActorFailureReason::KillsHosts,
             state::ActorFailure::Removed => ActorFailureReason::Removed,
+            state::ActorFailure::Rejected { .. } => ActorFailureReason::Rejected,
             _ => ActorFailureReason::Failed,
         };
-        Self { reason, detail: failure.to_string() }
+        let rejection = match &failure {
+            state::ActorFailure::Rejected { reason, .. } => Some(JsonText::stored(reason)),
+            _ => None,
+        };
+        Self { reason, detail: failure.to_string(), rejection }
     }
 }

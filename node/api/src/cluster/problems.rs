@@ -113,5 +113,9 @@ words! {
         MailboxFull = "mailbox-full",
         /// Messages of actors have failed, and were set aside. The subject is the kind of actor.
         DeadLetters = "dead-letters",
+        /// A mailbox waits for newer code, a former host or a failing message. The subject is the kind of actor.
+        ActorStuck = "actor-stuck",
+        /// The start of a singleton fails or hangs. The subject is the singleton.
+        SingletonDown = "singleton-down",
     }
 }

@@ -20,7 +20,7 @@ use crate::shell::output::{Format, Output, json_in_a_line};
 pub enum Verb {
     /// List the dead letters of a kind, oldest first; `-o wide` shows long messages in full
     Ls(Listed),
-    /// Append dead letters to their mailboxes again, oldest first and with new ids
+    /// Append dead letters to their mailboxes again, oldest first
     Replay(Chosen),
     /// Remove dead letters
     #[command(alias = "rm")]

@@ -44,7 +44,9 @@ pub(super) async fn call(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
     if answer.outcome == TurnOutcome::Replied {
         return Ok(());
     }
-    let why = format!("{} failed: {}", args.actor, answer.failure.unwrap_or_default().detail);
+    let failure = answer.failure.unwrap_or_default();
+    let verb = if failure.rejection.is_some() { "rejected the message" } else { "failed" };
+    let why = format!("{} {verb}: {}", args.actor, failure.detail);
     Err(Diagnostic::new(Code::TaskFailed, why).hint("the message has changed nothing"))
 }
 

@@ -4,6 +4,8 @@ use std::marker::PhantomData;
 
 use protocol::MessageId;
 use protocol::state::ActorId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::call::Outcome;
 use super::durable::{decode_state, encode};
@@ -29,29 +31,29 @@ impl Client {
 impl<A: DurableActor> Address<A> {
     /// Prepares a call. Await it to get the reply, after the turn is durable.
     pub fn call(&self, message: A::Message) -> Call<A::Reply> {
-        let decode = |reply: bytes::Bytes| {
-            serde_json::from_slice(&reply).map_err(|error| Error::UnreadableReply(error.to_string()))
-        };
-        self.prepare(&message, Outcome::Reply(decode))
+        self.prepare(&message)
     }
 
-    /// Prepares a message without a reply. Await it to store it in the mailbox. If its turn fails five times, it becomes
+    /// Prepares a message without a reply. Await it to store it in the mailbox. If its turn fails for good, it becomes
     /// a [dead letter](super::ActorKind::dead_letters).
     pub fn send(&self, message: A::Message) -> Call<MessageId> {
-        self.prepare(&message, Outcome::Accepted(|id| id))
+        self.call(message).without_reply()
     }
 
     /// Returns the stored state, if there is one. It contains every call that was answered before. No host is needed.
     ///
     /// # Errors
     ///
-    /// [`Error::Actor`] if this code cannot read the state; see [`Error`].
+    /// [`Error::Actor`] if this code cannot read the state, or if newer code has written it; see [`Error`].
     pub async fn state(&self) -> Result<Option<A::State>, Error> {
         let stored = self.client.actors(A::KIND).inspect(&self.id.key).await?.state;
         stored.map(|state| decode_state::<A>(&state.value, state.version)).transpose().map_err(Error::Actor)
     }
 
-    fn prepare<R>(&self, message: &A::Message, result: Outcome<R>) -> Call<R> {
+    pub(super) fn prepare<R: DeserializeOwned>(&self, message: &impl Serialize) -> Call<R> {
+        let result = Outcome::Reply(|reply| {
+            serde_json::from_slice(&reply).map_err(|error| Error::UnreadableReply(error.to_string()))
+        });
         Call::new(&self.client, self.id.clone(), encode("message", message).map_err(Error::Codec), result)
     }
 }

@@ -60,6 +60,11 @@ impl<R> Call<R> {
         Self { client: client.clone(), actor, body, once: None, keep: KEEP, result }
     }
 
+    pub(super) fn without_reply(self) -> Call<MessageId> {
+        let Self { client, actor, body, once, keep, .. } = self;
+        Call { client, actor, body, once, keep, result: Outcome::Accepted(|id| id) }
+    }
+
     /// Sets a key that makes a repetition safe, also from another process. A second message to this actor with the same
     /// key is not handled, even if it differs. It gets the reply or the failure of the first one.
     pub fn once(self, key: impl AsRef<str>) -> Self {
@@ -89,7 +94,7 @@ impl<R: 'static> IntoFuture for Call<R> {
             let keep = exchange.keep().max(if once.is_some() { keep } else { Duration::ZERO });
             let message =
                 NewMessage { body: checked(body?)?, is_call: matches!(result, Outcome::Reply(_)), once, keep };
-            let id = exchange.send(vec![message]).await?.pop().unwrap_or_default();
+            let id = exchange.send_one(message).await?;
             match result {
                 Outcome::Reply(decode) => decode(exchange.reply(id).await?),
                 Outcome::Accepted(convert) => Ok(convert(id)),
@@ -114,6 +119,14 @@ impl Exchange {
     /// Returns the time for which a reply must be stored, so that this caller finds it.
     pub(super) fn keep(&self) -> Duration {
         self.client.call_timeout().min(KEEP)
+    }
+
+    /// Appends a message, if possible in one request with those of other calls.
+    pub(super) async fn send_one(&self, message: NewMessage) -> Result<MessageId, Error> {
+        match self.client.outbox().send(&self.client, &self.actor, &message).await? {
+            Some(id) => Ok(id),
+            None => Ok(self.send(vec![message]).await?.pop().unwrap_or_default()),
+        }
     }
 
     /// Appends messages to the mailbox. Waits while the kind has no host, because the nodes may be starting.
@@ -158,7 +171,7 @@ impl Exchange {
 }
 
 impl Received {
-    fn take(&self, kind: &SetId) -> Vec<MessageId> {
+    pub(super) fn take(&self, kind: &SetId) -> Vec<MessageId> {
         let mut all = self.lock();
         all.get_mut(kind).map(|ids| ids.split_off(ids.len().saturating_sub(MAX_ACTOR_STEPS))).unwrap_or_default()
     }

@@ -1,15 +1,18 @@
-//! The trait of durable actors, and the error of their handlers.
+//! The trait of durable actors.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::ActorFailure;
+use protocol::hosting::check_readable;
+use protocol::state::{ActorFailure, ActorRetry};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Turn;
+use super::{ActorError, Turn};
 
 /// A kind of actor with one instance for each key, whose state the cluster stores.
+///
+/// The attribute `#[tenure::actor]` implements it from methods. By hand, it has one type of message and of reply:
 ///
 /// ```
 /// use tenure::actor::{ActorError, DurableActor, Turn};
@@ -43,6 +46,8 @@ pub trait DurableActor: Sized + Send + Sync + 'static {
     const VERSION: u32 = 1;
     /// The time after which a handler is dropped, and its turn fails.
     const TIMEOUT: Duration = Duration::from_secs(30);
+    /// The tries of a message whose turn fails.
+    const RETRY: ActorRetry = ActorRetry::DEFAULT;
 
     /// The state of one actor. An actor without a stored state has the default.
     type State: Default + Serialize + DeserializeOwned + Send;
@@ -73,39 +78,12 @@ pub trait DurableActor: Sized + Send + Sync + 'static {
     }
 }
 
-/// The failure of a handler. The turn changes nothing, and a caller gets the text.
-///
-/// Any error type converts into it, so `?` works in handlers. For that, it does not implement `Error` itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ActorError {
-    pub(super) message: String,
-}
-
-impl ActorError {
-    /// Creates a failure with this text.
-    #[must_use]
-    pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into() }
-    }
-}
-
-impl<E: std::error::Error> From<E> for ActorError {
-    fn from(error: E) -> Self {
-        Self::new(error.to_string())
-    }
-}
-
-impl std::fmt::Display for ActorError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
 /// Reads a state that code of this version has stored.
 pub(super) fn decode_state<A: DurableActor>(json: &[u8], version: u32) -> Result<A::State, ActorFailure> {
+    check_readable(version, A::VERSION)?;
     let decoded =
         if version < A::VERSION { A::upgrade(version, json) } else { serde_json::from_slice(json).map_err(Into::into) };
-    decoded.map_err(|error| ActorFailure::UnreadableState(error.message))
+    decoded.map_err(|error| ActorFailure::UnreadableState(error.to_string()))
 }
 
 /// Returns a value as JSON. `name` stands for it in the error.

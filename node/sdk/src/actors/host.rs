@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use futures_util::{TryFutureExt as _, future};
 use protocol::Fence;
 use protocol::client::{Consistency, Work};
 use protocol::hosting::{ActorHost, HostInput, HostOrder};
@@ -54,7 +55,7 @@ type Inputs = mpsc::UnboundedReceiver<HostInput>;
 /// A session in the set of hosts of one kind.
 #[derive(Clone)]
 pub(super) struct Member {
-    client: Client,
+    pub(super) client: Client,
     pub(super) kind: SetId,
     pub(super) session: Session,
     inputs: mpsc::UnboundedSender<HostInput>,
@@ -64,7 +65,17 @@ pub(super) struct Member {
 #[derive(Debug, Default)]
 pub struct Hosts {
     tasks: JoinSet<()>,
+    kinds: Vec<Signals>,
+}
+
+/// The steps in the life of the host of one kind. Each token is cancelled at its step.
+#[derive(Clone, Debug, Default)]
+struct Signals {
+    /// The node has joined the hosts, or the cluster has refused that.
+    joined: CancellationToken,
     leaving: CancellationToken,
+    /// The cluster knows that the end of the turns that still run is no crash.
+    left: CancellationToken,
 }
 
 impl Hosts {
@@ -72,17 +83,27 @@ impl Hosts {
     pub fn start(client: &Client, node: &str, kinds: impl IntoIterator<Item = Hosted>) -> Self {
         let mut hosts = Self::default();
         for hosted in kinds {
-            hosts.tasks.spawn(hosted.keep(client.clone(), node.into(), hosts.leaving.clone()));
+            let signals = Signals::default();
+            hosts.kinds.push(signals.clone());
+            hosts.tasks.spawn(hosted.keep(client.clone(), node.into(), signals));
         }
         hosts
     }
 
-    /// Completes the batches in progress, and passes all actors on to other nodes. Stops at once when `limit` resolves.
-    pub async fn drain(mut self, limit: impl Future) {
-        self.leaving.cancel();
+    /// Waits until the node has joined the hosts of each kind, or was refused. Cancellation safe.
+    pub async fn joined(&self) {
+        future::join_all(self.kinds.iter().map(|kind| kind.joined.cancelled())).await;
+    }
+
+    /// Passes all actors on to other nodes, and completes the batches in progress within `time`. Stops at once when
+    /// `no_quorum` resolves.
+    pub async fn drain(mut self, time: Duration, no_quorum: impl Future) {
+        self.kinds.iter().for_each(|kind| kind.leaving.cancel());
+        let left = future::join_all(self.kinds.iter().map(|kind| kind.left.cancelled()));
         tokio::select! {
             () = async { while self.tasks.join_next().await.is_some() {} } => {}
-            _ = limit => {}
+            _ = future::join(tokio::time::sleep(time), tokio::time::timeout(LEAVE_MAX, left)) => {}
+            _ = no_quorum => {}
         }
         self.tasks.shutdown().await;
     }
@@ -110,15 +131,24 @@ impl Hosted {
     }
 
     /// Hosts the kind until the node leaves, with one session after the other.
-    async fn keep(self, client: Client, node: Arc<str>, leaving: CancellationToken) {
+    async fn keep(self, client: Client, node: Arc<str>, signals: Signals) {
+        let Signals { joined, leaving, left } = &signals;
+        // A singleton has no turns to hand over, so its guard is dropped at once.
+        let _left = Some(left.clone().drop_guard()).filter(|_| self.is_fenced());
         let mut pause = PAUSE_MIN;
         loop {
             let began = Instant::now();
-            let why = match leaving.run_until_cancelled(self.join(&client, &node)).await {
-                Some(Ok((member, inputs))) => self.serve(member, inputs, &leaving).await,
+            let why = match leaving.run_until_cancelled(self.join(&client, &node, !joined.is_cancelled())).await {
+                Some(Ok((member, inputs))) => {
+                    joined.cancel();
+                    self.serve(member, inputs, &signals).await
+                }
                 Some(Err(why)) => why,
                 None => return,
             };
+            if !why.is_retryable() {
+                joined.cancel();
+            }
             if why != Error::NotFound && !leaving.is_cancelled() {
                 tracing::warn!(%why, "this node does not host {} at the moment", self.kind);
             }
@@ -127,9 +157,13 @@ impl Hosted {
         }
     }
 
-    async fn join(&self, client: &Client, node: &Arc<str>) -> Result<(Member, Inputs), Error> {
+    async fn join(&self, client: &Client, node: &Arc<str>, is_first: bool) -> Result<(Member, Inputs), Error> {
         let opening = client.session(client.profile().application_session()).label(&*self.kind.name);
         let session = if self.is_fenced() { opening.fast_release() } else { opening }.await?;
+        if is_first {
+            // A new cluster raises its version step by step, and the first turn may need the last one.
+            let _ = client.await_newest_version().await;
+        }
         let (sender, inputs) = mpsc::unbounded_channel();
         let member = Member { client: client.clone(), kind: self.kind.clone(), session, inputs: sender };
         let count = self.kind.purpose.count().unwrap_or(1);
@@ -143,19 +177,19 @@ impl Hosted {
     }
 
     /// Hosts the kind under one session, and returns the reason for the end. [`Error::NotFound`] follows a drain.
-    async fn serve(&self, member: Member, inputs: Inputs, leaving: &CancellationToken) -> Error {
+    async fn serve(&self, member: Member, inputs: Inputs, signals: &Signals) -> Error {
         let mut jobs = Jobs::new();
-        let (draining, leaving, session) = (member.clone(), leaving.clone(), member.session.clone());
+        let (draining, leaving, session) = (member.clone(), signals.leaving.clone(), member.session.clone());
         jobs.spawn(async move {
             leaving.cancelled().await;
-            draining.change(ShardAction::Drain).await
+            draining.change(ShardAction::Drain).await.or_else(has_left).map(|()| draining.tell(HostInput::Draining))
         });
         jobs.spawn(async move {
             session.lost().await;
             Err(Error::SessionExpired { maybe_applied: false })
         });
         let host = ActorHost::new(self.kind.clone(), member.session.id(), self.version);
-        let why = member.drive(host, (self.runner)(member.clone()), jobs, inputs).await;
+        let why = member.drive(host, (self.runner)(member.clone()), jobs, inputs, signals).await;
         if self.is_fenced() {
             // After a time without a quorum, the session would live on in the cluster, and keep its shards.
             member.client.backend().end(member.session.id());
@@ -181,17 +215,25 @@ impl Member {
         jobs.spawn(async move { job.await.map(|input| member.tell(input)) });
     }
 
-    /// Runs the host until a job fails, and returns its error.
+    /// Runs the host until it has ended or a job fails, and returns the reason.
     async fn drive(
         &self,
         mut host: ActorHost,
         mut runner: Box<dyn Runner>,
         mut jobs: Jobs,
         mut inputs: Inputs,
+        signals: &Signals,
     ) -> Error {
         let mut arrived = Vec::new();
         loop {
+            if arrived.contains(&HostInput::Left) && signals.leaving.is_cancelled() {
+                signals.left.cancel();
+            }
+            host.step(HostInput::Version(self.client.seen_version().unwrap_or_default()));
             arrived.drain(..).for_each(|input| host.step(input));
+            if host.has_ended() {
+                return Error::NotFound;
+            }
             host.take_orders().for_each(|order| self.carry_out(order, &mut *runner, &mut jobs));
             tokio::select! {
                 biased;
@@ -214,13 +256,21 @@ impl Member {
             HostOrder::Fetch(fetch) => {
                 let query = Query::Actors(ActorQuery::Mail(fetch));
                 let mail = self.request::<Option<Mail>>(Work::Read(query, Consistency::Linearizable));
-                self.spawn(jobs, async { mail.await?.map(HostInput::Mail).ok_or(Error::NotFound) });
+                let client = self.client.clone();
+                self.spawn(jobs, async move {
+                    let mail = mail.await?;
+                    // The version may have risen during the wait. After an error, the host goes by the old one.
+                    let _ = client.version().await;
+                    Ok(mail.map_or(HostInput::Left, HostInput::Mail))
+                });
             }
             HostOrder::Report(number, operation) => {
                 let verdicts = self.request(Work::Write(Operation::Actors(operation)));
                 self.spawn(jobs, async move { Ok(HostInput::Judged(number, verdicts.await?)) });
             }
-            HostOrder::Release(operation) => drop(jobs.spawn(self.request(Work::Write(Operation::Shards(operation))))),
+            HostOrder::Release(operation) => {
+                jobs.spawn(self.request(Work::Write(Operation::Shards(operation))).or_else(async |why| has_left(why)));
+            }
         }
     }
 
@@ -233,6 +283,11 @@ impl Member {
     }
 }
 
+/// Accepts the refusal of a repeated request after the member has left. It may still have turns to complete.
+fn has_left(why: Error) -> Result<(), Error> {
+    if why == Error::NotFound { Ok(()) } else { Err(why) }
+}
+
 /// Waits until all jobs have ended, or one has failed. Cancellation safe.
 async fn join_all(jobs: &mut Jobs) -> Result<(), Error> {
     while let Some(ended) = jobs.join_next().await {
@@ -240,6 +295,9 @@ async fn join_all(jobs: &mut Jobs) -> Result<(), Error> {
     }
     Ok(())
 }
+
+/// The time that a node has to release its shards, also if its drain time is shorter.
+const LEAVE_MAX: Duration = Duration::from_secs(2);
 
 /// The shortest and the longest pause before a node joins again. It doubles while the sessions are short.
 const PAUSE_MIN: Duration = Duration::from_millis(50);

@@ -89,7 +89,7 @@ impl ActorKind {
         read(&self.client, ActorQuery::Actors { after: self.id(after), limit }).await
     }
 
-    /// Removes the state, the timers and the waiting messages of an actor. [`Error::NotFound`] if it has none.
+    /// Removes the state, timers, waiting messages and awaited answers of an actor. [`Error::NotFound`] if it has none.
     pub async fn remove(&self, key: &str) -> Result<(), Error> {
         Ok(self.write(ActorAction::Remove(key.into())).await?.try_into()?)
     }
@@ -99,7 +99,7 @@ impl ActorKind {
         read(&self.client, ActorQuery::DeadLetters { kind: self.kind.clone(), after, limit }).await
     }
 
-    /// Appends up to 4,096 dead letters to their mailboxes again, with new ids. Returns how many were appended.
+    /// Appends up to 4,096 dead letters to their mailboxes again, with their ids and once keys. Returns their number.
     pub async fn retry_dead(&self, ids: impl Into<Vec<MessageId>>) -> Result<u64, Error> {
         Ok(self.write(ActorAction::RetryDead(ids.into())).await?.try_into()?)
     }

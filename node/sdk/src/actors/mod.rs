@@ -3,19 +3,27 @@
 //! The mailboxes are in the replicated state (`protocol::state`), and `protocol::hosting` decides what a host does.
 
 mod address;
+mod answers;
 mod call;
 mod durable;
+mod errors;
 pub mod host;
 mod kind;
+mod methods;
+mod outbox;
 mod runner;
 #[cfg(feature = "ractor-0-16")]
 pub mod singleton;
 mod turn;
 
 pub use address::Address;
+pub use answers::Pending;
 pub use call::Call;
 pub(crate) use call::Received;
-pub use durable::{ActorError, DurableActor};
+pub use durable::DurableActor;
+pub use errors::{ActorError, CallError, MethodError};
 pub use kind::ActorKind;
+pub use methods::{ActorMethods, MethodCall, expansion};
+pub(crate) use outbox::Outbox;
 pub use runner::durable;
 pub use turn::Turn;

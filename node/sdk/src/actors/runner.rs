@@ -15,6 +15,7 @@ use protocol::state::{MessageBatch, SetId, SetPurpose};
 use super::durable::{decode_state, encode};
 use super::host::{Hosted, Jobs, Member, Runner};
 use super::{DurableActor, Turn};
+use crate::client::{Client, ClientInternals as _};
 
 /// Returns a kind of durable actor, as a node hosts it.
 pub fn durable<A: DurableActor>(actor: A) -> Hosted {
@@ -31,15 +32,17 @@ struct Durable<A> {
 
 impl<A: DurableActor> Runner for Durable<A> {
     fn run(&mut self, batch: MessageBatch, jobs: &mut Jobs) {
-        self.member.spawn(jobs, run_batch(self.actor.clone(), batch).map(Ok));
+        self.member.spawn(jobs, run_batch(self.actor.clone(), self.member.client.clone(), batch).map(Ok));
     }
 }
 
-async fn run_batch<A: DurableActor>(actor: Arc<A>, batch: MessageBatch) -> HostInput {
+async fn run_batch<A: DurableActor>(actor: Arc<A>, client: Client, batch: MessageBatch) -> HostInput {
     let (key, fence, stamp, began) = (batch.key.clone(), batch.fence, batch.stamp, Instant::now());
-    let (mut run, mut decoded) = (Run::new(batch, A::VERSION), None);
+    let cluster = client.seen_version().unwrap_or_default();
+    let (mut run, mut decoded) = (Run::new(batch, A::VERSION, A::RETRY, cluster), None);
     while let Some(message) = run.message() {
-        let turn = take_turn(&*actor, Turn::new(key.clone(), message.id, fence), &message.body, &run, &mut decoded);
+        let turn = Turn::new(key.clone(), message, fence, client.clone());
+        let turn = take_turn(&*actor, turn, &message.body, &run, &mut decoded);
         let turn_began = Instant::now();
         let outcome = match tokio::time::timeout(A::TIMEOUT, AssertUnwindSafe(turn).catch_unwind()).await {
             // The timer cannot interrupt a handler that blocks.
@@ -47,8 +50,8 @@ async fn run_batch<A: DurableActor>(actor: Arc<A>, batch: MessageBatch) -> HostI
             Ok(Err(panic)) => Err(Failed(format!("the handler panicked: {}", actors::panic_message(&*panic)))),
             Ok(Ok(_)) | Err(_) => Err(Failed(format!("the handler took longer than {:?}", A::TIMEOUT))),
         };
-        if let Some(failure) = outcome.as_ref().err().filter(|_| !message.is_call) {
-            tracing::debug!(kind = A::KIND, ?key, id = %message.id, ?failure, "a message without a caller has failed");
+        if let Some(failure) = outcome.as_ref().err().filter(|failure| A::RETRY.may_retry(message.is_call, failure)) {
+            tracing::warn!(kind = A::KIND, ?key, id = %message.id, ?failure, "a turn has failed");
         }
         run.record(outcome);
         if began.elapsed() >= REPORT_AFTER {
@@ -73,19 +76,36 @@ async fn take_turn<A: DurableActor>(
         (None, _) => A::State::default(),
     };
     let message = serde_json::from_slice(message).map_err(|error| UnreadableMessage(error.to_string()))?;
-    let reply = actor.handle(&mut turn, message, &mut state).await.map_err(|error| Failed(error.message))?;
+    let before = encode("state", &state);
+    let reply = actor.handle(&mut turn, message, &mut state).await.map_err(|error| error.0)?;
 
     let reply = encode("reply", &reply).map_err(Failed)?;
     let effects = turn.effects.into_iter().collect::<Result<_, _>>().map_err(Failed)?;
     let json = encode("state", &state).map_err(Failed)?;
+    // Two equal hash maps differ in their order, but one that a turn has only read keeps its own.
+    let is_same = |known: &Bytes| *known == json || (before.as_ref() == Ok(&json) && is_reordering(known, &json));
     // A question to an actor that does not exist must not create it.
-    if turn.is_deleted || (stored.is_none() && encode("state", &A::State::default()).as_ref() == Ok(&json)) {
+    if turn.is_deleted || (stored.is_none() && encode("state", &A::State::default()).is_ok_and(|it| is_same(&it))) {
         return Ok(Handled { reply, state: None, effects });
     }
+    let json = stored
+        .filter(|&(known, version)| version == A::VERSION && is_same(known))
+        .map_or(&json, |(known, _)| known)
+        .clone();
     // For example, JSON has no NaN. Such a state would fail all later turns.
     let unreadable = |error| Failed(format!("the new state cannot be read back from JSON: {error}"));
     *decoded = Some((json.clone(), serde_json::from_slice(&json).map_err(unreadable)?));
     Ok(Handled { reply, state: Some(json), effects })
+}
+
+/// Returns true if both have the same bytes in any order. They do not if decoding has filled in a new field.
+fn is_reordering(one: &[u8], other: &[u8]) -> bool {
+    let counts = |bytes: &[u8]| {
+        let mut counts = [0u32; 256];
+        bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+        counts
+    };
+    counts(one) == counts(other)
 }
 
 /// The time after which no further turn joins a report, so that slow turns do not delay the replies of earlier ones.

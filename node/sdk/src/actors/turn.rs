@@ -1,34 +1,42 @@
 //! The context of a handler of a durable actor.
 
 use std::marker::PhantomData;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::state::{ActorId, TaskSpec, TurnEffect};
+use protocol::state::{ActorId, ActorMessage, MessageOrigin, TaskSpec, TurnEffect};
 use protocol::{Fence, MessageId};
 use serde::Serialize;
 
 use super::DurableActor;
 use super::durable::encode;
+use crate::client::Client;
 use crate::handler::task::TaskHandler;
 
 /// The handling of one message by one actor. Its messages, tasks and timers are recorded together with the state and the
 /// reply, or not at all.
 ///
-/// A turn can send messages, but cannot wait for a reply: two actors that called each other would wait forever.
+/// A turn can send messages, but cannot wait for a reply: two actors that called each other would wait forever. It can
+/// have the reply [delivered as a later message](Self::ask).
 pub struct Turn<A> {
     key: Arc<str>,
     id: MessageId,
     fence: Fence,
-    /// An error stands for a value that cannot be encoded, and fails the turn.
-    pub(super) effects: Vec<Result<TurnEffect, String>>,
+    client: AssertUnwindSafe<Client>,
+    pub(super) origin: MessageOrigin,
+    pub(super) effects: Effects,
     pub(super) is_deleted: bool,
     actor: PhantomData<fn(A)>,
 }
 
+/// The effects of a turn. An error stands for a value that cannot be encoded, and fails the turn.
+pub(super) type Effects = Vec<Result<TurnEffect, String>>;
+
 impl<A: DurableActor> Turn<A> {
-    pub(super) fn new(key: Arc<str>, id: MessageId, fence: Fence) -> Self {
-        Self { key, id, fence, effects: Vec::new(), is_deleted: false, actor: PhantomData }
+    pub(super) fn new(key: Arc<str>, message: &ActorMessage, fence: Fence, client: Client) -> Self {
+        let (id, origin, client) = (message.id, message.origin.clone(), AssertUnwindSafe(client));
+        Self { key, id, fence, client, origin, effects: Vec::new(), is_deleted: false, actor: PhantomData }
     }
 
     /// Returns the key of the actor.
@@ -37,7 +45,7 @@ impl<A: DurableActor> Turn<A> {
         &self.key
     }
 
-    /// Returns the id of the message. It is unique in the cluster, and the same if the handler runs again.
+    /// Returns the id of the message. It is unique in the cluster, and the same in each try and replay.
     #[must_use]
     pub fn id(&self) -> MessageId {
         self.id
@@ -47,6 +55,18 @@ impl<A: DurableActor> Turn<A> {
     #[must_use]
     pub fn fence(&self) -> Fence {
         self.fence
+    }
+
+    /// Returns the client of this node. Its requests are no part of the turn: they happen at once, and again in each try.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns true if the message comes from an actor or a timer, and not from a client. Needs cluster version 8.
+    #[must_use]
+    pub fn is_internal(&self) -> bool {
+        self.origin != MessageOrigin::Client
     }
 
     /// Sends a message to an actor. The messages from one actor to another take effect once, and in order.

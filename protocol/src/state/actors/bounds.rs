@@ -22,13 +22,13 @@ pub const MAX_ACTOR_STEPS: usize = 4_096;
 pub const MAX_TIMERS: usize = 1_024;
 /// The longest delay of a timer.
 pub const MAX_TIMER_DELAY: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
-/// The number of failures after which a message without a caller becomes a dead letter.
+/// The number of failures after which a message without a caller becomes a dead letter, by default.
 pub const MAX_TRIES: u32 = 5;
 /// The number of hosts that may take over the first message of a mailbox. If all of them end, the message fails.
 pub const MAX_TAKEOVERS: u32 = 3;
 
-/// The pause after the first failure of a message. It doubles with each further one.
-pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// The number of waits for one task at which further ones are refused. All get their answers in one step.
+pub(super) const MAX_TASK_WAITS: usize = 1_024;
 /// The greatest length of the text of a failure, in bytes. Longer texts are cut.
 pub(super) const MAX_FAILURE: usize = 4_096;
 /// Memory of a record in addition to its content, in bytes. It includes its places in the indexes.

@@ -4,14 +4,18 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::bounds::{MAX_TAKEOVERS, MAX_TRIES};
+use super::answers::{Wait, WaitId};
+use super::bounds::MAX_TAKEOVERS;
+use super::holdovers::Holdover;
+use super::notes::Note;
 use super::records::{Actors, Letter, Mailbox, Reply, Timer};
+use super::stuck::FailedStart;
 use super::{ActorId, ActorState, DeadLetter};
 use crate::state::SetId;
 use crate::state::image::Item;
 use crate::types::{MessageId, Revision};
 
-/// One record. An image has them in the order of these variants.
+/// One record. An image has the notes first, and the others in the order of these variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) enum ActorItem {
     State(ActorId, ActorState),
@@ -20,19 +24,28 @@ pub(in crate::state) enum ActorItem {
     Reply(MessageId, Reply),
     Timer(ActorId, Arc<str>, Timer),
     Dead(SetId, DeadLetter),
+    Note(MessageId, Note),
+    Wait(WaitId, Wait),
+    Holdover(ActorId, Holdover),
+    FailedStart(SetId, FailedStart),
 }
 
 impl Actors {
     /// Returns all records.
     pub(in crate::state) fn into_items(self) -> impl Iterator<Item = Item> {
-        let Self { states, letters, mailboxes, replies, timers, dead, .. } = self;
-        let states = states.into_rows().map(|(actor, state)| ActorItem::State(actor, state));
-        states
+        let Self { states, letters, mailboxes, replies, timers, dead, notes, waits, holdovers, failed_starts, .. } =
+            self;
+        let notes = notes.rows.into_rows().map(|(id, note)| ActorItem::Note(id, note));
+        notes
+            .chain(states.into_rows().map(|(actor, state)| ActorItem::State(actor, state)))
             .chain(letters.into_rows().map(|((actor, id), letter)| ActorItem::Letter(actor, id, letter)))
             .chain(mailboxes.into_rows().map(|(actor, mailbox)| ActorItem::Mailbox(actor, mailbox)))
             .chain(replies.into_rows().map(|(id, reply)| ActorItem::Reply(id, reply)))
             .chain(timers.into_rows().map(|((actor, name), timer)| ActorItem::Timer(actor, name, timer)))
             .chain(dead.into_rows().map(|((kind, _), letter)| ActorItem::Dead(kind, letter)))
+            .chain(waits.rows.into_rows().map(|(id, wait)| ActorItem::Wait(id, wait)))
+            .chain(holdovers.turns.into_rows().map(|(actor, turn)| ActorItem::Holdover(actor, turn)))
+            .chain(failed_starts.into_rows().map(|(singleton, start)| ActorItem::FailedStart(singleton, start)))
             .map(Item::Actor)
     }
 
@@ -48,7 +61,11 @@ impl Actors {
             ActorItem::Reply(id, reply) => self.add_reply(id, reply),
             ActorItem::Timer(actor, name, timer) => self.add_timer(&actor, &name, timer),
             ActorItem::Dead(kind, letter) => self.add_dead(&kind, letter),
-            ActorItem::Letter(..) | ActorItem::Mailbox(..) => {}
+            ActorItem::Note(id, note) if self.letters.is_empty() => self.notes.add(id, note),
+            ActorItem::Wait(id, wait) => self.waits.add(id, wait),
+            ActorItem::Holdover(actor, turn) => self.holdovers.add(&actor, turn),
+            ActorItem::FailedStart(singleton, start) => self.set_failed_start(&singleton, Some(start)),
+            ActorItem::Letter(..) | ActorItem::Mailbox(..) | ActorItem::Note(..) => {}
         }
         self.len() > before
     }
@@ -58,12 +75,14 @@ impl Actors {
         self.mailboxes.values().map(|mailbox| mailbox.len as usize).sum::<usize>() == self.letters.len()
     }
 
-    fn fits(&self, actor: &ActorId, Mailbox { len, failures, takeovers: (takeovers, _), .. }: Mailbox) -> bool {
-        self.letters_of(actor).count() == len as usize && failures < MAX_TRIES && takeovers <= MAX_TAKEOVERS
+    fn fits(&self, actor: &ActorId, Mailbox { len, takeovers: (takeovers, _), .. }: Mailbox) -> bool {
+        self.letters_of(actor).count() == len as usize && takeovers <= MAX_TAKEOVERS
     }
 
     fn len(&self) -> usize {
         let Self { states, letters, mailboxes, replies, timers, dead, .. } = self;
-        states.len() + letters.len() + mailboxes.len() + replies.len() + timers.len() + dead.len()
+        let others =
+            self.notes.rows.len() + self.waits.rows.len() + self.holdovers.turns.len() + self.failed_starts.len();
+        others + states.len() + letters.len() + mailboxes.len() + replies.len() + timers.len() + dead.len()
     }
 }

@@ -2,14 +2,15 @@
 //!
 //! # Invariants
 //!
-//! * An actor has a mailbox exactly if it has letters. Their ids give their order (H5 in `docs/internals/rules.md`).
+//! * An actor has a mailbox exactly if it has letters. Their places give their order (H5 in `docs/internals/rules.md`).
 //! * A mailbox gets a new stamp whenever its first letter or the state of its actor may have changed (H4).
 
 use std::sync::Arc;
 
-use super::bounds::{FIRST_PAUSE, MAX_TRIES};
+use super::answers::Awaited;
+use super::notes::Note;
 use super::records::{Actors, Content, Due, Letter, Mailbox, Phase, Reply, Timer};
-use super::{ActorFailure, ActorId, DeadLetter, NewMessage};
+use super::{ActorFailure, ActorId, ActorRetry, Answered, MessageOrigin, NewMessage};
 use crate::mutants::{Bug, is_on};
 use crate::state::{ClusterChange, Step};
 use crate::types::{ClusterTime, MessageId};
@@ -18,27 +19,57 @@ impl Actors {
     /// Appends a letter to a mailbox.
     pub(super) fn append(&mut self, actor: &ActorId, letter: Letter, step: &mut Step<'_>) -> MessageId {
         let id = MessageId(step.grant().0);
-        self.add_letter(actor, id, letter);
+        self.append_at(actor, id, letter, step);
+        id
+    }
+
+    /// Appends a letter that no client has sent.
+    pub(super) fn append_from(
+        &mut self,
+        origin: MessageOrigin,
+        actor: &ActorId,
+        letter: Letter,
+        step: &mut Step<'_>,
+    ) -> MessageId {
+        let id = self.append(actor, letter, step);
+        if self.has_notes {
+            self.notes.add(id, Note { origin, ..Note::default() });
+        }
+        id
+    }
+
+    /// Appends a letter at a place that is newer than all others.
+    pub(super) fn append_at(&mut self, actor: &ActorId, place: MessageId, letter: Letter, step: &mut Step<'_>) {
+        self.add_letter(actor, place, letter);
         let mailbox = self.mailboxes.get(actor).copied().unwrap_or_else(|| Mailbox::new(stamp(actor, step)));
         self.set_mailbox(actor, Mailbox { len: mailbox.len + 1, ..mailbox });
-        id
     }
 
     /// Takes one of the first letters out of a mailbox for each of `contents`, which becomes its reply.
     pub(super) fn complete(&mut self, actor: &ActorId, contents: impl Iterator<Item = Content>, step: &mut Step<'_>) {
         let Some(&Mailbox { len, phase, singly_through, .. }) = self.mailboxes.get(actor) else { return };
-        let done: Vec<_> = self.letters_of(actor).map(|(id, _)| id).zip(contents).collect();
+        let done: Vec<_> = self.letters_of(actor).map(|(place, _)| place).zip(contents).collect();
         let len = len - done.len() as u32;
-        for (id, content) in done {
-            self.answer(actor, id, content, step);
+        let mut answers = Vec::new();
+        for (place, content) in done {
+            let id = self.notes.id_at(place);
+            if let Content::Done(result) = &content
+                && self.waits.awaits_reply(id)
+            {
+                answers.push((id, result.clone().map_or_else(Answered::ActorFailed, Answered::Value)));
+            }
+            self.answer(actor, place, content, step);
         }
         let phase = if len > 0 { stamp(actor, step) } else { phase };
         self.set_mailbox(actor, Mailbox { len, singly_through, ..Mailbox::new(phase) });
+        // These come last, because the actor may have asked itself.
+        answers.iter().for_each(|(id, answered)| self.deliver(Awaited::Message(*id), answered, step));
     }
 
     /// Replaces a letter by its reply, if a client may ask for one.
-    fn answer(&mut self, actor: &ActorId, id: MessageId, content: Content, step: &mut Step<'_>) {
-        let Letter { message, timer } = self.take_letter(actor, id).expect("the caller has found it");
+    fn answer(&mut self, actor: &ActorId, place: MessageId, content: Content, step: &mut Step<'_>) {
+        let id = self.notes.id_at(place);
+        let Letter { message, timer } = self.take_letter(actor, place).expect("the caller has found it");
         if let Some(name) = timer {
             self.take_timer(actor, &name);
         }
@@ -49,26 +80,25 @@ impl Actors {
         }
     }
 
-    /// Records a failed turn of the first letter. Without a caller, it is tried again after a pause (H7).
-    pub(super) fn fail_first(&mut self, actor: &ActorId, failure: ActorFailure, step: &mut Step<'_>) {
+    /// Records a failed turn of the first letter, which is tried again if the policy says so (H7).
+    pub(super) fn fail_first(
+        &mut self,
+        actor: &ActorId,
+        failure: ActorFailure,
+        retry: ActorRetry,
+        step: &mut Step<'_>,
+    ) {
         let Some(&Mailbox { len, failures, singly_through, .. }) = self.mailboxes.get(actor) else { return };
-        let is_call = self.letters_of(actor).next().is_some_and(|(_, letter)| letter.message.is_call);
-        if is_call || failures + 1 >= MAX_TRIES {
+        let Some((place, first)) = self.letters_of(actor).next() else { return };
+        let Some(pause) = retry.pause(first.message.is_call, &failure, failures) else {
             return self.give_up_first(actor, failure, step);
+        };
+        if self.has_notes {
+            let refusal = if let ActorFailure::Refused(why) = failure.shortened() { Some(why) } else { None };
+            self.notes.set_refusal(place, refusal);
         }
-        let paused = Mailbox::new(Phase::Paused(step.time + FIRST_PAUSE * (1 << failures)));
+        let paused = Mailbox::new(Phase::Paused(step.time + pause));
         self.set_mailbox(actor, Mailbox { len, failures: failures + 1, singly_through, ..paused });
-    }
-
-    /// Takes the first letter out of its mailbox. A call gets the failure as its reply, and any other is set aside.
-    pub(super) fn give_up_first(&mut self, actor: &ActorId, failure: ActorFailure, step: &mut Step<'_>) {
-        let failure = failure.shortened();
-        let one_way = self.letters_of(actor).next().filter(|(_, letter)| !letter.message.is_call);
-        if let Some((id, letter)) = one_way.filter(|_| !is_on(Bug::DropsDeadLetters)) {
-            let (key, body, failure) = (actor.key.clone(), letter.message.body.clone(), failure.clone());
-            self.add_dead(&actor.kind, DeadLetter { id, key, body, failure });
-        }
-        self.complete(actor, std::iter::once(Content::Done(Err(failure))), step);
     }
 
     /// Removes a timer. If it has fired, its letter is removed, too (H8).
@@ -92,12 +122,14 @@ impl Actors {
         let Some((_, due)) = self.deadlines.get_min().filter(|(at, _)| *at <= time).cloned() else { return false };
         match due {
             Due::Reply(id) => drop(self.take_reply(id)),
+            Due::FailedStart(singleton) => self.set_failed_start(&singleton, None),
             Due::Mailbox(actor) => {
                 self.set_mailbox(&actor, Mailbox { phase: stamp(&actor, step), ..self.mailboxes[&actor] });
             }
             Due::Timer(actor, name) => {
                 if let Some(Timer::Set(_, body)) = self.take_timer(&actor, &name) {
-                    let id = self.append(&actor, Letter { timer: Some(name.clone()), ..Letter::one_way(body) }, step);
+                    let letter = Letter { timer: Some(name.clone()), ..Letter::one_way(body) };
+                    let id = self.append_from(MessageOrigin::Actor, &actor, letter, step);
                     self.add_timer(&actor, &name, Timer::Fired(id));
                 }
             }

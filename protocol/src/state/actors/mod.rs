@@ -17,29 +17,38 @@
 //! * A message leaves its mailbox once, and after the earlier ones (H4, H5 in `docs/internals/rules.md`).
 //! * A reply is stored until its caller has it, or for the time that the caller has asked for (H9).
 
+mod answers;
 pub(super) mod bounds;
+mod dead_letters;
+mod holdovers;
 mod image;
 mod mailbox;
+mod notes;
 mod operation;
 mod query;
 mod records;
 mod reports;
+mod retry;
+mod stuck;
 mod views;
 
 use std::sync::Arc;
 
-use self::bounds::{
-    MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_MAILBOX_FOR_ACTORS, check_count,
-};
+pub use self::answers::Answered;
+use self::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, check_count};
 pub(super) use self::image::ActorItem;
+pub use self::notes::MessageOrigin;
 pub use self::operation::*;
 pub use self::query::*;
 pub(super) use self::records::Actors;
 use self::records::{Content, Letter, weight};
+pub use self::retry::ActorRetry;
+pub use self::stuck::{FAILED_START_KEEP, StuckActor, StuckCause};
 use super::bounds::{MAX_KEEP, check_key, check_size, full};
 use super::{Answer, Capacity, ClusterChange, Refused, Resource, SetId, State, Step};
 use crate::mutants::{Bug, is_on};
 use crate::types::MessageId;
+use crate::version::Version;
 
 impl State {
     /// Executes an operation on actors.
@@ -63,11 +72,23 @@ impl State {
             }
             ActorAction::Remove(key) => self.actors.remove(&actor(key), step).map(|()| Answer::Ok),
             ActorAction::RetryDead(ids) => {
-                Ok(Answer::Count(ids.iter().filter_map(|id| self.actors.retry_dead(kind, *id, step)).count() as u64))
+                Ok(Answer::Count(ids.iter().filter(|id| self.actors.retry_dead(kind, **id, step)).count() as u64))
             }
             ActorAction::RemoveDead(ids) => {
-                Ok(Answer::Count(ids.iter().filter_map(|id| self.actors.take_dead(kind, *id)).count() as u64))
+                Ok(Answer::Count(ids.iter().filter(|id| self.actors.remove_dead(kind, **id, step.time)).count() as u64))
             }
+            ActorAction::SendEach { messages, received } => {
+                check_count(messages.len(), MAX_BATCH_MESSAGES, "messages in one request")?;
+                received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
+                let ids = messages.iter().map(|(key, message)| {
+                    match self.send(&actor(key), std::slice::from_ref(message), changes) {
+                        Ok(Sent::Accepted(mut ids)) => ids.pop(),
+                        Ok(Sent::MailboxFull | Sent::NoHost) | Err(_) => None,
+                    }
+                });
+                Ok(Answer::Actors(ActorAnswer::SentEach(ids.collect())))
+            }
+            ActorAction::NoteStart { failure } => self.note_start(kind, failure.as_deref()).map(|()| Answer::Ok),
         }
     }
 
@@ -115,6 +136,12 @@ impl State {
         })
     }
 
+    /// Returns the number of durable actors that have a stored state.
+    #[must_use]
+    pub fn actor_count(&self) -> u64 {
+        self.actors.states.len() as u64
+    }
+
     /// Returns the bound of [`Self::check_room_for_messages`].
     pub(super) fn capacity_for_messages(&self) -> Capacity {
         let taken = self.actors.transient_bytes();
@@ -129,6 +156,11 @@ impl State {
 }
 
 impl Actors {
+    /// Adopts the rules of a cluster version.
+    pub(super) fn begin_version(&mut self, version: Version) {
+        self.has_notes = version >= Version::V8;
+    }
+
     /// Returns the id of the earlier message with the once key of this one.
     fn earlier(&self, actor: &ActorId, message: &NewMessage) -> Option<MessageId> {
         self.once.get(&(actor.clone(), message.once.clone()?)).copied().filter(|_| !is_on(Bug::IgnoresOnceOfCalls))
@@ -141,23 +173,15 @@ impl Actors {
     }
 
     fn remove(&mut self, actor: &ActorId, step: &mut Step<'_>) -> Result<(), Refused> {
-        if !self.states.contains_key(actor) && self.waiting(actor) == 0 && self.timers_of(actor).next().is_none() {
+        let had_waits = self.waits.cancel(actor);
+        let has_work = self.waiting(actor) > 0 || self.timers_of(actor).next().is_some();
+        if !had_waits && !has_work && !self.states.contains_key(actor) {
             return Err(Refused::NotFound);
         }
         self.take_state(actor);
         self.cancel_timers(actor);
         self.complete(actor, std::iter::repeat(Content::Done(Err(ActorFailure::Removed))), step);
         Ok(())
-    }
-
-    /// Appends a dead letter to its mailbox, and returns its new id.
-    fn retry_dead(&mut self, kind: &SetId, id: MessageId, step: &mut Step<'_>) -> Option<MessageId> {
-        let actor = ActorId { kind: kind.clone(), key: self.dead.get(&(kind.clone(), id))?.key.clone() };
-        if self.waiting(&actor) >= MAX_MAILBOX_FOR_ACTORS {
-            return None;
-        }
-        let dead = self.take_dead(kind, id)?;
-        Some(self.append(&actor, Letter::one_way(dead.body), step))
     }
 }
 
@@ -167,7 +191,8 @@ impl ActorAction {
         match self {
             Self::Send { received: ids, .. } | Self::RetryDead(ids) | Self::RemoveDead(ids) => ids.len(),
             Self::Report { reports, .. } => reports.iter().map(HostReport::steps).sum(),
-            Self::Remove(_) => 1,
+            Self::SendEach { received, .. } => received.len(),
+            Self::Remove(_) | Self::NoteStart { .. } => 1,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Operations on actors, by callers, hosts and operators. All of them need [`Version::V6`](crate::version::Version::V6).
+//! Operations on actors, by callers, hosts and operators. All of them need [`Version::V6`] at least.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,12 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::ActorRetry;
 use super::bounds::{MAX_ACTOR_VALUE, MAX_FAILURE, MAX_TIMER_DELAY};
 use crate::state::bounds::{check_key, check_size, check_spec};
 #[cfg(doc)]
 use crate::state::{ActorAnswer, Answer};
 use crate::state::{Refused, SetId, SetPurpose, TaskSpec, shard_of};
 use crate::types::{Fence, MessageId, Revision, SessionId};
+use crate::version::Version;
 
 /// The address of a durable actor or a singleton.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -57,6 +59,18 @@ pub enum ActorAction {
     RetryDead(Vec<MessageId>),
     /// Removes these dead letters. Answered with [`Answer::Count`].
     RemoveDead(Vec<MessageId>),
+    /// Appends messages to the actors with these keys, each by itself. Answered with [`ActorAnswer::SentEach`].
+    SendEach {
+        /// The messages, at most [`MAX_BATCH_MESSAGES`](super::bounds::MAX_BATCH_MESSAGES).
+        messages: Vec<(Arc<str>, NewMessage)>,
+        /// The same as in [`Self::Send`].
+        received: Vec<MessageId>,
+    },
+    /// Tells operators about the start of a singleton. Answered with [`Answer::Ok`].
+    NoteStart {
+        /// The reason why it has not started. `None` if it has.
+        failure: Option<String>,
+    },
 }
 
 /// A message of a client for an actor.
@@ -64,7 +78,7 @@ pub enum ActorAction {
 pub struct NewMessage {
     /// The content.
     pub body: Bytes,
-    /// True if the sender waits for a reply. A failure is then its reply, and the message is not tried again.
+    /// True if the sender waits for a reply. The last failure is then its reply.
     pub is_call: bool,
     /// A message with the once key of an earlier one to the same actor is not appended, and gets the id of that one.
     pub once: Option<Arc<str>>,
@@ -96,13 +110,17 @@ pub enum HostWork {
     Take(MessageId),
     /// A singleton has answered a call that its host has taken. The stamp is not used.
     Reply(MessageId, TurnResult),
+    /// The same as [`Self::Turns`], for a kind with a policy of its own.
+    TurnsUnder(ActorRetry, Turns),
+    /// The host releases the shard, and completes the batches with these keys and stamps. The stamp is not used.
+    Release(Vec<(Arc<str>, Revision)>),
 }
 
 /// Consecutive turns of one durable actor. They are recorded together or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Turns {
-    /// The results of the first messages of the batch, at least one. Only the last one may be the failure of a message
-    /// that is no call.
+    /// The results of the first messages of the batch, at least one. Only the last one may be a failure that is
+    /// no reply.
     pub results: Vec<TurnResult>,
     /// The state after the last successful turn.
     pub state: StateChange,
@@ -145,6 +163,8 @@ pub enum TurnEffect {
     CancelTimer(Arc<str>),
     /// Does the same for all timers of the actor.
     CancelTimers,
+    /// Sends this message to the actor itself when the message or task of the preceding effect has ended.
+    Await(Bytes),
 }
 
 /// The reason why an actor did not handle a message. The message has changed nothing in a durable actor.
@@ -169,6 +189,14 @@ pub enum ActorFailure {
     /// An operator removed the actor while the message waited.
     #[error("the actor was removed while the message waited")]
     Removed,
+    /// The handler has rejected the message. That is final.
+    #[error("{text}")]
+    Rejected {
+        /// The reason, for people.
+        text: String,
+        /// The reason as JSON, in the type of the application.
+        reason: Bytes,
+    },
 }
 
 impl ActorId {
@@ -207,7 +235,23 @@ impl ActorId {
     }
 }
 
+impl ActorAction {
+    /// The first cluster version with [`Self::SendEach`].
+    pub const SEND_EACH_SINCE: Version = Version::V8;
+}
+
 impl ActorOperation {
+    /// Returns the first cluster version that has this operation.
+    #[must_use]
+    pub fn since(&self) -> Version {
+        match &self.action {
+            ActorAction::SendEach { .. } => ActorAction::SEND_EACH_SINCE,
+            ActorAction::NoteStart { .. } => Version::V8,
+            ActorAction::Report { reports, .. } if reports.iter().any(|it| it.work.needs_version_8()) => Version::V8,
+            _ => Version::V6,
+        }
+    }
+
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         let content = match &self.action {
@@ -217,6 +261,10 @@ impl ActorOperation {
             ActorAction::Report { reports, .. } => reports.iter().map(HostReport::size).sum(),
             ActorAction::Remove(key) => key.len(),
             ActorAction::RetryDead(messages) | ActorAction::RemoveDead(messages) => 9 * messages.len(),
+            ActorAction::SendEach { messages, received } => {
+                messages.iter().map(|(key, message)| 5 + key.len() + message.size()).sum::<usize>() + 9 * received.len()
+            }
+            ActorAction::NoteStart { failure } => failure.as_ref().map_or(0, String::len),
         };
         30 + self.kind.name.len() + content
     }
@@ -236,6 +284,8 @@ impl HostReport {
         let content = match &self.work {
             HostWork::Begin | HostWork::Take(_) => 0,
             HostWork::Turns(turns) => turns.size(),
+            HostWork::TurnsUnder(_, turns) => 40 + turns.size(),
+            HostWork::Release(running) => running.iter().map(|(key, _)| 15 + key.len()).sum(),
             HostWork::Reply(_, result) => result_size(result),
         };
         50 + self.key.len() + content
@@ -244,14 +294,39 @@ impl HostReport {
     /// Returns the number of turns and effects, at least one.
     pub(crate) fn steps(&self) -> usize {
         match &self.work {
-            HostWork::Turns(turns) => 1 + turns.results.len() + turns.effects.len(),
+            HostWork::Release(running) => 1 + running.len(),
+            HostWork::Turns(turns) | HostWork::TurnsUnder(_, turns) => 1 + turns.results.len() + turns.effects.len(),
             HostWork::Begin | HostWork::Take(_) | HostWork::Reply(..) => 1,
         }
     }
 
     /// Returns the effects of the turns.
     pub(crate) fn effects(&self) -> &[TurnEffect] {
-        if let HostWork::Turns(turns) = &self.work { &turns.effects } else { &[] }
+        self.work.turns().map_or(&[], |(turns, _)| &turns.effects)
+    }
+}
+
+impl HostWork {
+    /// Returns the turns of a durable actor, with the policy of its kind.
+    #[must_use]
+    pub fn turns(&self) -> Option<(&Turns, ActorRetry)> {
+        match self {
+            Self::Turns(turns) => Some((turns, ActorRetry::DEFAULT)),
+            Self::TurnsUnder(retry, turns) => Some((turns, *retry)),
+            Self::Begin | Self::Take(_) | Self::Reply(..) | Self::Release(_) => None,
+        }
+    }
+
+    fn needs_version_8(&self) -> bool {
+        let is_rejection = |result: &TurnResult| matches!(result, Err(ActorFailure::Rejected { .. }));
+        match self {
+            Self::Begin | Self::Take(_) => false,
+            Self::Reply(_, result) => is_rejection(result),
+            Self::Turns(turns) => {
+                turns.results.iter().any(is_rejection) || turns.effects.iter().any(TurnEffect::is_wait)
+            }
+            Self::TurnsUnder(..) | Self::Release(_) => true,
+        }
     }
 }
 
@@ -274,7 +349,12 @@ impl TurnEffect {
             Self::SetTimer { name, body, .. } => name.len() + body.len(),
             Self::CancelTimer(name) => name.len(),
             Self::CancelTimers => 0,
+            Self::Await(body) => body.len(),
         }
+    }
+
+    pub(crate) fn is_wait(&self) -> bool {
+        matches!(self, Self::Await(_))
     }
 
     /// Refuses an effect that can never be recorded.
@@ -287,6 +367,7 @@ impl TurnEffect {
             }
             Self::SetTimer { name, body, .. } => check_key(name).and(check_size(body.len(), MAX_ACTOR_VALUE)),
             Self::CancelTimer(_) | Self::CancelTimers => Ok(()),
+            Self::Await(body) => check_size(body.len(), MAX_ACTOR_VALUE),
         }
     }
 }
@@ -294,8 +375,11 @@ impl TurnEffect {
 impl ActorFailure {
     /// Returns the failure with a text that is short enough to be stored.
     pub(crate) fn shortened(mut self) -> Self {
-        if let Self::Failed(text) | Self::UnreadableMessage(text) | Self::UnreadableState(text) | Self::Refused(text) =
-            &mut self
+        if let Self::Failed(text)
+        | Self::UnreadableMessage(text)
+        | Self::UnreadableState(text)
+        | Self::Refused(text)
+        | Self::Rejected { text, .. } = &mut self
         {
             text.truncate(text.floor_char_boundary(MAX_FAILURE));
             text.shrink_to_fit();
@@ -308,6 +392,7 @@ impl ActorFailure {
             Self::Failed(text) | Self::UnreadableMessage(text) | Self::UnreadableState(text) | Self::Refused(text) => {
                 text.len()
             }
+            Self::Rejected { text, reason } => 10 + text.len() + reason.len(),
             Self::KillsHosts | Self::Removed => 0,
         }
     }

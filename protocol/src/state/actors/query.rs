@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{ActorFailure, ActorId, TurnResult};
+use super::{ActorFailure, ActorId, MessageOrigin, TurnResult};
 use crate::state::bounds::{MAX_KEY, check_size};
 use crate::state::{Holding, Refused, SetId, SetRange};
 use crate::types::{Fence, MessageId, Revision, SessionId};
@@ -76,6 +76,10 @@ pub enum ActorAnswer {
     Kinds(Vec<ActorKindView>),
     /// Some dead letters.
     DeadLetters(Vec<DeadLetter>),
+    /// The id of each message. `None` if it was not appended; sending it alone tells the reason.
+    SentEach(Vec<Option<MessageId>>),
+    /// The work of a host, with the origin of each message in order. It is used only if not all come from clients.
+    MailWithOrigins(Mail, Vec<MessageOrigin>),
 }
 
 /// The result of sending messages.
@@ -135,6 +139,9 @@ pub struct ActorMessage {
     pub body: Bytes,
     /// True if the sender waits for a reply.
     pub is_call: bool,
+    /// The source. It travels in [`ActorAnswer::MailWithOrigins`].
+    #[serde(skip)]
+    pub origin: MessageOrigin,
 }
 
 /// The stored state of a durable actor.
@@ -205,7 +212,7 @@ pub struct ActorCounts {
     pub dead: u64,
 }
 
-/// A message that was set aside, because it failed several times and had no caller to tell.
+/// A message that was set aside, because it failed for good and had no caller to tell.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeadLetter {
@@ -217,6 +224,31 @@ pub struct DeadLetter {
     pub body: Bytes,
     /// The last failure.
     pub failure: ActorFailure,
+}
+
+impl ActorAnswer {
+    /// Returns the oldest form that can carry this mail.
+    pub(super) fn of_mail(mut mail: Mail) -> Self {
+        let messages = mail.batches.iter_mut().flat_map(|batch| &mut batch.messages);
+        let origins: Vec<_> = messages.map(|message| std::mem::take(&mut message.origin)).collect();
+        if origins.iter().all(|origin| *origin == MessageOrigin::Client) {
+            return Self::Mail(Some(mail));
+        }
+        Self::MailWithOrigins(mail, origins)
+    }
+
+    /// Returns the mail in either form.
+    pub(in crate::state) fn into_mail(self) -> Option<Mail> {
+        match self {
+            Self::Mail(mail) => mail,
+            Self::MailWithOrigins(mut mail, origins) => {
+                let messages = mail.batches.iter_mut().flat_map(|batch| &mut batch.messages);
+                messages.zip(origins).for_each(|(message, origin)| message.origin = origin);
+                Some(mail)
+            }
+            _ => None,
+        }
+    }
 }
 
 impl ActorQuery {

@@ -1,4 +1,4 @@
-//! The records of actors, and the indexes that follow from them. Only this file changes either.
+//! The records of actors, and the indexes that follow from them. Only the file of a record changes either.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,11 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::bounds::RECORD_BYTES;
+use super::answers::Waits;
+use super::bounds::{MAX_TRIES, RECORD_BYTES};
+use super::holdovers::Holdovers;
+use super::notes::Notes;
+use super::stuck::FailedStart;
 use super::{ActorCounts, ActorId, ActorState, DeadLetter, NewMessage, TurnResult, result_size};
 use crate::state::SetId;
 use crate::state::digest::Tag;
@@ -23,6 +27,14 @@ pub(in crate::state) struct Actors {
     pub(super) replies: Table<Reply>,
     pub(super) timers: Table<Timer>,
     pub(super) dead: Table<DeadLetter>,
+    pub(super) notes: Notes,
+    pub(super) waits: Waits,
+    pub(in crate::state) holdovers: Holdovers,
+    pub(super) failed_starts: Table<FailedStart>,
+    /// True if the version of the cluster has notes.
+    pub(super) has_notes: bool,
+    /// The mailboxes whose first letters have failed more often than the default policy allows.
+    pub(super) failing: OrdSet<ActorId>,
     /// The keys of the mailboxes that are ready, by kind, shard and stamp.
     pub(super) ready: OrdMap<(SetId, u32, Revision), Arc<str>>,
     /// The letters and replies that have a once key.
@@ -90,6 +102,7 @@ pub(super) enum Due {
     Reply(MessageId),
     Mailbox(ActorId),
     Timer(ActorId, Arc<str>),
+    FailedStart(SetId),
 }
 
 impl Actors {
@@ -105,14 +118,15 @@ impl Actors {
         }
     }
 
-    pub(super) fn add_letter(&mut self, actor: &ActorId, id: MessageId, letter: Letter) {
-        self.once.extend(letter.message.once.clone().map(|once| ((actor.clone(), once), id)));
-        self.letters.insert(&(actor.clone(), id), letter);
+    pub(super) fn add_letter(&mut self, actor: &ActorId, place: MessageId, letter: Letter) {
+        self.once.extend(letter.message.once.clone().map(|once| ((actor.clone(), once), self.notes.id_at(place))));
+        self.letters.insert(&(actor.clone(), place), letter);
         self.count(&actor.kind, |counts| counts.waiting += 1);
     }
 
-    pub(super) fn take_letter(&mut self, actor: &ActorId, id: MessageId) -> Option<Letter> {
-        let letter = self.letters.remove(&(actor.clone(), id))?;
+    pub(super) fn take_letter(&mut self, actor: &ActorId, place: MessageId) -> Option<Letter> {
+        let letter = self.letters.remove(&(actor.clone(), place))?;
+        self.notes.take(self.notes.id_at(place));
         if let Some(once) = letter.message.once.clone() {
             self.once.remove(&(actor.clone(), once));
         }
@@ -124,6 +138,11 @@ impl Actors {
     pub(super) fn set_mailbox(&mut self, actor: &ActorId, mailbox: Mailbox) {
         let new = (mailbox.len > 0).then_some(mailbox.phase);
         let old = if new.is_some() { self.mailboxes.insert(actor, mailbox) } else { self.mailboxes.remove(actor) };
+        if new.is_some() && mailbox.failures >= MAX_TRIES {
+            self.failing.insert(actor.clone());
+        } else {
+            self.failing.remove(actor);
+        }
         let place = |stamp| (actor.kind.clone(), actor.shard(), stamp);
         match old.map(|old| old.phase) {
             old if old == new => return,
@@ -140,7 +159,7 @@ impl Actors {
 
     pub(super) fn add_reply(&mut self, id: MessageId, reply: Reply) {
         self.once.extend(reply.once.clone().map(|once| ((reply.actor.clone(), once), id)));
-        self.deadlines.insert((reply.until, Due::Reply(id)));
+        self.deadlines.extend((reply.until != ClusterTime::NEVER).then_some((reply.until, Due::Reply(id))));
         self.replies.insert(&id, reply);
     }
 
@@ -190,7 +209,7 @@ impl Actors {
         }
     }
 
-    /// Returns the letters of an actor, oldest first.
+    /// Returns the letters of an actor with their places, oldest first.
     pub(super) fn letters_of<'a>(&'a self, actor: &'a ActorId) -> impl Iterator<Item = (MessageId, &'a Letter)> {
         let rest = self.letters.range((actor.clone(), MessageId(0))..);
         rest.map_while(move |((owner, id), letter)| (owner == actor).then_some((*id, letter)))
@@ -209,19 +228,27 @@ impl Actors {
 
     /// Returns the size of all records, in bytes.
     pub(in crate::state) fn bytes(&self) -> u64 {
-        self.states.bytes() + self.timers.bytes() + self.dead.bytes() + self.transient_bytes()
+        let of_hosts = self.holdovers.turns.bytes() + self.failed_starts.bytes();
+        let lasting = self.states.bytes() + self.timers.bytes() + self.dead.bytes() + self.waits.rows.bytes();
+        of_hosts + lasting + self.transient_bytes()
     }
 
     /// Returns the size of the mailboxes and replies, in bytes.
     pub(super) fn transient_bytes(&self) -> u64 {
-        self.letters.bytes() + self.mailboxes.bytes() + self.replies.bytes()
+        self.letters.bytes() + self.mailboxes.bytes() + self.replies.bytes() + self.notes.rows.bytes()
     }
 
     /// Returns the hash of all records.
     pub(in crate::state) fn digest(&self) -> u64 {
+        self.lasting_digest().wrapping_add(self.holdovers.turns.digest())
+    }
+
+    /// Returns the hash of the records that a restore leaves as they are.
+    pub(in crate::state) fn lasting_digest(&self) -> u64 {
         let Self { states, letters, mailboxes, replies, timers, dead, .. } = self;
         [states.digest(), letters.digest(), mailboxes.digest(), replies.digest(), timers.digest(), dead.digest()]
             .into_iter()
+            .chain([self.notes.rows.digest(), self.waits.rows.digest(), self.failed_starts.digest()])
             .fold(0, u64::wrapping_add)
     }
 }

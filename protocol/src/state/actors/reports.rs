@@ -2,23 +2,37 @@
 //!
 //! # Invariants
 //!
-//! * A report counts only under a live grant of its session (H3 in `docs/internals/rules.md`), and only for the present
-//!   stamp of the mailbox (H4). So a late or repeated one changes nothing.
+//! * A report counts only under a live grant or holdover of its session (H3 in `docs/internals/rules.md`), and only for
+//!   the present stamp of the mailbox (H4). So a late or repeated one changes nothing.
 //! * Turns are checked as a whole before anything changes (H6).
 //! * Turns that count always end the stamp, also if they are refused. So their host gets the next batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
+use super::answers::{Awaited, Wait};
 use super::bounds::{
-    MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX_FOR_ACTORS, MAX_TAKEOVERS, MAX_TIMERS, check_count,
+    MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX_FOR_ACTORS, MAX_TAKEOVERS, MAX_TASK_WAITS, MAX_TIMERS, check_count,
 };
+use super::holdovers::Holdover;
 use super::mailbox::stamp;
 use super::records::{Actors, Content, Letter, Mailbox, Phase, Reply, Timer, weight};
-use super::{ActorFailure, ActorId, ActorState, HostReport, HostWork, StateChange, TurnEffect, TurnResult, Turns};
+use super::{
+    ActorFailure, ActorId, ActorRetry, ActorState, HostReport, HostWork, MessageOrigin, StateChange, TurnEffect,
+    TurnResult, Turns,
+};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{check_size, full};
-use crate::state::{ClusterChange, Refused, SetId, SetPurpose, State, Step, Submission, TaskSpec};
+use crate::state::{ClusterChange, Refused, SetId, SetPurpose, State, Step, Submission, Submitted, TaskSpec};
 use crate::types::{Fence, MessageId, SessionId};
+
+/// The version and the policy of a host's code.
+#[derive(Clone, Copy)]
+struct Code {
+    version: u32,
+    retry: ActorRetry,
+}
 
 impl State {
     /// Applies one report of the host with this session. Returns true if it was accepted.
@@ -29,17 +43,20 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> bool {
         let (actor, fence) = (&ActorId { kind: kind.clone(), key: report.key.clone() }, report.fence);
-        let Some((host, grant)) = self.rights.shards.holder(kind, actor.shard()) else { return false };
-        if (host.session, grant.fence) != (session, fence) && !is_on(Bug::CommitsWithoutFence) {
-            return false;
-        }
+        let Some(version) = self.admit_report(actor, session, report, changes) else { return false };
         let is_current = |mailbox: &Mailbox| mailbox.phase == Phase::Ready(report.stamp) || is_on(Bug::IgnoresStamps);
         let mailbox = self.actors.mailboxes.get(actor).copied().filter(is_current);
-        let (version, room) = (host.version, self.room_for_hosts());
+        let room = self.room_for_hosts();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match (kind.purpose, &report.work, mailbox) {
+            (SetPurpose::Actors, HostWork::Release(running), _) => {
+                let host = Holdover { session, fence, stamp: report.stamp, version, since: self.time };
+                self.release_shard(actor, host, running, changes)
+            }
             (SetPurpose::Actors, HostWork::Begin, Some(mailbox)) => self.actors.begin(actor, mailbox, fence, step),
-            (SetPurpose::Actors, HostWork::Turns(turns), Some(_)) => self.record_turns(actor, version, turns, changes),
+            (SetPurpose::Actors, work, Some(_)) => work
+                .turns()
+                .is_some_and(|(turns, retry)| self.record_turns(actor, Code { version, retry }, turns, changes)),
             (SetPurpose::Singleton, HostWork::Take(last), Some(_)) => {
                 let taken = self.actors.letters_of(actor).take(MAX_BATCH_MESSAGES).filter(|(id, _)| id <= last).count();
                 self.actors.complete(actor, std::iter::repeat_n(Content::Owed(fence), taken), step);
@@ -52,28 +69,80 @@ impl State {
         }
     }
 
+    /// Returns the version of the host if it may report on this actor. The turns of a holdover end it.
+    fn admit_report(
+        &mut self,
+        actor: &ActorId,
+        session: SessionId,
+        report: &HostReport,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Option<u32> {
+        let Some(&held) = self.actors.holdovers.turns.get(actor) else {
+            let (host, grant) = self.rights.shards.holder(&actor.kind, actor.shard())?;
+            let is_holder = (host.session, grant.fence) == (session, report.fence);
+            return (is_holder || is_on(Bug::CommitsWithoutFence)).then_some(host.version);
+        };
+        if (held.session, held.fence, held.stamp) != (session, report.fence, report.stamp)
+            || report.work.turns().is_none()
+        {
+            return None;
+        }
+        self.actors.holdovers.take(actor);
+        // An operator may have removed the actor during the turn, and new messages may wait.
+        if self.actors.mailboxes.get(actor)?.phase != Phase::Ready(held.stamp) {
+            self.actors.offer_again(actor, &mut Step { time: self.time, revision: &mut self.revision, changes });
+            return None;
+        }
+        Some(held.version)
+    }
+
     /// Records turns, or their refusal. Returns true if they were recorded.
-    fn record_turns(&mut self, actor: &ActorId, version: u32, turns: &Turns, changes: &mut Vec<ClusterChange>) -> bool {
-        let checked = self.actors.check_turns(actor, version, turns, self.room_for_hosts());
+    fn record_turns(&mut self, actor: &ActorId, code: Code, turns: &Turns, changes: &mut Vec<ClusterChange>) -> bool {
+        let checked = self.actors.check_turns(actor, code, turns, self.room_for_hosts());
+        let checked = checked.and_then(|()| self.check_waits(&turns.effects));
         // The submission comes last, because nothing may be refused after it.
         let accepted = checked.and_then(|()| self.submit_tasks_of(turns, changes));
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let Err(why) = accepted else {
-            self.actors.apply_turns(actor, version, turns, step);
-            return true;
-        };
-        if is_on(Bug::KeepsHalfATurn) {
-            self.actors.change_state(actor, version, &turns.state, step);
+        match accepted {
+            Ok(tasks) => {
+                self.actors.apply_results(actor, code.retry, &turns.results, step);
+                if !matches!(turns.results[..], [Err(_)]) {
+                    self.actors.change_state(actor, code.version, &turns.state, step);
+                    self.actors.apply_effects(actor, &turns.effects, &tasks, step);
+                }
+                // A once key may have led to a task that has ended.
+                tasks.iter().filter(|it| !it.fresh).for_each(|it| self.deliver_result(it.task, changes));
+                true
+            }
+            Err(why) => {
+                if is_on(Bug::KeepsHalfATurn) {
+                    self.actors.change_state(actor, code.version, &turns.state, step);
+                }
+                self.actors.refuse_turns(actor, turns.results.len(), &self.quota.named_in(why), code.retry, step);
+                false
+            }
         }
-        self.actors.refuse_turns(actor, turns.results.len(), &self.quota.named_in(why), step);
-        false
     }
 
-    fn submit_tasks_of(&mut self, turns: &Turns, changes: &mut Vec<ClusterChange>) -> Result<(), Refused> {
+    /// Refuses a wait that could get no answer, or for a task that has too many.
+    fn check_waits(&self, effects: &[TurnEffect]) -> Result<(), Refused> {
+        let mut waits = (0..effects.len()).filter(|index| effects[*index].is_wait());
+        waits.try_for_each(|index| match effects[..index].last() {
+            Some(TurnEffect::Send(to, _)) if to.kind.purpose == SetPurpose::Actors => Ok(()),
+            Some(TurnEffect::Submit(spec)) => {
+                let earlier =
+                    self.tasks.earlier(spec).map_or(0, |task| self.actors.waits.ids(Awaited::Task(task)).count());
+                check_count(earlier + 1, MAX_TASK_WAITS, "waits for one task")
+            }
+            _ => Err(Refused::Invalid("only a task or a message to a durable actor has an answer".into())),
+        })
+    }
+
+    fn submit_tasks_of(&mut self, turns: &Turns, changes: &mut Vec<ClusterChange>) -> Result<Vec<Submitted>, Refused> {
         let task = |effect: &TurnEffect| if let TurnEffect::Submit(task) = effect { Some(*task.clone()) } else { None };
         let tasks: Vec<TaskSpec> = turns.effects.iter().filter_map(task).collect();
         if tasks.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let (submission, room) = (Submission { tasks: &tasks, ..Submission::NONE }, self.room_for_hosts());
         self.pauses.check_submission(&tasks, &self.tasks)?;
@@ -82,7 +151,7 @@ impl State {
         }
         let share = self.share_of_tasks();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        self.tasks.submit(submission, room, share, step).map(drop)
+        self.tasks.submit(submission, room, share, step)
     }
 }
 
@@ -109,7 +178,7 @@ impl Actors {
         if self.replies.get(&id).is_none_or(|reply| reply.content != Content::Owed(fence)) {
             return false;
         }
-        let len = result.as_ref().map_or(0, |reply| reply.len());
+        let len = value_of(result).map_or(0, Bytes::len);
         let content = match check_size(len, MAX_ACTOR_VALUE).and_then(|()| check_room(len as u64, room)) {
             Ok(()) => done(result),
             Err(why) => done(&Err(ActorFailure::Refused(why.to_string()))),
@@ -120,10 +189,18 @@ impl Actors {
         true
     }
 
-    fn check_turns(&self, actor: &ActorId, version: u32, turns: &Turns, room: u64) -> Result<(), Refused> {
+    fn check_turns(
+        &self,
+        actor: &ActorId,
+        Code { version, retry }: Code,
+        turns: &Turns,
+        room: u64,
+    ) -> Result<(), Refused> {
         let Turns { results, state, effects } = turns;
         let stored = self.states.get(actor);
-        let ends_run = |(result, (_, letter)): (&TurnResult, (_, &Letter))| result.is_err() && !letter.message.is_call;
+        let ends_run = |(result, (_, letter)): (&TurnResult, (_, &Letter))| {
+            result.as_ref().is_err_and(|failure| !retry.is_reply(letter.message.is_call, failure))
+        };
         let end = results.iter().zip(self.letters_of(actor)).position(ends_run);
         if !(1..=end.map_or(self.waiting(actor) as usize, |end| end + 1)).contains(&results.len()) {
             return Err(Refused::Invalid("the turns do not fit the mailbox".into()));
@@ -132,14 +209,18 @@ impl Actors {
             return Err(Refused::Invalid(format!("the state has version {}, and the host {version}", newer.version)));
         }
         let state = if let StateChange::Set(state) = state { Some(state) } else { None };
-        results.iter().flatten().chain(state).try_for_each(|value| check_size(value.len(), MAX_ACTOR_VALUE))?;
+        results
+            .iter()
+            .filter_map(value_of)
+            .chain(state)
+            .try_for_each(|value| check_size(value.len(), MAX_ACTOR_VALUE))?;
         effects.iter().try_for_each(TurnEffect::check)?;
         self.check_receivers(effects)?;
         self.check_timers(actor, effects)?;
 
         let old = stored.map_or(0, |stored| weight(actor, stored.value.len()));
         let state = state.map_or(0, |state| weight(actor, state.len()).saturating_sub(old));
-        let replies = results.iter().flatten().map(|reply| reply.len() as u64);
+        let replies = results.iter().filter_map(value_of).map(|reply| reply.len() as u64);
         check_room(state + replies.chain(effects.iter().map(|effect| weight(actor, effect.size()))).sum::<u64>(), room)
     }
 
@@ -168,32 +249,43 @@ impl Actors {
                 TurnEffect::SetTimer { name, .. } => drop(names.insert(name)),
                 TurnEffect::CancelTimer(name) => drop(names.remove(name)),
                 TurnEffect::CancelTimers => names.clear(),
-                TurnEffect::Send(..) | TurnEffect::Submit(_) => {}
+                TurnEffect::Send(..) | TurnEffect::Submit(_) | TurnEffect::Await(_) => {}
             }
         }
         check_count(names.len(), MAX_TIMERS, "timers of one actor")
     }
 
-    fn apply_turns(&mut self, actor: &ActorId, version: u32, turns: &Turns, step: &mut Step<'_>) {
-        match turns.results.as_slice() {
-            [Err(failure)] => return self.fail_first(actor, failure.clone(), step),
+    fn apply_results(&mut self, actor: &ActorId, retry: ActorRetry, results: &[TurnResult], step: &mut Step<'_>) {
+        match results {
+            [Err(failure)] => self.fail_first(actor, failure.clone(), retry, step),
             [earlier @ .., Err(failure)] => {
                 self.complete(actor, earlier.iter().map(done), step);
-                self.fail_first(actor, failure.clone(), step);
+                self.fail_first(actor, failure.clone(), retry, step);
             }
             all => self.complete(actor, all.iter().map(done), step),
         }
-        self.change_state(actor, version, &turns.state, step);
-        for effect in &turns.effects {
+    }
+
+    /// Applies effects, whose tasks are submitted already.
+    fn apply_effects(&mut self, actor: &ActorId, effects: &[TurnEffect], tasks: &[Submitted], step: &mut Step<'_>) {
+        let (mut tasks, mut source) = (tasks.iter(), None);
+        for effect in effects {
             match effect {
-                TurnEffect::Send(to, body) => drop(self.append(to, Letter::one_way(body.clone()), step)),
+                TurnEffect::Send(to, body) => {
+                    let id = self.append_from(MessageOrigin::Actor, to, Letter::one_way(body.clone()), step);
+                    source = Some(Awaited::Message(id));
+                }
                 TurnEffect::SetTimer { name, after, body } => {
                     self.cancel_timer(actor, name);
                     self.add_timer(actor, name, Timer::Set(step.time + *after, body.clone()));
                 }
                 TurnEffect::CancelTimer(name) => self.cancel_timer(actor, name),
                 TurnEffect::CancelTimers => self.cancel_timers(actor),
-                TurnEffect::Submit(_) => {}
+                TurnEffect::Submit(_) => source = tasks.next().map(|it| Awaited::Task(it.task)),
+                TurnEffect::Await(body) => {
+                    let id = (source.expect("the waits were checked"), step.grant());
+                    self.waits.add(id, Wait { actor: actor.clone(), body: body.clone() });
+                }
             }
         }
     }
@@ -209,9 +301,9 @@ impl Actors {
     }
 
     /// Fails a single turn. Several turns run again one by one, so that only the one at fault fails.
-    fn refuse_turns(&mut self, actor: &ActorId, count: usize, why: &Refused, step: &mut Step<'_>) {
+    fn refuse_turns(&mut self, actor: &ActorId, count: usize, why: &Refused, retry: ActorRetry, step: &mut Step<'_>) {
         if count <= 1 {
-            return self.fail_first(actor, ActorFailure::Refused(why.to_string()), step);
+            return self.fail_first(actor, ActorFailure::Refused(why.to_string()), retry, step);
         }
         let (phase, singly_through) = (stamp(actor, step), self.last_of_first(actor, count));
         self.set_mailbox(actor, Mailbox { phase, singly_through, ..self.mailboxes[actor] });
@@ -225,6 +317,14 @@ impl Actors {
 
 fn done(result: &TurnResult) -> Content {
     Content::Done(result.clone().map_err(ActorFailure::shortened))
+}
+
+/// Returns the reply, or the reason of a rejection.
+fn value_of(result: &TurnResult) -> Option<&Bytes> {
+    match result {
+        Ok(value) | Err(ActorFailure::Rejected { reason: value, .. }) => Some(value),
+        Err(_) => None,
+    }
 }
 
 fn check_room(bytes: u64, room: u64) -> Result<(), Refused> {

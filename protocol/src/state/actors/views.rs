@@ -9,6 +9,7 @@ use super::bounds::MAX_BATCH_MESSAGES;
 use super::query::*;
 use super::records::{Actors, Content, Letter, Timer};
 use super::{ActorId, NewMessage};
+use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_PAGE_BYTES, page_len};
 use crate::state::table::Row as _;
 use crate::state::{SetId, SetRange, State};
@@ -19,7 +20,7 @@ impl State {
     pub(in crate::state) fn query_actors(&self, query: &ActorQuery) -> ActorAnswer {
         match query {
             ActorQuery::Reply(actor, id) => ActorAnswer::Reply(self.reply_state(actor, *id)),
-            ActorQuery::Mail(fetch) => ActorAnswer::Mail(self.mail(fetch)),
+            ActorQuery::Mail(fetch) => self.mail(fetch).map_or(ActorAnswer::Mail(None), ActorAnswer::of_mail),
             ActorQuery::Actor(actor) => ActorAnswer::Actor(Box::new(self.actor_view(actor))),
             ActorQuery::Actors { after, limit } => ActorAnswer::Actors(self.actors.lines(after, *limit)),
             ActorQuery::Kinds(range) => ActorAnswer::Kinds(self.actor_kinds(range)),
@@ -39,7 +40,9 @@ impl State {
     pub(in crate::state) fn actor_kinds(&self, range: &SetRange) -> Vec<ActorKindView> {
         let (sets, counts) = (self.rights.shards.sets(), &self.actors.counts);
         let hosted = range.of(sets).map(|(kind, _)| kind);
-        let kinds: BTreeSet<_> = hosted.chain(range.of(counts).map(|(kind, _)| kind)).collect();
+        // The node of a singleton that does not start is no member between its tries.
+        let failing = range.of(&self.actors.failed_starts).map(|(kind, _)| kind);
+        let kinds: BTreeSet<_> = hosted.chain(failing).chain(range.of(counts).map(|(kind, _)| kind)).collect();
         let view = |kind: &SetId| ActorKindView {
             name: kind.name.clone(),
             hosts: sets.get(kind).map_or(0, |set| set.members.len() as u32),
@@ -52,7 +55,9 @@ impl State {
         match self.actors.replies.get(&id).filter(|reply| reply.actor == *actor).map(|reply| &reply.content) {
             Some(Content::Done(result)) => ReplyState::Done(result.clone()),
             Some(Content::Owed(fence)) if self.is_held(&actor.kind.right(), *fence) => ReplyState::Pending,
-            None if self.actors.letters.contains_key(&(actor.clone(), id)) => ReplyState::Pending,
+            None if self.actors.letters.contains_key(&(actor.clone(), self.actors.notes.place_of(id))) => {
+                ReplyState::Pending
+            }
             Some(Content::Owed(_)) | None => ReplyState::Unknown,
         }
     }
@@ -60,17 +65,21 @@ impl State {
     /// Returns the oldest batches that a host has not seen, in the shards that it keeps.
     fn mail(&self, Fetch { kind, session, after, limit, .. }: &Fetch) -> Option<Mail> {
         let holding = self.rights.shards.member(kind, *session)?.holding.clone();
+        let actor = |key: &Arc<str>| ActorId { kind: kind.clone(), key: key.clone() };
+        let is_free = |key| !self.actors.holdovers.turns.contains_key(&actor(key)) || is_on(Bug::IgnoresHoldovers);
         let mut ready = Vec::new();
         for grant in holding.grants.iter().filter(|grant| !grant.is_revoked) {
             let place = |stamp| (kind.clone(), grant.shard, stamp);
             let seen = after.get(&grant.fence).copied().unwrap_or_default();
             let new = self.actors.ready.range((Excluded(place(seen)), Included(place(Revision(u64::MAX)))));
+            let new = new.filter(|&(_, key)| is_free(key));
             ready.extend(new.take(page_len(*limit)).map(|((.., stamp), key)| (*stamp, grant.fence, key)));
         }
         ready.sort();
-        let batches = ready.into_iter().take(page_len(*limit)).map(|(stamp, fence, key)| {
-            self.actors.batch(&ActorId { kind: kind.clone(), key: key.clone() }, fence, stamp)
-        });
+        let batches = ready
+            .into_iter()
+            .take(page_len(*limit))
+            .map(|(stamp, fence, key)| self.actors.batch(&actor(key), fence, stamp));
         Some(Mail { batches: within(MAIL_BYTES, batches, MessageBatch::size), holding })
     }
 
@@ -96,10 +105,9 @@ impl Actors {
         let first = letters.next();
         let is_alone = is_suspect || first.is_some_and(|(id, _)| id <= mailbox.singly_through);
         let letters = first.into_iter().chain(letters.take_while(|(_, letter)| !is_alone && letter.timer.is_none()));
-        let messages = letters.map(|(id, Letter { message: NewMessage { body, is_call, .. }, .. })| ActorMessage {
-            id,
-            body: body.clone(),
-            is_call: *is_call,
+        let messages = letters.map(|(place, Letter { message: NewMessage { body, is_call, .. }, .. })| {
+            let id = self.notes.id_at(place);
+            ActorMessage { id, body: body.clone(), is_call: *is_call, origin: self.notes.origin_of(id) }
         });
         let (key, state) = (actor.key.clone(), self.states.get(actor).cloned());
         MessageBatch {
@@ -148,7 +156,7 @@ impl MessageBatch {
 
 impl ActorMessage {
     fn size(&self) -> usize {
-        15 + self.body.len()
+        15 + self.body.len() + self.origin.size()
     }
 }
 

@@ -4,7 +4,7 @@
 
 use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::state::{
-    ActorAction, Command, JobAction, MasterCommand, Operation, Outcome, RosterChange, State, TreeOperation,
+    ActorAction, Command, HostWork, JobAction, MasterCommand, Operation, Outcome, RosterChange, State, TreeOperation,
 };
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 
@@ -49,7 +49,12 @@ impl State {
             }
             Operation::Actors(operation) => match &operation.action {
                 ActorAction::Send { messages, .. } => messages.len(),
-                ActorAction::Report { reports, .. } => reports.len(),
+                ActorAction::SendEach { messages, .. } => messages.len(),
+                ActorAction::Report { reports, .. } => reports
+                    .iter()
+                    .map(|it| if let HostWork::Release(running) = &it.work { SEVERAL + running.len() } else { 1 })
+                    .sum(),
+                ActorAction::NoteStart { .. } => 1,
                 ActorAction::Remove(_) => PAGE,
                 ActorAction::RetryDead(letters) | ActorAction::RemoveDead(letters) => letters.len(),
             },

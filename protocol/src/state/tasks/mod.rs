@@ -388,7 +388,12 @@ impl Tasks {
 
     /// Returns true if no once key leads from this task to a recorded one.
     pub(super) fn is_fresh(&self, spec: &TaskSpec) -> bool {
-        spec.once_key.as_ref().is_none_or(|key| !self.once.contains_key(key.as_str()))
+        self.earlier(spec).is_none()
+    }
+
+    /// Returns the recorded task with the once key of this one.
+    pub(super) fn earlier(&self, spec: &TaskSpec) -> Option<TaskId> {
+        self.once.get(spec.once_key.as_deref()?).copied()
     }
 
     fn record(
@@ -398,7 +403,7 @@ impl Tasks {
         options: Option<&PackedOptions>,
         step: &mut Step<'_>,
     ) -> Submitted {
-        if let Some(&task) = spec.once_key.as_ref().and_then(|key| self.once.get(key.as_str())) {
+        if let Some(task) = self.earlier(spec) {
             return Submitted { task, fresh: false };
         }
         self.last_id = self.last_id.next();

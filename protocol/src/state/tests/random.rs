@@ -209,6 +209,7 @@ impl Run {
                 ClusterChange::Shards(_)
                 | ClusterChange::Mail { .. }
                 | ClusterChange::Replied(_)
+                | ClusterChange::DeadLetter(_)
                 | ClusterChange::Job(_) => {}
                 ClusterChange::Submitted(task) => drop(self.fresh.insert(task)),
                 ClusterChange::Assigned(task) => {

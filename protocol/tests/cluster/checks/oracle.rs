@@ -353,6 +353,7 @@ impl Oracle {
                 ClusterChange::Shards(_)
                 | ClusterChange::Mail { .. }
                 | ClusterChange::Replied(_)
+                | ClusterChange::DeadLetter(_)
                 | ClusterChange::Job(_) => {}
                 &ClusterChange::Submitted(id) => {
                     let unasked = submitted_by_state(&self.state, id).map(|spec| (0, spec));

@@ -5,9 +5,12 @@
 //! | message | turn |
 //! |---|---|
 //! | `balance` | changes nothing |
-//! | `transfer KEY AMOUNT` | sends `deposit AMOUNT` to that account, or fails without funds |
+//! | `transfer KEY AMOUNT` | sends `deposit AMOUNT` to that account, or is rejected without funds |
 //! | `remind MS`, `cancel`, `cancel-all` | sets or cancels the timer, which sends `ring` |
 //! | `task` | submits a task |
+//! | `ask KEY MESSAGE`, `await` | sends the message or submits a task, and gets the answer with `origin` |
+//! | `origin` | replies with the origin of this message |
+//! | `filler` | takes no time |
 //! | `slow` | takes half a second |
 //! | `fail` | always fails |
 //! | `misdirect` | has effects of every kind, of which the cluster refuses the last |
@@ -16,8 +19,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::hosting::Handled;
-use protocol::state::{ActorFailure, ActorId, SetPurpose, TaskSpec, TurnEffect};
+use protocol::hosting::{Handled, Run};
+use protocol::state::{ActorFailure, ActorId, ActorRetry, Answered, MessageOrigin, SetPurpose, TaskSpec, TurnEffect};
 
 use super::set_of;
 use crate::host::KINDS;
@@ -39,21 +42,42 @@ impl Account {
     }
 }
 
+/// Returns the policy of a version of the code.
+pub fn retry_of(version: u32) -> ActorRetry {
+    if version == NEW_CODE {
+        ActorRetry::tries(NEW_TRIES).backoff(Duration::ZERO, Duration::ZERO)
+    } else {
+        ActorRetry::DEFAULT
+    }
+}
+
+/// Handles the next message of a run.
+pub fn take_turn(run: &mut Run) {
+    let next = run.message().expect("the run is not complete");
+    run.record(run.state().and_then(|state| handle(state.map(|(value, _)| value), &next.body, &next.origin)));
+}
+
 /// Handles one message.
-pub fn handle(stored: Option<&Bytes>, message: &Bytes) -> Result<Handled, ActorFailure> {
+pub fn handle(stored: Option<&Bytes>, message: &Bytes, origin: &MessageOrigin) -> Result<Handled, ActorFailure> {
     let Account { balance, changes } = Account::of(stored);
     let (token, _) = text(message).split_once(' ').expect("a message begins with its number");
     let body = |rest: &str| Bytes::from(format!("{token} {rest}"));
     let failure = |why: &str| Err(ActorFailure::Failed(format!("{token} {why}")));
+    let reply = |text: &str| Ok(Handled { reply: body(text), state: stored.cloned(), effects: vec![] });
     let pay = |to: &str, amount: &str| TurnEffect::Send(account(to), body(&format!("deposit {amount}")));
     let remind = |ms| TurnEffect::SetTimer { name: TIMER.into(), after: Duration::from_millis(ms), body: body("ring") };
     let task = || TurnEffect::Submit(Box::new(TaskSpec::new(KINDS[0], "")));
     let (balance, effects) = match words(message)[..] {
-        ["balance"] => {
-            return Ok(Handled { reply: body(&balance.to_string()), state: stored.cloned(), effects: vec![] });
+        ["balance" | "filler"] => return reply(&balance.to_string()),
+        ["origin"] => return reply(&origin_in_words(origin)),
+        ["ask", to, ref rest @ ..] => {
+            (balance, vec![TurnEffect::Send(account(to), body(&rest.join(" "))), TurnEffect::Await(body("origin"))])
         }
+        ["await"] => (balance, vec![task(), TurnEffect::Await(body("origin"))]),
         ["fail"] => return failure("it always fails"),
-        ["transfer", _, amount] if number(amount) > balance => return failure("no funds"),
+        ["transfer", _, amount] if number(amount) > balance => {
+            return Err(ActorFailure::Rejected { text: format!("{token} no funds"), reason: body(amount) });
+        }
         ["transfer", to, amount] => (balance - number(amount), vec![pay(to, amount)]),
         ["deposit", amount] => (balance + number(amount), vec![]),
         ["remind", ms] => (balance, vec![remind(number(ms))]),
@@ -66,6 +90,18 @@ pub fn handle(stored: Option<&Bytes>, message: &Bytes) -> Result<Handled, ActorF
     };
     let state = Some(format!("{balance} {}", changes + 1).into());
     Ok(Handled { reply: body(&balance.to_string()), state, effects })
+}
+
+pub fn origin_in_words(origin: &MessageOrigin) -> String {
+    match origin {
+        MessageOrigin::Client => "a client".into(),
+        MessageOrigin::Actor => "an actor".into(),
+        MessageOrigin::Answer(answered) => match &**answered {
+            Answered::Value(value) => format!("the answer `{}`", value.escape_ascii()),
+            Answered::ActorFailed(ActorFailure::Rejected { .. }) => "a rejection".into(),
+            _ => "a failure".into(),
+        },
+    }
 }
 
 /// Returns the address of an account.
@@ -90,6 +126,11 @@ fn text(bytes: &[u8]) -> &str {
 fn number(word: &str) -> u64 {
     word.parse().expect("a number")
 }
+
+/// The two versions of the code, and the number of tries that the new one gives to messages and calls.
+pub const OLD_CODE: u32 = 0;
+pub const NEW_CODE: u32 = 1;
+pub const NEW_TRIES: u32 = 3;
 
 /// The accounts between which money moves.
 pub const ACCOUNTS: [&str; 5] = ["a", "b", "d", "e", "f"];

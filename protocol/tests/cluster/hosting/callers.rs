@@ -11,6 +11,7 @@ use protocol::state::{
     ActorAction, ActorFailure, ActorId, ActorOperation, ActorQuery, Answer, NewMessage, Operation, Query, ReplyState,
     Sent, SetPurpose,
 };
+use protocol::version::Version;
 
 use super::bank::{ACCOUNTS, SPARE, account, words};
 use super::ledger::dead_letters;
@@ -29,11 +30,11 @@ impl World {
         let remind = format!("remind {}", self.dice.pick(&[0, 30, 300, 3_000]));
         let cancel = self.dice.pick(&["cancel", "cancel-all", "remind 100"]);
         let transfer = format!("transfer {} {}", self.dice.pick(&ACCOUNTS), self.dice.between(1, 40));
+        let ask = format!("ask {} {}", self.dice.pick(&["a", "b", SPARE]), self.dice.pick(&["origin", "fail", "slow"]));
         let lines: &[&str] = match self.dice.between(0, 999) {
             0..30 => return self.draw_repair(at),
             30..200 => return self.send_messages(at, singleton(), &["one", "two"], is_call, None),
-            // Without a caller, every lack of funds would hold up the mailbox for more than a second.
-            200..600 if key != SPARE => return self.send_messages(at, actor, &[&transfer], true, once.as_deref()),
+            200..600 if key != SPARE => &[&transfer],
             600..680 => &[&remind],
             680..740 => &["slow", cancel],
             740..770 => &[&remind, "slow", "slow", cancel],
@@ -41,6 +42,7 @@ impl World {
             810..840 => &["balance", "fail", "task"],
             840..865 => &["task", "misdirect", "balance"],
             865..868 => &["balance", "poison"],
+            868..930 if self.check.oracle.version() >= Version::V8 => &[&ask, "await", "origin"],
             _ => &["balance"],
         };
         self.send_messages(at, actor, lines, is_call, once.as_deref());
@@ -54,6 +56,10 @@ impl World {
             1 => ActorAction::RemoveDead(failing.take(2).map(|letter| letter.id).collect()),
             _ => ActorAction::Remove(SPARE.into()),
         };
+        self.repair(at, action);
+    }
+
+    pub(super) fn repair(&mut self, at: usize, action: ActorAction) {
         self.write_unheeded(at, Operation::Actors(ActorOperation { kind: set_of(SetPurpose::Actors), action }));
     }
 
@@ -118,7 +124,7 @@ impl World {
 fn in_words(reply: &ReplyState) -> String {
     match reply {
         ReplyState::Done(Ok(reply)) => format!("gets the reply `{}`", words(reply).join(" ")),
-        ReplyState::Done(Err(ActorFailure::Failed(why))) => {
+        ReplyState::Done(Err(ActorFailure::Failed(why) | ActorFailure::Rejected { text: why, .. })) => {
             format!("gets a failure: {}", words(why.as_bytes()).join(" "))
         }
         ReplyState::Done(Err(failure)) => format!("gets a failure: {failure}"),

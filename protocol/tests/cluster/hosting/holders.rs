@@ -33,10 +33,9 @@ impl Holders {
         Ok(())
     }
 
-    /// Returns the session and the fence of an actor's host.
-    pub fn host_of(&self, actor: &ActorId) -> Option<(SessionId, Fence)> {
-        let (member, grant) = self.0.get(&actor.kind.purpose)?.holder(actor.shard())?;
-        Some((member.session, grant.fence))
+    /// Returns the holder of an actor's shard, with its grant.
+    pub fn host_of(&self, actor: &ActorId) -> Option<(&ShardMember, ShardGrant)> {
+        self.0.get(&actor.kind.purpose)?.holder(actor.shard())
     }
 }
 

@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::state::bounds::MAX_TRIES;
-use protocol::state::{ActorFailure, ActorView, NewMessage, StateChange, TurnResult, Turns};
-use protocol::{ClusterTime, Fence, MessageId, Revision};
+use protocol::state::{
+    ActorFailure, ActorRetry, ActorView, Answered, DeadLetter, MessageOrigin, NewMessage, StateChange, TurnResult,
+    Turns,
+};
+use protocol::{ClusterTime, Fence, MessageId, Revision, SessionId};
 
 use super::bank;
 use crate::checks::check::Verdict;
@@ -16,6 +19,14 @@ use crate::checks::check::Verdict;
 #[derive(Default)]
 pub struct Mailbox {
     pub state: Option<Bytes>,
+    /// The version of the code that has written the state.
+    pub version: u32,
+    /// The former host that still runs a batch, and the stamp of that.
+    pub holdover: Option<(Host, Revision)>,
+    /// True if the cluster has version 8.
+    pub keeps_ids: bool,
+    /// The answers that are due, each with the number of its wait.
+    pub answers: Vec<(usize, Answered)>,
     pub letters: VecDeque<Letter>,
     /// The time and the message of the timer, until it fires.
     pub timer: Option<(ClusterTime, Bytes)>,
@@ -23,12 +34,22 @@ pub struct Mailbox {
     pub stored: BTreeMap<MessageId, (ClusterTime, Option<Arc<str>>)>,
     /// The results of all messages of clients.
     pub results: BTreeMap<MessageId, TurnResult>,
+    /// The failures that replays have replaced. A caller may have got them before.
+    pub replaced: Vec<(MessageId, TurnResult)>,
     /// The messages that were set aside.
-    pub dead: Vec<Bytes>,
+    dead: Vec<Letter>,
     /// The revision before the last turn or removal. Batches with a stamp up to it are outdated.
     pub outdated: Revision,
     /// True if a letter of the timer was withdrawn since the last comparison.
     has_withdrawn: bool,
+}
+
+/// A host under one grant.
+#[derive(Clone, Copy)]
+pub struct Host {
+    pub session: SessionId,
+    pub fence: Fence,
+    pub version: u32,
 }
 
 /// A waiting message.
@@ -38,49 +59,70 @@ pub struct Letter {
     pub message: NewMessage,
     /// The hosts that have taken it over since its last turn.
     pub takeovers: BTreeSet<Fence>,
+    pub origin: MessageOrigin,
+    /// The number of the wait for its reply.
+    pub wait: Option<usize>,
+    /// The grant that was revoked already when it came.
+    revoked: Option<Fence>,
     is_of_timer: bool,
     failures: u32,
 }
 
 impl Letter {
     pub fn new(id: Option<MessageId>, message: NewMessage) -> Self {
-        Self { id, message, takeovers: BTreeSet::new(), is_of_timer: false, failures: 0 }
+        let (takeovers, origin) = Default::default();
+        Self { id, message, takeovers, origin, wait: None, revoked: None, is_of_timer: false, failures: 0 }
     }
 
-    pub fn one_way(body: Bytes) -> Self {
-        Self::new(None, NewMessage { body, is_call: false, once: None, keep: Duration::ZERO })
+    pub fn one_way(body: Bytes, origin: MessageOrigin) -> Self {
+        Self { origin, ..Self::new(None, NewMessage { body, is_call: false, once: None, keep: Duration::ZERO }) }
     }
 }
 
 impl Mailbox {
     /// Follows a message that a client has sent. It has a new id, unless its once key is known (H9).
-    pub fn accept(&mut self, message: &NewMessage, id: MessageId, before: Revision) -> Verdict {
+    pub fn accept(&mut self, message: &NewMessage, id: MessageId, before: Revision, revoked: Option<Fence>) -> Verdict {
         let waiting = self.letters.iter().filter_map(|letter| Some((letter.id?, &letter.message.once)));
         let mut known = waiting.chain(self.stored.iter().map(|(id, (_, once))| (*id, once)));
-        match known.find(|(_, once)| once.is_some() && **once == message.once).map(|(earlier, _)| earlier) {
+        match message
+            .once
+            .as_ref()
+            .and_then(|_| known.find(|(_, once)| **once == message.once))
+            .map(|(earlier, _)| earlier)
+        {
             Some(earlier) if earlier == id => {}
-            None if id.0 > before.0 => self.letters.push_back(Letter::new(Some(id), message.clone())),
+            None if id.0 > before.0 => {
+                self.letters.push_back(Letter { revoked, ..Letter::new(Some(id), message.clone()) })
+            }
             earlier => return Err(format!("H9 {message:?} has become {id}, and its once key names {earlier:?}")),
         }
         Ok(())
     }
 
     /// Runs the first letters one by one, and checks that a host has reported the same (H5, H6). Returns the new state.
-    pub fn replay(&self, turns: &Turns) -> Result<Option<Bytes>, String> {
+    pub fn replay(&self, host: Host, turns: &Turns, retry: ActorRetry) -> Result<Option<Bytes>, String> {
         let (mut state, mut results, mut effects) = (self.state.clone(), Vec::new(), Vec::new());
-        for Letter { message, .. } in self.letters.iter().take(turns.results.len()) {
-            let outcome = bank::handle(state.as_ref(), &message.body);
+        for Letter { message, origin, revoked, .. } in self.letters.iter().take(turns.results.len()) {
+            let is_too_old = self.state.is_some() && self.version > host.version;
+            if *revoked == Some(host.fence) || (is_too_old && !message.is_call) {
+                return Err(format!("H14 {message:?} has reached a host that must leave it to another"));
+            }
+            let outcome = if is_too_old {
+                Err(ActorFailure::UnreadableState(String::new()))
+            } else {
+                bank::handle(state.as_ref(), &message.body, origin)
+            };
             results.push(outcome.clone().map(|handled| handled.reply));
             match outcome {
                 Ok(handled) => {
                     state = handled.state;
                     effects.extend(handled.effects);
                 }
-                Err(_) if message.is_call => {}
+                Err(failure) if message.is_call && tries(retry, true, &failure) == 1 => {}
                 Err(_) => break,
             }
         }
-        if results != turns.results {
+        if !results.iter().map(gist).eq(turns.results.iter().map(gist)) {
             return Err(format!("H5 a host reports {:?}, and the mailbox gives {results:?}", turns.results));
         }
         let reported = match &turns.state {
@@ -94,23 +136,54 @@ impl Mailbox {
         Ok(state)
     }
 
-    /// Follows a turn of the first letter. One that fails without a caller stays until its last try (H7).
-    pub fn turn(&mut self, result: TurnResult, time: ClusterTime) {
+    /// Follows a turn of the first letter. One that fails stays until its last try (H7).
+    pub fn turn(&mut self, result: TurnResult, retry: ActorRetry, time: ClusterTime) {
         let first = &mut self.letters[0];
         first.failures += u32::from(result.is_err());
         first.takeovers.clear();
-        if result.is_ok() || first.message.is_call || first.failures == MAX_TRIES {
+        if result.as_ref().err().is_none_or(|failure| first.failures >= tries(retry, first.message.is_call, failure)) {
             self.finish(result, time);
         }
     }
 
     /// Takes the first letter out with its final result.
     pub fn finish(&mut self, result: TurnResult, time: ClusterTime) {
-        let Letter { id, message, .. } = self.take(time);
-        if !message.is_call && result.as_ref().is_err_and(|failure| *failure != ActorFailure::Removed) {
-            self.dead.push(message.body);
+        let letter = self.take(time);
+        self.results.extend(letter.id.map(|id| (id, result.clone())));
+        if let Some(wait) = letter.wait {
+            self.answers.push((wait, result.map_or_else(Answered::ActorFailed, Answered::Value)));
+        } else if !letter.message.is_call && result.is_err_and(|failure| failure != ActorFailure::Removed) {
+            if let Some((until, _)) = letter.id.and_then(|id| self.stored.get_mut(&id)).filter(|_| self.keeps_ids) {
+                *until = ClusterTime::NEVER;
+            }
+            self.dead.push(letter);
         }
-        self.results.extend(id.map(|id| (id, result)));
+    }
+
+    /// Follows the removal of a dead letter, or its replay with the same id and once key (H12).
+    pub fn take_dead(&mut self, id: MessageId, is_replayed: bool, time: ClusterTime) {
+        let index = self.dead.iter().position(|letter| letter.id == Some(id)).expect("they were compared");
+        let Letter { mut message, origin, .. } = self.dead.remove(index);
+        if let Some((until, _)) = self.stored.get_mut(&id).filter(|(until, _)| *until == ClusterTime::NEVER) {
+            *until = time + message.keep;
+        }
+        if is_replayed && self.keeps_ids {
+            let (until, once) = self.stored.remove(&id).unwrap_or((time, None));
+            (message.keep, message.once) = (until.since(time), once);
+            self.replaced.extend(self.results.remove_entry(&id));
+            self.letters.push_back(Letter { origin, ..Letter::new(Some(id), message) });
+        } else if is_replayed {
+            self.letters.push_back(Letter::one_way(message.body, origin));
+        }
+    }
+
+    /// Appends the message of an actor or a timer.
+    pub fn receive(&mut self, body: Bytes) -> &mut Letter {
+        self.letters.push_back(Letter::one_way(
+            body,
+            if self.keeps_ids { MessageOrigin::Actor } else { MessageOrigin::Client },
+        ));
+        self.letters.back_mut().expect("it was just added")
     }
 
     /// Takes the first letter out. The time for which its reply is stored begins.
@@ -132,7 +205,7 @@ impl Mailbox {
     pub fn expire(&mut self, time: ClusterTime) {
         self.stored.retain(|_, (until, _)| *until > time);
         if let Some((_, body)) = self.timer.take_if(|(due, _)| *due <= time) {
-            self.letters.push_back(Letter { is_of_timer: true, ..Letter::one_way(body) });
+            self.receive(body).is_of_timer = true;
         }
     }
 
@@ -146,19 +219,42 @@ impl Mailbox {
     }
 
     /// Compares this record with the actor and its dead letters in the state.
-    pub fn compare(&mut self, view: &ActorView, mut dead: Vec<Bytes>) -> Verdict {
+    pub fn compare(&mut self, view: &ActorView, dead: &[&DeadLetter]) -> Verdict {
         let rule_of_letters = if std::mem::take(&mut self.has_withdrawn) { "H8" } else { "H5" };
-        dead.sort();
-        self.dead.sort();
+        // The id of a letter that no client has sent is learnt here.
+        for found in dead {
+            if self.dead.iter().all(|letter| letter.id != Some(found.id)) {
+                let new = self.dead.iter_mut().find(|letter| letter.id.is_none() && letter.message.body == found.body);
+                new.ok_or_else(|| format!("H12 {found:?} is no message that has failed"))?.id = Some(found.id);
+            }
+        }
         same("H6", "state", view.state.as_ref().map(|state| &state.value), self.state.as_ref())?;
         same("H8", "number of timers", view.timers.len(), usize::from(self.timer.is_some() || self.has_fired()))?;
-        same("H7", "list of dead letters", &dead, &self.dead)?;
+        same("H7", "number of dead letters", dead.len(), self.dead.len())?;
         same(rule_of_letters, "number of letters", view.waiting as usize, self.letters.len())
     }
 
     fn has_fired(&self) -> bool {
         self.letters.iter().any(|letter| letter.is_of_timer)
     }
+}
+
+/// Returns the number of tries of a message that fails in this way (H7).
+fn tries(retry: ActorRetry, is_call: bool, failure: &ActorFailure) -> u32 {
+    match (retry == ActorRetry::DEFAULT, is_call, failure) {
+        (_, _, ActorFailure::Rejected { .. }) => 1,
+        (true, false, _) => MAX_TRIES,
+        (false, false, _) | (false, true, ActorFailure::Failed(_)) => bank::NEW_TRIES,
+        (_, true, _) => 1,
+    }
+}
+
+/// Returns the part of a result that the bank decides. In an old cluster, a rejection is a failure with the same text.
+fn gist(result: &TurnResult) -> Result<&Bytes, &str> {
+    result.as_ref().map_err(|failure| match failure {
+        ActorFailure::Failed(text) | ActorFailure::Rejected { text, .. } => text.as_str(),
+        _ => "",
+    })
 }
 
 /// Checks that the state has the value that a rule demands.

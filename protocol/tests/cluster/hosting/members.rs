@@ -2,17 +2,19 @@
 //!
 //! They drive [`Grants`] and [`ActorHost`] as the library does. Beyond that, hosts send some reports again, much later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::client::{Consistency, Work};
 use protocol::hosting::{ActorHost, GrantEvent, Grants, HostInput, HostOrder};
 use protocol::state::{
-    self, About, ActorAnswer, ActorOperation, ActorQuery, Answer, ClientEnd, Holding, OpenSession, Operation, Query,
-    SetPurpose, ShardAction, ShardAnswer, ShardOperation, ShardQuery,
+    self, About, ActorOperation, ActorQuery, Answer, ClientEnd, Holding, OpenSession, Operation, Query, SetPurpose,
+    ShardAction, ShardAnswer, ShardOperation, ShardQuery,
 };
 use protocol::{Fence, Incarnation, SessionId};
 
+use super::bank::{NEW_CODE, OLD_CODE};
 use super::{Purpose, ToHosting, set_of};
 use crate::options::MS;
 use crate::run::served;
@@ -34,6 +36,10 @@ pub struct Member {
     pub stop_takes: u64,
     /// The time until which the singleton starts or handles messages.
     pub busy_until: u64,
+    /// The version of its code.
+    pub version: u32,
+    /// The accounts whose turns run.
+    pub running: BTreeSet<Arc<str>>,
     stage: Stage,
 }
 
@@ -53,11 +59,16 @@ impl World {
                 None if is_removed || is_leaving || self.by_chance(600) => {}
                 None => {
                     let stop_takes = self.dice.pick(&[1, 30, 300, 2_000]) * MS;
-                    self.join(at, purpose, stop_takes);
+                    let is_new = if purpose == SetPurpose::Actors { !self.by_chance(600) } else { self.by_chance(50) };
+                    self.join(at, purpose, stop_takes, if is_new { NEW_CODE } else { OLD_CODE });
                 }
                 Some(id) if is_removed => self.end_member(id),
                 Some(id) if matches!(self.member(id).stage, Stage::Opening | Stage::Joining) => {}
                 Some(id) if is_leaving || self.by_chance(20) => self.change_membership(id, ShardAction::Drain),
+                // The deployment is completed, because messages may wait for the new code.
+                Some(id) if self.is_calm && purpose == SetPurpose::Actors && self.member(id).version == OLD_CODE => {
+                    self.change_membership(id, ShardAction::Drain)
+                }
                 Some(id) if self.by_chance(15) => self.upset(id),
                 Some(_) => {}
             }
@@ -83,7 +94,7 @@ impl World {
         }
     }
 
-    pub(super) fn join(&mut self, at: usize, purpose: SetPurpose, stop_takes: u64) {
+    pub(super) fn join(&mut self, at: usize, purpose: SetPurpose, stop_takes: u64, version: u32) {
         let (id, host) = (MemberId(self.history.number()), &self.hosts[at]);
         let about = About {
             label: format!("{} {}", set_of(purpose).name, id.0),
@@ -92,7 +103,9 @@ impl World {
         };
         let ttl = Duration::from_secs(if self.by_chance(300) { 2 } else { 6 });
         let (session, working, stage) = (SessionId(0), BTreeMap::new(), Stage::Opening);
-        self.hosting.members.insert(id, Member { at, purpose, session, working, stop_takes, busy_until: 0, stage });
+        let (busy_until, running) = (0, BTreeSet::new());
+        let member = Member { at, purpose, session, working, stop_takes, busy_until, version, running, stage };
+        self.hosting.members.insert(id, member);
         self.request(at, Purpose::Member(id), Work::Keep(OpenSession { ttl, about }));
     }
 
@@ -122,11 +135,10 @@ impl World {
 
     pub(super) fn on_answer(&mut self, id: MemberId, answer: Answer) {
         let member = self.member(id);
-        let purpose = member.purpose;
+        let Member { purpose, version, .. } = *member;
         match (&member.stage, answer) {
             (Stage::Opening, Answer::Registered(session)) => {
                 (member.session, member.stage) = (session, Stage::Joining);
-                let version = u32::from(purpose != SetPurpose::Actors && self.by_chance(50));
                 let count = purpose.count().unwrap_or(SHARDS);
                 self.change_membership(id, ShardAction::Join { count, value: "".into(), version });
             }
@@ -135,12 +147,20 @@ impl World {
                 self.on_holding(id, &Holding::default());
             }
             (Stage::Joining, Answer::Ok) => {
-                member.stage = Stage::Host(Box::new(ActorHost::new(set_of(purpose), member.session, 0)));
+                member.stage = Stage::Host(Box::new(ActorHost::new(set_of(purpose), member.session, version)));
                 self.drive(id, []);
             }
             (_, Answer::Ok) => {}
             (_, Answer::Shards(ShardAnswer::Holding(Some(holding)))) => self.on_holding(id, &holding),
-            (_, Answer::Actors(ActorAnswer::Mail(Some(mail)))) => self.drive(id, [HostInput::Mail(mail)]),
+            (_, mail @ Answer::Actors(_)) => {
+                let mail = Option::try_from(mail).expect("a member asks only for mail");
+                self.drive(
+                    id,
+                    [HostInput::Version(self.check.oracle.version()), mail.map_or(HostInput::Left, HostInput::Mail)],
+                );
+            }
+            // A repeated drain or release finds that the host has left.
+            (Stage::Host(_), Answer::Refused(state::Refused::NotFound)) => {}
             _ => self.end_member(id),
         }
     }
@@ -169,6 +189,9 @@ impl World {
     pub(super) fn drive(&mut self, id: MemberId, inputs: impl IntoIterator<Item = HostInput>) {
         let Member { at, purpose, stage: Stage::Host(ref mut host), .. } = *self.member(id) else { return };
         inputs.into_iter().for_each(|input| host.step(input));
+        if host.has_ended() {
+            return self.end_member(id);
+        }
         for order in host.take_orders() {
             match order {
                 HostOrder::Fetch(fetch) => {

@@ -2,6 +2,7 @@
 //!
 //! Every process is a member of three sets (`members`, `work`), and sends messages to the singleton and to the accounts
 //! of a bank (`callers`, `bank`). Two records follow the log and check the state (`holders`, `ledger`).
+//! `pressure` runs the bank without nodes, with full mailboxes and a full quota.
 
 mod bank;
 mod callers;
@@ -10,6 +11,7 @@ mod ledger;
 mod liveness;
 mod mailbox;
 mod members;
+mod pressure;
 mod script;
 mod work;
 
@@ -23,6 +25,7 @@ use protocol::version::Version;
 
 pub use self::ledger::Ledger;
 use self::members::{Member, MemberId};
+pub use self::pressure::run_under_pressure;
 use self::work::Progress;
 use crate::dice::Dice;
 use crate::options::{MS, Options, SECOND};
@@ -182,7 +185,7 @@ impl World {
     }
 
     /// Adds a line about a process to the output of a script or a replay.
-    fn show(&mut self, at: usize, line: impl Fn() -> String) {
+    pub fn show(&mut self, at: usize, line: impl Fn() -> String) {
         self.tell(at, &line);
         if let Some(seen) = &mut self.seen {
             seen.push(Seen::Did(at, line()));

@@ -6,14 +6,16 @@
 //! | command | meaning |
 //! |---|---|
 //! | `at x join SET`, `at x drain SET` | joins or drains; work takes a second to stop |
+//! | `at x join bank new` | joins with the new version of the code |
+//! | `at x remove KEY`, `at x replay` | removes an account; replays all dead letters |
 //! | `at x upset SET` | see [`World::upset`] |
 //! | `at x call ACTOR MESSAGES`, `at x send ACTOR MESSAGES` | sends messages with commas between them, perhaps with `once=KEY` |
 //! | `at x repeat` | sends the latest report of any host again |
 //! | `at x inspect KEY` | shows an account, as the log has it |
 
-use protocol::state::{Operation, SetPurpose, ShardAction};
+use protocol::state::{ActorAction, Operation, SetPurpose, ShardAction};
 
-use super::bank::{Account, account};
+use super::bank::{Account, NEW_CODE, OLD_CODE, account};
 use super::ledger::{dead_letters, view};
 use super::{set_of, singleton};
 use crate::options::SECOND;
@@ -26,7 +28,13 @@ impl World {
             |set: &str| SetPurpose::ALL.into_iter().find(|it| *set_of(*it).name == *set).expect("a known set");
         let member = |set| self.member_at(at, purpose(set)).expect("the process has joined");
         match *words {
-            ["join", set] => self.join(at, purpose(set), SECOND),
+            ["join", set] => self.join(at, purpose(set), SECOND, OLD_CODE),
+            ["join", set, "new"] => self.join(at, purpose(set), SECOND, NEW_CODE),
+            ["remove", key] => self.repair(at, ActorAction::Remove(key.into())),
+            ["replay"] => {
+                let ids = dead_letters(&self.check.oracle.state).iter().map(|letter| letter.id).collect();
+                self.repair(at, ActorAction::RetryDead(ids));
+            }
             ["drain", set] => self.change_membership(member(set), ShardAction::Drain),
             ["upset", set] => self.upset(member(set)),
             [verb @ ("call" | "send"), key, ref messages @ ..] => {

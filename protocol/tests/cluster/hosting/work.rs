@@ -4,10 +4,11 @@
 //!
 //! * Work on a shard begins only when no other process may take a step on it (H1).
 //! * The singleton gets a message at most once, after the log has taken it for this instance (H10).
+//! * An account has one turn at a time among the hosts with live sessions (H11).
 
 use protocol::hosting::{HostInput, Run};
 use protocol::state::{
-    ActorAction, ActorOperation, HostReport, HostWork, MessageBatch, Operation, SetPurpose, ShardAction,
+    ActorAction, ActorOperation, HostReport, MessageBatch, MessageOrigin, Operation, SetPurpose, ShardAction,
 };
 use protocol::{Fence, SessionId};
 
@@ -37,8 +38,9 @@ impl World {
             Progress::Singleton(fence, inputs) if is_working(fence) => self.drive(id, inputs),
             Progress::Stopped(fence) if is_working(fence) => self.on_stopped(id, fence),
             Progress::Singleton(..) | Progress::Stopped(_) => {}
-            Progress::Ran(_, HostReport { fence, stamp, work: HostWork::Turns(turns), .. }) if member.is_some() => {
-                self.drive(id, [HostInput::Ran { fence, stamp, turns: Some(turns) }]);
+            Progress::Ran(_, HostReport { key, fence, stamp, work }) if member.is_some() => {
+                self.member(id).running.remove(&key);
+                self.drive(id, [HostInput::Ran { fence, stamp, turns: Some(work) }]);
             }
             // A former host reports as if it had not noticed its end.
             Progress::Ran(session, report) => {
@@ -120,23 +122,31 @@ impl World {
 
     /// Runs the first messages of a batch. As in the library, no turn follows a slow one in the same report.
     pub(super) fn run_account(&mut self, id: MemberId, batch: MessageBatch) {
-        let Member { at, session, .. } = *self.member(id);
+        let Member { at, session, version, .. } = *self.member(id);
         let (key, fence, stamp) = (batch.key.clone(), batch.fence, batch.stamp);
-        let (mut run, mut takes) = (Run::new(batch, 0), 0);
+        let lives = |session| self.check.oracle.state.has_session(session);
+        if lives(session) && self.hosting.members.values().any(|it| it.running.contains(&key) && lives(it.session)) {
+            self.judge(Err(format!("H11 n{} begins a turn of {key}, and an earlier one has not ended", at + 1)));
+        }
+        self.member(id).running.insert(key.clone());
+        let (mut run, mut takes) = (Run::new(batch, version, bank::retry_of(version), self.check.oracle.version()), 0);
         while let Some(message) = run.message().filter(|_| takes < 10 * MS) {
             let words = bank::words(&message.body);
             self.show(at, || format!("runs `{}` for {key}", words.join(" ")));
+            if let MessageOrigin::Answer(_) = message.origin {
+                self.show(at, || format!("gives {key} {}", bank::origin_in_words(&message.origin)));
+            }
             takes += self.duration_of(&message.body);
             if words == ["poison"] {
                 return self.progress_in(takes, id, Progress::Poisoned);
             }
-            run.record(run.state().and_then(|state| bank::handle(state.map(|(value, _)| value), &message.body)));
+            bank::take_turn(&mut run);
         }
         // The next host needs as long for this batch, so only the fence speaks against the report of this one.
         if takes >= SLOW && self.by_chance(100) {
             self.upset(id);
         }
-        let report = HostReport { key, fence, stamp, work: HostWork::Turns(run.finish()) };
+        let report = HostReport { key, fence, stamp, work: run.finish() };
         self.progress_in(takes, id, Progress::Ran(session, report));
     }
 

@@ -70,6 +70,7 @@ impl World {
             | Event::Removed
             | Event::Founded(_)
             | Event::Note(_) => {}
+            Event::Warning(line) => self.show(at, || format!("warns: {line}")),
         }
     }
 

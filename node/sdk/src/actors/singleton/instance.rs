@@ -5,6 +5,7 @@
 //! * The host hears of the stop only after the actor's task has ended, and after its replies.
 //! * After an instance has ended by itself, its node leaves the set of hosts. So the next node gets its turn.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,10 +14,10 @@ use protocol::hosting::HostInput;
 use protocol::state::{ActorFailure, ActorId, ActorMessage, MessageBatch, ShardAction};
 use ractor::{Actor, ActorRef, ActorStatus, Message};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::envelope;
-use super::guarded::Guarded;
+use super::guarded::{Guarded, Life};
 use crate::actors::host::{Hosted, Jobs, Member, Runner};
 use crate::error::Error;
 
@@ -41,6 +42,7 @@ struct Singleton<A: Actor> {
 struct Instance<M> {
     actor: ActorRef<M>,
     member: Member,
+    life: Arc<Life>,
     replies: JoinSet<()>,
 }
 
@@ -68,18 +70,10 @@ async fn live<A: Actor>(
     batches: mpsc::UnboundedReceiver<MessageBatch>,
 ) -> Result<(), Error> {
     member.session.step(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
-    let (actor, arguments) = make(fence);
-    let guarded = Guarded { actor, member: member.clone(), fence };
-    let (actor, mut task) =
-        Actor::spawn(None, guarded, arguments).await.map_err(|why| Error::Invalid(why.to_string()))?;
-    tracing::info!(%fence, "{} runs on this node", member.kind);
-    member.tell(HostInput::Capacity(1));
-    member.tell(HostInput::Started(fence));
-
-    let mut instance = Instance { actor, member: member.clone(), replies: JoinSet::new() };
+    let (mut instance, mut task) = member.watch_start(start(make, fence, &member)).await.map_err(Error::Invalid)?;
     let was_stopped = tokio::select! {
         _ = &mut task => false,
-        () = instance.serve(batches) => instance.actor.drain().is_ok() & task.await.is_ok(),
+        () = instance.serve(batches) => task.await.is_ok(),
     };
     member.tell(HostInput::Ending(fence));
     let _ = tokio::time::timeout(LAST_REPLIES, std::mem::take(&mut instance.replies).join_all()).await;
@@ -91,8 +85,35 @@ async fn live<A: Actor>(
     Ok(())
 }
 
+/// Makes the actor, and runs its `pre_start` and `post_start`. Returns it with its task.
+async fn start<A: Actor>(
+    make: Make<A>,
+    fence: Fence,
+    member: &Member,
+) -> Result<(Instance<A::Msg>, JoinHandle<()>), String> {
+    let (actor, arguments) = catch_unwind(AssertUnwindSafe(|| make(fence)))
+        .map_err(|panic| format!("its closure panicked: {}", actors::panic_message(&*panic)))?;
+    let life = Arc::<Life>::default();
+    let guarded = Guarded { actor, member: member.clone(), fence, life: life.clone() };
+    if let Ok((actor, mut task)) = Actor::spawn(None, guarded, arguments).await {
+        let instance = Instance { actor, member: member.clone(), life: life.clone(), replies: JoinSet::new() };
+        let has_started = tokio::select! {
+            biased;
+            () = life.started.notified() => true,
+            _ = &mut task => false,
+        };
+        if has_started {
+            tracing::info!(%fence, "{} runs on this node", member.kind);
+            member.tell(HostInput::Capacity(1));
+            member.tell(HostInput::Started(fence));
+            return Ok((instance, task));
+        }
+    }
+    Err(life.failure().await.unwrap_or_else(|| "it was stopped during its start".into()))
+}
+
 impl<M: Message> Instance<M> {
-    /// Passes batches on. The next one stays in the log until the actor has handled this one.
+    /// Passes batches on, and then stops the actor. The next batch stays in the log until the actor has handled one.
     async fn serve(&mut self, mut batches: mpsc::UnboundedReceiver<MessageBatch>) {
         while let Some(MessageBatch { fence, stamp, messages, .. }) = batches.recv().await {
             let began = Instant::now();
@@ -105,30 +126,44 @@ impl<M: Message> Instance<M> {
             }
             while self.replies.try_join_next().is_some() {}
         }
+        // A draining actor refuses the messages that it sends itself, and would fail at that.
+        if self.handled().await {
+            self.actor.stop(None);
+        } else {
+            let _ = self.actor.drain();
+        }
     }
 
     /// Waits until the actor has handled all that is in its mailbox. For that, it gets a call that cannot be decoded,
     /// which ractor drops in its turn. A count of handled messages would include those that the actor sends itself.
-    async fn handled(&self) {
+    ///
+    /// Returns false at once if there is no such call.
+    async fn handled(&self) -> bool {
         let (port, dropped) = oneshot::channel();
-        if envelope::undecodable::<M>(port.into()).is_some_and(|call| self.actor.send_serialized(call).is_ok()) {
-            let _ = dropped.await;
-        }
+        envelope::undecodable::<M>(port.into()).is_some_and(|call| self.actor.send_serialized(call).is_ok())
+            && dropped.await.is_err()
     }
 
     /// Puts a message into the actor's own mailbox.
-    fn pass(&mut self, fence: Fence, &ActorMessage { id, ref body, is_call }: &ActorMessage) {
+    fn pass(&mut self, fence: Fence, &ActorMessage { id, ref body, is_call, .. }: &ActorMessage) {
         let (port, reply) = oneshot::channel::<Vec<u8>>();
-        if is_call {
-            let member = self.member.clone();
-            self.replies.spawn(async move {
-                let dropped = |_| ActorFailure::Failed("the singleton has dropped the call".into());
-                member.tell(HostInput::Reply(fence, id, reply.await.map(Into::into).map_err(dropped)));
-            });
+        let passed = envelope::open(body, is_call.then(|| port.into())).map(|message| drop(self.actor.cast(message)));
+        if let Err(why) = &passed {
+            tracing::warn!(%why, "a message for {} is dropped", self.member.kind);
         }
-        match envelope::open(body, is_call.then(|| port.into())) {
-            Ok(message) => drop(self.actor.cast(message)),
-            Err(why) => tracing::warn!(%why, "a message for {} is dropped", self.member.kind),
+        if is_call {
+            let (member, life) = (self.member.clone(), self.life.clone());
+            self.replies.spawn(async move {
+                let result = match (passed, reply.await) {
+                    (_, Ok(reply)) => Ok(reply.into()),
+                    (Err(unreadable), _) => Err(unreadable),
+                    (Ok(()), Err(_)) => Err(ActorFailure::Failed(match life.failure().await {
+                        Some(why) => format!("the singleton has failed: {why}"),
+                        None => "the singleton has dropped the call".into(),
+                    })),
+                };
+                member.tell(HostInput::Reply(fence, id, result));
+            });
         }
     }
 }

@@ -3,10 +3,12 @@
 //! A caller has a local actor, the `proxy`, which appends each message to the mailbox in the log. The node that holds the
 //! grant runs the `instance`, and passes the messages on to it.
 
+mod call;
 mod envelope;
 mod guarded;
 mod instance;
 mod proxy;
+mod start;
 
 pub use instance::hosted;
 pub(crate) use proxy::Proxies;

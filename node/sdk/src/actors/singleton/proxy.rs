@@ -136,8 +136,13 @@ impl Sender {
         };
         for (id, (message, port)) in ids.into_iter().zip(batch) {
             let Some(port) = port else { continue };
-            let exchange = self.exchange(message.keep);
-            tokio::spawn(async move { exchange.reply(id).await.map(|reply| port.send(reply.into())) });
+            let (exchange, singleton) = (self.exchange(message.keep), self.singleton.kind.clone());
+            tokio::spawn(async move {
+                match exchange.reply(id).await {
+                    Ok(reply) => drop(port.send(reply.into())),
+                    Err(why) => tracing::warn!(%why, "a call of {singleton} has failed"),
+                }
+            });
         }
     }
 

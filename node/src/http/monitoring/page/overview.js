@@ -90,7 +90,7 @@ function target({ code, subject, task }) {
     case "failing-schedule": return ["Its runs", `#/schedules/${enc(subject)}`];
     case "held-tasks": return ["Held tasks", "#/tasks?state=held"];
     case "dead-tasks": return ["Dead tasks", "#/tasks?state=dead"];
-    case "no-host": case "mailbox-full": return ["Actors", "#/actors"];
+    case "no-host": case "mailbox-full": case "actor-stuck": case "singleton-down": return ["Actors", "#/actors"];
     case "dead-letters": return ["Dead letters", `#/actors/${enc(subject)}?dead`];
     case "no-worker": return ["Waiting tasks", address("tasks", { state: "waiting", kind: subject })];
     default: return task ? [task, `#/tasks/${enc(task)}`] : null;

@@ -1,9 +1,9 @@
 //! Checks of durable actors and singletons: messages without a host, full mailboxes, and dead letters.
 
 use api::text::counted;
-use api::types::ProblemCode;
+use api::types::{ClusterProblem, ProblemCode};
 use protocol::state::bounds::MAX_MAILBOX;
-use protocol::state::{ActorId, ActorKindView, ActorLine, ActorQuery, Query};
+use protocol::state::{ActorId, ActorKindView, ActorLine, ActorQuery, Query, StuckActor, StuckCause};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
@@ -69,6 +69,34 @@ async fn mailboxes(client: &Client, kind: &ActorKindView, report: &Report) -> Re
     }
     report.unchecked(&format!("mailboxes of `{name}`"), "there are too many to look at all");
     Ok(())
+}
+
+pub(super) fn stuck(StuckActor { actor, cause, .. }: &StuckActor) -> ClusterProblem {
+    let (name, key) = (&actor.kind.name, actor.key.escape_debug());
+    let who = format!("the actor `{key}` of the kind `{}`", name.escape_debug());
+    match cause {
+        StuckCause::NewerState { stored, hosted } => {
+            let message = format!("{who} waits for newer code: its state has version {stored}, and the hosts {hosted}");
+            let hint = "start a node with the newer code; other actors of this kind may wait, too";
+            critical_if(true, warning(ProblemCode::ActorStuck, name, message, hint))
+        }
+        StuckCause::Failing(tries, refusal) => {
+            let message = format!("a message for {who} has failed {tries} times, and later ones wait behind it");
+            let hint = refusal.as_ref().map_or_else(
+                || "the log of its host has the error".into(),
+                |why| format!("its turn exceeds a limit: {}", why.escape_debug()),
+            );
+            warning(ProblemCode::ActorStuck, name, message, hint)
+        }
+        StuckCause::HeldOver(session) => {
+            let message = format!("{who} cannot move, because its turn under the session {session} has not ended");
+            warning(ProblemCode::ActorStuck, name, message, "if the turn hangs, restart the node of that session")
+        }
+        StuckCause::NotStarted(why) => {
+            let message = format!("the singleton `{}` does not start: {}", name.escape_debug(), why.escape_debug());
+            critical_if(true, warning(ProblemCode::SingletonDown, name, message, "see the logs of its nodes"))
+        }
+    }
 }
 
 fn full(subject: &str, who: &str, report: &Report) {

@@ -1,4 +1,4 @@
-//! The check for work that has stopped although its processes live: deadlocks, and shards that are not released.
+//! The check for work that has stopped although its processes live: deadlocks, and stuck shards and actors.
 
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ pub(super) async fn all(client: &Client, report: &Report) -> Result<(), Error> {
     let deadlocks = stalls.deadlocks.iter().map(deadlock).chain(stalls.blocked.iter().map(blocked));
     let problems = deadlocks.chain(stalls.shards.iter().map(stuck));
     problems.for_each(|problem| report.add(critical_if(true, problem)));
+    stalls.actors.iter().for_each(|actor| report.add(super::actors::stuck(actor)));
     Ok(())
 }
 

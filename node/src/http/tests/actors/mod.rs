@@ -46,6 +46,10 @@ async fn json_passes_unchanged_and_a_failure_is_no_reply() {
         (outcome, reply, failure.unwrap().reason),
         (TurnOutcome::Failed, None, ActorFailureReason::UnreadableState)
     );
+    let rejects = host.fail(ActorFailure::Rejected { text: "no".into(), reason: "[2]".into() });
+    let failure =
+        tokio::join!(cluster.deliver(messages::CALL, ALICE, message("1")), rejects).0.unwrap().failure.unwrap();
+    assert_eq!((failure.reason, failure.rejection.unwrap().as_str()), (ActorFailureReason::Rejected, "[2]"));
 
     cluster.call(actor::REMOVE, ALICE, &()).await.unwrap();
     assert_eq!(cluster.call(actor::GET, ALICE, &()).await.unwrap().state, None);

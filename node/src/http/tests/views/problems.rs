@@ -351,3 +351,14 @@ async fn a_live_member_that_keeps_a_revoked_shard_is_named() {
     let told = problems(&fixture).await.remove(1);
     assert!(told.contains("the set of shards `regions` cannot move 2 shards: `old` (s"), "{told}");
 }
+
+#[tokio::test]
+async fn a_singleton_that_does_not_start_is_named_with_its_error() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    Host::join(&fixture, SetPurpose::Singleton, "desk", &fixture.session().await).await;
+    let (kind, action) = (ActorId::singleton("desk").kind, ActorAction::NoteStart { failure: Some("no\nink".into()) });
+    unlimited(&fixture).write(Operation::Actors(ActorOperation { kind, action })).await.unwrap();
+    assert_eq!(alarms(&fixture).await, ["critical singleton-down"]);
+    assert_eq!(problems(&fixture).await[1], r"critical the singleton `desk` does not start: no\nink");
+}

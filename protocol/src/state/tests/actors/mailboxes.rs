@@ -4,6 +4,7 @@ use super::*;
 use crate::hosting::{ActorHost, Handled, HostInput, HostOrder, Run};
 use crate::state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_TIMERS, QUOTAS};
 use crate::types::MessageId;
+use crate::version::{Build, Version};
 
 /// A state with one host, whose actors reply with their message, and keep it as their state.
 struct Stage {
@@ -18,6 +19,7 @@ struct Stage {
 impl Stage {
     fn new() -> Self {
         let mut world = World::new();
+        (2..=Version::NEWEST.0).for_each(|version| drop(world.state.raise(Version(version))));
         let session = world.join_set(&kind(), 64, 1);
         Self { world, session, host: ActorHost::new(kind(), session, 1), fetch: None, deaths: 0 }
     }
@@ -60,6 +62,24 @@ impl Stage {
         self.world.assert_restorable();
     }
 
+    /// Reports on the first batch of a new host.
+    fn report_first(&mut self, work: impl FnOnce(&MessageBatch) -> HostWork) {
+        let Some(HostOrder::Fetch(fetch)) = self.host.take_orders().next() else { panic!("no fetch") };
+        let batch = self.ask::<Option<Mail>>(ActorQuery::Mail(fetch)).unwrap().batches.remove(0);
+        let reports = vec![HostReport { work: work(&batch), key: batch.key, fence: batch.fence, stamp: batch.stamp }];
+        assert_eq!(self.act(ActorAction::Report { session: self.session, reports }).try_into(), Ok(vec![true]));
+    }
+
+    fn stuck(&self, prefix: &str) -> Option<StuckCause> {
+        self.world.state.stalls(prefix).actors.pop().map(|stuck| stuck.cause)
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.world.advance(time);
+        self.world.expire();
+        self.work();
+    }
+
     fn replace_host(&mut self, version: u32) {
         self.world.kill_session(self.session);
         self.session = self.world.join_set(&kind(), 64, version);
@@ -74,12 +94,25 @@ impl Stage {
                 self.host.step(HostInput::Judged(number, verdicts));
             }
             HostOrder::Run(batch) => {
-                let (fence, stamp, mut run) = (batch.fence, batch.stamp, Run::new(batch, 1));
+                let (fence, stamp, mut run) = (
+                    batch.fence,
+                    batch.stamp,
+                    Run::new(batch, 1, ActorRetry::tries(9).except_calls(), Version::NEWEST),
+                );
                 while let Some(ActorMessage { body, .. }) = run.message().cloned() {
                     let effects = match &body[..] {
                         b"abort" => return false,
                         b"all timers" => (0..MAX_TIMERS).map(timer).collect(),
                         b"one more" => vec![timer(MAX_TIMERS)],
+                        b"await" => {
+                            let task = TaskSpec { once_key: Some("t".into()), ..TaskSpec::new("t", "") };
+                            vec![TurnEffect::Submit(Box::new(task)), TurnEffect::Await("ended".into())]
+                        }
+                        b"await nothing" => vec![timer(0), TurnEffect::Await("ended".into())],
+                        b"fail" => {
+                            run.record(Err(ActorFailure::Refused("too much".into())));
+                            continue;
+                        }
                         _ => vec![],
                     };
                     run.record(Ok(Handled { reply: body.clone(), state: Some(body), effects }));
@@ -134,6 +167,8 @@ fn a_message_without_a_caller_waits_for_the_code_that_can_read_the_state() {
         assert_eq!(stage.reply(&sent), ReplyState::Pending);
         stage.replace_host(version);
         stage.work();
+        let waits = (version == 0).then_some(StuckCause::NewerState { stored: 1, hosted: 0 });
+        assert_eq!((stage.stuck("k"), stage.stuck("other")), (waits, None));
     }
     assert_eq!(stage.reply(&sent), replied("2"));
 }
@@ -169,7 +204,7 @@ fn a_full_mailbox_refuses_new_messages_and_a_removal_leaves_nothing() {
     assert_eq!(stage.reply(&last), ReplyState::Done(Err(ActorFailure::Removed)));
     stage.world.advance(Duration::from_secs(10));
     stage.world.expire();
-    assert_eq!((stage.world.state.bytes(), &stage.world.state.actors), (empty, &Actors::default()));
+    assert_eq!((stage.world.state.bytes(), &stage.world.state.actors), (empty, &Stage::new().world.state.actors));
 }
 
 #[test]
@@ -197,4 +232,103 @@ fn callers_leave_room_for_other_data_and_accepted_messages_are_handled() {
     stage.work();
     assert_eq!(stage.reply(&first), replied("1"));
     assert_eq!(stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", "b"))).waiting, 0);
+}
+
+#[test]
+fn all_actors_that_await_a_task_hear_of_its_end_unless_they_are_removed() {
+    let mut stage = Stage::new();
+    let [.., wrong] = [("early", "await"), ("removed", "await"), ("wrong", "await nothing")]
+        .map(|(key, body)| stage.send(key, call(body)));
+    stage.work();
+    assert!(matches!(stage.reply(&wrong), ReplyState::Done(Err(ActorFailure::Refused(_)))));
+    stage.act(ActorAction::Remove("removed".into()));
+    stage.world.client(Operation::Cancel { task: TaskId(1), reason: String::new() });
+    stage.world.assert_restorable();
+    stage.send("late", call("await"));
+    stage.work();
+    let state = |key| stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", key))).state.map(|it| it.value);
+    assert_eq!(["early", "late", "removed"].map(state), [Some("ended".into()), Some("ended".into()), None]);
+    assert_eq!(stage.world.state.image().map(|chunk| actors_in_chunk(&chunk)).sum::<u64>(), 2);
+}
+
+#[test]
+fn a_message_that_keeps_failing_is_shown_until_its_last_try() {
+    let mut stage = Stage::new();
+    stage.send("a", NewMessage { is_call: false, ..call("fail") });
+    for tries in 1..=9 {
+        stage.pass(Duration::from_millis(25 << tries));
+        assert_eq!(
+            stage.stuck(""),
+            (5..9).contains(&tries).then_some(StuckCause::Failing(tries, Some("too much".into())))
+        );
+    }
+}
+
+#[test]
+fn a_failed_start_is_shown_until_a_start_succeeds_or_none_is_tried() {
+    let (mut stage, kind) = (Stage::new(), ActorId::singleton("desk").kind);
+    let host = stage.world.join_set(&kind, 1, 0);
+    for failure in [Some("first"), None, Some("second")].map(|why| why.map(String::from)) {
+        let action = ActorAction::NoteStart { failure: failure.clone() };
+        stage.world.client(Operation::Actors(ActorOperation { kind: kind.clone(), action }));
+        stage.pass(Duration::from_secs(1));
+        assert_eq!((stage.stuck("de"), stage.stuck("a")), (failure.map(StuckCause::NotStarted), None));
+    }
+    stage.world.kill_session(host);
+    assert_eq!(stage.world.state.actor_kinds(&SetRange::new(SetPurpose::Singleton, "", 9)).len(), 1);
+    stage.pass(FAILED_START_KEEP);
+    assert_eq!(stage.stuck(""), None);
+}
+
+#[test]
+fn after_a_restoration_a_holdover_lasts_as_long_as_the_session_of_its_host() {
+    let mut stage = Stage::new();
+    let sent = stage.send("a", call("1"));
+    stage.report_first(|batch| HostWork::Release(vec![(batch.key.clone(), batch.stamp)]));
+    assert_eq!(stage.stuck(""), None);
+    stage.world.advance(Duration::from_secs(60));
+    stage.world.expire();
+    assert_eq!(stage.stuck(""), Some(StuckCause::HeldOver(stage.session)));
+    let state = &mut stage.world.state;
+    let digest = state.contents().digest;
+    state.succeed(NodeId(9), |last| last + 1_000);
+    assert_eq!(state.contents().digest, digest);
+    assert_ne!(state.actors.holdovers, Default::default());
+    stage.world.assert_restorable();
+    stage.world.advance(Duration::from_secs(601));
+    stage.world.expire();
+    assert_eq!((stage.reply(&sent), stage.world.state.actors.holdovers), (ReplyState::Pending, Default::default()));
+}
+
+/// Release 0.7.0 applies the same log, and reports no change for a dead letter.
+#[test]
+fn a_dead_letter_admits_no_more_tasks_than_a_success() {
+    let admitted = |result: TurnResult| {
+        let mut stage = Stage::new();
+        let limit = |count| {
+            Operation::Limit(LimitOperation::Set {
+                name: "l".into(),
+                limit: Limit { at_once: Some(count), rate: None },
+            })
+        };
+        let plan =
+            TaskPlan { limits: TaskLimits { names: ["l".to_owned()].into(), one_per: None }, ..TaskPlan::default() };
+        let build = Some(Build { speaks: Version::NEWEST, release: "1".into() });
+        let offer =
+            Box::new(WorkerOffer { kinds: ["a".to_owned()].into(), slots: 100, build, ..WorkerOffer::default() });
+        let (node, incarnation, ttl) = (NodeId(1), Incarnation(1), Duration::from_secs(60));
+        stage.world.master(MasterCommand::OpenNode { node, incarnation, offer, ttl });
+        stage.world.client(limit(1));
+        let plans = (0..100).map(|place| (place, plan.clone())).collect();
+        stage.world.client(Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a", ""); 100], plans });
+        stage.send("a", NewMessage { is_call: false, ..call("1") });
+        stage.world.client(limit(100));
+        let before = stage.world.state.waiting_tasks().len();
+        stage.report_first(|_| {
+            HostWork::TurnsUnder(ActorRetry::tries(1), Turns { results: vec![result], ..Turns::default() })
+        });
+        stage.world.state.waiting_tasks().len() - before
+    };
+    let by_success = admitted(Ok(Bytes::new()));
+    assert!(by_success > 0 && by_success == admitted(Err(ActorFailure::Failed(String::new()))), "{by_success}");
 }

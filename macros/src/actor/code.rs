@@ -1,0 +1,225 @@
+//! Writes the code for an actor. It has the positions of the user's types, so that the compiler reports errors there.
+
+use proc_macro2::{Span, TokenStream};
+use quote::{format_ident, quote, quote_spanned};
+use syn::Ident;
+use syn::ext::IdentExt as _;
+use syn::spanned::Spanned as _;
+
+use super::method::{Argument, Method, Parameter, Reach};
+use super::{Actor, last_name};
+
+impl Actor {
+    pub(super) fn code(&self) -> TokenStream {
+        let Self { name, block, methods, .. } = self;
+        let (actor, durable) = (&block.self_ty, self.durable());
+        let [handle, sender, answers] = ["Handle", "Sender", "Answers"].map(|part| format_ident!("{name}{part}"));
+        let [of_handle, of_sender, of_answers] = ["for clients", "for actors and timers", "that take an answer"]
+            .map(|rest| format!("The methods of `{name}` {rest}."));
+        let all = |code: fn(&Method) -> Option<TokenStream>| methods.iter().filter_map(code).collect::<TokenStream>();
+        let (calls, sends, awaits) = (all(Method::call), all(Method::send), all(Method::await_answer));
+        let declarations = methods.iter().map(Method::declarations);
+        quote! {
+            #block
+
+            #[doc = #of_handle]
+            #[derive(Clone, Debug)]
+            pub struct #handle(::tenure::actor::Address<#actor>);
+
+            #[doc = #of_sender]
+            #[must_use = "nothing is sent until a method is called"]
+            pub struct #sender<'t, __A>(::tenure::actor::expansion::Outgoing<'t, __A>);
+
+            #[doc = #of_answers]
+            #[must_use = "no answer is delivered until a method is called"]
+            pub struct #answers<'t, __X>(::tenure::actor::Pending<'t, #actor, __X>);
+
+            #[allow(non_camel_case_types, private_interfaces, private_bounds, clippy::all, reason = "it follows the block")]
+            const _: () = {
+                use ::tenure::actor::expansion::{self as __tenure, Plain as _};
+
+                #(#declarations)*
+                #durable
+
+                impl ::tenure::actor::ActorMethods for #actor {
+                    type Handle = #handle;
+                    type Sender<'t, __A> = #sender<'t, __A>;
+                    type Answers<'t, __X> = #answers<'t, __X>;
+                }
+
+                impl #handle { #calls }
+                impl<'t, __A> #sender<'t, __A> { #sends }
+                impl<__X> #answers<'_, __X> { #awaits }
+
+                impl ::core::convert::From<::tenure::actor::Address<#actor>> for #handle {
+                    fn from(address: ::tenure::actor::Address<#actor>) -> Self { Self(address) }
+                }
+                impl<'t, __A> ::core::convert::From<__tenure::Outgoing<'t, __A>> for #sender<'t, __A> {
+                    fn from(outgoing: __tenure::Outgoing<'t, __A>) -> Self { Self(outgoing) }
+                }
+                impl<'t, __X> ::core::convert::From<::tenure::actor::Pending<'t, #actor, __X>> for #answers<'t, __X> {
+                    fn from(pending: ::tenure::actor::Pending<'t, #actor, __X>) -> Self { Self(pending) }
+                }
+            };
+        }
+    }
+
+    /// Returns the implementation of `DurableActor`.
+    fn durable(&self) -> TokenStream {
+        let Self { block, settings, methods, .. } = self;
+        let (actor, arms) = (&block.self_ty, methods.iter().map(Method::arm));
+        let public = methods.iter().filter(|it| matches!(it.reach, Reach::Public)).map(|method| {
+            let (conditions, word) = (&method.conditions, method.word());
+            quote! { #(#conditions)* #word }
+        });
+        quote! {
+            impl ::tenure::actor::DurableActor for #actor {
+                #(#settings)*
+                type Message = __tenure::Invocation;
+                type Reply = __tenure::Reply;
+
+                async fn handle(
+                    &self,
+                    __turn: &mut ::tenure::actor::Turn<Self>,
+                    __message: Self::Message,
+                    __state: &mut Self::State,
+                ) -> ::core::result::Result<Self::Reply, ::tenure::actor::ActorError> {
+                    match __message.method() {
+                        #(#arms)*
+                        _ => ::core::result::Result::Err(__message.unknown(&[#(#public),*])),
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Method {
+    /// Returns the struct of the arguments, and the check that a plain reply hides no `Result`.
+    fn declarations(&self) -> TokenStream {
+        let Self { conditions, returned, .. } = self;
+        let fields = self.arguments().map(|Argument { name, ty, serde }| quote! { #(#serde)* #name: #ty });
+        let names: Vec<_> = self.arguments().map(|it| format!("\"{}\": …", it.name.unraw())).collect();
+        let (record, expected) = (self.record(), format!("{{{}}}", names.join(", ")));
+        let check = (!self.can_fail()).then(|| {
+            quote_spanned! { at(returned.span()) =>
+                #(#conditions)*
+                const _: () = ::core::assert!(
+                    __tenure::Returned::<#returned>::IS_PLAIN,
+                    "write this type as `Result<…>`, so that an error fails the turn",
+                );
+            }
+        });
+        quote! {
+            #(#conditions)*
+            #[derive(__tenure::serde::Serialize, __tenure::serde::Deserialize)]
+            #[serde(crate = "::tenure::actor::expansion::serde", deny_unknown_fields, expecting = #expected)]
+            struct #record { #(#fields),* }
+
+            #check
+        }
+    }
+
+    /// Returns the arm of the handler that runs this method.
+    fn arm(&self) -> TokenStream {
+        let Self { name, conditions, .. } = self;
+        let (word, record, result) = (self.word(), self.record(), self.result());
+        let admission = match &self.reach {
+            Reach::Public => quote! {},
+            Reach::Internal => quote! { __message.require_internal(__turn)?; },
+            Reach::Answer(ty) => quote_spanned! { at(ty.span()) => let __answer: #ty = __message.answer(__turn)?; },
+        };
+        let passed = self.parameters.iter().map(|parameter| match parameter {
+            Parameter::Turn(span) => quote_spanned! { at(*span) => __turn },
+            Parameter::State(span) => quote_spanned! { at(*span) => __state },
+            Parameter::Answer(_) => quote! { __answer },
+            Parameter::Argument(argument) => {
+                let name = &argument.name;
+                quote! { __arguments.#name }
+            }
+        });
+        let wait = self.is_async.then(|| quote! { .await });
+        let wrap = (!self.can_fail()).then(|| quote! { ::core::result::Result::Ok });
+        quote! {
+            #(#conditions)*
+            #word => {
+                #admission
+                let __arguments: #record = __message.arguments()?;
+                let __returned = Self::#name(self, #(#passed),*) #wait;
+                #result::into_reply(#wrap(__returned))
+            }
+        }
+    }
+
+    fn call(&self) -> Option<TokenStream> {
+        let (head, result, message) = (self.head(&quote! { &self }), self.result(), self.message());
+        matches!(self.reach, Reach::Public).then(|| quote! {
+            #head -> ::tenure::actor::MethodCall<#result::Value, #result::Error> { __tenure::call(&self.0, #message) }
+        })
+    }
+
+    fn send(&self) -> Option<TokenStream> {
+        let (head, result, message) = (self.head(&quote! { self }), self.result(), self.message());
+        matches!(self.reach, Reach::Public | Reach::Internal).then(|| {
+            quote! {
+                #head -> ::tenure::actor::Pending<'t, __A, ::core::result::Result<#result::Value, #result::Error>> {
+                    self.0.send(#message)
+                }
+            }
+        })
+    }
+
+    fn await_answer(&self) -> Option<TokenStream> {
+        let Reach::Answer(ty) = &self.reach else { return None };
+        let (head, message) = (self.head(&quote! { self }), self.message());
+        Some(quote! { #head where __X: __tenure::IsAnswer<#ty> { __tenure::await_with(self.0, #message) } })
+    }
+
+    /// Returns the beginning of a function that takes the arguments of this method.
+    fn head(&self, receiver: &TokenStream) -> TokenStream {
+        let Self { name, docs, conditions, .. } = self;
+        let parameters = self.arguments().map(|Argument { name, ty, .. }| quote! { #name: #ty });
+        quote! {
+            #(#docs)*
+            #(#conditions)*
+            #[allow(dead_code, missing_docs, reason = "not every way to a method is used")]
+            pub fn #name(#receiver, #(#parameters),*)
+        }
+    }
+
+    fn message(&self) -> TokenStream {
+        let (word, record, names) = (self.word(), self.record(), self.arguments().map(|it| &it.name));
+        let has_arguments = self.arguments().next().is_some();
+        quote! { __tenure::Invocation::new(#word, #has_arguments.then_some(#record { #(#names),* })) }
+    }
+
+    /// Returns the path to the `MethodResult` of this method.
+    fn result(&self) -> TokenStream {
+        let returned = &self.returned;
+        let result = if self.can_fail() {
+            quote! { #returned }
+        } else {
+            quote_spanned! { at(returned.span()) => ::core::result::Result<#returned, ::tenure::actor::ActorError> }
+        };
+        quote_spanned! { at(returned.span()) => <#result as __tenure::MethodResult> }
+    }
+
+    fn can_fail(&self) -> bool {
+        last_name(&self.returned).is_some_and(|name| name == "Result")
+    }
+
+    /// Returns the name in JSON.
+    fn word(&self) -> String {
+        self.name.unraw().to_string()
+    }
+
+    /// Returns the name of the struct of the arguments.
+    fn record(&self) -> Ident {
+        format_ident!("__arguments_of_{}", self.name)
+    }
+}
+
+/// Returns a position in the user's code at which the names of this macro are known.
+fn at(span: Span) -> Span {
+    Span::call_site().located_at(span)
+}

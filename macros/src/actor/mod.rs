@@ -1,0 +1,102 @@
+//! Expands `#[actor]`: implements `DurableActor` from the methods of an `impl` block, and adds typed ways to reach them.
+//!
+//! | for `impl Account` | has | comes from |
+//! |---|---|---|
+//! | `AccountHandle` | the public methods | `Client::to` |
+//! | `AccountSender` | the public and the internal methods | `Turn::to`, `Turn::timer` |
+//! | `AccountAnswers` | the methods that take an answer | `Pending::then` |
+//!
+//! As for `#[task]`, an error points at the wrong word and names one that works.
+
+mod code;
+mod method;
+#[cfg(test)]
+mod tests;
+
+use proc_macro2::TokenStream;
+use syn::{Error, Ident, ImplItem, ItemImpl, Result, Type};
+
+use self::method::Method;
+
+/// An `impl` block, taken apart.
+struct Actor {
+    name: Ident,
+    /// The block with its methods and helpers, as plain Rust.
+    block: ItemImpl,
+    /// The items that belong to the trait.
+    settings: Vec<ImplItem>,
+    methods: Vec<Method>,
+}
+
+/// Returns the code that replaces `#[actor(options)]` and `item`.
+pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
+    if !options.is_empty() {
+        return Err(Error::new_spanned(
+            options,
+            "there are no options: write `const KIND: &str = \"…\";` in the block",
+        ));
+    }
+    let block = syn::parse2(item).map_err(|error| Error::new(error.span(), format!("{PLACE}: {error}")))?;
+    Ok(Actor::of(block)?.code())
+}
+
+impl Actor {
+    fn of(mut block: ItemImpl) -> Result<Self> {
+        let name = name_of(&block)?;
+        let (settings, others): (Vec<_>, _) =
+            block.items.into_iter().partition(|item| SETTINGS.iter().any(|name| is_named(item, name)));
+        block.items = others;
+        for (required, example) in [("KIND", "const KIND: &str = \"account\";"), ("State", "type State = u64;")] {
+            if !settings.iter().any(|item| is_named(item, required)) {
+                return Err(Error::new(name.span(), format!("the block needs a line such as `{example}`")));
+            }
+        }
+        let mut methods = Vec::new();
+        for item in &mut block.items {
+            if let ImplItem::Fn(function) = item {
+                methods.extend(Method::take_from(function)?);
+            }
+        }
+        if methods.is_empty() {
+            return Err(Error::new(name.span(), "the actor has no methods: make a function `pub` or `#[internal]`"));
+        }
+        Ok(Self { name, block, settings, methods })
+    }
+}
+
+fn name_of(block: &ItemImpl) -> Result<Ident> {
+    if !block.generics.params.is_empty() {
+        return Err(Error::new_spanned(
+            &block.generics,
+            "an actor with methods cannot be generic: implement `DurableActor` instead",
+        ));
+    }
+    last_name(&block.self_ty)
+        .filter(|_| block.trait_.is_none())
+        .cloned()
+        .ok_or_else(|| Error::new_spanned(&block.self_ty, PLACE))
+}
+
+fn is_named(item: &ImplItem, name: &str) -> bool {
+    match item {
+        ImplItem::Const(item) => item.ident == name,
+        ImplItem::Type(item) => item.ident == name,
+        // A method may have that name, too.
+        ImplItem::Fn(item) => item.sig.ident == name && item.sig.receiver().is_none(),
+        _ => false,
+    }
+}
+
+/// Returns the name of a type without its modules.
+fn last_name(ty: &Type) -> Option<&Ident> {
+    match ty {
+        Type::Path(path) => path.path.segments.last().map(|last| &last.ident),
+        Type::Group(from_a_macro) => last_name(&from_a_macro.elem),
+        _ => None,
+    }
+}
+
+/// The items of `DurableActor` that the block may have.
+const SETTINGS: [&str; 6] = ["KIND", "VERSION", "TIMEOUT", "RETRY", "State", "upgrade"];
+
+const PLACE: &str = "`#[actor]` belongs on a block such as `impl Account { … }`";

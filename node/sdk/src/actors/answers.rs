@@ -1,0 +1,93 @@
+//! Answers: a turn has the result of its task, or the reply of another actor, delivered to it as a message.
+
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use protocol::state::bounds::MAX_ACTOR_VALUE;
+use protocol::state::{Answered, MessageOrigin, TaskSpec, TurnEffect};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::durable::encode;
+use super::turn::Effects;
+use super::{DurableActor, Turn};
+use crate::error::{Error, TaskEnd};
+use crate::handler::task::{TaskHandler, decode};
+
+/// A message or task of a turn of the actor `A`, whose answer is an `X`. If this is dropped, no answer is delivered.
+pub struct Pending<'t, A, X> {
+    effects: &'t mut Effects,
+    types: PhantomData<fn(A) -> X>,
+}
+
+impl<A: DurableActor> Turn<A> {
+    /// Does the same as [`send`](Self::send), and can have the reply delivered.
+    pub fn ask<B: DurableActor>(
+        &mut self,
+        key: impl AsRef<str>,
+        message: B::Message,
+    ) -> Pending<'_, A, Result<B::Reply, Error>> {
+        self.send::<B>(key, message);
+        Pending::last_of(&mut self.effects)
+    }
+
+    /// Does the same as [`submit`](Self::submit), and can have the result delivered.
+    pub fn task<H: TaskHandler<Input: Serialize>>(
+        &mut self,
+        input: H::Input,
+    ) -> Pending<'_, A, Result<H::Output, Error>> {
+        self.submit::<H>(input);
+        Pending::last_of(&mut self.effects)
+    }
+
+    /// Does the same as [`submit_spec`](Self::submit_spec), and can have the result delivered, read from JSON as a `T`.
+    pub fn task_spec<T>(&mut self, task: TaskSpec) -> Pending<'_, A, Result<T, Error>> {
+        self.submit_spec(task);
+        Pending::last_of(&mut self.effects)
+    }
+
+    /// Returns the answer that the message of this turn brings, if it comes from [`Pending::then_send`].
+    #[must_use]
+    pub fn answer<T: DeserializeOwned>(&self) -> Option<Result<T, Error>> {
+        let MessageOrigin::Answer(answered) = &self.origin else { return None };
+        let unreadable = |error| Error::Codec(format!("the answer cannot be read: {error}"));
+        Some(value_of(Answered::clone(answered)).and_then(|json| decode(&json).map_err(unreadable)))
+    }
+}
+
+impl<'t, A, X> Pending<'t, A, X> {
+    pub(super) fn last_of(effects: &'t mut Effects) -> Self {
+        Self { effects, types: PhantomData }
+    }
+
+    pub(super) fn await_with(self, message: &impl Serialize) {
+        self.effects.push(encode("message", message).map(TurnEffect::Await));
+    }
+
+    /// Sends a message to this actor when the answer is there, once. Its turn finds that in [`Turn::answer`].
+    pub fn then_send(self, message: A::Message)
+    where
+        A: DurableActor,
+    {
+        self.await_with(&message);
+    }
+}
+
+impl<A, X> std::fmt::Debug for Pending<'_, A, X> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Pending").field(&self.effects.last()).finish()
+    }
+}
+
+fn value_of(answered: Answered) -> Result<Bytes, Error> {
+    Err(match answered {
+        Answered::Value(value) => return Ok(value),
+        Answered::ActorFailed(failure) => Error::Actor(failure),
+        Answered::TaskFailed(why) => Error::Task(TaskEnd::Failed(why)),
+        Answered::TaskCancelled(why) => Error::Task(TaskEnd::Cancelled(why)),
+        Answered::TaskLost => Error::Task(TaskEnd::Lost),
+        Answered::TooLarge(len) => Error::TooLarge { len, limit: MAX_ACTOR_VALUE as u64 },
+        Answered::NoRoom => Error::Quota("the task is done, but the cluster has no room to deliver its result".into()),
+        Answered::Expired => Error::NotFound,
+    })
+}

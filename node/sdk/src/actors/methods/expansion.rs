@@ -1,0 +1,147 @@
+//! The items that the code of `#[tenure::actor]` names. Applications do not use them, and they may change.
+
+use std::fmt::Display;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::state::{ActorId, TurnEffect};
+pub use serde;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::MethodCall;
+pub use super::invocation::Invocation;
+use crate::actors::durable::encode;
+use crate::actors::turn::Effects;
+use crate::actors::{ActorError, Address, CallError, DurableActor, MethodError, Pending};
+use crate::error::Error;
+
+/// The reply of any method.
+pub type Reply = Box<RawValue>;
+
+/// The result of a method.
+pub trait MethodResult {
+    /// The reply.
+    type Value: DeserializeOwned;
+    /// The error that a caller gets.
+    type Error: From<Error>;
+
+    /// Returns the result of the turn.
+    fn into_reply(self) -> Result<Reply, ActorError>;
+}
+
+impl<T: Serialize + DeserializeOwned, E: MethodFailure> MethodResult for Result<T, E> {
+    type Value = T;
+    type Error = E::AtCaller;
+
+    fn into_reply(self) -> Result<Reply, ActorError> {
+        to_raw_value(&self.map_err(E::into_error)?)
+            .map_err(|error| ActorError::new(format!("cannot convert the reply to JSON: {error}")))
+    }
+}
+
+/// The error of a method.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be the error of an actor's method",
+    note = "a rejection needs `Serialize`, `Deserialize` and `Display`",
+    note = "for other errors, return `ActorError`, and convert with `?` or `.map_err(ActorError::other)?`"
+)]
+pub trait MethodFailure {
+    /// The error that a caller gets.
+    type AtCaller: From<Error>;
+
+    /// Returns the error of the turn.
+    fn into_error(self) -> ActorError;
+}
+
+impl MethodFailure for ActorError {
+    type AtCaller = Error;
+
+    fn into_error(self) -> ActorError {
+        self
+    }
+}
+
+impl<R: DeserializeOwned> MethodFailure for MethodError<R> {
+    type AtCaller = CallError<R>;
+
+    fn into_error(self) -> ActorError {
+        self.0
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<R: Serialize + DeserializeOwned + Display> MethodFailure for R {
+    type AtCaller = CallError<R>;
+
+    fn into_error(self) -> ActorError {
+        ActorError::reject(self)
+    }
+}
+
+/// Finds a `Result` behind an alias, whose error would be recorded as a reply. The inherent constant hides the trait's.
+pub struct Returned<T>(PhantomData<T>);
+
+impl<T, E> Returned<Result<T, E>> {
+    /// False for a `Result`.
+    pub const IS_PLAIN: bool = false;
+}
+
+/// The other half of [`Returned`].
+pub trait Plain {
+    /// True for all other types.
+    const IS_PLAIN: bool = true;
+}
+
+impl<T> Plain for Returned<T> {}
+
+/// Holds only for equal types.
+#[diagnostic::on_unimplemented(message = "the answer is `{Self}`, but this method takes `{T}`")]
+pub trait IsAnswer<T> {}
+
+impl<T> IsAnswer<T> for T {}
+
+/// The asker of a timer's message, which has no answer.
+pub enum NoAnswer {}
+
+/// A message of a turn of the actor `A`, before its method is known.
+pub struct Outgoing<'t, A> {
+    effects: &'t mut Effects,
+    route: Route,
+    asker: PhantomData<fn(A)>,
+}
+
+pub(super) enum Route {
+    Actor(ActorId),
+    Timer(Arc<str>, Duration),
+}
+
+impl<'t, A> Outgoing<'t, A> {
+    pub(super) fn new(effects: &'t mut Effects, route: Route) -> Self {
+        Self { effects, route, asker: PhantomData }
+    }
+
+    /// Adds the message to the turn.
+    pub fn send<X>(self, message: Invocation<impl Serialize>) -> Pending<'t, A, X> {
+        self.effects.push(encode("message", &message).map(|body| match self.route {
+            Route::Actor(to) => TurnEffect::Send(to, body),
+            Route::Timer(name, after) => TurnEffect::SetTimer { name, after, body },
+        }));
+        Pending::last_of(self.effects)
+    }
+}
+
+/// Prepares the call of a client.
+pub fn call<A: DurableActor, T: DeserializeOwned, E>(
+    to: &Address<A>,
+    message: Invocation<impl Serialize>,
+) -> MethodCall<T, E> {
+    MethodCall::new(to.prepare(&message))
+}
+
+/// Has an answer delivered with this message.
+pub fn await_with<A, X>(pending: Pending<'_, A, X>, message: Invocation<impl Serialize>) {
+    pending.await_with(&message);
+}

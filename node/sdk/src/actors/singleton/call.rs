@@ -1,0 +1,35 @@
+//! A call of a singleton that tells why it has failed. The port of a ractor call can only be dropped.
+
+use protocol::state::{ActorId, NewMessage};
+use ractor::{Message, RpcReplyPort};
+use tokio::sync::oneshot;
+
+use super::envelope;
+use crate::actors::call::Exchange;
+use crate::client::Client;
+use crate::error::Error;
+
+impl Client {
+    /// Calls the singleton with this name, within the timeout of the client. `message` gets the port for the reply.
+    ///
+    /// The call arrives at most once. It may overtake messages that still wait in a [reference](Self::singleton).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Actor`] with `Failed` if the singleton has panicked, has failed or has dropped the call, and with `Refused`
+    /// if its reply is too large. [`Error::NoReply`] if its node has ended; see [`Error`].
+    pub async fn call_singleton<M: Message, R>(
+        &self,
+        name: &str,
+        message: impl FnOnce(RpcReplyPort<R>) -> M,
+    ) -> Result<R, Error> {
+        let (sender, reply) = oneshot::channel();
+        let (body, port) = envelope::seal(message(sender.into()))?;
+        let port =
+            port.ok_or_else(|| Error::Invalid("the message is no call; mark its variant with `#[rpc]`".into()))?;
+        let exchange = Exchange::begin(self.clone(), ActorId::singleton(name));
+        let id = exchange.send_one(NewMessage { body, is_call: true, once: None, keep: exchange.keep() }).await?;
+        let _ = port.send(exchange.reply(id).await?.into());
+        reply.await.map_err(|_| Error::UnreadableReply(format!("it is no `{}`", std::any::type_name::<R>())))
+    }
+}

@@ -1,0 +1,38 @@
+//! Tells the cluster if a singleton does not start, so that it shows as a problem.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use protocol::state::{ActorAction, ActorOperation, FAILED_START_KEEP, Operation};
+
+use crate::actors::host::Member;
+use crate::client::ClientInternals as _;
+
+impl Member {
+    /// Runs a start, and reports it while it takes long. Then reports its end.
+    pub(super) async fn watch_start<T>(&self, start: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+        let (mut start, mut waited) = (pin!(start), Duration::ZERO);
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(SLOW_START, &mut start).await {
+                self.note_start(outcome.as_ref().err().cloned()).await;
+                return outcome;
+            }
+            waited += SLOW_START;
+            let why = format!("its start has not returned within {waited:?}");
+            tracing::warn!("{}: {why}", self.kind);
+            self.note_start(Some(why)).await;
+        }
+    }
+
+    async fn note_start(&self, failure: Option<String>) {
+        let operation = ActorOperation { kind: self.kind.clone(), action: ActorAction::NoteStart { failure } };
+        // An old cluster refuses this. A lost note is repeated with the next start, and an outdated one expires.
+        let _ = self.client.clone().timeout(NOTE_MAX).write(Operation::Actors(operation)).await;
+    }
+}
+
+/// The time after which a start is a problem.
+const SLOW_START: Duration = Duration::from_secs(FAILED_START_KEEP.as_secs() / 2);
+
+/// The time limit of a report.
+const NOTE_MAX: Duration = Duration::from_secs(2);

@@ -1,0 +1,56 @@
+//! The inputs and orders of an [`ActorHost`](super::ActorHost).
+
+use crate::state::{ActorOperation, Fetch, HostWork, Mail, MessageBatch, ShardOperation, TurnResult};
+use crate::types::{Fence, MessageId, Revision};
+use crate::version::Version;
+
+/// Inputs of the host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum HostInput {
+    /// The answer to [`HostOrder::Fetch`].
+    Mail(Mail),
+    /// The answer to [`HostOrder::Fetch`] if the session is no member any more.
+    Left,
+    /// The cluster has accepted the drain of this member.
+    Draining,
+    /// The cluster has this version.
+    Version(Version),
+    /// The singleton with this fence has started. No message is taken before, so a failed start loses none.
+    Started(Fence),
+    /// The singleton can handle so many messages soon. It takes no more, because they would be lost with it.
+    Capacity(usize),
+    /// The end of [`HostOrder::Run`].
+    Ran {
+        /// The fence of the batch.
+        fence: Fence,
+        /// The stamp of the batch.
+        stamp: Revision,
+        /// The turns of a durable actor. `None` for a singleton.
+        turns: Option<HostWork>,
+    },
+    /// The singleton with this fence has answered a call.
+    Reply(Fence, MessageId, TurnResult),
+    /// The answer to the [`HostOrder::Report`] with this number.
+    Judged(u64, Vec<bool>),
+    /// The singleton with this fence has failed or ends by itself. Further messages stay in the log for the next one.
+    Ending(Fence),
+    /// The singleton with this fence has stopped, after [`HostOrder::Stop`] or by itself.
+    Stopped(Fence),
+}
+
+/// Orders of the host. The driver repeats each request until it is answered.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum HostOrder {
+    /// Sends a linearizable query for mail.
+    Fetch(Fetch),
+    /// Starts the singleton under this fence.
+    Start(Fence),
+    /// Runs a batch of a durable actor, or passes it to the singleton.
+    Run(MessageBatch),
+    /// Writes reports, under this number.
+    Report(u64, ActorOperation),
+    /// Stops the singleton with this fence.
+    Stop(Fence),
+    /// Releases grants. The host needs no answer.
+    Release(ShardOperation),
+}
