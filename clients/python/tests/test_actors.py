@@ -29,6 +29,13 @@ class Actors(unittest.TestCase):
         cls.nodes = stack.enter_context(started_nodes(os.environ["TENURE_BINARY"], "--demo-actors"))
         cls.client = stack.enter_context(tenure.Client([node["http"] for node in cls.nodes], timeout=60))
 
+    def test_a_rejection_has_the_reason_of_the_handler(self) -> None:
+        http, failure = mock.Mock(timeout=1), {"reason": "rejected", "detail": "no", "rejection": {"left": 2}}
+        http.send().json.return_value = {"outcome": "failed", "failure": failure}
+        with self.assertRaises(tenure.ActorFailed) as caught:
+            tenure.Actor(http, "stock", "tea").call("take")
+        assert pickle.loads(pickle.dumps(caught.exception)).rejection == {"left": 2}
+
     def test_an_actor_is_called_listed_and_removed(self) -> None:
         for key in ("eu/ü %2F?", ".."):
             actor, large = self.client.actor("demo.counter", key), 2**53 + 1
@@ -39,7 +46,8 @@ class Actors(unittest.TestCase):
                 actor.call(2**63 - 1)
             assert pickle.loads(pickle.dumps(caught.exception)).reason == "failed"
             view = actor.inspect()
-            assert view.state == actor.state() == large + 1
+            assert view.state == actor.state() == actor.state(version=1) == large + 1
+            self.assertRaises(tenure.ActorFailed, actor.state, version=0)
             assert view.shard == self.client.shards("as in Rust", 64).shard_of(key)
             assert tenure.ActorRow(key, 16, view.revision, 0) in self.client.actors.list(actor.kind)
             assert (actor.remove(), actor.remove(), actor.state()) == (True, False, None)

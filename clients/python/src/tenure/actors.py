@@ -41,7 +41,8 @@ class Actor:
         answer = self._deliver("call", message, once, keep, timeout)
         if answer["outcome"] == "replied":
             return answer["reply"]
-        raise ActorFailed(self.kind, self.key, answer["failure"]["reason"], answer["failure"]["detail"])
+        failure = answer["failure"]
+        raise ActorFailed(self.kind, self.key, failure["reason"], failure["detail"], failure.get("rejection"))
 
     def send(
         self,
@@ -53,13 +54,20 @@ class Actor:
     ) -> str:
         """Store a message in the mailbox and return its id. The arguments are those of :meth:`call`.
 
-        A message that fails several times becomes a dead letter.
+        A message that fails for good becomes a dead letter.
         """
         return str(self._deliver("send", message, once, keep, timeout)["id"])
 
-    def state(self, default: Any = None) -> Any:
-        """Return the stored state, or ``default`` if there is none. This needs no host."""
-        return self._http.send("GET", self._path).json().get("state", default)
+    def state(self, default: Any = None, *, version: int | None = None) -> Any:
+        """Return the stored state, or ``default`` if there is none. This needs no host.
+
+        With ``version``, raises :class:`ActorFailed` if code with another version has written the state.
+        """
+        view = self._http.send("GET", self._path).json()
+        if version is not None and view.get("version") not in (None, version):
+            detail = f"the state has version {view['version']}, not {version}"
+            raise ActorFailed(self.kind, self.key, "unreadable-state", detail)
+        return view.get("state", default)
 
     def inspect(self) -> ActorView:
         """Return the state, the timers, the length of the mailbox and the host."""
@@ -196,7 +204,7 @@ class Singleton:
 
 @dataclass(frozen=True)
 class DeadLetter:
-    """A message that was set aside, because it failed several times and had no caller to tell."""
+    """A message that was set aside, because it failed for good and had no caller to tell."""
 
     id: str
     key: str

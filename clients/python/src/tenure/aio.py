@@ -243,9 +243,9 @@ class AsyncActor:
         """Store a message in the mailbox and return its id."""
         return await self._run(self._actor.send, message, once=once, keep=keep, timeout=timeout)
 
-    async def state(self, default: Any = None) -> Any:
+    async def state(self, default: Any = None, *, version: int | None = None) -> Any:
         """Return the stored state, or ``default`` if there is none."""
-        return await self._run(self._actor.state, default)
+        return await self._run(self._actor.state, default, version=version)
 
     async def inspect(self) -> ActorView:
         """Return the state, the timers, the length of the mailbox and the host."""

@@ -85,14 +85,17 @@ class TaskFailed(TenureError):
 class ActorFailed(TenureError):
     """The turn of a durable actor has failed. The message has changed nothing, and is not tried again."""
 
-    def __init__(self, kind: str, key: str, reason: str, detail: str) -> None:
+    def __init__(self, kind: str, key: str, reason: str, detail: str, rejection: Any = None) -> None:
         super().__init__(printable(f"{kind} {key}: {detail}"), code="task-failed")
         self.kind = kind
         self.key = key
-        #: ``failed``, ``unreadable-message``, ``unreadable-state``, ``refused``, ``kills-hosts`` or ``removed``.
+        #: ``rejected``, ``failed``, ``unreadable-message``, ``unreadable-state``, ``refused``, ``kills-hosts`` or
+        #: ``removed``.
         self.reason = reason
-        #: The text of the failure. For ``failed``, it is the handler's own.
+        #: The text of the failure. For ``rejected`` and ``failed``, it is the handler's own.
         self.detail = detail
+        #: For ``rejected``, the handler's reason as plain JSON data.
+        self.rejection = rejection
 
 
 _CLASSES: Mapping[str, type[TenureError]] = {
