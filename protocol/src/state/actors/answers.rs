@@ -10,7 +10,7 @@ use bytes::Bytes;
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
-use super::bounds::{MAX_ACTOR_VALUE, MAX_FAILURE};
+use super::bounds::{MAX_ACTOR_VALUE, MAX_FAILURE, shortened};
 use super::records::{Actors, Letter, weight};
 use super::{ActorFailure, ActorId, MessageOrigin};
 use crate::mutants::{Bug, is_on};
@@ -80,7 +80,6 @@ impl State {
         if copies == 0 {
             return;
         }
-        let short = |text: String| text[..text.floor_char_boundary(MAX_FAILURE)].to_owned();
         let answered = match self.tasks.state(task) {
             Some(TaskState::Pending { .. } | TaskState::Assigned { .. }) => return,
             Some(TaskState::Done { output, .. }) => match output.len() {
@@ -88,8 +87,8 @@ impl State {
                 len if len > MAX_FAILURE && (len * copies) as u64 > self.room_for_hosts() => Answered::NoRoom,
                 _ => Answered::Value(output),
             },
-            Some(TaskState::Failed { message, .. }) => Answered::TaskFailed(short(message)),
-            Some(TaskState::Cancelled { reason, .. }) => Answered::TaskCancelled(short(reason)),
+            Some(TaskState::Failed { message, .. }) => Answered::TaskFailed(shortened(&message)),
+            Some(TaskState::Cancelled { reason, .. }) => Answered::TaskCancelled(shortened(&reason)),
             Some(TaskState::Lost { .. }) => Answered::TaskLost,
             None => Answered::Expired,
         };

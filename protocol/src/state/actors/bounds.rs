@@ -31,6 +31,11 @@ pub const MAX_TAKEOVERS: u32 = 3;
 pub(super) const MAX_TASK_WAITS: usize = 1_024;
 /// The greatest length of the text of a failure, in bytes. Longer texts are cut.
 pub(super) const MAX_FAILURE: usize = 4_096;
+
+/// Returns as much of the text of a failure as is stored.
+pub(super) fn shortened(text: &str) -> String {
+    crate::state::bounds::cut(text, MAX_FAILURE).to_owned()
+}
 /// Memory of a record in addition to its content, in bytes. It includes its places in the indexes.
 pub(super) const RECORD_BYTES: u64 = 320;
 

@@ -58,7 +58,8 @@ impl Actors {
             {
                 answers.push((id, result.clone().map_or_else(Answered::ActorFailed, Answered::Value)));
             }
-            self.answer(actor, place, content, step);
+            let letter = self.take_letter(actor, place).expect("found above");
+            self.answer(actor, id, letter, content, step);
         }
         let phase = if len > 0 { stamp(actor, step) } else { phase };
         self.set_mailbox(actor, Mailbox { len, singly_through, ..Mailbox::new(phase) });
@@ -66,10 +67,9 @@ impl Actors {
         answers.iter().for_each(|(id, answered)| self.deliver(Awaited::Message(*id), answered, step));
     }
 
-    /// Replaces a letter by its reply, if a client may ask for one.
-    fn answer(&mut self, actor: &ActorId, place: MessageId, content: Content, step: &mut Step<'_>) {
-        let id = self.notes.id_at(place);
-        let Letter { message, timer } = self.take_letter(actor, place).expect("the caller has found it");
+    /// Stores the reply to a letter that has left its mailbox, if a client may ask for one.
+    fn answer(&mut self, actor: &ActorId, id: MessageId, letter: Letter, content: Content, step: &mut Step<'_>) {
+        let Letter { message, timer } = letter;
         if let Some(name) = timer {
             self.take_timer(actor, &name);
         }

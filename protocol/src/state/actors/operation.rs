@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::ActorRetry;
-use super::bounds::{MAX_ACTOR_VALUE, MAX_FAILURE, MAX_TIMER_DELAY};
+use super::bounds::{MAX_ACTOR_VALUE, MAX_TIMER_DELAY, shortened};
 use crate::state::bounds::{check_key, check_size, check_spec};
 #[cfg(doc)]
 use crate::state::{ActorAnswer, Answer};
@@ -381,8 +381,7 @@ impl ActorFailure {
         | Self::Refused(text)
         | Self::Rejected { text, .. } = &mut self
         {
-            text.truncate(text.floor_char_boundary(MAX_FAILURE));
-            text.shrink_to_fit();
+            *text = shortened(text);
         }
         self
     }

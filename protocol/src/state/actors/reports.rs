@@ -105,11 +105,7 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match accepted {
             Ok(tasks) => {
-                self.actors.apply_results(actor, code.retry, &turns.results, step);
-                if !matches!(turns.results[..], [Err(_)]) {
-                    self.actors.change_state(actor, code.version, &turns.state, step);
-                    self.actors.apply_effects(actor, &turns.effects, &tasks, step);
-                }
+                self.actors.apply_turns(actor, code, turns, &tasks, step);
                 // A once key may have led to a task that has ended.
                 tasks.iter().filter(|it| !it.fresh).for_each(|it| self.deliver_result(it.task, changes));
                 true
@@ -255,15 +251,17 @@ impl Actors {
         check_count(names.len(), MAX_TIMERS, "timers of one actor")
     }
 
-    fn apply_results(&mut self, actor: &ActorId, retry: ActorRetry, results: &[TurnResult], step: &mut Step<'_>) {
-        match results {
-            [Err(failure)] => self.fail_first(actor, failure.clone(), retry, step),
+    fn apply_turns(&mut self, actor: &ActorId, code: Code, turns: &Turns, tasks: &[Submitted], step: &mut Step<'_>) {
+        match &turns.results[..] {
+            [Err(failure)] => return self.fail_first(actor, failure.clone(), code.retry, step),
             [earlier @ .., Err(failure)] => {
                 self.complete(actor, earlier.iter().map(done), step);
-                self.fail_first(actor, failure.clone(), retry, step);
+                self.fail_first(actor, failure.clone(), code.retry, step);
             }
             all => self.complete(actor, all.iter().map(done), step),
         }
+        self.change_state(actor, code.version, &turns.state, step);
+        self.apply_effects(actor, &turns.effects, tasks, step);
     }
 
     /// Applies effects, whose tasks are submitted already.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::ActorId;
-use super::bounds::{MAX_FAILURE, RECORD_BYTES};
+use super::bounds::{RECORD_BYTES, shortened};
 use super::records::{Actors, Due};
 use crate::state::bounds::MAX_PAGE;
 use crate::state::digest::Tag;
@@ -54,7 +54,7 @@ impl State {
         if singleton.purpose != SetPurpose::Singleton || !self.rights.shards.sets().contains_key(singleton) {
             return Err(Refused::NotFound);
         }
-        let why = failure.map(|why| why[..why.floor_char_boundary(MAX_FAILURE)].to_owned());
+        let why = failure.map(shortened);
         self.actors
             .set_failed_start(singleton, why.map(|why| FailedStart { why, until: self.time + FAILED_START_KEEP }));
         Ok(())
