@@ -20,7 +20,9 @@
 mod answers;
 pub(super) mod bounds;
 mod dead_letters;
+mod failure;
 mod holdovers;
+mod host_report;
 mod image;
 mod mailbox;
 mod notes;
@@ -30,12 +32,15 @@ mod records;
 mod reports;
 mod retry;
 mod stuck;
+mod turns;
 mod views;
 
 use std::sync::Arc;
 
 pub use self::answers::Answered;
 use self::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, check_count};
+pub use self::failure::ActorFailure;
+pub use self::host_report::*;
 pub(super) use self::image::ActorItem;
 pub use self::notes::MessageOrigin;
 pub use self::operation::*;
