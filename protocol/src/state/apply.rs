@@ -74,8 +74,7 @@ impl State {
         // The command may have ended a task that had permits, or submitted one that needs them. An entry has many
         // commands, so each does only as much of this work as it has caused, and `Expire` does the rest.
         let rest = if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };
-        // Replicas of earlier releases must count the same, and they do not report dead letters.
-        let steps = rest + 2 * changes[known..].iter().filter(|it| !matches!(it, ClusterChange::DeadLetter(_))).count();
+        let steps = rest + 2 * changes[known..].iter().filter(|change| change.earns_admissions()).count();
         self.tasks.admit(steps, &mut Step { time: self.time, revision: &mut self.revision, changes });
         self.answer_actors(known, changes);
         self.settle(before, changes);

@@ -206,3 +206,41 @@ pub enum ClusterChange {
     /// A job or one of its members changed.
     Job(JobId),
 }
+
+impl ClusterChange {
+    /// Returns true if this change lets its command admit further tasks that wait for a limit.
+    ///
+    /// All replicas must count the same. So a new change counts only if earlier releases cannot apply its command.
+    pub(super) fn earns_admissions(&self) -> bool {
+        match self {
+            Self::DeadLetter(_) => false,
+            Self::Submitted(_)
+            | Self::Assigned(_)
+            | Self::Pending { .. }
+            | Self::Ended { .. }
+            | Self::Judged { .. }
+            | Self::Void { .. }
+            | Self::NotOpened { .. }
+            | Self::Redeemed { .. }
+            | Self::NodeOpened(_)
+            | Self::Renewed(_)
+            | Self::NodeEnded { .. }
+            | Self::ClientEnded { .. }
+            | Self::Released { .. }
+            | Self::Key(_)
+            | Self::Tree(_)
+            | Self::Right(_)
+            | Self::NextExpiry(_)
+            | Self::Due(_)
+            | Self::Undone(_)
+            | Self::HeldBack(_)
+            | Self::Readmitted(_)
+            | Self::Stopping(_)
+            | Self::Stopped { .. }
+            | Self::Shards(_)
+            | Self::Mail { .. }
+            | Self::Replied(_)
+            | Self::Job(_) => true,
+        }
+    }
+}
