@@ -1,5 +1,6 @@
 //! Shards, singletons and durable actors in a `TestCluster`, as an application uses them.
 
+mod crowds;
 mod deployments;
 mod durable;
 mod methods;

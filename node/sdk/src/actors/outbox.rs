@@ -1,10 +1,11 @@
 //! Gathers the messages that the callers of one client send at the same moment into one request.
 //!
 //! A caller joins a group, and yields once, so that the other ready tasks can join. The first one to continue closes the
-//! group. No caller waits for a timer or for another request, and any of them drives the request.
+//! group, and so does a message that cannot join it.
+//! No caller waits for a timer or for another request, and any of them drives the request.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
@@ -15,14 +16,15 @@ use protocol::state::{ActorAction, ActorId, ActorOperation, NewMessage, Operatio
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// The newest groups of the clients that have one backend and may write. So messages of two tokens share no request.
+/// The newest group of each kind, for the clients that have one backend and may write. So messages of two tokens share
+/// no request.
 #[derive(Default)]
-pub(crate) struct Outbox(Mutex<Vec<Weak<Group>>>);
+pub(crate) struct Outbox(Mutex<HashMap<SetId, Weak<Group>>>);
 
 /// The messages for one kind whose callers have the same timeout.
 struct Group {
+    client: Client,
     kind: SetId,
-    timeout: Duration,
     stage: Mutex<Stage>,
 }
 
@@ -43,41 +45,62 @@ impl Outbox {
         to: &ActorId,
         message: &NewMessage,
     ) -> Result<Option<MessageId>, Error> {
-        if to.key.len() + message.size() > GATHERED_MAX {
+        if client.seen_version().unwrap_or_default() < ActorAction::SEND_EACH_SINCE {
             return Ok(None);
         }
-        let (group, index) = self.join(&to.kind, client.call_timeout(), (to.key.clone(), message.clone()));
-        tokio::task::yield_now().await;
-        Ok(group.close(client).await?.get(index).copied().flatten())
+        let is_small = to.key.len() + message.size() <= GATHERED_MAX;
+        let keyed = || (to.key.clone(), message.clone());
+        if let Some(group) = self.newest(&to.kind) {
+            if is_small
+                && group.client.call_timeout() == client.call_timeout()
+                && let Some(index) = group.join(keyed())
+            {
+                return group.id_at(index).await;
+            }
+            // One poll starts the request, so that this message does not overtake it.
+            group.close().now_or_never();
+        }
+        if is_small { self.open(client, &to.kind, keyed()).id_at(0).await } else { Ok(None) }
     }
 
-    /// Adds a message to a group, and returns its index there.
-    fn join(&self, kind: &SetId, timeout: Duration, message: Keyed) -> (Arc<Group>, usize) {
+    fn newest(&self, kind: &SetId) -> Option<Arc<Group>> {
+        lock(&self.0).get(kind)?.upgrade()
+    }
+
+    fn open(&self, client: &Client, kind: &SetId, first: Keyed) -> Arc<Group> {
+        let stage = Mutex::new(Stage::Open(vec![first]));
+        let group = Arc::new(Group { client: client.clone(), kind: kind.clone(), stage });
         let mut groups = lock(&self.0);
-        let newest = groups.iter().rev().filter_map(Weak::upgrade).find(|it| it.kind == *kind && it.timeout == timeout);
-        if let Some(group) = newest
-            && let Stage::Open(messages) = &mut *lock(&group.stage)
-            && messages.len() < MAX_BATCH_MESSAGES
-        {
-            messages.push(message);
-            return (group.clone(), messages.len() - 1);
-        }
-        if groups.len() == GROUPS_MAX {
-            groups.remove(0);
-        }
-        let group = Arc::new(Group { kind: kind.clone(), timeout, stage: Mutex::new(Stage::Open(vec![message])) });
-        groups.push(Arc::downgrade(&group));
-        (group, 0)
+        groups.retain(|_, group| group.strong_count() > 0);
+        groups.insert(kind.clone(), Arc::downgrade(&group));
+        group
     }
 }
 
 impl Group {
-    fn close(&self, client: &Client) -> Request {
+    /// Adds a message and returns its index, unless the group is closed or full.
+    fn join(&self, message: Keyed) -> Option<usize> {
+        match &mut *lock(&self.stage) {
+            Stage::Open(messages) if messages.len() < MAX_BATCH_MESSAGES => {
+                messages.push(message);
+                Some(messages.len() - 1)
+            }
+            _ => None,
+        }
+    }
+
+    /// Lets other callers join, and waits for the id of one message.
+    async fn id_at(&self, index: usize) -> Result<Option<MessageId>, Error> {
+        tokio::task::yield_now().await;
+        Ok(self.close().await?.get(index).copied().flatten())
+    }
+
+    fn close(&self) -> Request {
         let mut stage = lock(&self.stage);
         let request = match &mut *stage {
             Stage::Sent(request) => return request.clone(),
             Stage::Open(messages) => {
-                write(client.clone(), self.kind.clone(), std::mem::take(messages)).boxed().shared()
+                write(self.client.clone(), self.kind.clone(), std::mem::take(messages)).boxed().shared()
             }
         };
         *stage = Stage::Sent(request.clone());
@@ -85,11 +108,7 @@ impl Group {
     }
 }
 
-/// Appends messages. It leaves a single one to its caller, and so all of them in a cluster that is too old.
 async fn write(client: Client, kind: SetId, messages: Vec<Keyed>) -> Result<Ids, Error> {
-    if messages.len() == 1 || client.seen_version().unwrap_or_default() < ActorAction::SEND_EACH_SINCE {
-        return Ok(Ids::default());
-    }
     let action = ActorAction::SendEach { messages, received: client.received().take(&kind) };
     let ids: Vec<_> = client.write(Operation::Actors(ActorOperation { kind, action })).await?.try_into()?;
     Ok(ids.into())
@@ -101,6 +120,3 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The size of the largest message that joins a group, in bytes. A full group then fits into the window of a link.
 const GATHERED_MAX: usize = 1_024;
-
-/// The number of groups that a new message may join.
-const GROUPS_MAX: usize = 8;
