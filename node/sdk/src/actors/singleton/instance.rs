@@ -73,7 +73,7 @@ async fn live<A: Actor>(
     let (mut instance, mut task) = member.watch_start(start(make, fence, &member)).await.map_err(Error::Invalid)?;
     let was_stopped = tokio::select! {
         _ = &mut task => false,
-        () = instance.serve(batches) => task.await.is_ok(),
+        () = member.after_start(instance.serve(batches)) => task.await.is_ok(),
     };
     member.tell(HostInput::Ending(fence));
     let _ = tokio::time::timeout(LAST_REPLIES, std::mem::take(&mut instance.replies).join_all()).await;

@@ -9,18 +9,30 @@ use crate::actors::host::Member;
 use crate::client::ClientInternals as _;
 
 impl Member {
-    /// Runs a start, and reports it while it takes long. Then reports its end.
+    /// Runs a start, and reports it while it takes long. Then reports its failure, if it fails.
     pub(super) async fn watch_start<T>(&self, start: impl Future<Output = Result<T, String>>) -> Result<T, String> {
         let (mut start, mut waited) = (pin!(start), Duration::ZERO);
         loop {
             if let Ok(outcome) = tokio::time::timeout(SLOW_START, &mut start).await {
-                self.note_start(outcome.as_ref().err().cloned()).await;
+                if let Err(why) = &outcome {
+                    self.note_start(Some(why.clone())).await;
+                }
                 return outcome;
             }
             waited += SLOW_START;
             let why = format!("its start has not returned within {waited:?}");
             tracing::warn!("{}: {why}", self.kind);
             self.note_start(Some(why)).await;
+        }
+    }
+
+    /// Runs the work of an instance that has started, and ends the problem meanwhile.
+    pub(super) async fn after_start(&self, work: impl Future<Output = ()>) {
+        let mut work = pin!(work);
+        tokio::select! {
+            biased;
+            () = self.note_start(None) => work.await,
+            () = &mut work => {}
         }
     }
 
