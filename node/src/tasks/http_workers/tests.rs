@@ -260,6 +260,20 @@ async fn a_task_that_lost_many_workers_fails() {
 }
 
 #[tokio::test]
+async fn attempts_that_never_began_use_up_no_free_losses() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    fixture.start_again(1, FREE_LOSSES, CancellationToken::new());
+    let poll = Poll { max: 1, ..Poll::default() };
+    let mut attempt = fixture.workers.fetch(&id, poll, LONG, allow).await.unwrap().remove(0);
+    assert!(!attempt.is_loss_free());
+    attempt.previous.as_mut().unwrap().skipped = 1;
+    assert!(attempt.is_loss_free());
+    // Without its history, each earlier attempt may have begun.
+    assert!(!Outside { previous: None, is_brought: true, ..attempt }.is_loss_free());
+}
+
+#[tokio::test]
 async fn a_worker_learns_that_an_attempt_must_stop() {
     let fixture = Fixture::new();
     let id = fixture.register(&["resize"], 1, LONG).unwrap();
