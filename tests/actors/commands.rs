@@ -81,7 +81,8 @@ fn start() -> TestCluster {
         lan(settings);
         (settings.nodes, settings.demo_actors) = (1, true);
     });
-    cluster.until("it hosts them", || actor(&cluster, &["ls", "-o", "name"]).lines().eq([ACCOUNT, COUNTER]));
+    cluster.until("the node is ready", || cluster.is_ready(0));
+    assert_eq!(actor(&cluster, &["ls", "-o", "name"]), [ACCOUNT, COUNTER].join("\n"), "a ready node hosts its kinds");
     cluster
 }
 

@@ -16,6 +16,7 @@
 //! * The leader reports the present voters only after it has heard from them again. So a voter that died a moment ago
 //!   is missing.
 //! * A node whose disk does not answer is not ready, even if there is nothing to write.
+//! * A node is not ready before it hosts its kinds of actor. Otherwise a message through it could reach older code.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -71,6 +72,9 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Chec
         if is_joined && is_led {
             checks.push(Check::new("seat", seat(node, &status).await));
             checks.extend(node.identity().is_observer.then(|| Check::new("zookeeper", zookeeper(node, &status))));
+            if let Some(joining) = &node.readiness().actors {
+                checks.push(Check::that("actors", joining.has_ended(), "this node does not host its actors yet"));
+            }
         }
     }
     checks.push(Check::new("disk", node.readiness().disk_failure(timeout).await));

@@ -8,21 +8,25 @@ use actors::store::StoreHandle;
 use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
+use sdk::actors::host::Joining;
 
 /// The readiness state of a running node.
 pub(crate) struct Readiness {
     pub(crate) has_been_ready: AtomicBool,
     /// True while the port for ZooKeeper's clients takes all requests.
     pub(crate) serves_zookeeper: AtomicBool,
+    /// `None` if the node has no kinds of actor.
+    pub(crate) actors: Option<Joining>,
     disk: Disk,
 }
 
 impl Readiness {
-    /// Creates the state for a node with this store.
-    pub(crate) fn new(store: Option<StoreHandle>) -> Self {
+    /// Creates the state for a node with this store and these kinds of actor.
+    pub(crate) fn new(store: Option<StoreHandle>, actors: Option<Joining>) -> Self {
         Self {
             has_been_ready: AtomicBool::new(false),
             serves_zookeeper: AtomicBool::new(false),
+            actors,
             disk: Disk { store, signs: Mutex::default() },
         }
     }

@@ -254,8 +254,9 @@ impl Node {
             }
         }
         let is_leaving = AtomicBool::new(false);
-        let (probe, mastership, readiness) =
-            (node_runtime.probe(), node_runtime.mastership(), Readiness::new(Some(node_runtime.store())));
+        let (probe, mastership) = (node_runtime.probe(), node_runtime.mastership());
+        let hosts = Hosts::start(&client, &identity.name, plan.hosted);
+        let readiness = Readiness::new(Some(node_runtime.store()), hosts.joining());
         let output = node_runtime.output();
         if let Some(output) = &output {
             let logs = task_logs.clone();
@@ -292,7 +293,6 @@ impl Node {
             Some(http) => Some(Server::start(http, node, plan.keyring, service_thread.handle())?),
             None => None,
         };
-        let hosts = Hosts::start(&inside.client, &inside.identity.name, plan.hosted);
         Ok(Self { hosts, inside, node_runtime, server, zookeeper, fatal, _service_thread: service_thread })
     }
 }

@@ -185,7 +185,6 @@ impl Node {
         while readiness::checks(&*self.inside, DISK_MAX).await.iter().any(|check| check.failure.is_some()) {
             polling::pause(began.elapsed(), SEAT_POLL).await;
         }
-        self.hosts.joined().await;
     }
 
     /// Waits until this node cannot continue, and returns the reason: its disk failed, it does not belong to the

@@ -68,6 +68,10 @@ pub struct Hosts {
     kinds: Vec<Signals>,
 }
 
+/// The progress of a node in joining the hosts of its kinds.
+#[derive(Debug)]
+pub struct Joining(Vec<CancellationToken>);
+
 /// The steps in the life of the host of one kind. Each token is cancelled at its step.
 #[derive(Clone, Debug, Default)]
 struct Signals {
@@ -95,6 +99,12 @@ impl Hosts {
         future::join_all(self.kinds.iter().map(|kind| kind.joined.cancelled())).await;
     }
 
+    /// Returns a way to check for [`joined`](Self::joined) without waiting. `None` if the node has no kinds.
+    #[must_use]
+    pub fn joining(&self) -> Option<Joining> {
+        (!self.kinds.is_empty()).then(|| Joining(self.kinds.iter().map(|kind| kind.joined.clone()).collect()))
+    }
+
     /// Passes all actors on to other nodes, and completes the batches in progress within `time`. Stops at once when
     /// `no_quorum` resolves.
     pub async fn drain(mut self, time: Duration, no_quorum: impl Future) {
@@ -106,6 +116,13 @@ impl Hosts {
             _ = no_quorum => {}
         }
         self.tasks.shutdown().await;
+    }
+}
+
+impl Joining {
+    /// Returns true if the node has joined the hosts of each kind, or was refused.
+    pub fn has_ended(&self) -> bool {
+        self.0.iter().all(CancellationToken::is_cancelled)
     }
 }
 

@@ -437,7 +437,7 @@ fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
         never_votes: false,
         is_observer: false,
     };
-    let (toy, http_workers, readiness) = (toy.clone(), http_workers.clone(), Readiness::new(None));
+    let (toy, http_workers, readiness) = (toy.clone(), http_workers.clone(), Readiness::new(None, None));
     let task_logs = TaskLogs::start(None, Limits::default(), ::actors::Fatal::default()).unwrap();
     Arc::new(ToyNode { toy, http_workers, task_logs, readiness, identity })
 }
