@@ -53,6 +53,7 @@ impl Actor {
         }
         let mut methods = Vec::new();
         for item in &mut block.items {
+            check_spelling(item, &settings)?;
             if let ImplItem::Fn(function) = item {
                 methods.extend(Method::take_from(function)?);
             }
@@ -77,13 +78,27 @@ fn name_of(block: &ItemImpl) -> Result<Ident> {
         .ok_or_else(|| Error::new_spanned(&block.self_ty, PLACE))
 }
 
+/// Refuses an item that is one typing error away from a setting that the block lacks. Its default would apply in silence.
+fn check_spelling(item: &ImplItem, settings: &[ImplItem]) -> Result<()> {
+    let Some(name) = setting_name(item) else { return Ok(()) };
+    let mut missing = SETTINGS.iter().filter(|setting| !settings.iter().any(|item| is_named(item, setting)));
+    match missing.find(|setting| strsim::osa_distance(setting, &name.to_string()) == 1) {
+        Some(setting) => Err(Error::new(name.span(), format!("write `{setting}`, or move `{name}` to another block"))),
+        None => Ok(()),
+    }
+}
+
 fn is_named(item: &ImplItem, name: &str) -> bool {
+    setting_name(item).is_some_and(|it| it == name)
+}
+
+/// Returns the name of an item that could be a setting. A method may have any name.
+fn setting_name(item: &ImplItem) -> Option<&Ident> {
     match item {
-        ImplItem::Const(item) => item.ident == name,
-        ImplItem::Type(item) => item.ident == name,
-        // A method may have that name, too.
-        ImplItem::Fn(item) => item.sig.ident == name && item.sig.receiver().is_none(),
-        _ => false,
+        ImplItem::Const(item) => Some(&item.ident),
+        ImplItem::Type(item) => Some(&item.ident),
+        ImplItem::Fn(item) if item.sig.receiver().is_none() => Some(&item.sig.ident),
+        _ => None,
     }
 }
 

@@ -27,6 +27,8 @@ fn a_wrong_method_is_told_what_would_work() {
         ("fn upgrade(&self, version: u32, json: &[u8])", "takes no `self`"),
         ("pub fn m(&self, state: &Self::State)", "write out its type"),
         ("fn m(&self, #[answer] a: u8)", "`Result<…, Error>`"),
+        ("const VERISON: u32 = 2; pub fn m(&self)", "write `VERSION`"),
+        ("fn upgade(version: u32, json: &[u8])", "write `upgrade`"),
         ("pub fn new()", "another block"),
         ("pub fn m(&mut self)", "take `&self`"),
         ("pub fn m<T>(&self, t: T)", "cannot be generic"),
