@@ -29,8 +29,13 @@ impl World {
             seq: Seq(0),
             worker: SessionId(0),
         };
-        world.client = world.register(Duration::from_secs(3600));
+        world.replace_client();
         world
+    }
+
+    /// Opens a new session for the requests of the test. It lasts for an hour.
+    pub(super) fn replace_client(&mut self) {
+        (self.client, self.seq) = (self.register(Duration::from_secs(3600)), Seq(0));
     }
 
     /// Returns a state with one client session, and a session of node 1 with incarnation 1.

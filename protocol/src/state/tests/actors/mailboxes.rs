@@ -252,6 +252,26 @@ fn all_actors_that_await_a_task_hear_of_its_end_unless_they_are_removed() {
 }
 
 #[test]
+fn a_wait_and_the_once_key_of_a_dead_letter_outlast_a_month() {
+    let (mut stage, failing) = (Stage::new(), NewMessage { is_call: false, once: Some("x".into()), ..call("fail") });
+    stage.send("a", call("await"));
+    let dead = stage.send("b", failing.clone());
+    stage.work();
+    for _ in 0..45 {
+        stage.world.advance(Duration::from_secs(24 * 3600));
+        stage.world.expire();
+        stage.world.replace_client();
+        stage.session = stage.world.join_set(&kind(), 64, 1);
+        stage.host = ActorHost::new(kind(), stage.session, 1);
+        stage.work();
+    }
+    assert!(stage.send("b", failing) == dead && matches!(stage.reply(&dead), ReplyState::Done(Err(_))));
+    stage.world.client(Operation::Cancel { task: TaskId(1), reason: String::new() });
+    stage.work();
+    assert_eq!(stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", "a"))).state.unwrap().value, "ended");
+}
+
+#[test]
 fn a_message_that_keeps_failing_is_shown_until_its_last_try() {
     let mut stage = Stage::new();
     stage.send("a", NewMessage { is_call: false, ..call("fail") });
