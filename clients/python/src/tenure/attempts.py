@@ -121,7 +121,7 @@ class Attempt:
     @property
     def repeats(self) -> int:
         """The number of earlier attempts that may have begun. Unlike :attr:`number`, it leaves out the others."""
-        return int(self.previous["number"] - self.previous.get("skipped", 0)) if self.previous else 0
+        return begun_attempts(self.previous)
 
     def stop(self) -> None:
         """Note that the attempt has lost its right to run. An ``async`` function is cancelled."""
@@ -234,6 +234,11 @@ STARTED_BY = "_TENURE_STARTED_BY"
 
 #: Its ``starter`` is the attempt that has started the calling thread.
 THREAD = threading.local()
+
+
+def begun_attempts(previous: Mapping[str, Any] | None) -> int:
+    """Return the number of attempts that may have begun, up to the previous one."""
+    return int(previous.get("number", 0) - previous.get("skipped", 0)) if previous else 0
 
 
 def current() -> Attempt:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ..._compat import is_crash
+from ...attempts import begun_attempts
 from ..messages import Start
 
 
@@ -23,8 +24,7 @@ class Suspects:
         if start.previous is None:
             return False
         # It may have crashed another worker. A single attempt is also handed back when a worker is lost.
-        begun = start.previous.get("number", 0) - start.previous.get("skipped", 0)
-        is_repeated = start.previous.get("end") == "not-held" and begun > 1
+        is_repeated = start.previous.get("end") == "not-held" and begun_attempts(start.previous) > 1
         has_crashed = is_crash(start.previous.get("message"))
         return self._tasks.get(start.task, self._shares_processes and (is_repeated or has_crashed))
 
