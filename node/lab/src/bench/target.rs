@@ -112,7 +112,7 @@ const TARGETS: [(&str, Target); 79] = [
     // The time to live of 2 s, plus a tenth of it.
     ("lock.handover.holder_frozen.max", AtMost(2200.0)),
     ("actors.call_1.p50.ratio", AtMost(2.0)),
-    ("actors.many_128.per_s.ratio", AtLeast(0.7)),
+    ("actors.many_128.per_s.ratio", AtLeast(0.8)),
     ("actors.one_128.per_s.ratio", AtLeast(0.7)),
     ("actors.host_killed.median", AtMost(50.0)),
     ("actors.master_killed.median", AtMost(250.0)),
