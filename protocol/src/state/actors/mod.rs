@@ -109,7 +109,10 @@ impl State {
         messages.iter().try_for_each(check_message)?;
         let fresh: Vec<_> = messages.iter().filter(|message| self.actors.earlier(actor, message).is_none()).collect();
         if !fresh.is_empty() {
-            if !self.rights.shards.sets().contains_key(&actor.kind) {
+            // The node of a singleton that does not start is no member between its tries.
+            if !self.rights.shards.sets().contains_key(&actor.kind)
+                && !self.actors.failed_starts.contains_key(&actor.kind)
+            {
                 return Ok(Sent::NoHost);
             }
             if self.actors.waiting(actor) + fresh.len() as u32 > MAX_MAILBOX {

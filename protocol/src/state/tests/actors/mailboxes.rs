@@ -296,7 +296,11 @@ fn a_failed_start_is_shown_until_a_start_succeeds_or_none_is_tried() {
     }
     stage.world.kill_session(host);
     assert_eq!(stage.world.state.actor_kinds(&SetRange::new(SetPurpose::Singleton, "", 9)).len(), 1);
+    let action = ActorAction::Send { key: "".into(), messages: vec![call("1")], received: vec![] };
+    let send = Operation::Actors(ActorOperation { kind, action });
+    assert!(matches!(stage.world.client(send.clone()).try_into(), Ok(Sent::Accepted(_))), "it waits for the next try");
     stage.pass(FAILED_START_KEEP);
+    assert_eq!(stage.world.client(send).try_into(), Ok(Sent::NoHost));
     assert_eq!(stage.stuck(""), None);
 }
 
