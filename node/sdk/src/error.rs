@@ -138,8 +138,9 @@ pub enum Error {
     /// No node hosts the kind of actor with this name. The message was not sent.
     #[error("no node hosts actors of the kind `{}`", .0.escape_debug())]
     NoHost(String),
-    /// The message is stored, but its reply did not come in time. The actor has handled it, or will.
-    #[error("the message is stored, but its reply did not come in time")]
+    /// The cluster has accepted the message, but no reply has come. A durable actor has handled it, or will. A singleton
+    /// may have ended with it.
+    #[error("the message was accepted, but no reply has come")]
     NoReply {
         /// The time that the client waited.
         waited: Duration,

@@ -169,6 +169,7 @@ fn a_caller_learns_why_its_call_failed_and_a_polling_singleton_stops_in_order() 
             let client = cluster.client(0).timeout(LONG);
             let large = client.call_singleton("scribe", Request::Large).await;
             assert!(matches!(large, Err(Error::Actor(ActorFailure::Refused(_)))), "{large:?}");
+            assert!(large.unwrap_err().to_string().ends_with("has handled the call"));
             let panic = ActorFailure::Failed("the singleton has failed: it panicked: on purpose".into());
             assert_eq!(client.call_singleton("scribe", Request::Panic).await, Err(Error::Actor(panic)));
 

@@ -1,8 +1,8 @@
 //! Gathers the messages that the callers of one client send at the same moment into one request.
 //!
 //! A caller joins a group, and yields once, so that the other ready tasks can join. The first one to continue closes the
-//! group, and so does a message that cannot join it.
-//! No caller waits for a timer or for another request, and any of them drives the request.
+//! group, and so does a message that cannot join it. No caller waits for a timer or for another request, and any of them
+//! drives the request.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

@@ -65,9 +65,11 @@ fn problem(capacity: &Capacity) -> ClusterProblem {
             "delete keys, queue items or actors",
         ),
         Resource::OnceKeys => (share("the once keys of counters"), "once keys", "wait an hour until they expire"),
-        Resource::Messages => {
-            (share("the messages and replies of actors"), "messages", "add hosts, keep once keys for a shorter time")
-        }
+        Resource::Messages => (
+            share("the messages and replies of actors"),
+            "messages",
+            "add hosts, keep once keys for a shorter time, delete other data",
+        ),
         Resource::Replies => (size("unconfirmed replies"), "writes", CLOSE_SESSIONS),
         Resource::Sessions => (count("the cluster", "sessions"), "sessions", CLOSE_SESSIONS),
         Resource::HostedSessions => (count("one node", "sessions"), "sessions at that node", CLOSE_SESSIONS),
