@@ -11,6 +11,7 @@ import time
 from collections import deque
 from collections.abc import Iterable
 from concurrent.futures import Future, InvalidStateError
+from concurrent.futures._base import PENDING, RUNNING
 from contextlib import suppress
 from typing import Any
 
@@ -106,7 +107,7 @@ class _Watcher:
         if self._due:
             with suppress(RuntimeError):  # The program ends.
                 self._staff()
-        return {id: futures for id, futures in group.items() if not all(future.done() for future in futures)}
+        return {id: futures for id, futures in group.items() if any(map(_is_open, futures))}
 
     def _watch(self, group: Group, wait: float, request: Hangup) -> None:
         """Wait until tasks of a group have ended. End their futures, and remove them from the group."""
@@ -144,6 +145,11 @@ class _Watcher:
                 return {ids[0]: error}
             # The error may concern a single task.
             return {id: end for one in ids for id, end in self._look([one], 0.0, request).items()}
+
+
+def _is_open(future: Future[Any]) -> bool:
+    """Return true if a future has not ended. Each request asks this for a whole group, so it takes no lock."""
+    return future._state in (PENDING, RUNNING)
 
 
 def _settle(future: Future[Any], end: Any) -> None:

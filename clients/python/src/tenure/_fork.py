@@ -77,21 +77,23 @@ class OwnFuture(Future[T]):
 
     def __init__(self) -> None:
         self._process = process()
-        self._conditions = PerProcess(threading.Condition)
+        self._conditions: dict[tuple[int, int], threading.Condition] = {}
         super().__init__()
 
     @property
     def _condition(self) -> threading.Condition:
         """The lock that every use of a future takes first, also ``wait`` and ``as_completed``."""
-        condition = self._conditions.get()
-        if self._process != process():
+        own = process()
+        condition = self._conditions.get(own) or self._conditions.setdefault(own, threading.Condition())
+        if self._process != own:
             with condition:
                 self._fail_if_inherited()
         return condition
 
     @_condition.setter
-    def _condition(self, _: threading.Condition) -> None:
-        """Ignore the lock of the base class, which a thread of the parent may hold at a fork."""
+    def _condition(self, condition: threading.Condition) -> None:
+        """Keep the lock of the base class for this process alone, because a thread may hold it at a fork."""
+        self._conditions[self._process] = condition
 
     def _fail_if_inherited(self) -> None:
         if self._process == process():
