@@ -64,7 +64,9 @@ impl Order {
         Ok(())
     }
 
-    pub fn notes(&self, notes: &HashSet<String>) -> HashSet<String> {
+    /// Returns the notes, and changes their order.
+    pub fn notes(&self, notes: &mut HashSet<String>) -> HashSet<String> {
+        notes.reserve(1_000);
         notes.clone()
     }
 

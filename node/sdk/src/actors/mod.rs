@@ -5,6 +5,7 @@
 mod address;
 mod answers;
 mod call;
+mod canonical;
 mod durable;
 mod errors;
 pub mod host;

@@ -12,6 +12,7 @@ use protocol::hosting::{Handled, HostInput, Run};
 use protocol::state::ActorFailure::{self, Failed, UnreadableMessage};
 use protocol::state::{MessageBatch, SetId, SetPurpose};
 
+use super::canonical::Canonical;
 use super::durable::{decode_state, encode};
 use super::host::{Hosted, Jobs, Member, Runner};
 use super::{DurableActor, Turn};
@@ -76,14 +77,15 @@ async fn take_turn<A: DurableActor>(
         (None, _) => A::State::default(),
     };
     let message = serde_json::from_slice(message).map_err(|error| UnreadableMessage(error.to_string()))?;
-    let before = encode("state", &state);
+    let before = Canonical::of(&state);
     let reply = actor.handle(&mut turn, message, &mut state).await.map_err(|error| error.0)?;
 
     let reply = encode("reply", &reply).map_err(Failed)?;
     let effects = turn.effects.into_iter().collect::<Result<_, _>>().map_err(Failed)?;
     let json = encode("state", &state).map_err(Failed)?;
-    // Two equal hash maps differ in their order, but one that a turn has only read keeps its own.
-    let is_same = |known: &Bytes| *known == json || (before.as_ref() == Ok(&json) && is_reordering(known, &json));
+    // Two equal hash maps differ in the order of their JSON.
+    let is_unchanged = || before.is_some() && before == Canonical::of(&state);
+    let is_same = |known: &Bytes| *known == json || (is_reordering(known, &json) && is_unchanged());
     // A question to an actor that does not exist must not create it.
     if turn.is_deleted || (stored.is_none() && encode("state", &A::State::default()).is_ok_and(|it| is_same(&it))) {
         return Ok(Handled { reply, state: None, effects });
@@ -105,7 +107,7 @@ fn is_reordering(one: &[u8], other: &[u8]) -> bool {
         bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
         counts
     };
-    counts(one) == counts(other)
+    one.len() == other.len() && counts(one) == counts(other)
 }
 
 /// The time after which no further turn joins a report, so that slow turns do not delay the replies of earlier ones.
