@@ -298,7 +298,9 @@ fn weight(answer: &Answer) -> u64 {
         Answer::Transacted(transacted) => REPLY_BYTES + transacted.bytes(),
         Answer::TreeChanged(results) => REPLY_BYTES + results.bytes(),
         Answer::Actors(ActorAnswer::Sent(Sent::Accepted(ids))) => REPLY_BYTES + 8 * ids.len() as u64,
-        Answer::Actors(ActorAnswer::SentEach(ids)) => REPLY_BYTES + 16 * ids.len() as u64,
+        Answer::Actors(ActorAnswer::SentEach(results)) => {
+            REPLY_BYTES + results.iter().map(|sent| if sent.is_ok() { 48 } else { 192 }).sum::<u64>()
+        }
         Answer::Actors(ActorAnswer::Judged(verdicts)) => REPLY_BYTES + verdicts.len() as u64,
         Answer::Jobs(JobAnswer::Job(job)) => REPLY_BYTES + TASK_BYTES + job.fields().size() as u64,
         Answer::Task(view) => REPLY_BYTES + TASK_BYTES + LINE_BYTES * view.history.len() as u64,

@@ -15,7 +15,8 @@ use futures_util::future::BoxFuture;
 use protocol::MessageId;
 use protocol::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE};
 use protocol::state::{
-    ActorAction, ActorId, ActorOperation, ActorQuery, NewMessage, Operation, Query, ReplyState, Sent, SetId,
+    ActorAction, ActorFailure, ActorId, ActorOperation, ActorQuery, NewMessage, Operation, Query, ReplyState, Sent,
+    SetId, SetPurpose,
 };
 use tokio::time::Instant;
 
@@ -123,10 +124,12 @@ impl Exchange {
 
     /// Appends a message, if possible in one request with those of other calls.
     pub(super) async fn send_one(&self, message: NewMessage) -> Result<MessageId, Error> {
-        match self.client.outbox().send(&self.client, &self.actor, &message).await? {
-            Some(id) => Ok(id),
-            None => Ok(self.send(vec![message]).await?.pop().unwrap_or_default()),
-        }
+        let mut ids = match self.client.outbox().send(&self.client, &self.actor, &message).await? {
+            Some(Sent::Accepted(ids)) => ids,
+            Some(Sent::MailboxFull) => return Err(Error::MailboxFull),
+            Some(Sent::NoHost) | None => self.send(vec![message]).await?,
+        };
+        Ok(ids.pop().unwrap_or_default())
     }
 
     /// Appends messages to the mailbox. Waits while the kind has no host, because the nodes may be starting.
@@ -157,12 +160,20 @@ impl Exchange {
             match self.client.clone().timeout(self.left()).read(query).await.map(ReplyState::try_from) {
                 Ok(Ok(ReplyState::Done(result))) => {
                     self.client.received().lock().entry(self.actor.kind.clone()).or_default().push(id);
-                    return result.map_err(Error::Actor);
+                    return result.map_err(|failure| self.error(failure));
                 }
                 Err(Error::Busy) if self.left() > PAUSE_MAX => tokio::time::sleep(PAUSE_MAX).await,
                 _ => return Err(Error::NoReply { waited: self.began.elapsed() }),
             }
         }
+    }
+
+    /// Returns the error for a failed call. A refused turn has no effect, but a singleton has only its reply refused.
+    fn error(&self, mut failure: ActorFailure) -> Error {
+        if let (SetPurpose::Singleton, ActorFailure::Refused(why)) = (self.actor.kind.purpose, &mut failure) {
+            why.push_str("; but the singleton has handled the call");
+        }
+        Error::Actor(failure)
     }
 
     fn left(&self) -> Duration {

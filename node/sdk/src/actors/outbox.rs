@@ -9,9 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use protocol::MessageId;
 use protocol::state::bounds::MAX_BATCH_MESSAGES;
-use protocol::state::{ActorAction, ActorId, ActorOperation, NewMessage, Operation, SetId};
+use protocol::state::{ActorAction, ActorId, ActorOperation, NewMessage, Operation, Refused, Sent, SetId};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
@@ -34,17 +33,17 @@ enum Stage {
 }
 
 type Keyed = (Arc<str>, NewMessage);
-type Ids = Arc<[Option<MessageId>]>;
-type Request = Shared<BoxFuture<'static, Result<Ids, Error>>>;
+type Results = Arc<[Result<Sent, Refused>]>;
+type Request = Shared<BoxFuture<'static, Result<Results, Error>>>;
 
 impl Outbox {
-    /// Appends a message together with others. Returns `None` if it was not appended, and must be sent alone.
+    /// Sends a message together with others. Returns `None` if it must be sent alone.
     pub(super) async fn send(
         &self,
         client: &Client,
         to: &ActorId,
         message: &NewMessage,
-    ) -> Result<Option<MessageId>, Error> {
+    ) -> Result<Option<Sent>, Error> {
         if client.seen_version().unwrap_or_default() < ActorAction::SEND_EACH_SINCE {
             return Ok(None);
         }
@@ -55,12 +54,12 @@ impl Outbox {
                 && group.client.call_timeout() == client.call_timeout()
                 && let Some(index) = group.join(keyed())
             {
-                return group.id_at(index).await;
+                return group.result(index).await.map(Some);
             }
             // One poll starts the request, so that this message does not overtake it.
             group.close().now_or_never();
         }
-        if is_small { self.open(client, &to.kind, keyed()).id_at(0).await } else { Ok(None) }
+        if is_small { self.open(client, &to.kind, keyed()).result(0).await.map(Some) } else { Ok(None) }
     }
 
     fn newest(&self, kind: &SetId) -> Option<Arc<Group>> {
@@ -70,9 +69,7 @@ impl Outbox {
     fn open(&self, client: &Client, kind: &SetId, first: Keyed) -> Arc<Group> {
         let stage = Mutex::new(Stage::Open(vec![first]));
         let group = Arc::new(Group { client: client.clone(), kind: kind.clone(), stage });
-        let mut groups = lock(&self.0);
-        groups.retain(|_, group| group.strong_count() > 0);
-        groups.insert(kind.clone(), Arc::downgrade(&group));
+        lock(&self.0).insert(kind.clone(), Arc::downgrade(&group));
         group
     }
 }
@@ -89,10 +86,11 @@ impl Group {
         }
     }
 
-    /// Lets other callers join, and waits for the id of one message.
-    async fn id_at(&self, index: usize) -> Result<Option<MessageId>, Error> {
+    /// Lets other callers join, and waits for the result of one message.
+    async fn result(&self, index: usize) -> Result<Sent, Error> {
         tokio::task::yield_now().await;
-        Ok(self.close().await?.get(index).copied().flatten())
+        let sent = self.close().await?.get(index).cloned();
+        Ok(sent.ok_or_else(|| Error::UnreadableReply("the cluster has not answered every message".into()))??)
     }
 
     fn close(&self) -> Request {
@@ -108,10 +106,19 @@ impl Group {
     }
 }
 
-async fn write(client: Client, kind: SetId, messages: Vec<Keyed>) -> Result<Ids, Error> {
+impl Drop for Group {
+    fn drop(&mut self) {
+        let mut groups = lock(&self.client.outbox().0);
+        if groups.get(&self.kind).is_some_and(|newest| newest.strong_count() == 0) {
+            groups.remove(&self.kind);
+        }
+    }
+}
+
+async fn write(client: Client, kind: SetId, messages: Vec<Keyed>) -> Result<Results, Error> {
     let action = ActorAction::SendEach { messages, received: client.received().take(&kind) };
-    let ids: Vec<_> = client.write(Operation::Actors(ActorOperation { kind, action })).await?.try_into()?;
-    Ok(ids.into())
+    let results: Vec<_> = client.write(Operation::Actors(ActorOperation { kind, action })).await?.try_into()?;
+    Ok(results.into())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

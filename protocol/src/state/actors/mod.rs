@@ -85,13 +85,8 @@ impl State {
             ActorAction::SendEach { messages, received } => {
                 check_count(messages.len(), MAX_BATCH_MESSAGES, "messages in one request")?;
                 received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
-                let ids = messages.iter().map(|(key, message)| {
-                    match self.send(&actor(key), std::slice::from_ref(message), changes) {
-                        Ok(Sent::Accepted(mut ids)) => ids.pop(),
-                        Ok(Sent::MailboxFull | Sent::NoHost) | Err(_) => None,
-                    }
-                });
-                Ok(Answer::Actors(ActorAnswer::SentEach(ids.collect())))
+                let sent = messages.iter().map(|(key, it)| self.send(&actor(key), std::slice::from_ref(it), changes));
+                Ok(Answer::Actors(ActorAnswer::SentEach(sent.collect())))
             }
             ActorAction::NoteStart { failure } => self.note_start(kind, failure.as_deref()).map(|()| Answer::Ok),
         }

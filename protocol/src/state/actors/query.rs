@@ -76,8 +76,8 @@ pub enum ActorAnswer {
     Kinds(Vec<ActorKindView>),
     /// Some dead letters.
     DeadLetters(Vec<DeadLetter>),
-    /// The id of each message. `None` if it was not appended; sending it alone tells the reason.
-    SentEach(Vec<Option<MessageId>>),
+    /// The result for each message.
+    SentEach(Vec<Result<Sent, Refused>>),
     /// The work of a host, with the origin of each message in order. It is used only if not all come from clients.
     MailWithOrigins(Mail, Vec<MessageOrigin>),
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Answer, Room, RosterView, Summary, WorkerView};
+use super::{Answer, Refused, Room, RosterView, Summary, WorkerView};
 use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
@@ -106,7 +106,7 @@ contents! {
     Vec<bool>: Answer::Actors(ActorAnswer::Judged(verdicts)) => verdicts,
     ReplyState: Answer::Actors(ActorAnswer::Reply(reply)) => reply,
     Option<Mail>: Answer::Actors(mail @ (ActorAnswer::Mail(_) | ActorAnswer::MailWithOrigins(..))) => mail.into_mail(),
-    Vec<Option<crate::MessageId>>: Answer::Actors(ActorAnswer::SentEach(ids)) => ids,
+    Vec<Result<Sent, Refused>>: Answer::Actors(ActorAnswer::SentEach(results)) => results,
     ActorView: Answer::Actors(ActorAnswer::Actor(actor)) => *actor,
     Vec<ActorLine>: Answer::Actors(ActorAnswer::Actors(actors)) => actors,
     Vec<ActorKindView>: Answer::Actors(ActorAnswer::Kinds(kinds)) => kinds,

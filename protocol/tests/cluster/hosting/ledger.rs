@@ -140,10 +140,10 @@ impl Ledger {
             (ActorAction::Send { key, messages, .. }, Answer::Actors(_) | Answer::Refused(Refused::Quota(_))) => {
                 self.check_refusal(&actor(key), messages.len())?;
             }
-            (ActorAction::SendEach { messages, .. }, Answer::Actors(ActorAnswer::SentEach(ids))) => {
-                messages.iter().zip(ids).try_for_each(|((key, message), id)| match id {
-                    Some(id) => self.accept(&actor(key), message, *id),
-                    None => self.check_refusal(&actor(key), 1),
+            (ActorAction::SendEach { messages, .. }, Answer::Actors(ActorAnswer::SentEach(results))) => {
+                messages.iter().zip(results).try_for_each(|((key, message), sent)| match sent {
+                    Ok(Sent::Accepted(ids)) => self.accept(&actor(key), message, ids[0]),
+                    _ => self.check_refusal(&actor(key), 1),
                 })?;
             }
             (ActorAction::Report { session, reports }, Answer::Actors(ActorAnswer::Judged(verdicts))) => {

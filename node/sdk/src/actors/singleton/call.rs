@@ -1,6 +1,6 @@
 //! A call of a singleton that tells why it has failed. The port of a ractor call can only be dropped.
 
-use protocol::state::{ActorFailure, ActorId, NewMessage};
+use protocol::state::{ActorId, NewMessage};
 use ractor::{Message, RpcReplyPort};
 use tokio::sync::oneshot;
 
@@ -29,15 +29,7 @@ impl Client {
             port.ok_or_else(|| Error::Invalid("the message is no call; mark its variant with `#[rpc]`".into()))?;
         let exchange = Exchange::begin(self.clone(), ActorId::singleton(name));
         let id = exchange.send_one(NewMessage { body, is_call: true, once: None, keep: exchange.keep() }).await?;
-        let _ = port.send(exchange.reply(id).await.map_err(as_handled)?.into());
+        let _ = port.send(exchange.reply(id).await?.into());
         reply.await.map_err(|_| Error::UnreadableReply(format!("it is no `{}`", std::any::type_name::<R>())))
     }
-}
-
-/// Says that a call has had its effect if only its reply was refused. The refused turn of a durable actor has none.
-fn as_handled(mut error: Error) -> Error {
-    if let Error::Actor(ActorFailure::Refused(why)) = &mut error {
-        why.push_str("; but the singleton has handled the call");
-    }
-    error
 }

@@ -82,6 +82,10 @@ impl Stage {
 
     fn replace_host(&mut self, version: u32) {
         self.world.kill_session(self.session);
+        self.join(version);
+    }
+
+    fn join(&mut self, version: u32) {
         self.session = self.world.join_set(&kind(), 64, version);
         self.host = ActorHost::new(kind(), self.session, version);
     }
@@ -196,6 +200,8 @@ fn a_full_mailbox_refuses_new_messages_and_a_removal_leaves_nothing() {
     let last = stage.send("a", once.clone());
     assert_eq!(stage.try_send("a", vec![call("")]).try_into(), Ok(Sent::MailboxFull));
     assert_eq!(stage.send("a", once), last);
+    let each = ActorAction::SendEach { messages: vec![("a".into(), call(""))], received: vec![] };
+    assert_eq!(stage.act(each).try_into(), Ok(vec![Ok(Sent::MailboxFull)]));
     stage.world.advance(Duration::from_secs(1));
     stage.world.expire();
     stage.world.assert_restorable();
@@ -261,8 +267,7 @@ fn a_wait_and_the_once_key_of_a_dead_letter_outlast_a_month() {
         stage.world.advance(Duration::from_secs(24 * 3600));
         stage.world.expire();
         stage.world.replace_client();
-        stage.session = stage.world.join_set(&kind(), 64, 1);
-        stage.host = ActorHost::new(kind(), stage.session, 1);
+        stage.join(1);
         stage.work();
     }
     assert!(stage.send("b", failing) == dead && matches!(stage.reply(&dead), ReplyState::Done(Err(_))));
