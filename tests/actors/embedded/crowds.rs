@@ -1,10 +1,12 @@
 //! Many messages and answers at once.
 
 use futures_util::future::try_join_all;
+use sdk::client::ClientInternals as _;
 use serde::{Deserialize, Serialize};
 use tenure::actor::{ActorError, DurableActor, Turn};
+use tenure::testing::TestCluster;
 
-use super::{LONG, until, with_cluster};
+use super::{LONG, index_of, until, with_cluster};
 
 /// An actor that asks others for numbers, and adds up their answers.
 struct Survey;
@@ -34,7 +36,7 @@ impl DurableActor for Survey {
     }
 }
 
-struct Counter;
+pub(super) struct Counter;
 
 #[tenure::actor]
 impl Counter {
@@ -49,29 +51,37 @@ impl Counter {
 
 #[test]
 fn ten_thousand_answers_arrive_once_across_a_failover() {
-    survey_across_a_failover(3, 10_000);
+    with_cluster(|nodes| nodes.actor(Survey), async |cluster| survey_across_a_failover(cluster, 10_000).await);
 }
 
 #[test]
 fn answers_arrive_from_a_host_without_the_log() {
     // At most seven nodes vote.
-    survey_across_a_failover(8, 200);
-}
-
-fn survey_across_a_failover(nodes: usize, answers: u64) {
     with_cluster(
-        |cluster| cluster.nodes(nodes).actor(Survey),
-        async |mut cluster| {
-            let master = cluster.master().await;
-            let client = cluster.client((master + 1) % nodes).timeout(LONG);
-            let survey = client.actor::<Survey>("all");
-            let ask = |from| survey.send(Step::Ask { from, to: from + 100 }).into_future();
-            try_join_all((0..answers).step_by(100).map(ask)).await.unwrap();
-            cluster.kill(master);
-            until(async || client.actor_kinds("", 1).await.unwrap()[0].counts.waiting == 0).await;
-            assert_eq!(survey.call(Step::Ask { from: 0, to: 0 }).await, Ok((0..answers).sum()));
+        |nodes| nodes.nodes(8).actor(Survey),
+        async |cluster| {
+            let (kind, mut keys) = (cluster.client(0).timeout(LONG).actors("survey"), (0..200).cycle());
+            until(async || {
+                let host = kind.inspect(&keys.next().unwrap().to_string()).await.unwrap().host;
+                let Some((node, _)) = host else { return false };
+                // Only a node with the log knows its version.
+                cluster.client(index_of(&node)).backend().version().await.is_none()
+            })
+            .await;
+            survey_across_a_failover(cluster, 200).await;
         },
     );
+}
+
+async fn survey_across_a_failover(mut cluster: TestCluster, answers: u64) {
+    let master = cluster.master().await;
+    let client = cluster.client(usize::from(master == 0)).timeout(LONG);
+    let survey = client.actor::<Survey>("all");
+    let ask = |from| survey.send(Step::Ask { from, to: from + 100 }).into_future();
+    try_join_all((0..answers).step_by(100).map(ask)).await.unwrap();
+    cluster.kill(master);
+    until(async || client.actor_kinds("", 1).await.unwrap()[0].counts.waiting == 0).await;
+    assert_eq!(survey.call(Step::Ask { from: 0, to: 0 }).await, Ok((0..answers).sum()));
 }
 
 #[test]

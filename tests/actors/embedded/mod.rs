@@ -3,6 +3,7 @@
 mod crowds;
 mod deployments;
 mod durable;
+mod hosts;
 mod methods;
 mod shards;
 #[cfg(feature = "ractor-0-16")]

@@ -3,14 +3,16 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use protocol::state::{Query, Stalls, StuckCause};
+use futures_util::{FutureExt as _, future};
+use protocol::client::Work;
+use protocol::state::{ActorAction, ActorOperation, Operation, Query, Stalls, StuckCause};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call, cast};
 use ractor_cluster::RactorClusterMessage;
 use sdk::client::ClientInternals as _;
 use tenure::actor::ActorFailure;
 use tenure::prelude::*;
 
-use super::{LONG, index_of, until, with_cluster};
+use super::{LONG, hosts, index_of, until, with_cluster};
 
 /// An actor that writes down each of its steps, with its fence. It also works without messages.
 #[derive(Clone, Default)]
@@ -191,6 +193,22 @@ fn the_cluster_learns_why_a_singleton_does_not_start() {
             let why = StuckCause::NotStarted("its closure panicked: no device".into());
             let stalls = async || Stalls::try_from(client.read(Query::Stalls { prefix: "".into() }).await.unwrap());
             until(async || stalls().await.unwrap().actors.iter().any(|stuck| stuck.cause == why)).await;
+        },
+    );
+}
+
+#[test]
+fn a_singleton_works_while_the_note_of_its_start_is_pending() {
+    with_cluster(
+        |nodes| nodes.nodes(1),
+        async |cluster| {
+            let client = cluster.client(0).timeout(LONG);
+            let scribe = sdk::actors::singleton::hosted("scribe", |fence| (Scribe::default(), fence));
+            let _hosts = hosts::host(&client, scribe, |work| {
+                let Work::Write(Operation::Actors(ActorOperation { action, .. })) = work else { return None };
+                matches!(action, ActorAction::NoteStart { .. }).then(|| future::pending().boxed())
+            });
+            client.call_singleton("scribe", Request::Fence).await.unwrap();
         },
     );
 }

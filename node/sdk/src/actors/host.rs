@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Client, ClientInternals as _, until_answered};
+use crate::client::{Client, ClientInternals as _, polling, until_answered};
 use crate::coordination::session::Session;
 use crate::error::Error;
 
@@ -183,6 +183,7 @@ impl Hosted {
         }
         let (sender, inputs) = mpsc::unbounded_channel();
         let member = Member { client: client.clone(), kind: self.kind.clone(), session, inputs: sender };
+        member.catch_up().await?;
         let count = self.kind.purpose.count().unwrap_or(1);
         member.change(ShardAction::Join { count, value: node.clone(), version: self.version }).await?;
         Ok((member, inputs))
@@ -219,6 +220,16 @@ impl Member {
     pub(super) async fn change(&self, action: ShardAction) -> Result<(), Error> {
         let operation = ShardOperation { set: self.kind.clone(), session: self.session.id(), action };
         self.request(Work::Write(Operation::Shards(operation))).await
+    }
+
+    /// Waits until the state of this node contains the session. A host reads its mail from that state, so its actors
+    /// would stand still while the node receives a snapshot.
+    async fn catch_up(&self) -> Result<(), Error> {
+        let (local, began) = (self.client.clone().stale(), Instant::now());
+        while local.status().await?.revision.0 < self.session.id().0 {
+            polling::pause(began.elapsed(), CATCH_UP_POLL).await;
+        }
+        Ok(())
     }
 
     /// Passes an input to the host, unless it has ended.
@@ -315,6 +326,9 @@ async fn join_all(jobs: &mut Jobs) -> Result<(), Error> {
 
 /// The time that a node has to release its shards, also if its drain time is shorter.
 const LEAVE_MAX: Duration = Duration::from_secs(2);
+
+/// The shortest pause between two looks at the state of this node.
+const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 
 /// The shortest and the longest pause before a node joins again. It doubles while the sessions are short.
 const PAUSE_MIN: Duration = Duration::from_millis(50);

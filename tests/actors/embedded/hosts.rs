@@ -1,0 +1,67 @@
+//! Hosts whose requests the test answers or delays.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use actors::KeptSession;
+use futures_util::FutureExt as _;
+use futures_util::future::{self, BoxFuture};
+use protocol::SessionId;
+use protocol::client::{Consistency, Work};
+use protocol::state::{Answer, Host, OpenSession, Operation, Query};
+use sdk::actors::host::{Hosted, Hosts};
+use sdk::client::{Backend, ClientInternals as _};
+use tenure::{Client, Error, Profile};
+
+use super::crowds::Counter;
+use super::{LONG, with_cluster};
+
+#[test]
+fn a_node_takes_no_shards_while_its_state_is_behind() {
+    with_cluster(
+        |nodes| nodes.nodes(1),
+        async |cluster| {
+            let (client, looks) = (cluster.client(0).timeout(LONG), AtomicU32::new(0));
+            let _hosts = host(&client, sdk::actors::durable(Counter), move |work| match work {
+                Work::Read(Query::Summary, Consistency::Stale) if looks.fetch_add(1, Ordering::SeqCst) < 3 => {
+                    Some(future::ok(Answer::Summary(Default::default())).boxed())
+                }
+                Work::Write(Operation::Shards(_)) if looks.load(Ordering::SeqCst) <= 3 => panic!("it joins too early"),
+                _ => None,
+            });
+            assert_eq!(client.to::<Counter>("c").next(String::new()).await, Ok(1));
+        },
+    );
+}
+
+/// Hosts a kind. `intercept` may answer a request instead of the cluster.
+pub(super) fn host(
+    client: &Client,
+    kind: Hosted,
+    intercept: impl Fn(&Work) -> Intercepted + Send + Sync + 'static,
+) -> Hosts {
+    Hosts::start(&Client::new(Arc::new(Proxy(client.clone(), intercept)), Profile::LAN), "n1", [kind])
+}
+
+type Intercepted = Option<BoxFuture<'static, Result<Answer, Error>>>;
+
+struct Proxy<F>(Client, F);
+
+impl<F: Fn(&Work) -> Intercepted + Send + Sync + 'static> Backend for Proxy<F> {
+    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        self.1(&work).unwrap_or_else(|| self.0.backend().call(work, timeout))
+    }
+
+    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+        self.0.backend().keep(opening, timeout)
+    }
+
+    fn end(&self, session: SessionId) {
+        self.0.backend().end(session);
+    }
+
+    fn host(&self) -> Option<Host> {
+        self.0.backend().host()
+    }
+}
