@@ -18,6 +18,7 @@ mod linger;
 #[cfg(target_os = "linux")]
 mod linux;
 mod portable;
+mod sample;
 mod session;
 
 use std::fs::File;
@@ -39,6 +40,7 @@ use tokio::net::TcpStream;
 pub use self::abort::Abort;
 pub use self::launch::{Command, Launch};
 pub use self::linger::Linger;
+pub use self::sample::Sample;
 pub use self::session::ProcessSession;
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
@@ -130,6 +132,11 @@ pub trait System: Sync {
     /// Returns the memory that this process may use, in bytes.
     fn memory_limit(&self) -> Option<u64>;
 
+    /// Returns the number of NVIDIA GPUs that this process can use. The fallback knows none.
+    fn gpus(&self) -> usize {
+        0
+    }
+
     /// Asks the allocator to return unused memory to the system, unless it does so by itself.
     fn trim_memory(&self);
 
@@ -137,7 +144,13 @@ pub trait System: Sync {
 
     /// Starts a child as the leader of a new [`ProcessSession`]. On Linux, the kernel kills it when the calling thread
     /// ends. The caller must collect it. This blocks while the folder or the program of the child is unreachable.
+    ///
+    /// When memory runs out, Linux kills the processes of that session before this one.
     fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid>;
+
+    /// Raises the OOM scores that [`Self::spawn`] may have missed in a session. It misses none unless this process
+    /// forbids core files. This may block.
+    fn raise_oom_scores(&self, _leader: Pid) {}
 
     /// Returns a descriptor that becomes readable when a process has ended, or `None` if the system has none.
     fn process_descriptor(&self, id: Pid) -> io::Result<Option<OwnedFd>>;
@@ -175,6 +188,23 @@ pub trait System: Sync {
 
     /// Returns the bytes of a process that are in RAM.
     fn resident_bytes(&self, id: Pid) -> Option<u64>;
+
+    /// Measures the session that has this leader. This blocks while one of its processes hangs in the kernel.
+    fn sample(&self, _leader: Pid) -> Option<Sample> {
+        None
+    }
+
+    /// Returns the memory of the processes of a [`Sample`] in bytes, with each shared page counted once. This may block,
+    /// and its cost grows with the memory.
+    fn joint_memory(&self, _processes: &[Pid]) -> Option<u64> {
+        None
+    }
+
+    /// Returns the processor time of an ended child that is not collected yet, with that of the children that it has
+    /// collected.
+    fn final_processor_time(&self, _child: Pid) -> Option<Duration> {
+        None
+    }
 }
 
 /// A timer that counts the time in which the machine sleeps. It stops when it is dropped.

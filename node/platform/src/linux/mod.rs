@@ -2,11 +2,14 @@
 
 mod census;
 mod descriptors;
+mod gpus;
 mod machine;
+mod oom;
 mod proc;
 mod sockets;
 mod spawn;
 mod timer;
+mod usage;
 
 use std::fs::{self, File};
 use std::io;
@@ -31,7 +34,7 @@ use rustix::process::{PidfdFlags, pidfd_open};
 use tokio::net::TcpStream;
 
 use super::portable::Portable;
-use super::{Launch, Listener, Peer, Process, SignalReader, Stat, System, Timer};
+use super::{Launch, Listener, Peer, Process, Sample, SignalReader, Stat, System, Timer};
 
 /// The system with all calls of Linux.
 pub(super) struct Linux;
@@ -157,6 +160,10 @@ impl System for Linux {
         group.into_iter().chain(kib(&read("/proc/meminfo"), "MemTotal:")).min()
     }
 
+    fn gpus(&self) -> usize {
+        gpus::count()
+    }
+
     #[cfg(target_env = "gnu")]
     #[expect(unsafe_code, reason = "the allocator has no safe interface for this")]
     fn trim_memory(&self) {
@@ -168,7 +175,11 @@ impl System for Linux {
     fn trim_memory(&self) {}
 
     fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid> {
-        spawn::spawn(&launch)
+        spawn::spawn(&launch).inspect(|&id| oom::raise_session(id))
+    }
+
+    fn raise_oom_scores(&self, leader: Pid) {
+        oom::raise_session(leader);
     }
 
     fn process_descriptor(&self, id: Pid) -> io::Result<Option<OwnedFd>> {
@@ -214,6 +225,18 @@ impl System for Linux {
 
     fn resident_bytes(&self, id: Pid) -> Option<u64> {
         kib(&read(&format!("/proc/{id}/status")), "VmRSS:")
+    }
+
+    fn sample(&self, leader: Pid) -> Option<Sample> {
+        Some(usage::sample(leader))
+    }
+
+    fn joint_memory(&self, processes: &[Pid]) -> Option<u64> {
+        Some(usage::joint_memory(processes))
+    }
+
+    fn final_processor_time(&self, child: Pid) -> Option<Duration> {
+        usage::final_processor_time(child)
     }
 }
 

@@ -1,0 +1,143 @@
+//! The processor time and the memory that the processes of a session use.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+use std::{mem, thread};
+
+use nix::libc;
+use nix::unistd::Pid;
+
+use super::{census, field, kib, read};
+use crate::Sample;
+
+/// Measures a session by the counters of the kernel, which are cheap to read.
+pub(super) fn sample(leader: Pid) -> Sample {
+    let members: BTreeMap<Pid, Member> =
+        census::members(leader).into_iter().filter_map(|id| Some((id, Member::numbered(id)?))).collect();
+    let mut sample = Sample::default();
+    for (id, member) in &members {
+        sample.cpu_time += member.cpu_time;
+        // After `vfork`, a child shows the memory of its parent until it runs its program.
+        if members.get(&member.parent).is_none_or(|parent| parent.sizes != member.sizes) {
+            sample.memory_min = sample.memory_min.max(member.memory);
+            sample.memory_max += member.memory;
+            sample.processes.push(*id);
+        }
+    }
+    sample
+}
+
+/// Returns the memory of these processes in bytes, with each shared page counted once.
+pub(super) fn joint_memory(processes: &[Pid]) -> u64 {
+    let share_of = |id: &Pid| share(&read(&format!("/proc/{id}/smaps_rollup"))).unwrap_or_default();
+    // The share of a process that ends passes to the others, so a single round could count it twice.
+    let first: Vec<u64> = processes.iter().map(share_of).collect();
+    thread::sleep(BETWEEN_ROUNDS);
+    processes.iter().map(share_of).zip(first).map(|(second, first)| second.min(first)).sum()
+}
+
+/// Returns the processor time of an ended child and of the children that it has collected. Does not collect it.
+#[expect(unsafe_code, reason = "only the raw form of `waitid` returns the usage")]
+pub(super) fn final_processor_time(child: Pid) -> Option<Duration> {
+    let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
+    // SAFETY: Zeros are valid for both structures, and the call only writes to them.
+    let usage = unsafe {
+        let (mut info, mut usage): (libc::siginfo_t, libc::rusage) = mem::zeroed();
+        libc::syscall(libc::SYS_waitid, libc::P_PID, child.as_raw(), &raw mut info, options, &raw mut usage);
+        (info.si_signo == libc::SIGCHLD).then_some(usage)?
+    };
+    let micros = |time: libc::timeval| i128::from(time.tv_sec) * 1_000_000 + i128::from(time.tv_usec);
+    (micros(usage.ru_utime) + micros(usage.ru_stime)).try_into().ok().map(Duration::from_micros)
+}
+
+/// The counters of one process.
+struct Member {
+    parent: Pid,
+    cpu_time: Duration,
+    memory: u64,
+    /// Sizes that are equal for two processes in the same address space.
+    sizes: [Option<u64>; 4],
+}
+
+impl Member {
+    /// Returns `None` for a thread, whose files repeat the counters of its process.
+    fn numbered(id: Pid) -> Option<Self> {
+        let status = read(&format!("/proc/{id}/status"));
+        let pid = |name| field(&status, name)?.parse().ok().map(Pid::from_raw);
+        if pid("Tgid:")? != id {
+            return None;
+        }
+        Some(Self {
+            parent: pid("PPid:")?,
+            cpu_time: cpu_time(&read(&format!("/proc/{id}/stat")))?,
+            memory: ["RssAnon:", "RssShmem:"].into_iter().filter_map(|name| kib(&status, name)).sum(),
+            sizes: ["VmPeak:", "VmSize:", "RssAnon:", "RssFile:"].map(|name| kib(&status, name)),
+        })
+    }
+}
+
+/// Returns the sum of `utime`, `stime`, `cutime` and `cstime` in the text of a file `stat`.
+fn cpu_time(stat: &str) -> Option<Duration> {
+    let times = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(4);
+    let ticks: u64 = times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    Some(Duration::from_millis(ticks * TICK_MS))
+}
+
+/// Returns the proportional share of memory in the text of a file `smaps_rollup`, in bytes.
+fn share(rollup: &str) -> Option<u64> {
+    let size = |name| kib(rollup, name);
+    match size("Pss_Anon:") {
+        Some(anonymous) => Some(anonymous + size("Pss_Shmem:")?),
+        // Kernels before 5.3 have only the total, which includes files.
+        None => (size("Pss:")? + size("Anonymous:")?).checked_sub(size("Rss:")?),
+    }
+}
+
+/// The unit of times in `/proc`. It does not depend on the timer frequency of the kernel.
+const TICK_MS: u64 = 10;
+
+/// Pause between the two readings of the shares, in which a new child can start its program.
+const BETWEEN_ROUNDS: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+    use std::io::{self, Read as _};
+
+    use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
+
+    use super::*;
+    use crate::{Command, Launch, ProcessSession};
+
+    #[test]
+    fn pages_that_forked_children_share_count_once() {
+        const SIZE: u64 = 4 << 20;
+        let fork = "for _ in 1 2 3 4 5 6 7; do (echo; sleep 600; :) & done; wait";
+        let script = format!("text=$(head -c {SIZE} /dev/zero | tr '\\0' x); {fork}");
+        let ((mut output, writer), null) = (io::pipe().unwrap(), || File::open("/dev/null").unwrap().into());
+        let launch = Launch::new(Command::new("sh", ["-c", &script]), [null(), writer.into(), null()]);
+        let id = crate::linux::spawn::spawn(&launch).unwrap();
+        output.read_exact(&mut [0; 7]).unwrap();
+        let (sample, early) = (sample(id), final_processor_time(id));
+        let joint = joint_memory(&sample.processes);
+        ProcessSession::led_by(id).kill();
+        assert!(sample.memory_min >= SIZE && (SIZE..sample.memory_max / 3).contains(&joint), "{joint} {sample:?}");
+
+        waitid(Id::Pid(id), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).unwrap();
+        assert!(early.is_none() && final_processor_time(id) > Some(Duration::ZERO));
+        waitpid(id, None).unwrap();
+    }
+
+    #[test]
+    fn a_thread_is_not_a_member() {
+        assert!(Member::numbered(Pid::this()).is_some());
+        assert!(thread::spawn(|| Member::numbered(nix::unistd::gettid()).is_none()).join().unwrap());
+    }
+
+    #[test]
+    fn collected_children_count_and_mapped_files_do_not() {
+        assert_eq!(cpu_time("7 (a) b) S 3 4 5 0 -1 9 9 9 9 9 1 2 30 40 20 0"), Some(Duration::from_millis(730)));
+        assert_eq!(share("Pss: 90 kB\nPss_Anon: 3 kB\nPss_File: 86 kB\nPss_Shmem: 1 kB\n"), Some(4096));
+        assert_eq!(share("Rss: 94 kB\nPss: 90 kB\nAnonymous: 8 kB\n"), Some(4096));
+    }
+}
