@@ -69,6 +69,7 @@ fn settings(hub: &Hub, place: usize, count: usize) -> Settings {
         transport: Transport::Memory { hub: hub.clone(), address: Some(addresses[place]) },
         join: if count == 1 { Vec::new() } else { addresses.iter().map(ToString::to_string).collect() },
         is_join_recalled: false,
+        gpu_ids: Vec::new(),
         had_others: false,
         notes: Notes::default(),
         known: Vec::new(),

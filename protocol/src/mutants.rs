@@ -249,6 +249,20 @@ deliberate_bugs! {
     KeepsPrefetched,
     /// Lets an at-most-once attempt wait at the node for a slot (D44).
     PrefetchesAtMostOnce,
+    /// Grants the resources of an attempt again while it stops (M1).
+    GrantsWhileStopping,
+    /// Records a grant without a look at the offer (M1).
+    GrantsBeyondOffer,
+    /// Starts a granted attempt although the worker's resources do not suffice (M2).
+    TrustsTheGrant,
+    /// Forgets the devices of the attempts that an outside worker brings along (M2).
+    ForgetsMovedDevices,
+    /// Lets small tasks overtake a large one for ever (M3).
+    NeverEarmarks,
+    /// Keeps processors idle for a task that waits for a GPU (M4).
+    EarmarksEverything,
+    /// Keeps the processors of a waiting parent (M5).
+    LendsNoProcessors,
     /// Stores the checkpoint of an attempt that was replaced (D15).
     ReportsWithoutFence,
     /// Leaves the date out of the entries, so that decisions use an old one or none (D16).

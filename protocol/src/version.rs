@@ -165,6 +165,8 @@ impl Query {
         match self {
             Self::Held(_)
             | Self::Capacities
+            | Self::UsedResources { .. }
+            | Self::ResourceDemands { .. }
             | Self::Jobs(_)
             | Self::BareNodes
             | Self::VoterNodes

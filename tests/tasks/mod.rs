@@ -17,6 +17,7 @@ mod outages;
 mod outputs;
 mod outside_workers;
 mod pauses;
+mod resources;
 mod schedules;
 mod stops;
 mod task_logs;

@@ -117,6 +117,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         voters,
         profile,
         mut offer,
+        gpu_ids,
         replace_after,
         cron,
         compaction,
@@ -171,7 +172,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let views =
         Views { mastership: mastership.clone(), links: Arc::clone(&links), fatal: fatal.clone(), workers, violations };
     let master = master::Mastership::new(node, profile);
-    let worker = worker::Workers::new(worker::Config { node, incarnation, offer, profile }, now);
+    let worker = worker::Workers::new(worker::Config { node, incarnation, offer, gpu_ids, profile }, now);
     let client = client::Client::new(client_config(node, true, profile, now));
 
     let supervisor = Supervisor::start("node", node, fatal.clone()).await;

@@ -42,6 +42,8 @@ pub struct Settings {
     pub profile: Profile,
     /// The tasks that the node offers to run.
     pub offer: WorkerOffer,
+    /// The ids of the GPUs that it offers, without duplicates.
+    pub gpu_ids: Vec<String>,
     /// Time that a voter may be unreachable before another member replaces it.
     pub replace_after: Duration,
     /// The function that computes the dates of cron expressions.

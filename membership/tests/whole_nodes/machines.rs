@@ -62,7 +62,10 @@ impl Machines {
         Self {
             replica,
             mastership: Mastership::new(node, profile),
-            workers: Workers::new(worker::Config { node, incarnation: INCARNATION, offer, profile }, now),
+            workers: Workers::new(
+                worker::Config { node, incarnation: INCARNATION, offer, gpu_ids: Vec::new(), profile },
+                now,
+            ),
             client: client::Client::new(client::Config {
                 node,
                 local_replica: true,

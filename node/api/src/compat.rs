@@ -34,6 +34,15 @@ pub fn is_unknown_field(error: &Diagnostic) -> bool {
     error.code == Code::Invalid && error.message.contains("unknown field")
 }
 
+/// Adds the reason to the refusal of a node that knows no resources. Other errors stay as they are.
+pub(crate) fn explained(error: Diagnostic) -> Diagnostic {
+    if error.code != Code::Invalid || !error.message.contains("unknown field `resources`") {
+        return error;
+    }
+    Diagnostic::new(Code::Invalid, "unknown field `resources`: the node runs an earlier release")
+        .hint("upgrade all nodes, or ask for no resources")
+}
+
 /// Returns true if the cluster has reached its quota. A draining kind has the same code.
 pub fn is_cluster_full(error: &Diagnostic) -> bool {
     error.code == Code::Quota && error.message.contains("the cluster is full")

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
-use protocol::state::When;
+use protocol::state::{Resources, When};
 use protocol::{SessionId, TaskId, UnixTime};
 
 use crate::cron::Cron;
@@ -139,6 +139,78 @@ pub fn size(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| format!("`{text}` is not a size; use for example 512MiB or 4GiB"))
 }
 
+/// Parses an amount of memory: `8GiB`, `8G`, `8GB`, `1.5Gi`, `512m` or `0`. All units are binary, as in Docker and Slurm.
+/// The unit is required, because Docker takes a bare number for bytes, and Slurm for MiB.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn memory(text: &str) -> Result<u64, String> {
+    let text = text.trim();
+    let invalid = |why: &str| format!("`{}` {why}; use for example 512MiB or 8GiB", text.escape_debug());
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let count: f64 = text[..text.len() - unit.len()].parse().map_err(|_| invalid("is not an amount of memory"))?;
+    let unit: u64 = match unit.trim_start().to_ascii_lowercase().as_str() {
+        "" if count > 0.0 => return Err(invalid("has no unit")),
+        "" | "b" => 1,
+        "k" | "kb" | "ki" | "kib" => 1 << 10,
+        "m" | "mb" | "mi" | "mib" => 1 << 20,
+        "g" | "gb" | "gi" | "gib" => 1 << 30,
+        "t" | "tb" | "ti" | "tib" => 1 << 40,
+        _ => return Err(invalid("is not an amount of memory")),
+    };
+    let bytes = (count * unit as f64).ceil() as u64;
+    if bytes <= Resources::MAX_AMOUNT { Ok(bytes) } else { Err(invalid("is more than 256TiB")) }
+}
+
+/// Returns an amount of memory as one word that [`memory`] reads back exactly: `1.5GiB`, `1500MiB`.
+#[must_use]
+pub fn memory_text(bytes: u64) -> String {
+    let short = [Resources::amount_text("memory", bytes), format!("{}MiB", bytes >> 20), format!("{}KiB", bytes >> 10)];
+    short.into_iter().find(|text| memory(text) == Ok(bytes)).unwrap_or_else(|| format!("{bytes}B"))
+}
+
+/// Parses the amount of any resource: `cpus=4`, `memory=8GiB`, `licence=2`.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn amount(text: &str) -> Result<(String, u64), String> {
+    let invalid = |advice: &str| format!("`{}` is not a resource; {advice}", text.escape_debug());
+    let (name, number) = text.trim().split_once('=').ok_or_else(|| invalid("use NAME=N, for example licence=2"))?;
+    if Resources::from_iter([(name, 1)]).check().is_err() {
+        return Err(invalid(&format!(
+            "its name must have 1 to {} ASCII letters, digits or `-_./`",
+            Resources::MAX_NAME
+        )));
+    }
+    let number = if name == "memory" { Some(memory(number)?) } else { number.parse::<u64>().ok() };
+    let number = number.filter(|number| *number <= Resources::MAX_AMOUNT);
+    Ok((name.to_owned(), number.ok_or_else(|| invalid("its amount must be a whole number, at most 2^48"))?))
+}
+
+/// Returns the amount of a resource as [`amount`] reads it.
+#[must_use]
+pub fn amount_text(name: &str, amount: u64) -> String {
+    if name == "memory" { format!("{name}={}", memory_text(amount)) } else { format!("{name}={amount}") }
+}
+
+/// Parses the amount of a resource with a name of the user's own: `licence=2`.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn resource(text: &str) -> Result<(String, u64), String> {
+    let name = text.split_once('=').map_or(text, |(name, _)| name).trim();
+    let flag = match name.to_ascii_lowercase().as_str() {
+        "cpu" | "cpus" => "--cpus",
+        "mem" | "memory" => "--memory",
+        "gpu" | "gpus" => "--gpus",
+        _ => return amount(text),
+    };
+    Err(format!("`{name}` has a flag of its own; use {flag}"))
+}
+
 /// Parses the name of a right or a counter.
 ///
 /// # Errors
@@ -255,7 +327,55 @@ const DAY_S: u64 = 24 * 3600;
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
     use super::*;
+
+    #[test]
+    fn memory_has_binary_units_and_needs_one() {
+        for text in ["1.5GiB", "1.5G", "1.5Gi", " 1.5 gb ", "1536m", "1572864K", "1610612736B"] {
+            assert_eq!(memory(text), Ok(3 << 29), "{text}");
+        }
+        assert_eq!((memory("0"), memory("0.1b")), (Ok(0), Ok(1)));
+        for wrong in ["", "4096", "0.5", "G", "-1G", "1e3G", "infG", "1,5G", "1.2.3G", "8GG", "257T"] {
+            assert!(memory(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_resource_has_a_name_of_its_own_and_a_whole_amount() {
+        assert_eq!(resource("example.com/fpga=2"), Ok(("example.com/fpga".to_owned(), 2)));
+        for wrong in ["", "a", "a=", "=1", "a b=0", "a=-1", "a=0.5", "a=1G", "a=281474976710657", "gpus=1"] {
+            assert!(resource(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn every_printed_amount_is_read_back() {
+        assert_eq!([0, 7, 3 << 29, 1_500 << 20].map(memory_text), ["0", "7B", "1.5GiB", "1500MiB"]);
+        let mut random = SmallRng::seed_from_u64(1);
+        for name in ["memory", "cpus", "licence"].repeat(3_000) {
+            let bits: u64 = random.random_range(0..=Resources::MAX_AMOUNT);
+            let dropped: u32 = random.random_range(0..48);
+            let zeros: u32 = random.random_range(0..=dropped);
+            let number = (bits >> dropped) << zeros;
+            assert_eq!(amount(&amount_text(name, number)), Ok((name.to_owned(), number)));
+        }
+    }
+
+    #[test]
+    fn any_text_is_a_valid_amount_or_gets_a_printable_error() {
+        let pieces = ["memory=", "a=", "=", "0", "7", "99999999", ".", "-", " ", "G", "iB", "é", "\n", "\u{1b}"];
+        let mut random = SmallRng::seed_from_u64(2);
+        for round in 0..20_000 {
+            let text: String = (0..round % 6).map(|_| pieces[random.random_range(0..pieces.len())]).collect();
+            match amount(&text) {
+                Ok(read) => assert!(Resources::from_iter([read]).check().is_ok(), "{text:?}"),
+                Err(why) => assert!(!why.contains(char::is_control), "{text:?}"),
+            }
+        }
+    }
 
     #[test]
     fn spans_of_time_are_read_as_people_write_them() {

@@ -98,6 +98,21 @@ pub(crate) struct StartArgs {
     /// Number of tasks that may run here at once [default: one per processor]
     #[arg(long, env = "TENURE_SLOTS", value_parser = clap::value_parser!(u32).range(0..=4096))]
     slots: Option<u32>,
+    /// Number of processors for tasks that ask for some [default: those of the machine or container]
+    #[arg(long, env = "TENURE_CPUS", value_name = "COUNT")]
+    cpus: Option<u64>,
+    /// Memory for tasks that ask for some [default: that of the machine or container, less a part for the node]
+    #[arg(long, env = "TENURE_MEMORY", value_parser = parse::memory, value_name = "SIZE")]
+    memory: Option<u64>,
+    /// Number of GPUs for tasks that ask for some; 0 offers none [default: all]
+    #[arg(long, env = "TENURE_GPUS", value_name = "COUNT")]
+    gpus: Option<u64>,
+    /// Ids of these GPUs [default: those in CUDA_VISIBLE_DEVICES, or else the numbers from 0 on]
+    #[arg(long, env = "TENURE_GPU_IDS", value_delimiter = ',', value_name = "ID,ID,…")]
+    gpu_ids: Vec<String>,
+    /// Amount of a resource with a name of your own, such as `licence=2`
+    #[arg(long, env = "TENURE_RESOURCE", value_delimiter = ',', value_parser = parse::resource, value_name = "NAME=N")]
+    resource: Vec<(String, u64)>,
     /// Profile for all timers, the same on every node
     #[arg(long, env = "TENURE_PROFILE", value_enum, default_value = "lan")]
     pub(crate) profile: ProfileName,
@@ -393,6 +408,15 @@ fn builder(args: StartArgs) -> tenure::Builder {
     }
     if let Some(slots) = args.slots {
         builder = builder.slots(slots);
+    }
+    for (name, amount) in args.resource {
+        builder = builder.resource(name, amount);
+    }
+    builder = args.cpus.into_iter().fold(builder, tenure::Builder::cpus);
+    builder = args.memory.into_iter().fold(builder, tenure::Builder::memory);
+    builder = args.gpus.into_iter().fold(builder, tenure::Builder::gpus);
+    if !args.gpu_ids.is_empty() {
+        builder = builder.gpu_ids(args.gpu_ids.into_iter().filter(|id| !id.is_empty()));
     }
     if args.allow_exec {
         builder = builder.allow_exec_wrapped();

@@ -67,6 +67,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     let mut settings = Settings::new(&args.cluster, args.n.into())?;
     settings.slots = args.slots;
+    settings.has_one_gpu_node = true;
     settings.profile.clone_from(&args.profile);
     settings.folder.clone_from(&args.data);
     settings.allow_exec = true;

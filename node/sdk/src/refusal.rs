@@ -1,7 +1,7 @@
 //! The words for the codes with which the cluster refuses requests.
 
 use protocol::state::bounds::{MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, QUOTAS};
-use protocol::state::{Refusal, RefusalCode};
+use protocol::state::{Refusal, RefusalCode, Resources};
 
 pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> String {
     match *code {
@@ -27,6 +27,11 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> 
         }
         RefusalCode::LONG_POLICY => "a time limit, a backoff and its maximum must be at most 30 days".into(),
         RefusalCode::MANY_DEFAULTS => "the cluster is full: the defaults of all workers may take 32 MiB".into(),
+        RefusalCode::MANY_RESOURCES => format!("at most {} resources may have names of your own", Resources::MAX_NAMES),
+        RefusalCode::RESOURCE_NAME => {
+            format!("the name of a resource must have 1 to {} ASCII letters, digits or `-_./`", Resources::MAX_NAME)
+        }
+        RefusalCode::RESOURCE_AMOUNT => "the amount of a resource must be at most 2^48, which is 256TiB".into(),
         RefusalCode::LONG_OUTAGE => "`survive_outage` must be at most 24h".into(),
         RefusalCode::MANY_HEADERS => format!("a task has {number} headers, and {MAX_HEADERS} are allowed"),
         RefusalCode::HEADER_NAME => {

@@ -28,6 +28,11 @@ pub(crate) async fn has_defaults(client: &Client) -> Result<bool, Error> {
     client.has_reached(Version::V8).await
 }
 
+/// Returns true if tasks can ask for resources. Waits for a version that is about to rise.
+pub(crate) async fn has_resources(client: &Client) -> Result<bool, Error> {
+    Ok(client.speaks(Version::V8).await? || client.await_newest_version().await.is_ok())
+}
+
 /// Returns true if the cluster can have singletons and durable actors.
 pub(crate) async fn has_actors(client: &Client) -> Result<bool, Error> {
     client.speaks(Version::V6).await

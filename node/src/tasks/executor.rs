@@ -13,7 +13,7 @@
 //! * An attempt that exceeds its time limit is stopped in the same way and counts as failed. Its return value is stored
 //!   as its output.
 //! * For an outside worker, the time limit begins when the program has the attempt, and the time to end when it knows
-//!   that it must stop.
+//!   that it must stop. An attempt with resources has no such time: it lasts until the program or its session has ended.
 //! * No attempt outlives the node. When the control plane has stopped, all attempts are stopped.
 //! * No function here blocks the caller, which is the control plane.
 
@@ -251,6 +251,10 @@ async fn attend(
         };
         let grace = async {
             if let Some(pace) = &pace {
+                if !cx.resources().is_empty() {
+                    // Dropping the handler would free the resources, but would not end the program.
+                    std::future::pending::<()>().await;
+                }
                 pace.is_told.cancelled().await;
             }
             tokio::time::sleep(cx.grace()).await;
@@ -431,6 +435,7 @@ mod tests {
             },
             epoch: Epoch(1),
             options: Default::default(),
+            allocation: Box::default(),
         }
     }
 

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use bytes::Bytes;
 use futures_util::future::select_all;
-use protocol::state::{TokenHash, WorkerOffer};
+use protocol::state::{Resources, TokenHash, WorkerOffer};
 use protocol::worker::{Address, Input, Loan, OutsideInput};
 use protocol::{Fence, NodeId};
 use sdk::handler::task_error::TaskError;
@@ -52,6 +52,8 @@ pub(crate) struct HttpWorkers {
     feed: OnceLock<Feed>,
     /// The kinds that the node runs itself.
     own_kinds: BTreeSet<String>,
+    /// The names of the labels that every worker gets from the node.
+    own_labels: BTreeSet<String>,
     /// The number of kinds of shares for which the offer of the node has room.
     kinds_max: usize,
 }
@@ -118,13 +120,16 @@ struct Relayed {
 impl HttpWorkers {
     /// Creates the table for a node with this offer.
     pub(crate) fn new(own: &WorkerOffer) -> Self {
+        // The node leaves its resources out of an offer that has no room for both them and the shares.
+        let max_labels = WorkerOffer { resources: Resources::default(), ..own.clone() }.max_labels();
         // One label stays free for a failing kind.
-        let kinds_max = SHARED_KINDS_MAX.min(own.max_labels().saturating_sub(own.labels.len() + 1));
+        let kinds_max = SHARED_KINDS_MAX.min(max_labels.saturating_sub(own.labels.len() + 1));
         Self {
             table: Mutex::default(),
             news: Arc::default(),
             feed: OnceLock::new(),
             own_kinds: own.kinds.clone(),
+            own_labels: own.labels.keys().cloned().chain(["name".to_owned()]).collect(),
             kinds_max,
         }
     }

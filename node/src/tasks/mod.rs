@@ -4,3 +4,4 @@ pub mod builtin;
 pub(crate) mod executor;
 pub(crate) mod history;
 pub(crate) mod http_workers;
+pub(crate) mod used_resources;

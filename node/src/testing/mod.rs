@@ -23,7 +23,7 @@ use api::diagnostic::{Code, Diagnostic};
 pub use history::History;
 use protocol::effects::Role;
 use protocol::replica::{Compaction, REPLACE_AFTER};
-use protocol::state::WorkerOffer;
+use protocol::state::{Resources, WorkerOffer};
 use protocol::{NodeId, Profile};
 use recorder::{Recorded, Recorder};
 use sdk::actors::host::{Hosted, Hosts};
@@ -32,6 +32,7 @@ use sdk::actors::singleton;
 use sdk::actors::{DurableActor, durable};
 use sdk::client::Client;
 use sdk::error::{Error, StartError};
+use sdk::handler::gpus;
 use sdk::handler::task::{RawHandler, TaskHandler, Typed};
 use sdk::start;
 use tempfile::TempDir;
@@ -78,6 +79,7 @@ pub struct TestCluster {
 pub struct Builder {
     nodes: usize,
     slots: u32,
+    resources: Resources,
     profile: Profile,
     handlers: BTreeMap<String, Arc<dyn RawHandler>>,
     hosted: Vec<Hosted>,
@@ -105,7 +107,14 @@ impl TestCluster {
     /// Returns the settings of a cluster. The defaults are three nodes with four slots each, and the timers of
     /// `Profile::DEV`.
     pub fn builder() -> Builder {
-        Builder { nodes: 3, slots: 4, profile: Profile::DEV, handlers: BTreeMap::new(), hosted: Vec::new() }
+        Builder {
+            nodes: 3,
+            slots: 4,
+            resources: Resources::default(),
+            profile: Profile::DEV,
+            handlers: BTreeMap::new(),
+            hosted: Vec::new(),
+        }
     }
 
     /// Returns a client that sends its calls through this node. A restarted node has a new client.
@@ -263,13 +272,17 @@ impl TestCluster {
     }
 
     async fn member(&self, index: usize) -> Result<Member, StartError> {
-        let Builder { nodes, slots, profile, handlers, hosted } = &self.settings;
+        let Builder { nodes, slots, resources, profile, handlers, hosted } = &self.settings;
+        let wrong = |why: String| StartError::new(Diagnostic::new(Code::Config, why));
+        resources.check().map_err(|why| wrong(Diagnostic::from(Error::from(why)).message))?;
+        let gpu_ids = gpus::choose(Some(resources.gpus), Vec::new()).map_err(wrong)?;
         let address = |index: usize| SocketAddr::from(([127, 0, 0, 1], FIRST_PORT + index as u16));
         let join = (0..*nodes).map(|index| address(index).to_string());
         let name = format!("n{}", index + 1);
         let offer = WorkerOffer {
             label: name.clone(),
             slots: *slots,
+            resources: resources.clone(),
             kinds: handlers.keys().cloned().collect(),
             ..WorkerOffer::default()
         };
@@ -286,6 +299,7 @@ impl TestCluster {
             voters: None,
             profile: *profile,
             offer,
+            gpu_ids,
             replace_after: REPLACE_AFTER,
             history: HistorySettings::default(),
             cron: api::cron::next,
@@ -316,6 +330,13 @@ impl Builder {
     /// Sets the number of attempts that one node runs at once. The default is four.
     pub fn slots(mut self, slots: u32) -> Self {
         self.slots = slots;
+        self
+    }
+
+    /// Lets each node offer an amount of `cpus`, `memory` in bytes, `gpus`, or a resource of your own. The nodes detect
+    /// nothing, so a test runs alike on all machines. Their GPUs are numbered from 0, and need not exist.
+    pub fn resource(mut self, name: &str, amount: u64) -> Self {
+        self.resources.set(name, amount);
         self
     }
 

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 116] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 118] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -85,6 +85,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 116] = [
     ("RequestBody::Read::TaskHistory", Observer, Refused),
     ("RequestBody::Read::TaskWithKey", Observer, Refused),
     ("RequestBody::Read::Stalls", Observer, Refused),
+    ("RequestBody::Read::ResourceDemands", Observer, Refused),
     ("RequestBody::Read::Jobs", Observer, Refused),
     ("RequestBody::Read::ScheduleRuns", Observer, Refused),
     ("RequestBody::Read::Details", Observer, LookedUp),
@@ -127,6 +128,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 116] = [
     ("RequestBody::Read::Cancelled", Observer, Allowed),
     ("RequestBody::Read::Room", Observer, Allowed),
     ("RequestBody::Read::Capacities", Observer, Allowed),
+    ("RequestBody::Read::UsedResources", Observer, Allowed),
     ("RequestBody::Read::BareNodes", Observer, Allowed),
     ("RequestBody::Read::VoterNodes", Observer, Allowed),
     ("RequestBody::Read::Offering", Observer, Refused),

@@ -81,6 +81,7 @@ impl Access {
             | Answer::Counters(_)
             | Answer::ScheduleRuns(_)
             | Answer::Survey(_)
+            | Answer::ResourceDemands(_)
             | Answer::Refused(_)
             // These have only ids, numbers and nodes.
             | Answer::Ok
@@ -103,6 +104,7 @@ impl Access {
             | Answer::Summary(_)
             | Answer::Room(_)
             | Answer::Capacities(_)
+            | Answer::UsedResources(_)
             | Answer::Roster(_)
             | Answer::Workers(_)
             // Only clients without a prefix get these.

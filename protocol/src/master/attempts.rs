@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::live_tasks::{DispatchState, is_suspect, trial};
 use super::machine::Master;
 use super::message::{Grant, ToWorker};
+use super::resources::Holder;
 use super::worker_state::Report;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
@@ -226,6 +227,9 @@ impl Master {
         if let Some(worker) = self.workers.get_mut(&grant.node) {
             worker.grants.remove(&grant.fence);
             worker.finishing.remove(&grant.fence);
+            if !self.stopping.contains_key(&grant.fence) || is_on(Bug::GrantsWhileStopping) {
+                worker.holdings.remove(Holder::Attempt(grant.fence));
+            }
             worker.depths.remove(&task);
         }
         let cause = self.releases.remove(&(task, grant.fence));
@@ -241,6 +245,7 @@ impl Master {
         let (task, timeout) = (granted.id, granted.spec.timeout);
         let worker = self.workers.entry(grant.node).or_default();
         worker.grants.insert(grant.fence, task);
+        worker.holdings.insert(Holder::Attempt(grant.fence), granted.options.resources().unwrap_or_default());
         worker.note_depth(task, granted.options.depth());
         if !timeout.is_zero() && worker.route.is_none() {
             self.due.insert((self.due_time(grant, timeout), task, grant.fence));
@@ -337,6 +342,7 @@ impl Master {
         let Some(node) = self.live_tasks.reserved_for(task) else { return false };
         let Some(worker) = self.workers.get_mut(&node) else { return false };
         worker.depths.remove(&task);
+        worker.holdings.remove(Holder::Reserved(task));
         worker.reserved.remove(&task).is_some()
     }
 }

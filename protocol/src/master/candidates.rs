@@ -1,4 +1,4 @@
-//! The workers during one placement, and the choice among them.
+//! The workers during one placement.
 //!
 //! A placement reads the index of offers and does not change it. It keeps its own record of each worker that it meets.
 //!
@@ -7,19 +7,22 @@
 //! * During a placement, loads only grow and no worker gains room. So a standing in the index or in a [`Choice`] is a
 //!   lower bound, and the least one that is still true belongs to the best worker.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
-use std::ops::Bound;
+mod choice;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) use self::choice::Choice;
+#[cfg(test)]
+pub(super) use self::choice::rank;
 use super::depths::DepthRoom;
-use super::faults::{Fault, Faults, Trust};
+use super::faults::Faults;
 use super::jobs::JobRoom;
-use super::live_tasks::{LiveTasks, SETTLED, Wish};
+use super::live_tasks::{LiveTasks, SETTLED};
 use super::offer_index::Standing;
+use super::resources::{LargestGaps, spare_beside};
 use super::worker_table::WorkerTable;
-use crate::mutants::{Bug, is_on};
-use crate::state::{Need, WorkerOffer};
-use crate::types::{ClusterTime, JobId, NodeId, SessionId};
+use crate::state::{Depth, Need, Resources, WorkerOffer};
+use crate::types::{ClusterTime, NodeId, SessionId};
 use crate::worker::Room;
 
 /// The facts on which a placement is based.
@@ -34,6 +37,11 @@ pub(super) struct Ground<'a> {
 }
 
 impl Ground<'_> {
+    /// Returns the node at which the attempts of a known worker run.
+    fn location(&self, node: NodeId) -> NodeId {
+        self.workers[&node].location(node)
+    }
+
     /// Returns the number of attempts on a worker that began less than [`SETTLED`] ago, or are about to begin.
     pub(super) fn count_new(&self, node: NodeId) -> usize {
         let Some(worker) = self.workers.get(&node) else { return 0 };
@@ -48,6 +56,8 @@ pub(super) struct Candidates<'a> {
     met: BTreeMap<NodeId, Candidate<'a>>,
     /// The number of workers with room.
     free: usize,
+    /// The largest gaps since the last task was placed, if they were needed.
+    gaps: Option<LargestGaps>,
     /// True if workers with shares get nothing.
     pub(super) skips_shared: bool,
     /// True if workers get tasks beyond their slots. It must not become true while a [`Choice`] exists.
@@ -65,42 +75,47 @@ struct Candidate<'a> {
     /// The free slots of each kind. Attempts of which only the number is known are missing here.
     room: Room<'a>,
     depths: Option<Box<DepthRoom>>,
+    spare: Resources,
+    /// The amounts of its earmarks behind parents. They are still a part of `spare`.
+    behind_parents: Vec<&'a Resources>,
     /// True if the worker may get any task: it has not said that it is full, and no suspect has just begun there.
     is_open: bool,
     /// True if the worker has got a probe in this placement.
     is_probed: bool,
 }
 
-/// The workers for the tasks of one demand.
-///
-/// Every worker with the handler and the labels has a rank. The best rank counts, with or without room: so a task waits
-/// for a busy worker rather than go back to one where it has failed. See [`rank`].
-pub(super) struct Choice<'a> {
-    ranking: Ranking<'a>,
-    /// The best rank of a worker, and the worst one that is accepted.
-    best: u8,
-    worst: u8,
-    /// The workers with room in the index, and those of them that were not read yet.
-    free: &'a BTreeSet<Standing>,
-    unread: btree_set::Range<'a, Standing>,
-    /// The workers that were read and may run these tasks, with their ranks.
-    read: BinaryHeap<Reverse<(u8, Standing)>>,
-    /// The workers that are not trusted and may get one task as a probe.
-    probes: BTreeSet<NodeId>,
-}
-
-/// The facts that rank the nodes for one demand.
-#[derive(Clone, Copy)]
-struct Ranking<'a> {
-    wish: Wish<'a>,
-    faults: Option<&'a BTreeMap<NodeId, Fault>>,
-    now: ClusterTime,
-}
-
 impl<'a> Candidates<'a> {
     pub(super) fn new(ground: Ground<'a>) -> Self {
         let (free, jobs) = (ground.workers.offers().all().free.len(), ground.live_tasks.job_room());
-        Self { ground, met: BTreeMap::new(), free, skips_shared: false, may_prefetch: false, jobs }
+        Self { ground, met: BTreeMap::new(), free, gaps: None, skips_shared: false, may_prefetch: false, jobs }
+    }
+
+    pub(super) fn ground(&self) -> Ground<'a> {
+        self.ground
+    }
+
+    /// Returns the resources of a worker that a task of this depth may still use.
+    pub(super) fn spare(&mut self, node: NodeId, depth: Depth) -> Resources {
+        let candidate = self.meet(node);
+        let earmarks = candidate.behind_parents.iter().copied().filter(|_| depth == Depth::TOP);
+        earmarks.fold(candidate.spare.clone(), spare_beside)
+    }
+
+    /// Returns false if no worker has these amounts left.
+    pub(super) fn may_cover(&mut self, asked: &Resources) -> bool {
+        let index = &self.ground.workers.offers().all().spare;
+        let find = || index.largest_gaps(|node| self.met.get(&node).map(|candidate| &candidate.spare));
+        asked.is_empty() || self.gaps.get_or_insert_with(find).may_cover(asked)
+    }
+
+    /// Keeps resources of a worker for a task that has asked for these.
+    pub(super) fn earmark(&mut self, node: NodeId, asked: &'a Resources) {
+        let candidate = self.meet(node);
+        if candidate.offer.needs_parents_to_end(asked) {
+            candidate.behind_parents.push(asked);
+        } else {
+            candidate.spare = spare_beside(std::mem::take(&mut candidate.spare), asked);
+        }
     }
 
     /// Returns true if any worker has room.
@@ -123,9 +138,11 @@ impl<'a> Candidates<'a> {
 
     /// Takes a slot of a worker that a [`Choice`] has returned, and returns its session.
     pub(super) fn take(&mut self, node: NodeId, need: &Need) -> SessionId {
+        self.gaps = None;
         let candidate = self.meet(node);
         let (had_room, session) = (candidate.has_room(), candidate.session);
         candidate.load += 1;
+        candidate.spare -= &need.resources;
         candidate.room.take(&need.kind);
         if let Some(depths) = &mut candidate.depths {
             depths.take(need.depth);
@@ -161,9 +178,16 @@ impl<'a> Candidates<'a> {
         offer.is_some_and(|offer| need.is_met_by(offer) && (!self.skips_shared || offer.shares.is_empty()))
     }
 
-    /// Returns the standing of a worker, if it has room for this kind and depth.
+    /// Returns the standing of a worker, if it has the slot and the resources for such a task.
     fn standing(&mut self, node: NodeId, need: &Need) -> Option<Standing> {
-        let (own, may_prefetch) = (self.ground.own, self.may_prefetch);
+        self.slot(node, need)
+            .filter(|_| need.resources.is_empty() || self.spare(node, need.depth).covers(&need.resources))
+    }
+
+    /// Returns the standing of a worker, if it has room for this kind and depth.
+    pub(super) fn slot(&mut self, node: NodeId, need: &Need) -> Option<Standing> {
+        // Prefetched tasks would take every slot that becomes free.
+        let (own, may_prefetch) = (self.ground.own, self.may_prefetch && !self.ground.workers.earmarks().has(node));
         let candidate = self.meet(node);
         let closed = candidate.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
         let standing = Standing::new(node, candidate.load, candidate.offer, closed, candidate.location == own);
@@ -196,6 +220,8 @@ impl<'a> Candidate<'a> {
             offer: &session.offer,
             room,
             depths: DepthRoom::of(worker),
+            spare: ground.workers.offers().spare(node).cloned().unwrap_or_default(),
+            behind_parents: ground.workers.earmarks().behind_parents(node, &session.offer, ground.now),
             is_open: !worker.is_full,
             is_probed: false,
         }
@@ -203,126 +229,5 @@ impl<'a> Candidate<'a> {
 
     fn has_room(&self) -> bool {
         self.is_open && self.load < self.offer.max_load()
-    }
-}
-
-impl<'a> Choice<'a> {
-    /// Returns `None` if no worker has the handler and the labels.
-    pub(super) fn new(wish: Wish<'a>, candidates: &Candidates<'a>) -> Option<Self> {
-        let ground = candidates.ground;
-        let group = ground.workers.offers().narrowest(wish.need)?;
-        let ranking = Ranking { wish, faults: ground.faults.of(&wish.need.kind), now: ground.now };
-        let fitting = move |location: NodeId| group.at(location).filter(move |&node| candidates.fits(node, wish.need));
-        let mut ranks = group.locations().filter(|&at| fitting(at).next().is_some()).map(|at| ranking.of(at));
-        let mut best = ranks.next()?;
-        while best > 0
-            && let Some(next) = ranks.next()
-        {
-            best = best.min(next);
-        }
-        let worst = match best {
-            0 | 1 if wish.is_choosy => 1,
-            0 | 1 => 2,
-            best => best,
-        };
-        let probed = ranking.faults.into_iter().flatten().filter(|&(&at, fault)| ranking.may_probe(at, fault));
-        let probes = probed.flat_map(|(&at, _)| fitting(at)).collect();
-        let (free, unread) = (&group.free, group.free.range::<Standing, _>(..));
-        Some(Self { ranking, best, worst, free, unread, read: BinaryHeap::new(), probes })
-    }
-
-    /// Returns the need of these tasks. They may have other tenants.
-    pub(super) fn need(&self) -> &'a Need {
-        self.ranking.wish.need
-    }
-
-    /// Returns the job of these tasks.
-    pub(super) fn job(&self) -> Option<JobId> {
-        self.ranking.wish.need.job
-    }
-
-    /// Returns true if one of the workers has a free slot.
-    pub(super) fn has_room(&mut self, candidates: &mut Candidates<'_>) -> bool {
-        self.probes.iter().any(|&node| candidates.meet(node).has_room())
-            || self.least_loaded(candidates, &BTreeSet::new()).is_some()
-    }
-
-    /// Returns the worker for the next task of this demand, if one has room and their job has, too.
-    pub(super) fn pick(&mut self, candidates: &mut Candidates<'_>) -> Option<NodeId> {
-        if !candidates.jobs.has(self.job()) {
-            return None;
-        }
-        while let Some(node) = self.probes.pop_first() {
-            if candidates.standing(node, self.need()).is_some() && !candidates.meet(node).is_probed {
-                candidates.meet(node).is_probed = true;
-                return Some(node);
-            }
-        }
-        self.least_loaded(candidates, &BTreeSet::new())
-    }
-
-    /// Returns the least loaded of the best workers with room. `excluded` must be the same in each call.
-    pub(super) fn least_loaded(
-        &mut self,
-        candidates: &mut Candidates<'_>,
-        excluded: &BTreeSet<NodeId>,
-    ) -> Option<NodeId> {
-        loop {
-            self.read_index(candidates);
-            let &Reverse((rank, known)) = self.read.peek()?;
-            let present = candidates.standing(known.node, self.need()).filter(|_| !excluded.contains(&known.node));
-            if present == Some(known) {
-                return Some(known.node);
-            }
-            self.read.pop();
-            if let Some(present) = present {
-                self.read.push(Reverse((rank, present)));
-            }
-        }
-    }
-
-    /// Reads the index until no unread worker can come before the first one that was read.
-    fn read_index(&mut self, candidates: &Candidates<'_>) {
-        while let Some(&next) = self.unread.clone().next()
-            && (candidates.may_prefetch || !next.is_busy)
-            && self.read.peek().is_none_or(|first| (self.best, next) < first.0)
-        {
-            if next.closed.contains(self.need().depth) {
-                self.unread = self.free.range((Bound::Excluded(next.last_alike()), Bound::Unbounded));
-                continue;
-            }
-            self.unread.next();
-            let rank = self.ranking.of(candidates.ground.workers[&next.node].location(next.node));
-            if rank <= self.worst && candidates.fits(next.node, self.ranking.wish.need) {
-                self.read.push(Reverse((rank, next)));
-            }
-        }
-    }
-}
-
-impl Ranking<'_> {
-    /// Returns the rank of the workers at a node.
-    fn of(&self, location: NodeId) -> u8 {
-        let fault = self.faults.and_then(|nodes| nodes.get(&location));
-        rank(fault.map_or(Trust::Full, |fault| fault.trust(self.now)), self.wish.avoids.contains(&location))
-    }
-
-    /// Returns true if one of these tasks may go to a node that is not trusted.
-    fn may_probe(&self, location: NodeId, fault: &Fault) -> bool {
-        let Wish { need, avoids, is_isolated, .. } = self.wish;
-        let is_due = fault.trust(self.now) != Trust::Full && fault.may_probe(self.now);
-        is_due && !avoids.contains(&location) && !need.is_last_try && !is_isolated
-    }
-}
-
-/// Returns the rank of a worker for a task that it could run; lower is better.
-pub(super) fn rank(trust: Trust, is_avoided: bool) -> u8 {
-    match (trust, is_avoided ^ is_on(Bug::RetriesWhereItFailed)) {
-        (Trust::Full, false) => 0,
-        (Trust::Doubted, false) => 1,
-        (Trust::Full, true) => 2,
-        (Trust::Doubted, true) => 3,
-        (Trust::Failing, false) => 4,
-        (Trust::Failing, true) => 5,
     }
 }

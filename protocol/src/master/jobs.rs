@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::machine::Master;
+use super::resources::Holder;
 use crate::state::{Command, MasterCommand, Outcome, WaitingTasks};
 use crate::types::{JobId, TaskId};
 
@@ -35,7 +36,14 @@ impl<'a> JobRoom<'a> {
 
     /// Returns true if one more task of this job may start. A task without a job always may.
     pub(super) fn has(&self, job: Option<JobId>) -> bool {
-        job.is_none_or(|job| self.waiting.room_of(job) > self.taken.get(&job).copied().unwrap_or(0))
+        self.left(job) > 0
+    }
+
+    /// Returns the number of further tasks of this job that may start.
+    pub(super) fn left(&self, job: Option<JobId>) -> usize {
+        let Some(job) = job else { return usize::MAX };
+        let taken = self.taken.get(&job).copied().unwrap_or(0);
+        self.waiting.room_of(job).saturating_sub(taken).try_into().unwrap_or(0)
     }
 
     /// Counts the grant of a task.
@@ -47,6 +55,15 @@ impl<'a> JobRoom<'a> {
 }
 
 impl Master {
+    /// Returns true if the end of a task with resources frees nothing, because the proposal of its result has done so.
+    /// Slots stay free beside such tasks, so another placement would visit all queues in vain.
+    pub(super) fn was_refilled(&self, task: TaskId) -> bool {
+        self.live_tasks.granted(task).is_some_and(|(granted, grant, _)| {
+            granted.options.resources().is_some()
+                && self.workers.get(&grant.node).is_some_and(|worker| worker.finishing.contains(&grant.fence))
+        })
+    }
+
     /// Frees the slots of the tasks whose results are among these commands, so that the same proposal fills them
     /// again (J12). That saves each task one commit. The handler has returned, so the slot is free even if the
     /// proposal is dropped.
@@ -65,6 +82,7 @@ impl Master {
                 let member = granted.options.job().map(|job| (*task, job.id));
                 worker.finishing.insert(*fence);
                 worker.depths.remove(task);
+                worker.holdings.remove(Holder::Attempt(*fence));
                 self.live_tasks.members.finishing.extend(member);
                 self.has_news |= self.live_tasks.has_any_ready();
             }

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use super::jobs::{JobRoom, MembersInFlight};
 use super::order::ReadyTasks;
+use super::resources::WaitingTask;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_DEATHS;
 use crate::state::{Assigned, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks, WorkerOffer};
@@ -47,6 +48,8 @@ pub(super) struct LiveTasks {
     /// The time for which a task waits after the loss of an attempt.
     pub(super) loss_pause: Duration,
     pub(super) members: MembersInFlight,
+    /// True if a task with resources has ever been in `ready`.
+    had_resources: bool,
 }
 
 /// The reason why a task without an attempt must not be placed now.
@@ -160,6 +163,20 @@ impl LiveTasks {
     /// Returns true if a ready task may be granted before its worker has a free slot. That happens only once.
     pub(super) fn may_prefetch(&self, id: TaskId) -> bool {
         !self.items.contains_key(&id) && self.fresh.may_prefetch(id)
+    }
+
+    /// Returns true if a ready task may ask for resources.
+    pub(super) fn has_resources(&self) -> bool {
+        self.had_resources || self.fresh.has_resources()
+    }
+
+    /// Returns true if a task is still ready, and neither a pause nor its job holds it back.
+    pub(super) fn may_start(&self, &WaitingTask { id, priority, ref need }: &WaitingTask) -> bool {
+        let is_ready = match self.items.get(&id) {
+            Some(item) => matches!(item.stage, Stage::Ready(_)),
+            None => self.fresh.queue(need).is_some_and(|queue| queue.contains(&(Reverse(priority), id))),
+        };
+        is_ready && !self.pauses().is_paused(&need.kind) && self.job_room().has(need.job)
     }
 
     /// Returns the orders to start no attempts.
@@ -296,6 +313,7 @@ impl LiveTasks {
             self.choosy.insert((until, id));
         }
         item.stage = Stage::Ready(care);
+        self.had_resources |= !demand.need.resources.is_empty();
         self.ready.entry(demand).or_default().insert(rank(&item.task, care));
     }
 

@@ -20,7 +20,8 @@ use super::decisions::{Decisions, UNDER_WAY_MAX};
 use super::faults::Faults;
 use super::live_tasks::{DispatchState, LiveTasks, is_suspect};
 use super::message::{IncomingTask, ToWorker};
-use super::placement;
+use super::placement::{self, Placement, Plan};
+use super::resources::Holder;
 use super::turns::Turns;
 use super::worker_state::{Opening, Report};
 use super::worker_table::WorkerTable;
@@ -142,6 +143,7 @@ impl Master {
             master.open(session);
         }
         view.stopping.into_iter().for_each(|stopping| master.on_stopping(stopping, effects));
+        view.stopping_resources.into_iter().for_each(|(fence, held)| master.hold_stopping(fence, held));
         for task in view.tasks {
             let task = master.with_worker(task);
             if let Some(grant) = task.assigned {
@@ -247,6 +249,7 @@ impl Master {
             worker.expected = 0;
             for task in std::mem::take(&mut worker.reserved).into_keys() {
                 worker.depths.remove(&task);
+                worker.holdings.remove(Holder::Reserved(task));
                 self.live_tasks.put_back(task, time, time);
             }
             // A renewal that was requested in the meantime is more recent.
@@ -326,9 +329,9 @@ impl Master {
                 self.has_news = true;
             }
             ClusterChange::Ended { task, .. } => {
+                self.has_news |= !self.was_refilled(task);
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
-                self.has_news = true;
             }
             ClusterChange::Undone(task) => {
                 // A new master may not have read the task yet, and would then find its old record.
@@ -471,28 +474,49 @@ impl Master {
         if !std::mem::take(&mut self.has_news) {
             return;
         }
-        self.workers.refresh(time);
-        let limit = UNDER_WAY_MAX.saturating_sub(self.workers.reserved());
+        if self.live_tasks.has_resources() {
+            self.workers.index_resources();
+        }
+        let limit = self.room_for_grants(time);
+        for (tenant, placement) in placement::place_earmarked(self.ground(time), limit) {
+            self.turns.take(&tenant);
+            self.reserve(placement, time, commands);
+        }
+        let limit = self.room_for_grants(time);
+        // The next placement sees what the ended earmarks have freed. Only a further complete one is news.
+        self.has_news &= self.workers.collected().next().is_some();
         let mut turns = std::mem::take(&mut self.turns);
-        let placements = placement::place(self.ground(time), &mut turns, limit);
+        let Plan { placements, earmarks } = placement::place(self.ground(time), &mut turns, limit);
         self.turns = turns;
         self.had_no_room = placements.len() == limit;
-        for placement in placements {
-            let attempts = self.live_tasks.item(placement.task).map_or(0, |item| item.task.attempts);
-            self.faults.on_placed(&placement.kind, self.location(placement.node), time);
-            let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
-            self.live_tasks.reserve(placement.task, placement.node);
-            self.live_tasks.members.starting.extend(placement.job.map(|job| (placement.task, job)));
-            let worker = self.workers.entry(placement.node).or_default();
-            worker.note_depth(placement.task, placement.depth);
-            worker.reserved.insert(placement.task, placement.kind);
-            commands.push(Command::Master(MasterCommand::Assign { attempt, session: placement.session }));
-        }
+        earmarks.into_iter().for_each(|(node, task)| self.workers.earmark(node, task));
+        placements.into_iter().for_each(|placement| self.reserve(placement, time, commands));
         let changes_by_itself = !self.faults.is_empty() || !self.live_tasks.suspects().is_empty();
         self.review_at = if changes_by_itself && self.live_tasks.has_any_ready() { now + REVIEW } else { Nanos::NEVER };
     }
 
-    fn ground(&self, time: ClusterTime) -> Ground<'_> {
+    /// Refreshes the table of workers, and returns the number of further grants that may be in flight.
+    fn room_for_grants(&mut self, time: ClusterTime) -> usize {
+        self.workers.refresh(time);
+        UNDER_WAY_MAX.saturating_sub(self.workers.reserved())
+    }
+
+    /// Proposes a grant, and counts it until the log has judged it.
+    fn reserve(&mut self, placement: Placement, time: ClusterTime, commands: &mut Vec<Command>) {
+        let attempts = self.live_tasks.item(placement.task).map_or(0, |item| item.task.attempts);
+        self.faults.on_placed(&placement.kind, self.location(placement.node), time);
+        let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
+        self.live_tasks.reserve(placement.task, placement.node);
+        self.live_tasks.members.starting.extend(placement.job.map(|job| (placement.task, job)));
+        self.has_news |= self.workers.end_earmarks(placement.task);
+        let worker = self.workers.entry(placement.node).or_default();
+        worker.note_depth(placement.task, placement.depth);
+        worker.holdings.insert(Holder::Reserved(placement.task), placement.resources);
+        worker.reserved.insert(placement.task, placement.kind);
+        commands.push(Command::Master(MasterCommand::Assign { attempt, session: placement.session }));
+    }
+
+    pub(super) fn ground(&self, time: ClusterTime) -> Ground<'_> {
         Ground { live_tasks: &self.live_tasks, workers: &self.workers, faults: &self.faults, own: self.node, now: time }
     }
 
@@ -517,6 +541,7 @@ impl Master {
     fn keep_up(&mut self, now: Nanos, effects: &mut Effects) {
         if now >= self.upkeep_at {
             self.upkeep_at = now + self.profile.renewal;
+            self.review_earmarks(self.clock.time(now));
             self.forget_outside();
             self.say_here(now, effects);
         }

@@ -19,6 +19,7 @@
 mod adoption;
 mod attempts;
 mod candidates;
+mod choices;
 mod clock;
 mod decisions;
 mod depths;
@@ -32,6 +33,7 @@ mod offers;
 mod order;
 mod outside;
 mod placement;
+mod resources;
 mod sessions;
 mod stops;
 #[cfg(test)]

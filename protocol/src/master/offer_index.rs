@@ -1,4 +1,4 @@
-//! The index of the workers that may get tasks, by kind, by label and by load.
+//! The index of the workers that may get tasks, by kind, label, load and spare resources.
 //!
 //! # Invariants
 //!
@@ -9,13 +9,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::depths::Depths;
-use crate::state::{Need, WorkerOffer};
+use super::resources::SizeIndex;
+use crate::state::{Need, Resources, WorkerOffer};
 use crate::types::NodeId;
 
 /// The workers that may get tasks, with or without room.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct OfferIndex {
     listed: BTreeMap<NodeId, (WorkerOffer, Listing)>,
+    groups: AllGroups,
+    /// The spare resources of the workers with room, if they have any.
+    spare: BTreeMap<NodeId, Resources>,
+    /// The same workers by each name of the user's own, and then by the amount.
+    custom: BTreeMap<String, BTreeSet<(u64, NodeId)>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct AllGroups {
     all: Group,
     kinds: Groups,
     /// The groups by the name of the label, and then by its value.
@@ -31,6 +41,8 @@ pub(super) struct Group {
     members: BTreeSet<(NodeId, NodeId)>,
     /// The workers with room, the least loaded one first.
     pub(super) free: BTreeSet<Standing>,
+    /// Those of them with spare resources.
+    pub(super) spare: SizeIndex,
 }
 
 /// The entry of a worker in its groups.
@@ -64,19 +76,46 @@ impl OfferIndex {
         }
         match (self.listed.remove(&node), new) {
             (Some((known, old)), Some((offer, new))) if old.location == new.location && known == *offer => {
-                self.change_groups(offer, |group| group.reorder(old.standing, new.standing));
+                self.groups.change(offer, |group| group.reorder(old.standing, new.standing));
                 self.listed.insert(node, (known, new));
             }
             (old, new) => {
                 if let Some((offer, old)) = old {
-                    self.change_groups(&offer, |group| group.remove(node, old));
+                    let spare = self.replace_spare(node, None);
+                    self.groups.change(&offer, |group| {
+                        group.remove(node, old);
+                        group.spare.reorder(node, spare.as_ref(), None);
+                    });
                 }
                 if let Some((offer, new)) = new {
-                    self.change_groups(offer, |group| group.insert(node, new));
+                    self.groups.change(offer, |group| group.insert(node, new));
                     self.listed.insert(node, (offer.clone(), new));
                 }
             }
         }
+    }
+
+    /// Records the spare resources of a worker, after each [`Self::set`].
+    pub(super) fn set_spare(&mut self, node: NodeId, new: Option<Resources>) {
+        if self.spare(node) == new.as_ref() {
+            return;
+        }
+        let old = self.replace_spare(node, new.clone());
+        if let Some((offer, _)) = self.listed.get(&node) {
+            self.groups.change(offer, |group| group.spare.reorder(node, old.as_ref(), new.as_ref()));
+        }
+    }
+
+    pub(super) fn spare(&self, node: NodeId) -> Option<&Resources> {
+        self.spare.get(&node)
+    }
+
+    /// Returns workers among which are all that have the spare resources for a need, the tightest fit first.
+    pub(super) fn with_spare<'a>(&'a self, need: &Need) -> Option<Box<dyn Iterator<Item = NodeId> + 'a>> {
+        Some(match need.resources.custom().next() {
+            Some((name, amount)) => Box::new(self.custom.get(name)?.range((amount, NodeId(0))..).map(|it| it.1)),
+            None => Box::new(self.narrowest(need)?.spare.covering(&need.resources)),
+        })
     }
 
     /// Returns the offer of a worker, if it may get tasks.
@@ -86,29 +125,44 @@ impl OfferIndex {
 
     /// Returns the group of all workers.
     pub(super) fn all(&self) -> &Group {
-        &self.all
+        &self.groups.all
     }
 
     /// Returns the smallest group that contains all workers that meet a need. `None` if there is certainly no such worker.
     pub(super) fn narrowest(&self, need: &Need) -> Option<&Group> {
-        need.searched_labels().try_fold(self.kinds.get(&need.kind)?, |narrowest, label| {
+        need.searched_labels().try_fold(self.groups.kinds.get(&need.kind)?, |narrowest, label| {
             Some(std::cmp::min_by_key(narrowest, self.with_label(label)?, |group| group.size()))
         })
     }
 
     /// Returns the workers with room that have the kind and the first label of a need.
     pub(super) fn free_with_beginning(&self, need: &Need) -> Option<impl Iterator<Item = NodeId> + use<'_>> {
-        let of_kind = self.kinds.get(&need.kind)?;
+        let of_kind = self.groups.kinds.get(&need.kind)?;
         let of_label = need.searched_labels().next().map_or(Some(of_kind), |label| self.with_label(label))?;
         Some(of_kind.free.intersection(&of_label.free).map(|standing| standing.node))
     }
 
     fn with_label(&self, (name, value): (&str, &str)) -> Option<&Group> {
-        self.labels.get(name)?.get(value)
+        self.groups.labels.get(name)?.get(value)
     }
 
+    /// Replaces the spare resources of a worker outside of its groups, and returns the old ones.
+    fn replace_spare(&mut self, node: NodeId, new: Option<Resources>) -> Option<Resources> {
+        let old = self.spare.remove(&node);
+        for (name, amount) in old.iter().flat_map(Resources::custom) {
+            change_entry(&mut self.custom, name, |workers| _ = workers.remove(&(amount, node)));
+        }
+        for (name, amount) in new.iter().flat_map(Resources::custom) {
+            change_entry(&mut self.custom, name, |workers| _ = workers.insert((amount, node)));
+        }
+        self.spare.extend(new.map(|new| (node, new)));
+        old
+    }
+}
+
+impl AllGroups {
     /// Changes each group of an offer. It may change a group twice.
-    fn change_groups(&mut self, offer: &WorkerOffer, change: impl Fn(&mut Group)) {
+    fn change(&mut self, offer: &WorkerOffer, change: impl Fn(&mut Group)) {
         change(&mut self.all);
         for kind in &offer.kinds {
             change_entry(&mut self.kinds, kind, &change);

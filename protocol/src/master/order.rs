@@ -10,11 +10,11 @@
 //! * No task is returned twice.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use imbl::OrdSet;
 
-use super::live_tasks::{Rank, Taken};
+use super::live_tasks::{Rank, Taken, Wish};
 use super::turns::Turns;
 use crate::mutants::{Bug, is_on};
 use crate::state::Place;
@@ -38,7 +38,9 @@ type Ranks<'a> = Box<dyn Iterator<Item = Rank> + 'a>;
 pub(super) struct Order<'a> {
     demands: Vec<Demanded<'a>>,
     /// The next task of each demand.
-    heads: BTreeSet<(Head, usize)>,
+    heads: BinaryHeap<Reverse<(Head, usize)>>,
+    /// The demand of the last task, with the turn of its tenant. Its next task is read only if its choice stays open.
+    unread: Option<(usize, u64)>,
     /// The choices of workers that have no room left.
     closed: BTreeSet<usize>,
     /// True if a task has a tenant.
@@ -47,7 +49,7 @@ pub(super) struct Order<'a> {
     ages: Option<Ages<'a>>,
     /// The tasks that were returned, if there is a choice between priorities.
     returned: BTreeSet<TaskId>,
-    /// The highest and the lowest priority.
+    /// The highest and the lowest priority, until they differ.
     priorities: Option<(i32, i32)>,
 }
 
@@ -55,7 +57,7 @@ pub(super) struct Order<'a> {
 type Head = (Reverse<i32>, u64, TaskId);
 
 struct Demanded<'a> {
-    tenant: &'a str,
+    wish: Wish<'a>,
     tasks: ReadyTasks<'a>,
     ranks: Ranks<'a>,
     /// The number of the choice of workers, which several demands can share.
@@ -63,10 +65,13 @@ struct Demanded<'a> {
 }
 
 /// The next task to place.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(super) struct Next<'a> {
     pub(super) task: TaskId,
-    pub(super) tenant: &'a str,
+    pub(super) priority: i32,
+    pub(super) wish: Wish<'a>,
+    /// The tasks of its demand.
+    pub(super) queue: ReadyTasks<'a>,
     pub(super) choice: usize,
 }
 
@@ -74,8 +79,8 @@ pub(super) struct Next<'a> {
 struct Ages<'a> {
     /// The next task of each list.
     heads: BTreeSet<(TaskId, usize)>,
-    /// The tasks with one priority, each with the number of their demand.
-    lists: Vec<(usize, Ranks<'a>)>,
+    /// The tasks with one priority, each with the number of their demand and that priority.
+    lists: Vec<(usize, i32, Ranks<'a>)>,
 }
 
 impl<'a> ReadyTasks<'a> {
@@ -95,7 +100,11 @@ impl<'a> ReadyTasks<'a> {
     fn with(self, priority: i32) -> Ranks<'a> {
         let first = Reverse(priority);
         let ranks: Ranks<'a> = match self {
-            Self::Fresh(queue, taken) => Box::new(free(queue.range((first, TaskId(0))..), taken)),
+            Self::Fresh(queue, taken) => {
+                let begin = (first, TaskId(0));
+                let rest = std::iter::once_with(move || queue.range(begin..).skip(1)).flatten();
+                Box::new(free(queue.get_next(&begin).into_iter().chain(rest), taken))
+            }
             Self::Returned(ranks) => Box::new(ranks.range(begin_of(first)..).copied()),
         };
         Box::new(ranks.take_while(move |rank| rank.0 == first))
@@ -121,18 +130,19 @@ impl<'a> ReadyTasks<'a> {
 }
 
 impl<'a> Order<'a> {
-    /// Adds the tasks of a demand, with their tenant and the number of their choice of workers.
-    pub(super) fn add(&mut self, tenant: &'a str, choice: usize, tasks: ReadyTasks<'a>, turns: &Turns) {
+    /// Adds the tasks of a demand, with the number of their choice of workers.
+    pub(super) fn add(&mut self, wish: Wish<'a>, choice: usize, tasks: ReadyTasks<'a>, turns: &Turns) {
+        let tenant = &wish.need.tenant;
         self.has_tenants |= !tenant.is_empty();
         let mut ranks = tasks.ranks();
         if let Some(head) = ranks.next() {
             let highest = head.0.0;
-            let lowest = tasks.next_priority(None).unwrap_or(highest);
+            let lowest = if self.has_choice() { highest } else { tasks.next_priority(None).unwrap_or(highest) };
             let (most, least) = self.priorities.unwrap_or((highest, lowest));
             self.priorities = Some((most.max(highest), least.min(lowest)));
-            self.heads.insert(((head.0, turns.of(tenant), head.2), self.demands.len()));
+            self.heads.push(Reverse(((head.0, turns.of(tenant), head.2), self.demands.len())));
         }
-        self.demands.push(Demanded { tenant, tasks, ranks, choice });
+        self.demands.push(Demanded { wish, tasks, ranks, choice });
     }
 
     /// Returns the next task.
@@ -158,35 +168,41 @@ impl<'a> Order<'a> {
 
     /// Returns the task with the highest priority whose tenant has waited longest for a turn.
     fn first(&mut self, turns: &Turns) -> Option<Next<'a>> {
-        while let Some(((priority, known, task), number)) = self.heads.pop_first() {
-            let demand = &mut self.demands[number];
-            let (tenant, choice) = (demand.tenant, demand.choice);
+        while let Some(((priority, known, task), number)) = self.pop_head() {
+            let Demanded { wish, tasks: queue, choice, .. } = self.demands[number];
             if self.closed.contains(&choice) {
                 continue;
             }
-            let turn = turns.of(tenant);
+            let turn = turns.of(&wish.need.tenant);
             if turn > known {
                 // The tenant has had a turn since this place was computed.
-                self.heads.insert(((priority, turn, task), number));
+                self.heads.push(Reverse(((priority, turn, task), number)));
                 continue;
             }
-            if let Some((priority, _, next)) = demand.ranks.next() {
-                self.heads.insert(((priority, turn, next), number));
-            }
+            self.unread = Some((number, turn));
             if !self.has_choice() || self.returned.insert(task) {
-                return Some(Next { task, tenant, choice });
+                return Some(Next { task, priority: priority.0, wish, queue, choice });
             }
         }
         None
+    }
+
+    fn pop_head(&mut self) -> Option<(Head, usize)> {
+        if let Some((number, turn)) = self.unread.take()
+            && !self.closed.contains(&self.demands[number].choice)
+            && let Some((priority, _, next)) = self.demands[number].ranks.next()
+        {
+            self.heads.push(Reverse(((priority, turn, next), number)));
+        }
+        self.heads.pop().map(|Reverse(head)| head)
     }
 
     /// Returns the oldest task.
     fn oldest(&mut self) -> Option<Next<'a>> {
         let ages = self.ages.get_or_insert_with(|| Ages::of(&self.demands, &self.closed));
         while let Some((task, list)) = ages.heads.pop_first() {
-            let (number, ranks) = &mut ages.lists[list];
-            let demand = &self.demands[*number];
-            let (tenant, choice) = (demand.tenant, demand.choice);
+            let (number, priority, ranks) = &mut ages.lists[list];
+            let Demanded { wish, tasks: queue, choice, .. } = self.demands[*number];
             if self.closed.contains(&choice) {
                 continue;
             }
@@ -194,7 +210,7 @@ impl<'a> Order<'a> {
                 ages.heads.insert((next, list));
             }
             if self.returned.insert(task) {
-                return Some(Next { task, tenant, choice });
+                return Some(Next { task, priority: *priority, wish, queue, choice });
             }
         }
         None
@@ -209,7 +225,7 @@ impl<'a> Ages<'a> {
                 let mut ranks = demand.tasks.with(priority);
                 if let Some((.., first)) = ranks.next() {
                     ages.heads.insert((first, ages.lists.len()));
-                    ages.lists.push((number, ranks));
+                    ages.lists.push((number, priority, ranks));
                 }
             }
         }

@@ -20,15 +20,18 @@
 //!   [`isolate`].
 //! * Among equally good workers, the least loaded one gets the task, relative to its slots. On a tie, it is not the
 //!   master's own node, so that the crash of a master loses less.
+//! * A task with resources goes to the worker that it fits most tightly. Smaller ones cannot starve it; see `resources`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::candidates::{Candidates, Choice, Ground};
+use super::choices::Choices;
 use super::live_tasks::{Stage, TIMEOUT, Wish, trial};
 use super::message::IncomingTask;
-use super::order::{Next, Order, ReadyTasks};
+use super::order::{Order, ReadyTasks};
+use super::resources::{Overtaking, WaitingTask};
 use super::turns::Turns;
-use crate::state::{Depth, Need, Ticket};
+use crate::state::{Depth, Need, Resources, Ticket};
 use crate::types::{JobId, NodeId, SessionId, TaskId};
 
 /// A task and the worker that gets it.
@@ -36,6 +39,7 @@ use crate::types::{JobId, NodeId, SessionId, TaskId};
 pub(super) struct Placement {
     pub(super) task: TaskId,
     pub(super) kind: String,
+    pub(super) resources: Resources,
     pub(super) job: Option<JobId>,
     pub(super) depth: Depth,
     pub(super) node: NodeId,
@@ -44,23 +48,90 @@ pub(super) struct Placement {
 
 impl Placement {
     /// Takes a slot of a worker for a task.
-    fn take(candidates: &mut Candidates<'_>, node: NodeId, task: TaskId, choice: &Choice<'_>) -> Self {
-        let need = choice.need();
+    fn take(candidates: &mut Candidates<'_>, node: NodeId, task: TaskId, need: &Need) -> Self {
         candidates.jobs.take(need.job);
         let session = candidates.take(node, need);
-        Self { task, kind: need.kind.clone(), job: need.job, depth: need.depth, node, session }
+        let (kind, resources) = (need.kind.clone(), need.resources.clone());
+        Self { task, kind, resources, job: need.job, depth: need.depth, node, session }
     }
 }
 
+/// The decisions of one placement.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) placements: Vec<Placement>,
+    pub(super) earmarks: Vec<(NodeId, WaitingTask)>,
+}
+
+/// The ready tasks of a demand, with the number of their choice of workers.
+type Queue<'a> = (Wish<'a>, usize, ReadyTasks<'a>);
+
 /// Places at most `limit` ready tasks.
-pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Vec<Placement> {
+pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Plan {
     let mut candidates = Candidates::new(ground);
     if !candidates.has_room() {
-        return Vec::new();
+        return Plan::default();
     }
     let mut placements = isolate(ground, &mut candidates, limit);
     candidates.may_prefetch = ground.live_tasks.isolated().next().is_none();
-    let (mut order, mut choices) = (Order::default(), Vec::new());
+    let (queues, mut choices) = ready_queues(&mut candidates, turns);
+    if !choices.has_any_room(&mut candidates) {
+        return Plan { placements, earmarks: Vec::new() };
+    }
+    let (mut order, mut overtaking) = (Order::default(), Overtaking::default());
+    for (wish, number, tasks) in queues {
+        order.add(wish, number, tasks, turns);
+        // Each look at a next task costs a search in its queue. Without room, only an earmark is worth that.
+        if wish.need.resources.is_empty() && !choices.has_room(number, &mut candidates) {
+            order.close(number);
+        }
+    }
+    while placements.len() < limit
+        && candidates.has_room()
+        && choices.has_any_room(&mut candidates)
+        && let Some(next) = order.next(turns)
+    {
+        let mut choice = choices.get(next.choice, &mut candidates);
+        let mut pick = |candidates: &mut Candidates<'_>| pick(choice.as_mut()?, next.task, candidates);
+        let mut picked = pick(&mut candidates);
+        while picked.is_some_and(|node| overtaking.prevent(next, node, &mut candidates)) {
+            // The earmark is the turn of the old task.
+            if order.has_choice() && turns.is_for_the_oldest() {
+                turns.count();
+            }
+            picked = pick(&mut candidates);
+        }
+        if let Some(node) = picked {
+            placements.push(Placement::take(&mut candidates, node, next.task, next.wish.need));
+            if order.has_choice() {
+                turns.count();
+            }
+            if order.has_tenants() {
+                turns.take(&next.wish.need.tenant);
+            }
+        } else {
+            order.close(next.choice);
+            choices.close(next.choice);
+            overtaking.pass(next);
+        }
+    }
+    Plan { placements, earmarks: overtaking.earmarks }
+}
+
+/// Returns the worker for a task, if one has room.
+fn pick(choice: &mut Choice<'_>, task: TaskId, candidates: &mut Candidates<'_>) -> Option<NodeId> {
+    let node = choice.pick(candidates)?;
+    if !candidates.is_busy(node) || candidates.ground().live_tasks.may_prefetch(task) {
+        return Some(node);
+    }
+    // No slot would ever be free for this task if those after it were prefetched.
+    candidates.may_prefetch = false;
+    choice.pick(candidates)
+}
+
+/// Returns the queues that this placement visits, and their choices of workers.
+fn ready_queues<'a>(candidates: &mut Candidates<'a>, turns: &mut Turns) -> (Vec<Queue<'a>>, Choices<'a>) {
+    let (ground, mut queues, mut choices, mut number) = (candidates.ground(), Vec::new(), Choices::default(), 0);
     // The last demand, and the number of tenants in a row whose demands differ in nothing else.
     let (mut last, mut tenants): (Option<Wish<'_>>, usize) = (None, 0);
     let (mut ends, mut had_attempts) = (Vec::new(), false);
@@ -76,45 +147,32 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Vec<
         }
         let has_choice = last.is_some_and(|last| is_like_last && last.has_choice_of(wish));
         if !has_choice {
-            choices.push(Choice::new(wish, &candidates));
+            number = choices.add(wish);
         }
         last = Some(wish);
-        if choices.last().is_some_and(Option::is_some) {
-            order.add(&wish.need.tenant, choices.len() - 1, tasks, turns);
+        if !wish.need.resources.is_empty() || choices.get(number, candidates).is_some() {
+            queues.push((wish, number, tasks));
         }
     }
     turns.move_on(ends.into_iter());
-    // Each look at a next task costs a search in its queue, so tasks that cannot be placed are not looked at.
-    for (number, choice) in choices.iter_mut().enumerate() {
-        if choice.as_mut().is_none_or(|choice| !choice.has_room(&mut candidates)) {
-            order.close(number);
-        }
+    (queues, choices)
+}
+
+/// Places at most `limit` tasks that have collected their earmarked resources. The result also has their tenants.
+pub(super) fn place_earmarked(ground: Ground<'_>, limit: usize) -> Vec<(String, Placement)> {
+    // A task may have collected them at two workers.
+    let collected: BTreeMap<_, _> = ground.workers.collected().map(|(node, task)| (task.id, (node, task))).collect();
+    if collected.is_empty() {
+        return Vec::new();
     }
-    while placements.len() < limit
-        && candidates.has_room()
-        && let Some(Next { task, tenant, choice: number }) = order.next(turns)
-    {
-        let choice = choices[number].as_mut().expect("only tasks with a choice are in the order");
-        let mut picked = choice.pick(&mut candidates);
-        if picked.is_some_and(|node| candidates.is_busy(node)) && !ground.live_tasks.may_prefetch(task) {
-            // No slot would ever be free for this task if those after it were prefetched.
-            candidates.may_prefetch = false;
-            picked = choice.pick(&mut candidates);
-        }
-        let Some(node) = picked else {
-            // No worker gets room for these tasks, because loads only grow in this loop.
-            order.close(number);
-            continue;
-        };
-        placements.push(Placement::take(&mut candidates, node, task, choice));
-        if order.has_choice() {
-            turns.count();
-        }
-        if order.has_tenants() {
-            turns.take(tenant);
-        }
-    }
-    placements
+    let mut candidates = Candidates::new(ground);
+    isolate(ground, &mut candidates, 0);
+    let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, need, .. })| {
+        let may_start = ground.live_tasks.may_start(task) && candidates.jobs.has(need.job);
+        (may_start && ground.can_collect(node, need) && candidates.slot(node, need).is_some())
+            .then(|| (need.tenant.clone(), Placement::take(&mut candidates, node, *id, need)))
+    });
+    placed.take(limit).collect()
 }
 
 /// Places tasks that are about to be recorded, in the given order, which has the highest priority first. None of them
@@ -186,7 +244,7 @@ fn isolate<'a>(ground: Ground<'a>, candidates: &mut Candidates<'a>, limit: usize
             if placements.len() >= limit || ground.count_new(node) > 0 {
                 return placements;
             }
-            placements.push(Placement::take(candidates, node, task, &choice));
+            placements.push(Placement::take(candidates, node, task, choice.need()));
         }
     }
     placements

@@ -7,8 +7,9 @@
 
 use super::machine::Master;
 use super::message::ToWorker;
+use super::resources::Holder;
 use crate::effects::Effects;
-use crate::state::StoppingAttempt;
+use crate::state::{Resources, StoppingAttempt};
 use crate::types::{Fence, NodeId, TaskId};
 
 impl Master {
@@ -19,6 +20,15 @@ impl Master {
         self.stopping.insert(stopping.fence, stopping);
         self.stopping_at.insert((stopping.node, stopping.fence));
         self.ask_to_stop(&stopping, effects);
+    }
+
+    /// Counts the resources of an attempt that began to stop under an earlier master.
+    pub(super) fn hold_stopping(&mut self, fence: Fence, resources: Resources) {
+        if let Some(stopping) = self.stopping.get(&fence)
+            && let Some(worker) = self.workers.get_mut(&stopping.node)
+        {
+            worker.holdings.insert(Holder::Attempt(fence), resources);
+        }
     }
 
     /// Repeats the requests to a worker that has reported, because they or their answers may be lost.
@@ -40,6 +50,8 @@ impl Master {
     pub(super) fn on_stopped(&mut self, task: TaskId, fence: Fence) {
         if let Some(stopping) = self.stopping.remove(&fence) {
             self.stopping_at.remove(&(stopping.node, fence));
+            let worker = self.workers.get_mut(&stopping.node);
+            self.has_news |= worker.is_some_and(|worker| worker.holdings.remove(Holder::Attempt(fence)));
         }
         self.stops.remove(&(task, fence));
     }

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::resources::Holdings;
 use crate::state::{Depth, NodeSession, Outside, Program, WorkerOffer};
 use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::Held;
@@ -43,6 +44,7 @@ pub(super) struct WorkerState {
     pub(super) reserved: BTreeMap<TaskId, String>,
     /// The depths of the tasks that take its slots, except [`Depth::TOP`].
     pub(super) depths: BTreeMap<TaskId, Depth>,
+    pub(super) holdings: Holdings,
     /// The number of tasks without an id for which a grant to it is in flight.
     pub(super) expected: usize,
     /// A renewal that it has requested and that is not proposed yet.

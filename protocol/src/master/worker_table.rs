@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * The indexes follow from the workers that are not in `changed`, the time and the pauses.
+//! * The indexes follow from the workers that are not in `changed`, the time, the pauses and the earmarks.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,9 +13,10 @@ use std::ops::Deref;
 
 use super::depths::DepthRoom;
 use super::offer_index::{Listing, OfferIndex, Standing};
+use super::resources::{Earmarks, WaitingTask};
 use super::worker_state::WorkerState;
-use crate::state::Pauses;
-use crate::types::{ClusterTime, NodeId};
+use crate::state::{Pauses, Resources};
+use crate::types::{ClusterTime, NodeId, TaskId};
 
 /// All workers that the master knows. It can be read like a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -33,6 +34,11 @@ pub(super) struct WorkerTable {
     routes: BTreeSet<(NodeId, NodeId)>,
     renewals: BTreeSet<(Renewal, NodeId)>,
     reserved: usize,
+    /// True if `offers` has the spare resources.
+    indexes_resources: bool,
+    earmarks: Earmarks,
+    /// The workers with a slot at which a task has collected its resources.
+    collected: BTreeSet<NodeId>,
 }
 
 /// The values under which a worker is indexed.
@@ -84,6 +90,34 @@ impl WorkerTable {
         let affected = self.workers.iter().filter(|&(&node, worker)| differs(node) || differs(worker.location(node)));
         self.changed.extend(affected.map(|(&node, _)| node));
         self.pauses = pauses.clone();
+    }
+
+    /// Indexes the spare resources from here on. The first call visits all workers.
+    pub(super) fn index_resources(&mut self) {
+        if !std::mem::replace(&mut self.indexes_resources, true) {
+            self.changed.extend(self.workers.keys());
+        }
+    }
+
+    pub(super) fn earmarks(&self) -> &Earmarks {
+        &self.earmarks
+    }
+
+    pub(super) fn earmark(&mut self, node: NodeId, task: WaitingTask) {
+        self.changed.insert(node);
+        self.earmarks.insert(node, task, self.now);
+    }
+
+    /// Ends the earmarks of a task. Returns true if it had any.
+    pub(super) fn end_earmarks(&mut self, task: TaskId) -> bool {
+        let nodes = self.earmarks.remove(task);
+        self.changed.extend(&nodes);
+        !nodes.is_empty()
+    }
+
+    /// Returns the tasks that had collected their earmarked resources at the last refresh, with their workers.
+    pub(super) fn collected(&self) -> impl Iterator<Item = (NodeId, &WaitingTask)> {
+        self.collected.iter().filter_map(|&node| Some((node, self.divide(node)?.1?)))
     }
 
     /// Brings the indexes up to this time. The master's estimate of the time may also fall.
@@ -165,7 +199,27 @@ impl WorkerTable {
             let is_drained = self.pauses.is_drained(node) || self.pauses.is_drained(location);
             (offer.capacity() > 0 && !is_drained).then_some((offer, listing))
         });
+        let has_slot = listed.is_some_and(|(_, listing)| listing.standing.is_some());
         self.offers.set(node, listed);
+        if self.indexes_resources {
+            self.index_spare(node, has_slot);
+        }
+    }
+
+    fn index_spare(&mut self, node: NodeId, has_slot: bool) {
+        let (spare, complete) = self.divide(node).filter(|_| has_slot).unwrap_or_default();
+        if complete.is_some() {
+            self.collected.insert(node);
+        } else {
+            self.collected.remove(&node);
+        }
+        self.offers.set_spare(node, Some(spare).filter(|spare| !spare.is_empty()));
+    }
+
+    /// Returns [`Earmarks::divide`] for a worker with a session.
+    fn divide(&self, node: NodeId) -> Option<(Resources, Option<&WaitingTask>)> {
+        let worker = self.workers.get(&node)?;
+        Some(self.earmarks.divide(node, &worker.session.as_ref()?.offer, worker.holdings.sum()))
     }
 }
 

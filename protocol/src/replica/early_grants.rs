@@ -36,6 +36,8 @@ impl EarlyGrants {
         let mut tasks: Vec<_> = tasks.iter().zip(0..).collect();
         // The depth of a child is known only when it is recorded.
         tasks.retain(|(_, place)| options.get(place).and_then(PackedOptions::parent).is_none());
+        // A task with resources could overtake a larger one that waits.
+        tasks.retain(|(_, place)| options.get(place).and_then(PackedOptions::resources).is_none());
         tasks.sort_by_key(|(task, _)| Reverse(task.priority));
         self.tasks.extend(tasks.into_iter().take(room).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },

@@ -549,9 +549,10 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         }
         Query::TaskWithKey(key) => check_size(key.len(), MAX_KEY),
         Query::Held(query) => query.check(),
-        Query::Survey { prefix } | Query::Stalls { prefix } | Query::ScheduleRuns { prefix } => {
-            check_size(prefix.len(), MAX_KEY)
-        }
+        Query::Survey { prefix }
+        | Query::Stalls { prefix }
+        | Query::ResourceDemands { prefix }
+        | Query::ScheduleRuns { prefix } => check_size(prefix.len(), MAX_KEY),
         Query::Schedule(name) | Query::Limit(name) | Query::Offering(name) => check_size(name.len(), MAX_KIND),
         Query::Schedules { after, .. } | Query::Limits { after, .. } | Query::Kinds { after, .. } => {
             check_size(after.as_ref().map_or(0, String::len), MAX_KIND)
@@ -592,6 +593,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::Cancelled
         | Query::Room
         | Query::Capacities
+        | Query::UsedResources { .. }
         | Query::BareNodes
         | Query::VoterNodes
         | Query::Freeze { .. }

@@ -1,12 +1,13 @@
 //! Changes that the master must know after an entry was applied, and its initial copy of the state.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::state::compat::PackedOptions;
 use crate::state::{
-    ClientEnd, DeadLetter, Host, KeyChange, Outside, Refused, ReturnedTasks, RightChange, SetId, Setbacks, ShardChange,
-    StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks, WorkerOffer,
+    ClientEnd, DeadLetter, Host, KeyChange, Outside, Refused, Resources, ReturnedTasks, RightChange, SetId, Setbacks,
+    ShardChange, StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks, WorkerOffer,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, JobId, MessageId, NodeId, SessionId, TaskId};
 
@@ -25,6 +26,8 @@ pub struct MasterView {
     pub waiting: WaitingTasks,
     /// The attempts that have lost their grant and may still run.
     pub stopping: Vec<StoppingAttempt>,
+    /// The resources of those of them that have some.
+    pub stopping_resources: BTreeMap<Fence, Resources>,
     /// All node sessions.
     pub nodes: Vec<NodeSession>,
     /// The earliest time at which a session or record expires unless it is renewed.

@@ -20,7 +20,7 @@ use crate::mutants::{Bug, is_on};
 use crate::numbered::numbered_in_old_form;
 use crate::state::{
     ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, JobAction, JobRef, Join,
-    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause,
+    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, Resources,
     RightOperation, ScheduleOperation, ShardOperation, Submission, TaskDefinition, TaskPlan, TaskSpec, Ticket,
     TokenOperation, Transaction, TreeOperation,
 };
@@ -376,6 +376,10 @@ numbered_in_old_form! {
         pub failing: Option<Box<Failing>>,
         /// The kinds that belong to a [share](crate::worker::Share), each with the number and the slots of that share.
         pub shares: BTreeMap<String, (u32, u32)>,
+        /// The amounts that its attempts may take together.
+        pub resources: Resources,
+        /// The amounts of its attempts that wait for other tasks. Their processors are lent (M5).
+        pub held_by_parents: Resources,
     } and {
         /// True if the node must get no vote.
         1 => pub never_votes: bool,
@@ -385,6 +389,28 @@ numbered_in_old_form! {
         8 => pub nesting: Option<super::Nesting>,
         /// The number of attempts that may wait at its node for a slot (D43).
         9 => pub prefetch: u32,
+    }
+}
+
+impl WorkerOffer {
+    /// Returns the resources that are left while attempts hold these.
+    #[must_use]
+    pub fn free_beside(&self, used: &Resources) -> Resources {
+        let mut free = self.resources.clone();
+        free.cpus = free.cpus.saturating_add(self.held_by_parents.cpus);
+        free -= used;
+        free
+    }
+
+    /// Returns the resources that become free even if no waiting parent ends.
+    #[must_use]
+    pub fn attainable(&self) -> Resources {
+        self.free_beside(&self.held_by_parents)
+    }
+
+    /// Returns true if these amounts become free only after waiting parents have ended.
+    pub(crate) fn needs_parents_to_end(&self, asked: &Resources) -> bool {
+        !self.held_by_parents.is_empty() && !self.attainable().covers(asked)
     }
 }
 

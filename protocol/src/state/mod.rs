@@ -128,7 +128,9 @@ pub use self::tasks::definition::header_bytes;
 pub use self::tasks::definition::once_keys::replay_key;
 pub use self::tasks::definition::parents::{Depth, Nesting, Parent};
 pub use self::tasks::definition::policy::{AttemptPolicy, Jitter, PolicyChoices};
+pub use self::tasks::definition::resources::Resources;
 use self::tasks::schedules::Schedules;
+pub use self::tasks::survey::resources::ResourceDemands;
 pub use self::tasks::{
     AttemptReport, Delivery, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation,
     LimitView, LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Rate, ReleaseCause, ReturnedTasks,
@@ -191,6 +193,7 @@ impl State {
             returned: self.tasks.returned(),
             waiting: self.waiting_tasks(),
             stopping: self.tasks.all_stopping(),
+            stopping_resources: self.tasks.stopping_resources().map(|(it, held)| (it.fence, held)).collect(),
             nodes: self.nodes.sessions().iter().map(|(id, session)| session.for_master(id)).collect(),
             next_expiry: self.next_expiry(),
         }
@@ -240,6 +243,8 @@ impl State {
             Query::TaskWithKey(key) => self.tasks.find_by_key(key),
             Query::FindTasks { filter, range, limit } => self.tasks.find(filter, *range, *limit),
             Query::Describe { tasks, with_input } => Answer::Descriptions(self.describe(tasks, *with_input)),
+            Query::UsedResources { after } => Answer::UsedResources(self.tasks.used_resources(*after)),
+            Query::ResourceDemands { prefix } => Answer::ResourceDemands(self.tasks.resource_demands(prefix)),
             Query::Capacities => Answer::Capacities(self.capacities()),
             Query::BareNodes => Answer::Nodes(self.bare_node_views()),
             Query::Offering(kind) => Answer::Nodes(self.offering(kind)),

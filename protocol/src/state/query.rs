@@ -275,6 +275,16 @@ pub enum Query {
     TaskHistory(Box<HistorySearch>),
     /// The task with this once key, if its record exists. Answered with [`Answer::Found`]. Since [`Version::V8`].
     TaskWithKey(String),
+    /// The resources that attempts hold. Answered with [`Answer::UsedResources`]. Since [`Version::V8`].
+    UsedResources {
+        /// Only workers whose sessions have greater ids than this.
+        after: SessionId,
+    },
+    /// The waiting tasks that ask for resources. Answered with [`Answer::ResourceDemands`]. Since [`Version::V8`].
+    ResourceDemands {
+        /// Only kinds whose names begin with this.
+        prefix: String,
+    },
 }
 
 impl Query {

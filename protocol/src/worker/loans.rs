@@ -85,6 +85,11 @@ impl Loans {
         self.parents.first().map(|&(depth, _)| depth)
     }
 
+    /// Returns true if this attempt lends its slot.
+    pub(super) fn is_lent(&self, fence: Fence) -> bool {
+        self.lent.contains(&fence)
+    }
+
     /// Returns the number of lent slots.
     pub(super) fn lent(&self) -> u32 {
         count(&self.lent)

@@ -15,6 +15,7 @@ mod offer;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::allocations::{Allocation, Allocations};
 use super::announcement::Announcement;
 use super::attempts::{Attempts, Ended, Running, Stopping};
 use super::message::{AbortCause, Config, Input, Run, ToMaster};
@@ -26,7 +27,7 @@ use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
 use crate::state::compat::PackedOptions;
 use crate::state::compat::shares::Share;
-use crate::state::{Begun, Nesting, Outcome, Refused, TaskEffect, WorkerOffer, check_result};
+use crate::state::{Begun, Nesting, Outcome, Refused, Resources, TaskEffect, WorkerOffer, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -49,6 +50,11 @@ pub struct Worker {
     /// The reason why the cluster refuses this worker. Cleared by the next welcome.
     refused: Option<Refused>,
     attempts: Attempts,
+    allocations: Allocations,
+    /// The resources of the handlers that wait for other tasks.
+    held_by_parents: Resources,
+    /// The resources of the handlers of earlier sessions. The master does not count them, so they are not offered.
+    held_by_leftovers: Resources,
     seen: Fence,
     /// The time of the next `Hello` or `Renew`.
     speak_at: Nanos,
@@ -91,7 +97,8 @@ enum RunState {
 impl Worker {
     /// Creates a worker that has not heard of a master yet.
     #[must_use]
-    pub fn new(config: Config, now: Nanos) -> Self {
+    pub fn new(mut config: Config, now: Nanos) -> Self {
+        config.offer.resources.gpus = config.gpu_ids.len() as u64;
         Self {
             config,
             links: BTreeSet::new(),
@@ -103,6 +110,9 @@ impl Worker {
             announcement: Announcement::default(),
             refused: None,
             attempts: Attempts::default(),
+            allocations: Allocations::default(),
+            held_by_parents: Resources::default(),
+            held_by_leftovers: Resources::default(),
             seen: Fence(0),
             speak_at: now,
             stretch: 1,
@@ -138,6 +148,7 @@ impl Worker {
             Input::Began { .. } | Input::Outside(..) => {}
         }
         self.lend(now);
+        self.review_resources(now);
         if self.prefetch.size() != prefetched {
             self.announce_offer(now);
         }
@@ -186,12 +197,17 @@ impl Worker {
     }
 
     /// Continues the session and the attempts of a program that has moved here. The master must confirm that by `end`.
-    pub(super) fn adopt(&mut self, Moved { session, held, last_fence }: Moved, end: Nanos, effects: &mut Effects) {
+    pub(super) fn adopt(&mut self, moved: Moved, end: Nanos, effects: &mut Effects) {
+        let Moved { session, held, mut gpu_ids, last_fence } = moved;
         self.session = Some(Session { id: session, end });
         if !is_on(Bug::ForgetsLastFence) {
             self.attempts.forget_through(last_fence);
         }
-        held.into_iter().for_each(|(grant, options)| self.start(grant, options.into(), Nanos::NEVER, effects));
+        for (grant, options) in held {
+            let gpu_ids = gpu_ids.remove(&grant.fence).filter(|_| !is_on(Bug::ForgetsMovedDevices));
+            let allocation = Allocation { resources: options.resources.rounded(), gpu_ids };
+            self.start(grant, options.into(), allocation, Nanos::NEVER, effects);
+        }
     }
 
     /// Begins the time limit of an attempt that its program has had for the time `ran`.
@@ -418,10 +434,11 @@ impl Worker {
         // The master may have granted it before it heard that the program for this kind is gone.
         let was_offered = !has_handler && self.shares.is_some();
         let is_wanted = self.min_depth().is_some_and(|min_depth| options.depth() >= min_depth);
-        if !is_wanted || !self.has_room(grant.delivery) || is_known || was_offered {
+        let may_start = is_wanted && self.has_room(grant.delivery) && !is_known && !was_offered;
+        let Some(allocation) = self.allocation_for(&options).filter(|_| may_start) else {
             let never_started = self.attempts.decline(fence, attempt);
             return self.hand_back(now, attempt, fence, never_started, effects);
-        }
+        };
         if !has_handler {
             let outcome = failure(&no_handler(&grant.kind, &self.config.offer), false);
             self.report(fence, attempt, outcome, effects);
@@ -434,7 +451,7 @@ impl Worker {
         if self.prefetch.is_expected() && self.running() >= self.slots_with(self.lent) as usize {
             self.prefetch.queue(now, fence);
         }
-        self.start(grant, options, deadline, effects);
+        self.start(grant, options, allocation, deadline, effects);
     }
 
     fn hand_back(&mut self, now: Nanos, attempt: Attempt, fence: Fence, never_started: bool, effects: &mut Effects) {
@@ -446,11 +463,19 @@ impl Worker {
         }
     }
 
-    fn start(&mut self, grant: Grant, options: PackedOptions, deadline: Nanos, effects: &mut Effects) {
+    fn start(
+        &mut self,
+        grant: Grant,
+        options: PackedOptions,
+        allocation: Allocation,
+        deadline: Nanos,
+        effects: &mut Effects,
+    ) {
+        self.allocations.insert(grant.fence, grant.session, &allocation);
         let (attempt, survive_outage, depth) = (grant.attempt, options.survive_outage(), options.depth());
         self.attempts.start(grant.fence, Running { attempt, deadline, is_late: false, survive_outage, depth });
-        let options = options.unpack_for(&grant.kind, grant.once_key.as_deref());
-        effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options: Box::new(options) }));
+        let options = Box::new(options.unpack_for(&grant.kind, grant.once_key.as_deref()));
+        effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options, allocation: Box::new(allocation) }));
     }
 
     fn on_cancel(&mut self, attempt: Attempt, fence: Fence, effects: &mut Effects) {
@@ -467,6 +492,7 @@ impl Worker {
     /// (D5). Its failure is not, because it only says that the handler was stopped.
     fn on_finished(&mut self, now: Nanos, fence: Fence, outcome: Outcome, effects: &mut Effects) {
         self.prefetch.on_end(fence);
+        self.allocations.remove(fence);
         if matches!(outcome, Outcome::Done { .. }) {
             self.prefetch.on_result(now, self.running(), self.config.offer.slots);
         }

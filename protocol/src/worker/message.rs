@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::allocations::Allocation;
 use super::outside::{Address, OutsideInput};
 use crate::master::{Grant, ToWorker};
 use crate::state::compat::shares::Share;
@@ -112,6 +113,8 @@ pub struct Run {
     pub epoch: Epoch,
     /// The options of the task.
     pub options: Box<Options>,
+    /// The resources and the GPUs that it may use.
+    pub allocation: Box<Allocation>,
 }
 
 /// Reason why an attempt must stop.
@@ -213,6 +216,8 @@ pub struct Config {
     pub incarnation: Incarnation,
     /// The task kinds, labels and slots that it offers.
     pub offer: WorkerOffer,
+    /// The ids of its GPUs, without duplicates. Their number replaces that in the offer.
+    pub gpu_ids: Vec<String>,
     /// The timers.
     pub profile: crate::Profile,
 }

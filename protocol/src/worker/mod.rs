@@ -19,6 +19,7 @@
 //! * Neither a failure nor a stop is reported before the handler has returned (D14).
 //! * A result is reported until it is judged, or until the worker leaves.
 
+mod allocations;
 mod announcement;
 mod attempts;
 mod loans;
@@ -32,6 +33,7 @@ mod workers;
 
 pub(crate) use crate::state::compat::shares::Room;
 pub use crate::state::compat::shares::Share;
+pub use allocations::Allocation;
 pub use loans::LENT_MAX;
 pub use machine::{GRACE, LAST_WORDS, Worker};
 pub use message::{AbortCause, Config, Held, Input, Loan, Run, ToMaster};

@@ -14,6 +14,7 @@
 //! * A worker that has lost its session ends. It never gets another one.
 //! * In an outage, the node hands back no attempt that survives it. The program brings it along with a move (D26).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -79,6 +80,8 @@ pub struct Registration {
     pub program: Program,
     /// Its name, slots, task kinds and labels. It also gets the other labels of the node.
     pub offer: WorkerOffer,
+    /// The ids of its GPUs; see [`Config::gpu_ids`].
+    pub gpu_ids: Vec<String>,
     /// The session and attempts that it brings from another node, if it moves.
     pub moved: Option<Moved>,
 }
@@ -90,6 +93,8 @@ pub struct Moved {
     pub session: SessionId,
     /// The attempts that it has and that are granted or stopping under this session, with the options of their tasks.
     pub held: Vec<(Grant, Options)>,
+    /// The GPUs of those of these attempts that have some.
+    pub gpu_ids: BTreeMap<Fence, Vec<String>>,
     /// The highest fence that it has ever got.
     pub last_fence: Fence,
 }
@@ -127,13 +132,14 @@ pub(super) struct OutsideWorker {
 impl OutsideWorker {
     /// Creates an outside worker beside the worker of the node.
     pub(super) fn new(own: &Worker, address: Address, new: Registration, now: Nanos, effects: &mut Effects) -> Self {
-        let Registration { program, mut offer, moved } = new;
+        let Registration { program, mut offer, gpu_ids, moved } = new;
         let Config { offer: of_node, profile, .. } = own.config();
         // Tasks that need the name of the node may run here, too.
         let name = (!of_node.label.is_empty()).then(|| ("name".to_owned(), of_node.label.clone()));
         offer.labels = name.into_iter().chain(of_node.labels.clone()).chain(offer.labels).collect();
         offer.build.clone_from(&of_node.build);
-        let mut machine = own.beside(Config { incarnation: address.moves, offer, ..own.config().clone() }, now);
+        let mut machine =
+            own.beside(Config { incarnation: address.moves, offer, gpu_ids, ..own.config().clone() }, now);
         let silent_at = now + program.session_ttl(profile);
         let former_lease = if moved.is_some() { silent_at } else { now };
         let (had_session, mut started) = (moved.is_some(), Effects::new());

@@ -31,7 +31,7 @@ impl Bench {
     fn new(slots: u32) -> Self {
         let now = Nanos(1_000_000_000);
         let offer = WorkerOffer { slots, kinds: ["echo".to_owned()].into(), ..WorkerOffer::default() };
-        let config = Config { node: OWN, incarnation: RUN, offer, profile: LAN };
+        let config = Config { node: OWN, incarnation: RUN, offer, gpu_ids: Vec::new(), profile: LAN };
         Self { worker: Worker::new(config, now), now, effects: Effects::new() }
     }
 

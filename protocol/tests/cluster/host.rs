@@ -15,7 +15,7 @@ use protocol::gate::DiskGate;
 use protocol::image::{Done, Work};
 use protocol::master::Mastership;
 use protocol::replica::{Remembered, Replica, Successor};
-use protocol::state::{Offer, Outcome, State, TaskEffect};
+use protocol::state::{Offer, Outcome, State, TaskEffect, WorkerOffer};
 use protocol::version::{Build, Version};
 use protocol::worker::{Loan, Workers};
 use protocol::{
@@ -26,10 +26,12 @@ use protocol::{
 use crate::calls::backlog::PARKED;
 use crate::calls::guards::Guards;
 use crate::checks::progress::LiveWorker;
+use crate::checks::resources::Holder;
 use crate::gateway::Server;
 use crate::options::MS;
 use crate::travel::place;
 use crate::world::programs::Relayed;
+use crate::world::resources::offered;
 
 /// A state machine of a host, or another source of inputs for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +81,8 @@ pub struct Host {
     pub running: BTreeMap<Fence, SessionId>,
     /// Handlers that have not returned, also if they were told to stop. One that has lost its session ends at once.
     pub handlers: BTreeMap<Fence, TaskId>,
+    /// The resources of all handlers that have not returned, also of earlier sessions.
+    pub holders: BTreeMap<Fence, Holder>,
     /// The attempts that it holds for outside workers.
     pub relayed: BTreeMap<Fence, Relayed>,
     /// The attempts, also relayed ones, that wait for other tasks and lend their slots.
@@ -245,6 +249,8 @@ pub struct Setup {
     pub replace_after: Duration,
     /// Number of attempts that a worker runs at the same time.
     pub slots: u32,
+    /// True if workers offer resources.
+    pub has_resources: bool,
     /// The thresholds for snapshots.
     pub compaction: replica::Compaction,
     /// True if workers offer what the tasks of a large backlog need.
@@ -268,6 +274,7 @@ impl Host {
             lost: Vec::new(),
             running: BTreeMap::new(),
             handlers: BTreeMap::new(),
+            holders: BTreeMap::new(),
             relayed: BTreeMap::new(),
             lenders: BTreeMap::new(),
             has_lent: false,
@@ -332,7 +339,9 @@ impl Host {
             let offer = Offer { label: format!("n{node}"), slots: setup.slots, kinds, labels };
             let incarnation = Incarnation(self.run);
             let offer = self.voting.start(machines.replica.as_mut().expect("made above"), offer.into());
-            let config = worker::Config { node, incarnation, offer, profile: setup.profile };
+            let (resources, gpu_ids) = offered(setup.has_resources, self.run);
+            let offer = WorkerOffer { resources, ..offer };
+            let config = worker::Config { node, incarnation, offer, gpu_ids, profile: setup.profile };
             machines.worker = Some(Workers::new(config, now));
         }
         self.machines = Some(machines);
@@ -348,6 +357,7 @@ impl Host {
         self.is_leaving = false;
         self.running.clear();
         self.handlers.clear();
+        self.holders.clear();
         self.relayed.clear();
         self.lenders.clear();
         self.kept.clear();
@@ -472,7 +482,14 @@ impl Host {
         let is_parent = |fence: &Fence| self.lenders.get(fence) == Some(&Loan::ToChildren);
         let parents: Vec<Fence> = attempts.iter().copied().filter(is_parent).collect();
         let (parents, last_parents) = (parents.len(), self.is_leaving.then_some(parents));
-        LiveWorker { id, slots: slots as usize + lent, parents, last_parents, attempts }
+        LiveWorker {
+            id,
+            slots: slots as usize + lent,
+            parents,
+            last_parents,
+            attempts,
+            lenders: self.lenders.keys().copied().collect(),
+        }
     }
 
     /// Returns the time on its clock at a global time.

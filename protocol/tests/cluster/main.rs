@@ -9,6 +9,7 @@
 //! `TENURE_OFFERS=1` one with offers that change. `TENURE_HEAVY=1` replays one with heavy entries.
 //! `TENURE_CROWDS=1` replays one with stretched sessions. `TENURE_JOBS=1` replays one with jobs.
 //! `TENURE_POLICIES=1` replays one with choices about retries, and `TENURE_PREFETCH=1` one with programs that prefetch.
+//! `TENURE_RESOURCES=1` replays one with resources.
 
 #![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
 #![allow(dead_code)] // Other tests use the rest of the shared module `dice`.
@@ -60,6 +61,7 @@ fn replay() {
         _ if number("TENURE_JOBS").is_some() => Options::draw_with_jobs,
         _ if number("TENURE_POLICIES").is_some() => Options::draw_with_policies,
         _ if number("TENURE_PREFETCH").is_some() => Options::draw_with_prefetch,
+        _ if number("TENURE_RESOURCES").is_some() => Options::draw_with_resources,
         _ if number("TENURE_CROWDS").is_some() => Options::draw_with_crowds,
         _ if number("TENURE_HEAVY").is_some() => Options::draw_with_heavy_entries,
         (Some(_), ..) => Options::draw_with_zookeeper,
@@ -143,6 +145,13 @@ fn swarm_with_prefetch() {
     let count = swarm_size().div_ceil(12);
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     swarm::run_all(first..first + count, Options::draw_with_prefetch);
+}
+
+#[test]
+fn swarm_with_resources() {
+    let count = swarm_size().div_ceil(6);
+    let first = number("TENURE_FIRST_SEED").unwrap_or(0);
+    swarm::run_all(first..first + count, Options::draw_with_resources);
 }
 
 fn swarm_size() -> u64 {

@@ -70,6 +70,10 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
     (Bug::LendsOnlyToChildren, "I13", include_str!("scripts/parents/d41_an_idle_slot_goes_to_any_task.txt")),
     (Bug::KeepsPrefetched, "D43", include_str!("scripts/outside_workers/d43_a_prefetched_task_goes_back.txt")),
     (Bug::PrefetchesAtMostOnce, "D44", include_str!("scripts/outside_workers/d44_at_most_once_is_not_prefetched.txt")),
+    (Bug::GrantsWhileStopping, "M1", include_str!("scripts/resources/m1_a_stopping_attempt_keeps_its_resources.txt")),
+    (Bug::ForgetsMovedDevices, "M2", include_str!("scripts/resources/m2_a_moved_attempt_keeps_its_gpu.txt")),
+    (Bug::EarmarksEverything, "I13", include_str!("scripts/resources/m4_a_wait_for_a_gpu_keeps_only_gpus.txt")),
+    (Bug::LendsNoProcessors, "I13", include_str!("scripts/resources/m5_a_parent_lends_its_processors.txt")),
     (Bug::BlamesOrderlyHosts, "H7", include_str!("scripts/actors/h7_a_drain_is_no_crash.txt")),
     (Bug::OverlapsTurns, "H11", include_str!("scripts/actors/h11_a_removal_starts_no_second_turn.txt")),
     (Bug::ReplaysAsNew, "H12", include_str!("scripts/actors/h12_a_replay_keeps_its_once_key.txt")),
@@ -138,6 +142,7 @@ fn options(bug: Bug, seed: u64) -> Options {
         | Bug::IgnoresOnceOfCalls
         | Bug::PassesBeforeTaking => Options::draw_with_actors(seed),
         Bug::IgnoresJobRoom | Bug::JobOverlooksStops | Bug::CancelFiresJobHook => Options::draw_with_jobs(seed),
+        Bug::GrantsBeyondOffer | Bug::TrustsTheGrant | Bug::NeverEarmarks => Options::draw_with_resources(seed),
         Bug::OverlooksPendingOffer | Bug::TrustsOldWelcome => Options::draw_with_offers(seed),
         Bug::HearsFormerNode => {
             Options { programs: 4, cut: 40, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn }

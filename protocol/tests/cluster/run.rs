@@ -123,6 +123,7 @@ fn live(world: &mut World) -> Verdict {
     world.sessions_live_with_their_owners()?;
     world.all_work_is_under_rights()?;
     world.zookeeper_clients_are_served()?;
+    world.large_task_starts_amid_small_ones(operator)?;
     world.changed_offers_are_used(operator)?;
     world.history.certainly_not_done_is_not_done(&world.check.oracle)
 }

@@ -150,6 +150,7 @@ impl Stage {
             zookeeper: words.plain.contains(&"zookeeper").then_some(0),
             actors: words.plain.contains(&"actors").then_some(ActorLoad::Scripted),
             has_plain_results: words.plain.contains(&"plain-results"),
+            has_resources: words.plain.contains(&"resources"),
             heavy: words.named.get("heavy").map(|text| text.parse().expect("a number")),
             ..Options::calm(nodes)
         };
@@ -491,6 +492,8 @@ impl Stage {
             let tasks = specs.map(|spec| {
                 let mut task = state::TaskDefinition::new(spec, plan.clone());
                 task.options.parent = parent;
+                task.options.resources =
+                    ["cpus", "memory", "gpus"].map(|name| (name, words.number(name, 0))).into_iter().collect();
                 task.options.survive_outage = outage;
                 task
             });

@@ -30,6 +30,7 @@ pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
                             let more = match draw(seed) {
                                 Options { has_jobs: true, .. } => "TENURE_JOBS=1 ",
                                 Options { has_policies: true, .. } => "TENURE_POLICIES=1 ",
+                                Options { has_resources: true, .. } => "TENURE_RESOURCES=1 ",
                                 Options { has_prefetch: true, .. } => "TENURE_PREFETCH=1 ",
                                 Options { has_crowds: true, .. } => "TENURE_CROWDS=1 ",
                                 Options { heavy: Some(_), .. } => "TENURE_HEAVY=1 ",

@@ -17,6 +17,7 @@ mod inside;
 mod offers;
 mod prefetch;
 pub mod programs;
+pub mod resources;
 
 use std::collections::BTreeMap;
 
@@ -235,6 +236,7 @@ impl World {
                 slots: options.slots,
                 compaction: options.compaction,
                 has_backlog: options.backlog.is_some(),
+                has_resources: options.has_resources,
             },
             queue: Queue::new(),
             asleep: (0..count).map(|_| Vec::new()).collect(),
@@ -343,6 +345,7 @@ impl World {
                 if self.hosts[at].run == run {
                     self.hosts[at].running.remove(&fence);
                     self.hosts[at].handlers.remove(&fence);
+                    self.hosts[at].holders.remove(&fence);
                     self.hand_on(at, Part::Application, Local::Worker(worker::Input::Finished { fence, outcome }));
                 }
             }

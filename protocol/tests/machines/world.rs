@@ -269,7 +269,10 @@ impl World {
             is_up: true,
             paused_until: Nanos(0),
             mastership: Mastership::new(name, profile),
-            worker: Worker::new(worker::Config { node: name, incarnation, offer, profile }, self.now),
+            worker: Worker::new(
+                worker::Config { node: name, incarnation, offer, gpu_ids: Vec::new(), profile },
+                self.now,
+            ),
             client: Client::new(settings),
             busy: BTreeMap::new(),
             ticks: BTreeMap::new(),

@@ -12,7 +12,7 @@ use hyper_util::client::legacy::connect::capture_connection;
 use super::progress::Progress;
 use super::{Cluster, Reply, Request, bare, proxies, trust};
 use crate::cluster::monitoring;
-use crate::compat::is_protected;
+use crate::compat::{explained, is_protected};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::tasks::parent;
 use crate::trace_context::Span;
@@ -161,7 +161,7 @@ impl Cluster {
         if diagnostic.code.is_retryable() && is_safe {
             return Err(Failure::Later(diagnostic));
         }
-        Err(Failure::Final(diagnostic))
+        Err(Failure::Final(explained(diagnostic)))
     }
 
     /// Sends a message and reads the whole answer, without a time limit.

@@ -326,6 +326,12 @@ pub struct Member {
     /// The number of tasks that are assigned to the node. Missing without a session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub assigned: Option<u32>,
+    /// The amounts that the node offers, without those of its outside workers. Memory is in bytes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
+    /// The amounts that its attempts hold, without the processors that waiting parents lend. Missing in an event.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub used: BTreeMap<String, u64>,
     /// True if the node is drained, so that it gets no tasks. Missing otherwise.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_drained: bool,
@@ -462,6 +468,7 @@ impl From<&WorkerView> for Member {
             session: Some(view.session.to_string()),
             slots: Some(view.offer.slots),
             assigned: Some(view.assigned),
+            resources: view.offer.resources.to_map(),
             kinds: view.offer.kinds.clone(),
             labels: Some(view.offer.labels.clone()),
             never_votes: view.offer.never_votes,

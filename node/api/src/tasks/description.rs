@@ -68,6 +68,9 @@ pub struct TaskOptions {
     pub keep_ms: u64,
     /// The labels that a node must have to run the task.
     pub needs: BTreeMap<String, String>,
+    /// The amounts that each attempt takes of its worker. `memory` is in bytes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
     /// The names of the limits under which the task runs. Empty if it is done or cancelled.
     pub limits: Vec<String>,
     /// Of all tasks with the same value, one runs at a time. Null if the task is done or cancelled.
@@ -100,6 +103,7 @@ impl From<&TaskDefinition> for TaskOptions {
             priority: spec.priority,
             keep_ms: millis(spec.keep),
             needs: spec.needs.clone(),
+            resources: task.options.resources.to_map(),
             limits: limits.names.iter().cloned().collect(),
             one_per: limits.one_per.clone(),
             survive_outage_ms: Some(millis(task.options.survive_outage)).filter(|&outage_ms| outage_ms > 0),

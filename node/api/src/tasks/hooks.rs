@@ -5,6 +5,8 @@ use std::fmt::{self, Display};
 
 use serde::{Deserialize, Serialize};
 
+use crate::parse::amount_text;
+
 /// The task that the cluster submits after a failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -19,11 +21,15 @@ pub struct Hook {
     /// The labels that a node must have to run the task.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub needs: BTreeMap<String, String>,
+    /// The amounts that each attempt takes of its worker. `memory` is in bytes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
 }
 
 impl Display for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.command.as_ref().unwrap_or(&self.kind))?;
-        self.needs.iter().try_for_each(|(label, value)| write!(f, " (needs {label}={value})"))
+        self.needs.iter().try_for_each(|(label, value)| write!(f, " (needs {label}={value})"))?;
+        self.resources.iter().try_for_each(|(name, amount)| write!(f, " (asks for {})", amount_text(name, *amount)))
     }
 }

@@ -193,6 +193,9 @@ pub struct NewTask {
     /// The labels that a node must have to run the task.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub needs: BTreeMap<String, String>,
+    /// The amounts that each attempt takes of its worker: `cpus`, `memory` in bytes, `gpus`, and at most 16 other names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
     /// The tenant of the task. Tasks of equal priority are taken in turns between tenants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,

@@ -103,6 +103,12 @@ pub struct Worker {
     pub slots: u32,
     /// The number of attempts that it has.
     pub assigned: u32,
+    /// The amounts that it offers, by name. Memory is in bytes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
+    /// The amounts that its attempts hold, without the processors that waiting parents lend.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub used: BTreeMap<String, u64>,
     /// True if an operator has drained it or its node.
     pub is_drained: bool,
     /// Its session, such as `s42`.
@@ -138,6 +144,12 @@ pub struct NewWorker {
     /// Labels that tasks can need. It also has those of its node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// The amounts that it offers: `cpus`, `memory` in bytes, `gpus`, and names of your own.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
+    /// The ids of its GPUs. By default, the `gpus` in `resources` are numbered from 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gpu_ids: Vec<String>,
     /// Settings for its attempts, by kind. Each holds for the tasks whose submission has left it out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub defaults: BTreeMap<String, AttemptSettings>,
@@ -175,6 +187,9 @@ pub struct HeldAttempt {
     /// The time since the worker got it, which counts for its time limit.
     #[serde(default)]
     pub ran_ms: u64,
+    /// The `gpu_ids` with which the worker got it. Required if it has GPUs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gpu_ids: Vec<String>,
 }
 
 /// A program that has registered.
@@ -267,6 +282,15 @@ pub struct PolledTask {
     /// The headers of the task, if it has any.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
+    /// The amounts that are reserved for the attempt, if its task names any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
+    /// The ids of its GPUs, if it has any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gpu_ids: Vec<String>,
+    /// The environment variables that tell a program these resources, such as `CUDA_VISIBLE_DEVICES`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub env: BTreeMap<String, String>,
     /// A key that is the same in all attempts of this task.
     pub once_key: String,
     /// The date (RFC 3339) for which a schedule has submitted the task, if one has.

@@ -81,12 +81,13 @@ fn timers(profile: Profile) -> [(&'static str, Duration, &'static str); 6] {
 const PAGE: &str = "settings.md";
 
 /// The sections, each with the beginnings of its keys. A setting belongs to the first section that fits.
-const SUBJECTS: [(&str, &str); 7] = [
+const SUBJECTS: [(&str, &str); 8] = [
     ("Node and data", "config data ephemeral label snapshot-"),
     ("Security", "secret tls- join-token insecure require-token https"),
     ("Cluster", "cluster join voters never-vote zone-label profile replace-after"),
     ("Addresses", "listen advertise http"),
     ("Tasks and actors", "slots allow-exec drain task-log all-task-logs history history-size demo-actors"),
+    ("Resources", "cpus memory gpu resource"),
     ("Logs", "log- audit-log"),
     ("ZooKeeper clients", "zookeeper"),
 ];

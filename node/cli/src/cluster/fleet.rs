@@ -12,6 +12,7 @@ use std::time::Duration;
 use api::parse;
 use api::text::counted;
 use api::types::{Member, Part, Presence, Worker};
+use protocol::state::Resources;
 
 use crate::shell::output::{Format, Output};
 
@@ -80,6 +81,15 @@ pub(crate) fn worker_state(worker: &Worker) -> &'static str {
         (false, 0) => "closed",
         (false, _) => "open",
     }
+}
+
+/// Returns the used and the offered amounts of a node or an outside worker: `cpus=2/8 memory=1GiB/16GiB`.
+pub(crate) fn resources(used: &BTreeMap<String, u64>, offered: &BTreeMap<String, u64>) -> String {
+    let word = |(name, amount): (&String, &u64)| {
+        let used = Resources::amount_text(name, used.get(name).copied().unwrap_or_default());
+        format!("{}={used}/{}", name.escape_debug(), Resources::amount_text(name, *amount))
+    };
+    if offered.is_empty() { "-".to_owned() } else { offered.iter().map(word).collect::<Vec<_>>().join(" ") }
 }
 
 /// Returns the number of rows in each state, the most frequent first: `990 alive  10 unreachable`.

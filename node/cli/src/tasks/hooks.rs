@@ -9,7 +9,7 @@ use clap::builder::NonEmptyStringValueParser;
 use sdk::handler::exec::{self, Order};
 use sdk::handler::word::Word;
 
-use crate::tasks::options::{command_task, folder};
+use crate::tasks::options::{checked_amounts, command_task, folder};
 
 /// The task that a failure submits.
 #[derive(Debug, clap::Args)]
@@ -23,6 +23,9 @@ pub(crate) struct HookArgs {
     /// Run that command or task only on nodes with this label; repeat the flag for further labels
     #[arg(long, requires = "hook", value_parser = parse::label, value_name = "KEY=VALUE")]
     on_failure_needs: Vec<(String, String)>,
+    /// Amount that this command or task asks for, such as cpus=2 or memory=1GiB; repeat the flag for further resources
+    #[arg(long, requires = "hook", value_parser = parse::amount, value_name = "NAME=N")]
+    on_failure_resource: Vec<(String, u64)>,
 }
 
 impl HookArgs {
@@ -36,7 +39,7 @@ impl HookArgs {
             let why = "a hook of the kind `exec` needs a command";
             return Err(Diagnostic::new(Code::Usage, why).hint("use --on-failure COMMAND"));
         }
-        let settings = NewTask { needs, ..NewTask::default() };
+        let settings = NewTask { needs, resources: checked_amounts(&self.on_failure_resource)?, ..NewTask::default() };
         let Some(script) = &self.on_failure else {
             return Ok(self.on_failure_kind.clone().map(|kind| NewTask { kind, ..settings }));
         };

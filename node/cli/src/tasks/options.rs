@@ -1,5 +1,6 @@
 //! The flags for tasks that `submit`, `map` and `schedule` have in common.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
@@ -7,6 +8,8 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::types::{Encoding, Jitter, NewTask, millis};
+use protocol::state::Resources;
+use sdk::error::Error;
 
 use crate::shell::value::shown;
 
@@ -34,6 +37,8 @@ pub(crate) struct TaskOptions {
     /// Run only on nodes with this label; repeat the flag for further labels
     #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE")]
     needs: Vec<(String, String)>,
+    #[command(flatten)]
+    resources: AskedResources,
     /// Run only under this limit, which `tenure limit set` sets; repeat the flag for further limits
     #[arg(long = "limit", value_name = "NAME")]
     limits: Vec<String>,
@@ -66,6 +71,7 @@ impl TaskOptions {
             timeout_ms: self.attempt_timeout.map(millis),
             priority: self.priority,
             needs: self.needs.iter().cloned().collect(),
+            resources: self.resources.amounts()?.into_iter().filter(|(_, amount)| *amount > 0).collect(),
             limits: self.limits.clone(),
             one_per: self.one_per.clone(),
             survive_outage_ms: self.survive_outage.map(millis),
@@ -75,6 +81,43 @@ impl TaskOptions {
             ..NewTask::default()
         })
     }
+}
+
+/// The amounts that tasks ask for.
+#[derive(Debug, clap::Args)]
+pub(crate) struct AskedResources {
+    /// Number of processors that each task takes of its worker
+    #[arg(long, value_parser = whole_number, value_name = "N")]
+    cpus: Option<u64>,
+    /// Memory that each task takes of its worker, such as 8GiB; a command that uses more is stopped
+    #[arg(long, value_parser = parse::memory, value_name = "SIZE")]
+    memory: Option<u64>,
+    /// Number of GPUs that each task gets for itself
+    #[arg(long, value_parser = whole_number, value_name = "N")]
+    gpus: Option<u64>,
+    /// Amount that each task takes of another resource that workers offer; repeat the flag for further resources
+    #[arg(long, value_parser = parse::resource, value_name = "NAME=N")]
+    resource: Vec<(String, u64)>,
+}
+
+impl AskedResources {
+    /// Returns the amounts that the user has named, also those that are zero.
+    pub(crate) fn amounts(&self) -> Result<BTreeMap<String, u64>, Diagnostic> {
+        let standard = [("cpus", self.cpus), ("memory", self.memory), ("gpus", self.gpus)];
+        let mut named = self.resource.clone();
+        named.extend(standard.into_iter().filter_map(|(name, amount)| Some((name.to_owned(), amount?))));
+        checked_amounts(&named)
+    }
+}
+
+/// Returns amounts by name. Refuses two for one name, and those that the cluster would refuse for each task.
+pub(crate) fn checked_amounts(named: &[(String, u64)]) -> Result<BTreeMap<String, u64>, Diagnostic> {
+    let amounts: BTreeMap<_, _> = named.iter().cloned().collect();
+    if let Some((name, _)) = named.iter().find(|(name, amount)| amounts[name] != *amount) {
+        return Err(Diagnostic::new(Code::Usage, format!("the resource `{name}` has two amounts")));
+    }
+    Resources::from_iter(named.iter().cloned()).check().map_err(Error::from)?;
+    Ok(amounts)
 }
 
 /// Returns a task with these settings that runs a command.
@@ -110,6 +153,10 @@ pub(crate) fn folder(given: Option<&Path>) -> Result<PathBuf, Diagnostic> {
     let goes_up = given.components().any(|part| part == Component::ParentDir);
     let base = named.filter(|_| !goes_up).unwrap_or(current);
     Ok(base.join(given).components().collect())
+}
+
+fn whole_number(text: &str) -> Result<u64, String> {
+    text.parse().map_err(|_| "a whole number is needed, such as 1 or 2".to_owned())
 }
 
 fn header(text: &str) -> Result<(String, String), String> {

@@ -1,5 +1,6 @@
 //! The options of a task or a schedule, as the command line shows them.
 
+use api::parse::{amount_text, memory_text};
 use api::types::{Jitter, Task, TaskOptions};
 
 use crate::compat;
@@ -20,6 +21,7 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     words.extend(options.deadline_in_ms.map(|span_ms| format!("deadline {}", times::exact(span_ms))));
     words.extend((*priority != 0).then(|| format!("priority {priority}")));
     words.extend(needs.iter().map(|(label, value)| format!("needs {label}={value}")));
+    words.extend(options.resources.iter().map(|(name, amount)| format!("asks for {}", amount_text(name, *amount))));
     words.extend(limits.iter().map(|name| format!("limit {name}")));
     words.extend(one_per.iter().map(|key| format!("one per {key}")));
     words.extend(options.survive_outage_ms.map(|outage_ms| format!("survives outage {}", times::exact(outage_ms))));
@@ -38,9 +40,15 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
 /// Returns each flag for options with the value that it has here.
 pub(super) fn as_flags(options: &TaskOptions) -> Vec<(&'static str, Option<String>)> {
     let listed = |values: Vec<String>| (!values.is_empty()).then(|| values.join(","));
+    let mut resources = options.resources.clone();
+    let [cpus, memory, gpus] = ["cpus", "memory", "gpus"].map(|name| resources.remove(name));
     vec![
         ("--keep", Some(times::exact(options.keep_ms))),
         ("--needs", listed(options.needs.iter().map(|(label, value)| format!("{label}={value}")).collect())),
+        ("--cpus", cpus.map(|count| count.to_string())),
+        ("--memory", memory.map(memory_text)),
+        ("--gpus", gpus.map(|count| count.to_string())),
+        ("--resource", listed(resources.iter().map(|(name, amount)| amount_text(name, *amount)).collect())),
         ("--retries", Some(options.retries.to_string())),
         ("--backoff", Some(times::exact(options.backoff_ms))),
         ("--backoff-max", options.backoff_max_ms.map(times::exact)),
@@ -58,6 +66,16 @@ pub(super) fn as_flags(options: &TaskOptions) -> Vec<(&'static str, Option<Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn amounts_are_shown_as_the_user_wrote_them() {
+        let mut options = TaskOptions::default();
+        options.resources.extend([("memory".to_owned(), 1_500_u64 << 20), ("licence".to_owned(), 2)]);
+        assert!(options_in_words(&Task::default(), &options).contains("asks for licence=2, asks for memory=1500MiB"));
+        for (flag, value) in [("--memory", Some("1500MiB")), ("--resource", Some("licence=2")), ("--cpus", None)] {
+            assert!(as_flags(&options).contains(&(flag, value.map(str::to_owned))), "{flag}");
+        }
+    }
 
     #[test]
     fn a_member_of_a_job_has_no_lifetime_of_its_own() {

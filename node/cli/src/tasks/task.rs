@@ -7,8 +7,9 @@ use api::parse;
 use api::tasks::task;
 use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Task, TaskInput, TaskQuery, TaskState, millis};
 use protocol::TaskId;
+use protocol::state::Resources;
 use sdk::handler::exec;
-use sdk::handler::exec::{Report, Waiting};
+use sdk::handler::exec::{Report, Usage, Waiting};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -265,6 +266,7 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
             if let Some(options) = &task.options {
                 output.line(format!("  options: {}", super::shown_options::options_in_words(task, options)));
             }
+            print_usage(task, output);
             if let Some(input) = input {
                 description::print_input(input, output);
             }
@@ -294,6 +296,18 @@ pub(crate) fn budget_in_words(budget: &Budget, backoff_max_ms: Option<u64>) -> S
     };
     let used = failures.min(retries);
     format!("retries: {used} of {retries} used{pause}; dead workers: {worker_deaths} of {worker_deaths_max}")
+}
+
+/// Prints the processor time and the peak memory of an ended command, as far as they are known.
+fn print_usage(task: &Task, output: &Output) {
+    let report = task.output().filter(|_| task.kind == exec::KIND);
+    let Some(usage) = report.and_then(|report| Usage::parse(&report)) else { return };
+    if let Some(time) = usage.cpu_time {
+        output.line(format!("  processor time: {}", times::rounded(millis(time))));
+    }
+    if let Some(bytes) = usage.peak_memory {
+        output.line(format!("  peak memory: at least {}", Resources::amount_text("memory", bytes)));
+    }
 }
 
 /// Prints the output in the result of a task, with a line end. For a command, its stderr goes to stderr.

@@ -3,6 +3,7 @@
 mod attempt;
 mod exec;
 mod link;
+mod offer;
 mod running;
 
 use api::diagnostic::Diagnostic;
@@ -73,9 +74,10 @@ async fn list(args: &ListArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     let rows: Vec<_> = all.iter().map(fleet::worker).collect();
     let selection = args.filter.select(rows, &args.state, fleet::is_for_person(&frame.output));
+    let columns = COLUMNS.len() - usize::from(all.iter().all(|worker| worker.resources.is_empty()));
     selection.show("worker", &frame.output, |shown| {
-        let mut list = frame.output.list("workers", &["ID", "NAME", "NODE", "STATE", "RUNNING", "KINDS"]);
-        list.page(shown, |worker| &worker.id, |worker| cells(worker));
+        let mut list = frame.output.list("workers", &COLUMNS[..columns]);
+        list.page(shown, |worker| &worker.id, |worker| cells(worker)[..columns].to_vec());
         list.end(json!({}));
     });
     if all.is_empty() && matches!(frame.output.format(), Format::Table | Format::Wide) {
@@ -91,8 +93,12 @@ fn cells(worker: &Worker) -> Vec<String> {
     if kinds.len() > KINDS_SHOWN {
         shown.push_str(&format!(" and {} more", kinds.len() - KINDS_SHOWN));
     }
-    vec![id.clone(), name.clone(), label.clone(), state.to_owned(), format!("{assigned}/{slots}"), shown]
+    let resources = fleet::resources(&worker.used, &worker.resources);
+    vec![id.clone(), name.clone(), label.clone(), state.to_owned(), format!("{assigned}/{slots}"), shown, resources]
 }
+
+/// The columns of the table. The last one is shown only if a worker offers resources.
+const COLUMNS: &[&str] = &["ID", "NAME", "NODE", "STATE", "RUNNING", "KINDS", "RESOURCES"];
 
 /// The number of kinds in a row of the table.
 const KINDS_SHOWN: usize = 3;

@@ -41,6 +41,8 @@ pub struct Settings {
     pub nodes: usize,
     /// The number of task slots of each node.
     pub slots: u32,
+    /// True if only the first node offers the GPUs of this machine, so that none has two holders.
+    pub has_one_gpu_node: bool,
     /// The profile for all timers: `dev`, `lan` or `wan`.
     pub profile: String,
     /// True if tasks may run commands.
@@ -146,6 +148,7 @@ impl Settings {
             cluster: cluster.into(),
             nodes,
             slots: 1,
+            has_one_gpu_node: false,
             profile: "lan".into(),
             allow_exec: false,
             demo_actors: false,
@@ -531,6 +534,7 @@ impl Processes {
         args.extend((is_added || join.len() > 1).then(|| format!("--join={}", join.join(","))));
         args.extend(["--label".into(), format!("name={}", node.label)]);
         args.extend(["--slots".into(), node.slots.to_string()]);
+        args.extend((self.settings.has_one_gpu_node && index > 0).then(|| "--gpus=0".into()));
         args.extend(["--profile".into(), self.settings.profile.clone()]);
         args.extend(node.zookeeper.map(|address| format!("--zookeeper={address}")));
         args.extend(self.settings.allow_exec.then(|| "--allow-exec".into()));

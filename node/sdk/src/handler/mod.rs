@@ -1,7 +1,9 @@
 //! The running of a task: the handler, what it gets, and what it reports.
 
+pub mod allocation;
 pub mod effects;
 pub mod exec;
+pub mod gpus;
 pub mod janitor;
 pub mod lost_attempt;
 pub mod outputs;

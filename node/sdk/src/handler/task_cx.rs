@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use api::trace_context::Span;
 use api::types::TaskProgress;
 use bytes::Bytes;
-use protocol::state::TaskEffect;
-use protocol::worker::{GRACE, LAST_WORDS, Run};
+use protocol::state::{Resources, TaskEffect};
+use protocol::worker::{Allocation, GRACE, LAST_WORDS, Run};
 use protocol::{Attempt, Fence, TaskId, UnixTime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,6 +43,7 @@ pub struct TaskCx {
     planned_at: Option<UnixTime>,
     parent: Option<TaskId>,
     survive_outage: Duration,
+    allocation: Allocation,
     /// True if the task is a member of a job.
     pub(crate) is_member: bool,
     ending: Ending,
@@ -94,6 +95,7 @@ impl TaskCx {
             planned_at: run.options.planned_at,
             parent: run.options.parent.map(|parent| parent.task),
             survive_outage: run.options.survive_outage,
+            allocation: Allocation::clone(&run.allocation),
             is_member: run.options.job.is_some(),
             ending,
             effects,
@@ -145,6 +147,18 @@ impl TaskCx {
     #[must_use]
     pub fn headers(&self) -> &BTreeMap<String, String> {
         &self.headers
+    }
+
+    /// Returns the amounts that are reserved for this attempt. They are empty if the task names no resources.
+    #[must_use]
+    pub fn resources(&self) -> &Resources {
+        &self.allocation.resources
+    }
+
+    /// Returns the ids of the GPUs of this attempt. The node gives them to no other attempt until the handler has ended.
+    #[must_use]
+    pub fn gpu_ids(&self) -> &[String] {
+        self.allocation.gpu_ids.as_deref().unwrap_or_default()
     }
 
     /// Returns the date for which a schedule has submitted the task, however late the attempt begins. Other tasks have
@@ -296,6 +310,9 @@ pub trait TaskCxInternals {
     /// Returns the time for which the attempt goes on without a master.
     fn survive_outage(&self) -> Duration;
 
+    /// Returns the resources and the GPUs of the attempt.
+    fn allocation(&self) -> &Allocation;
+
     /// Returns the log, progress and checkpoint of the attempt.
     fn reports(&self) -> &Reports;
 
@@ -338,6 +355,10 @@ impl TaskCxInternals for TaskCx {
 
     fn survive_outage(&self) -> Duration {
         self.survive_outage
+    }
+
+    fn allocation(&self) -> &Allocation {
+        &self.allocation
     }
 
     fn reports(&self) -> &Reports {

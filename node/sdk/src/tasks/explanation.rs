@@ -2,6 +2,8 @@
 //!
 //! [`Facts`] are read from the cluster. Everything else here follows from them without a cluster.
 
+mod shortage;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,10 +12,11 @@ use api::types::{Budget, Explanation, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
     HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, PauseView, PlanView, Query, Rate,
-    ReleaseCause, StoppingAttempt, TaskDetails, TaskState, TaskView, WorkerView,
+    ReleaseCause, ResourceDemands, Resources, StoppingAttempt, TaskDetails, TaskState, TaskView, WorkerView,
 };
-use protocol::{ClusterTime, NodeId, TaskId};
+use protocol::{ClusterTime, NodeId, SessionId, TaskId};
 
+pub use self::shortage::shortage;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::{details, held_tasks, outside};
@@ -40,6 +43,10 @@ pub struct Facts {
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task waits, the outside workers follow.
     pub(crate) nodes: Vec<WorkerView>,
+    /// The resources that their attempts hold, if the task waits and asks for some.
+    pub(crate) used: BTreeMap<SessionId, Resources>,
+    /// The tasks that compete with it for these resources.
+    pub(crate) rivals: ResourceDemands,
     pub(crate) now: ClusterTime,
     /// The names of nodes, for display.
     pub names: BTreeMap<NodeId, String>,
@@ -69,9 +76,16 @@ impl Facts {
         } else {
             client.read(Query::Nodes).await?.try_into()?
         };
+        let has_resources = details.as_ref().is_some_and(|known| !known.definition.options.resources.is_empty());
+        let (used, rivals) = if is_pending && has_resources {
+            let rivals = client.read(Query::ResourceDemands { prefix: String::new() }).await?.try_into()?;
+            (outside::used_resources(client).await?, rivals)
+        } else {
+            Default::default()
+        };
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
-        Ok(Self { task: view, details, pauses, nodes, now, names, unled: None })
+        Ok(Self { task: view, details, pauses, nodes, used, rivals, now, names, unled: None })
     }
 
     /// Returns the explanation of the task.
@@ -164,7 +178,7 @@ impl Facts {
         reasons.extend(planned);
         let place = self.place();
         // A free slot matters only when the task may start.
-        if may_start || [ReasonCode::NoHandler, ReasonCode::NoLabel].contains(&place.code) {
+        if may_start || [ReasonCode::NoHandler, ReasonCode::NoLabel, ReasonCode::TooLarge].contains(&place.code) {
             reasons.push(place);
         }
     }
@@ -266,13 +280,30 @@ impl Facts {
             };
             return reason(ReasonCode::NoLabel, text);
         }
-        let (drained, fit): (Vec<&WorkerView>, Vec<&WorkerView>) =
-            fit.into_iter().partition(|node| self.pauses.workers.contains(&node.node));
+        let named = self.details.as_ref().map(|known| known.definition.options.resources.clone()).unwrap_or_default();
+        let asked = named.rounded();
+        if let Some(missing) = shortage(&asked, fit.iter().map(|node| node.offer.resources.clone())) {
+            let labels = if needs.is_empty() { "" } else { " and has its labels" };
+            let note = if asked == named { "" } else { "; its memory is rounded up" };
+            return reason(ReasonCode::TooLarge, format!("no worker {runners}{labels} offers {missing}{note}"));
+        }
+        let (drained, fit): (Vec<&WorkerView>, Vec<&WorkerView>) = fit
+            .into_iter()
+            .filter(|node| node.offer.resources.covers(&asked))
+            .partition(|node| self.pauses.workers.contains(&node.node));
         if fit.is_empty() {
             let names: Vec<String> = drained.iter().map(|node| self.name(node.node)).collect();
             let text = format!("all nodes that could run it are drained: {}", names.join(", "));
             return reason(ReasonCode::Drained, text);
         }
+        if let Some(missing) = shortage(&asked, fit.iter().map(|node| node.offer.attainable())) {
+            let text = format!("tasks that wait for other tasks hold resources, and leave no worker {missing}");
+            return reason(ReasonCode::NoResources, text);
+        }
+        if let Some(missing) = shortage(&asked, fit.iter().map(|node| self.free_at(node))) {
+            return reason(ReasonCode::NoResources, format!("it waits until a worker has free {missing}"));
+        }
+        let fit: Vec<&WorkerView> = fit.into_iter().filter(|node| self.free_at(node).covers(&asked)).collect();
         let free: Vec<&WorkerView> = fit.iter().copied().filter(|node| node.assigned < node.offer.slots).collect();
         if free.is_empty() {
             return reason(ReasonCode::NoSlot, self.no_slot(&fit, !needs.is_empty()));
@@ -298,7 +329,24 @@ impl Facts {
             );
             return reason(ReasonCode::NoSlot, text);
         }
+        if let Some((larger, size)) = self.larger_task(&free) {
+            let text = format!("{asked} is free on {names}, but may be kept for {larger}, which waits for {size}");
+            return reason(ReasonCode::NoResources, text);
+        }
         reason(ReasonCode::Soon, format!("there are free slots on {names}, so its next attempt starts soon"))
+    }
+
+    /// Returns the oldest task that may have earmarked one of these workers. Only the master knows its earmarks.
+    fn larger_task(&self, workers: &[&WorkerView]) -> Option<(TaskId, &Resources)> {
+        let waiting = self.rivals.demands.iter().filter(|(demand, size)| {
+            let need = Need { resources: size.clone(), ..Need::new(demand.kind.clone(), demand.labels.clone(), false) };
+            workers.iter().any(|node| need.is_met_by(&node.offer) && !self.free_at(node).covers(size))
+        });
+        waiting.map(|(demand, size)| (demand.example, size)).min()
+    }
+
+    fn free_at(&self, node: &WorkerView) -> Resources {
+        node.offer.free_beside(self.used.get(&node.session).unwrap_or(&Resources::default()))
     }
 
     /// Says that all slots of the nodes that could run the task are taken.

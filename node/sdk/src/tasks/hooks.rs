@@ -77,6 +77,12 @@ impl Hook {
         self
     }
 
+    /// Asks for an amount of a resource: `cpus`, `memory` in bytes, `gpus`, or a name of your own.
+    pub fn resource(mut self, name: impl AsRef<str>, amount: u64) -> Self {
+        self.0.options.resources.set(name.as_ref(), amount);
+        self
+    }
+
     /// Sets the number of retries after failed attempts. The default is 3.
     pub fn retries(mut self, retries: u32) -> Self {
         self.0.choose(|chosen| chosen.retries = Some(retries));
@@ -132,11 +138,12 @@ pub fn input(kind: &str, payload: Bytes, notice: &FailureNotice) -> Bytes {
 }
 
 /// Returns the task of a hook as answers show it.
-pub fn described(task: &TaskSpec) -> types::Hook {
-    let order = Order::of_task(&task.kind, &task.payload);
+pub fn described(TaskDefinition { spec, options, .. }: &TaskDefinition) -> types::Hook {
+    let order = Order::of_task(&spec.kind, &spec.payload);
     let command = order.map(|order| Schedule::command_line(order.command.iter().map(|word| &word.0)));
     let mut hook = types::Hook::default();
-    (hook.kind, hook.command, hook.needs) = (task.kind.clone(), command, task.needs.clone());
+    (hook.kind, hook.command, hook.needs) = (spec.kind.clone(), command, spec.needs.clone());
+    hook.resources = options.resources.to_map();
     hook
 }
 

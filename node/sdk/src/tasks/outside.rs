@@ -1,7 +1,9 @@
 //! Queries about outside workers, for the code of the node.
 
-use protocol::state::{OutsidePage, OutsideView, PauseView, Query, Runner, WorkerOffer, WorkerView};
-use protocol::{NodeId, TaskId};
+use std::collections::BTreeMap;
+
+use protocol::state::{OutsidePage, OutsideView, PauseView, Query, Resources, Runner, WorkerOffer, WorkerView};
+use protocol::{NodeId, SessionId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::compat;
@@ -23,6 +25,20 @@ pub async fn all(client: &Client) -> Result<Vec<OutsideView>, Error> {
     Ok(all)
 }
 
+/// Returns the resources that attempts hold, by the sessions of their nodes and outside workers.
+pub async fn used_resources(client: &Client) -> Result<BTreeMap<SessionId, Resources>, Error> {
+    let mut used = BTreeMap::new();
+    loop {
+        let after = used.keys().next_back().copied().unwrap_or(SessionId(0));
+        let page: Vec<(SessionId, Resources)> =
+            client.read_if_known(Query::UsedResources { after }).await?.unwrap_or_default();
+        if page.last().is_none_or(|(last, _)| *last <= after) {
+            return Ok(used);
+        }
+        used.extend(page);
+    }
+}
+
 /// Returns the offers of the nodes and outside workers that take tasks: they have slots, and are not drained.
 pub async fn open_offers(client: &Client) -> Result<Vec<WorkerOffer>, Error> {
     let mut pauses = client.pauses().await?;
@@ -32,7 +48,7 @@ pub async fn open_offers(client: &Client) -> Result<Vec<WorkerOffer>, Error> {
 }
 
 /// Returns the nodes and then the outside workers, each with its own offer. Adds the drained workers to `pauses`.
-pub(super) async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec<WorkerView>, Error> {
+pub async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec<WorkerView>, Error> {
     let workers = all(client).await?;
     let mut nodes = match client.read_if_known(Query::BareNodes).await? {
         Some(nodes) => nodes,

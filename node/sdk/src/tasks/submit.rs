@@ -247,6 +247,34 @@ impl<T> Submit<T> {
         self.with(|task| drop(task.spec.needs.insert(key.into(), value.into())))
     }
 
+    /// Asks for processors. See [`Self::resource`].
+    pub fn cpus(self, cpus: u64) -> Self {
+        self.with(|task| task.options.resources.cpus = cpus)
+    }
+
+    /// Asks for memory, in bytes. A command that uses more is stopped. See [`Self::resource`].
+    pub fn memory(self, bytes: u64) -> Self {
+        self.with(|task| task.options.resources.memory = bytes)
+    }
+
+    /// Asks for GPUs, which no other attempt gets meanwhile. See [`Self::resource`].
+    pub fn gpus(self, gpus: u64) -> Self {
+        self.with(|task| task.options.resources.gpus = gpus)
+    }
+
+    /// Asks for an amount of a resource that workers offer. The task waits until one worker has all its amounts free.
+    ///
+    /// ```no_run
+    /// # async fn example(client: tenure::Client) -> Result<(), tenure::Error> {
+    /// client.submit_raw("render", "scene 7").cpus(4).memory(8 << 30).resource("licence", 1).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
+    pub fn resource(self, name: impl AsRef<str>, amount: u64) -> Self {
+        self.with(|task| task.options.resources.set(name.as_ref(), amount))
+    }
+
     /// Sets the tenant. Ready tasks of equal priority are taken in turns between tenants. So a tenant with very many
     /// tasks does not hold up the others.
     ///

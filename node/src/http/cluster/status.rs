@@ -22,6 +22,7 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::routes::{Answer, Reply, Routes};
 use crate::http::server::streams::named;
+use crate::tasks::used_resources::UsedResources;
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(status::STATUS, status);
@@ -184,6 +185,11 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
         Ok(StateAnswer::Nodes(nodes)) => nodes,
         _ => Vec::new(),
     };
+    let used = if sessions.iter().any(|view| !view.offer.resources.is_empty()) {
+        UsedResources::read(&client.stale()).await.unwrap_or_default()
+    } else {
+        UsedResources::default()
+    };
     let mut sessions: BTreeMap<NodeId, WorkerView> = sessions.into_iter().map(|view| (view.node, view)).collect();
     let mut list: Vec<types::Member> = Vec::new();
     let foreigners = state.node.foreigners();
@@ -194,10 +200,14 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
             // The node votes in another cluster.
             member.part = Part::Outside;
         }
-        list.push(types::Member { foreign_cluster: Some(foreign.cloned()), ..seen(member, session.as_ref(), &status) });
+        list.push(types::Member {
+            foreign_cluster: Some(foreign.cloned()),
+            used: session.as_ref().map(|view| used.at(view).to_map()).unwrap_or_default(),
+            ..seen(member, session.as_ref(), &status)
+        });
     }
     // Nodes that gossip does not see, but that still have a session.
-    list.extend(sessions.values().map(|view| unseen(view, &status)));
+    list.extend(sessions.values().map(|view| types::Member { used: used.at(view).to_map(), ..unseen(view, &status) }));
     let drained: BTreeSet<String> = state.pauses().await.workers.iter().map(ToString::to_string).collect();
     list.iter_mut().for_each(|member| member.is_drained = drained.contains(&member.node));
     if list.iter().any(|member| matches!(member.failing, Some(Some(_)))) {

@@ -101,6 +101,15 @@ const TASKS: &[Metric] = &[
          which a start time, another task or a limit holds the task back.",
     ),
     histogram("tenure_task_run_seconds", "Time from the grant of an attempt to its end, counted by the master."),
+    gauge("tenure_resources_offered", "Amount that all workers offer. Memory is in bytes.").by(&["resource"]),
+    gauge("tenure_resources_used", "Amount that running and stopping attempts hold.").by(&["resource"]),
+    gauge("tenure_worker_resources_offered", "Amount that a node or outside worker offers. At most 1,000 series.")
+        .by(&["worker", "worker_name", "resource"]),
+    gauge("tenure_worker_resources_used", "Amount that its attempts hold. At most 1,000 series.").by(&[
+        "worker",
+        "worker_name",
+        "resource",
+    ]),
     gauge("tenure_limit_permits", "Permits of a limit that are in use.").by(&["limit"]),
     gauge("tenure_limit_permits_max", "Tasks that a limit allows at once. Absent if it has only a rate.")
         .by(&["limit"]),

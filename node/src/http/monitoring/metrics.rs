@@ -21,6 +21,7 @@ use sdk::tasks::schedules;
 use super::catalog::Metric;
 use super::exposition::Page;
 use super::recorder::Recorder;
+use super::resource_metrics::ResourceMetrics;
 use super::{actor_metrics, problems, schedule_metrics};
 use crate::cluster::node_access::{Member, Presence};
 use crate::http::HttpState;
@@ -57,8 +58,12 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     if let Some(status) = status.filter(|status| status.part != Part::Outside) {
         let client = state.client(&headers).stale();
         let runs = tokio::time::timeout(TIMEOUT, schedules::runs(&client));
-        let (found, runs) = tokio::join!(problems::for_metrics(&state, &status, &client), runs);
+        let resources = tokio::time::timeout(TIMEOUT, ResourceMetrics::read(&client));
+        let (found, runs, resources) = tokio::join!(problems::for_metrics(&state, &status, &client), runs, resources);
         add_problems(&mut page, found);
+        if let Ok(Ok(resources)) = resources {
+            resources.add_to(&mut page);
+        }
         // The check of the same runs counts a failed read in `tenure_unchecked`.
         if let Ok(Ok(runs)) = runs {
             schedule_metrics::add(&mut page, &runs.schedules);

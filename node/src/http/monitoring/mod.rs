@@ -10,6 +10,7 @@ mod overview;
 pub(crate) mod page;
 mod problems;
 mod recorder;
+mod resource_metrics;
 mod schedule_metrics;
 
 use super::server::routes::Routes;

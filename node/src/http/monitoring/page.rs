@@ -118,7 +118,7 @@ mod tests {
     fn the_page_stays_small_and_makes_no_elements_from_text() {
         let all = || FILES.into_iter().chain([INDEX]);
         let size: usize = all().map(|(_, _, content)| content.len()).sum();
-        assert!(size <= 160_000, "{size} bytes");
+        assert!(size <= 170_000, "{size} bytes");
         for (name, _, content) in all() {
             for word in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", " style=\""] {
                 assert!(!content.contains(word), "{name} contains {word}");

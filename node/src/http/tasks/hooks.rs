@@ -18,10 +18,11 @@ impl HttpState {
 
 /// Returns the part of a hook that the client may see. A command may contain the secret address of a webhook.
 pub(crate) fn shown(hook: &state::Hook) -> Hook {
-    let mut shown = described(&hook.task.spec);
+    let mut shown = described(&hook.task);
     let is_own = admission::covers(&shown.kind);
     shown.command.take_if(|_| !(is_own && sees_inputs()));
     shown.needs.retain(|_, _| is_own);
+    shown.resources.retain(|_, _| is_own);
     shown
 }
 

@@ -7,20 +7,22 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Body;
 use api::tasks::workers;
 use api::types::{
-    AttemptSettings, NewWorker, PageQuery, RegisteredWorker, ResumedWorker, Schema, Task, TaskEventKind, Worker,
-    Workers, millis,
+    AttemptSettings, HeldAttempt, NewWorker, PageQuery, RegisteredWorker, ResumedWorker, Schema, Task, TaskEventKind,
+    Worker, Workers, millis,
 };
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
 use protocol::state::{
-    KindDefaults, Operation, OutsideAttempts, OutsideView, Program, Query, Runner, TaskSpec, WorkerOffer,
+    KindDefaults, Operation, Options, OutsideAttempts, OutsideView, Program, Query, Resources, Runner, TaskSpec,
+    WorkerOffer,
 };
 use protocol::worker::Moved;
 use protocol::{Fence, Incarnation, NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
+use sdk::handler::gpus;
 use sdk::tasks::outside;
 
 use super::workers::read;
@@ -31,6 +33,7 @@ use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
 use crate::http::server::routes::{Answer, Reply, Routes};
 use crate::tasks::http_workers::{Move, Registration, worker_id};
+use crate::tasks::used_resources::UsedResources;
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(workers::LIST, list);
@@ -43,8 +46,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
             .map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is not the id of a worker", after.escape_debug())))
     })?;
     let page = state.answer(outside::page(&state.client(&headers), NodeId(after), query.limit.unwrap_or(100))).await?;
+    let used = if page.workers.iter().any(|view| !view.worker.offer.resources.is_empty()) {
+        state.answer(UsedResources::read(&state.client(&headers))).await?
+    } else {
+        UsedResources::default()
+    };
     let members = state.node.members();
-    let workers = page.workers.into_iter().map(|view| listed(view, &members)).collect();
+    let workers = page.workers.into_iter().map(|view| listed(view, &members, &used)).collect();
     Ok(Workers { schema: Schema, workers, next: page.next.map(|last| last.to_string()) })
 }
 
@@ -55,16 +63,21 @@ async fn register(
     body: Body<NewWorker>,
 ) -> Answer<Reply<RegisteredWorker>> {
     let body = body::counted(body, &shapes::WORKER)?;
-    let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, defaults, can_move, resume } =
+    let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, resources, gpu_ids, defaults, can_move, resume } =
         read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
     for kind in &kinds {
         admission::allow_running(kind)?;
     }
     let defaults = checked_defaults(defaults, &kinds)?;
+    let (resources, gpu_ids) = checked_resources(resources, gpu_ids)?;
     if state.node.is_leaving() {
         return Err(Diagnostic::new(Code::Busy, "this node is shutting down").hint("register at another node"));
     }
     let client = state.client(&headers);
+    if !resources.is_empty() && !state.answer(compat::has_resources(&client)).await? {
+        return Err(Diagnostic::new(Code::Invalid, "a worker cannot offer resources before cluster version 8")
+            .hint("upgrade all nodes, or register without resources"));
+    }
     let can_move = can_move || resume.is_some();
     let moved = match resume {
         Some(resumed) => Some(state.answer(look_up(&client, resumed)).await?.ok_or_else(ended)?),
@@ -79,12 +92,13 @@ async fn register(
         slots: slots.unwrap_or(1),
         kinds: kinds.into_iter().collect(),
         labels,
+        resources,
         ..WorkerOffer::default()
     };
     let program =
         Program { host: host.unwrap_or_default(), pid, ttl: ttl_ms.map_or(TTL, Duration::from_millis), can_move };
     let (token, revocation) = (admission::token(), admission::revocation().boxed());
-    let new = Registration { offer, defaults, program, gets_session, moved, token, revocation };
+    let new = Registration { offer, gpu_ids, defaults, program, gets_session, moved, token, revocation };
     // If this is given up, the worker ends by its silence. One that has moved may still run its attempts until then.
     let (worker, ttl) = state.in_time(&headers, state.node.http_workers().register(new)).await?;
     let (id, node) =
@@ -117,9 +131,23 @@ fn checked_defaults(given: BTreeMap<String, AttemptSettings>, kinds: &[String]) 
     Ok(defaults)
 }
 
+/// Returns the amounts that a worker offers, and the ids of its GPUs.
+fn checked_resources(amounts: BTreeMap<String, u64>, ids: Vec<String>) -> Result<(Resources, Vec<String>), Diagnostic> {
+    let invalid = |why: String| Diagnostic::new(Code::Invalid, why);
+    let count = amounts.get("gpus").copied();
+    if let Some(count) = count.filter(|count| !ids.is_empty() && *count != ids.len() as u64) {
+        return Err(invalid(format!("`resources.gpus` is {count}, but `gpu_ids` has {}", ids.len())));
+    }
+    let ids = gpus::choose(count, ids).map_err(invalid)?;
+    let mut resources = Resources::from_iter(amounts);
+    resources.gpus = ids.len() as u64;
+    resources.check().map_err(Error::from)?;
+    Ok((resources, ids))
+}
+
 /// Returns those attempts of a moving worker that the cluster knows under its session. `None` if it has no session.
 async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>, Error> {
-    let ResumedWorker { worker: id, moves, held, last_fence } = resumed;
+    let ResumedWorker { worker: id, moves, held: named, last_fence } = resumed;
     if moves == 0 || id.len() != ID_BYTES {
         return Err(Error::Invalid(
             "`resume` needs the id of the worker's registration, and `moves` of at least 1".into(),
@@ -129,7 +157,7 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
     let found: Option<OutsideAttempts> = client.read(Query::OutsideAttempts(worker)).await?.try_into()?;
     let Some(OutsideAttempts { session, mut attempts }) = found else { return Ok(None) };
     let mut ran: BTreeMap<Fence, Duration> =
-        held.into_iter().map(|held| (Fence(held.fence), Duration::from_millis(held.ran_ms))).collect();
+        named.iter().map(|held| (Fence(held.fence), Duration::from_millis(held.ran_ms))).collect();
     attempts.retain(|(_, fence)| ran.contains_key(fence));
     let tasks: Vec<TaskId> = attempts.iter().map(|(attempt, _)| attempt.task).collect();
     let mut held = Vec::new();
@@ -144,8 +172,24 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
         ));
     }
     ran = held.iter().filter_map(|(grant, _)| ran.remove_entry(&grant.fence)).collect();
-    let moved = Moved { session, held, last_fence: Fence(last_fence) };
+    let gpu_ids = brought_gpus(&held, named).map_err(Error::Invalid)?;
+    let moved = Moved { session, held, gpu_ids, last_fence: Fence(last_fence) };
     Ok(Some(Move { id, moves: Incarnation(moves), moved, ran }))
+}
+
+/// Returns the GPUs of the attempts that a worker brings along. The cluster knows only their number.
+fn brought_gpus(held: &[(Grant, Options)], named: Vec<HeldAttempt>) -> Result<BTreeMap<Fence, Vec<String>>, String> {
+    let mut named: BTreeMap<_, _> = named.into_iter().map(|held| (Fence(held.fence), held.gpu_ids)).collect();
+    let mut brought = BTreeMap::<Fence, Vec<String>>::new();
+    for (grant, options) in held.iter().filter(|(_, options)| options.resources.gpus > 0) {
+        let (ids, count) = (named.remove(&grant.fence).unwrap_or_default(), options.resources.gpus);
+        if ids.len() as u64 != count {
+            return Err(format!("`held` has {} of the {count} `gpu_ids` of {}", ids.len(), grant.attempt));
+        }
+        brought.insert(grant.fence, ids);
+    }
+    gpus::check(&brought.values().flatten().cloned().collect::<Vec<_>>())?;
+    Ok(brought)
 }
 
 impl HttpState {
@@ -186,8 +230,13 @@ pub(super) fn add_runners(task: &mut Task, runners: &[(u32, Runner)]) {
     }
 }
 
-fn listed(OutsideView { worker, outside, is_drained }: OutsideView, members: &[Member]) -> Worker {
-    let WorkerOffer { label: name, slots, kinds, labels, .. } = worker.offer;
+fn listed(
+    OutsideView { worker, outside, is_drained }: OutsideView,
+    members: &[Member],
+    used: &UsedResources,
+) -> Worker {
+    let used = used.at(&worker).to_map();
+    let WorkerOffer { label: name, slots, kinds, labels, resources, .. } = worker.offer;
     Worker {
         id: worker.node.to_string(),
         name,
@@ -197,6 +246,8 @@ fn listed(OutsideView { worker, outside, is_drained }: OutsideView, members: &[M
         labels,
         slots,
         assigned: worker.assigned,
+        resources: resources.to_map(),
+        used,
         is_drained,
         session: worker.session.to_string(),
         node: outside.via.to_string(),

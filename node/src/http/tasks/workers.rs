@@ -27,6 +27,7 @@ use protocol::state::{
 };
 use protocol::{Attempt, Fence};
 use sdk::client::ClientInternals as _;
+use sdk::handler::allocation;
 use sdk::handler::effects::Effects;
 use sdk::handler::exec::EffectLine;
 use sdk::handler::reports::{CHECKPOINT_MAX, store_detail};
@@ -378,6 +379,9 @@ fn polled(attempt: Outside) -> PolledTask {
         payload,
         payload_encoding,
         headers: cx.headers().clone(),
+        resources: cx.resources().to_map(),
+        gpu_ids: cx.gpu_ids().to_vec(),
+        env: allocation::variables(cx.allocation()).into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         once_key: cx.once_key().to_owned(),
         at_most_once: delivery == Delivery::AtMostOnce,
         planned_at: cx.planned_at_text(),

@@ -98,6 +98,7 @@ const REQUESTS: &[(May, &str)] = &[
     (READ, "GET /v1/jobs/$pframes?wait=1ms"),
     (READ, "GET /v1/jobs/$pframes/tasks?ended&wait=1ms"),
     (READ, "GET /v1/jobs/$pframes/failures"),
+    (READ, "GET /v1/jobs/$pframes/usage"),
     (WRITE, "PUT /v1/jobs/$pnew"),
     (WRITE, r#"PUT /v1/jobs/@pnew {"settings": {"on_failure": {"kind": "$pjob"}}}"#),
     (WRITE, r#"POST /v1/jobs/$pframes/settings {"set": {"max_running": 1}}"#),

@@ -181,7 +181,7 @@ impl Team {
             Grant { attempt, fence, session, kind, payload: payload.clone().into(), delivery, timeout, once_key: None };
         let handler = fixture.http_workers.handler_by_kind(&grant);
         let cx = TaskCx::new(
-            &Run { grant, epoch: Epoch(1), options: Default::default() },
+            &Run { grant, epoch: Epoch(1), options: Default::default(), allocation: Box::default() },
             "toy",
             CancellationToken::new(),
             unlimited(fixture),

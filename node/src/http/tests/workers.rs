@@ -44,7 +44,7 @@ impl Fixture {
         let reports = Reports::new(self.task_logs.begin(attempt));
         let client = Client::new(toy.clone(), protocol::Profile::WAN);
         let cx = TaskCx::new(
-            &Run { grant, epoch: Epoch(1), options: Default::default() },
+            &Run { grant, epoch: Epoch(1), options: Default::default(), allocation: Box::default() },
             "toy",
             CancellationToken::new(),
             client,
@@ -235,4 +235,23 @@ async fn the_output_of_a_worker_is_stored_once() {
     assert_eq!(fixture.post(&format!("{worker}/log"), far).await.unwrap_err().code, Code::Invalid);
     let refused = fixture.post(&format!("{worker}/log"), json!({ "fence": 99, "output": "a" })).await.unwrap_err();
     assert_eq!(refused.code, Code::Fenced);
+}
+
+#[tokio::test]
+async fn a_worker_offers_only_valid_resources() {
+    let fixture = fixture();
+    fixture.register().await;
+    let register = async |resources: Value, gpu_ids: Value| {
+        fixture.post("/v1/workers", json!({ "kinds": ["train"], "resources": resources, "gpu_ids": gpu_ids })).await
+    };
+    register(json!({ "cpus": 4, "gpus": 2 }), json!(["3", "5"])).await.unwrap();
+    for (resources, gpu_ids, said) in [
+        (json!({ "gpus": 1 }), json!(["3", "5"]), "`gpu_ids` has 2"),
+        (json!({}), json!(["3", "3"]), "named twice"),
+        (json!({ "gpus": 1_000_000 }), json!([]), "allowed"),
+        (json!({ "a b": 1 }), json!([]), "name of a resource"),
+    ] {
+        let refused = register(resources, gpu_ids).await.unwrap_err();
+        assert!(refused.message.contains(said), "{refused:?}");
+    }
 }

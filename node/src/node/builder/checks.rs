@@ -9,8 +9,8 @@ use api::address::WRITE_ADDRESS;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse::NAME_MAX;
 use api::{parse, paths, secret_files};
-use protocol::state::WorkerOffer;
 use protocol::state::bounds::{MAX_KIND, MAX_KINDS};
+use protocol::state::{Resources, WorkerOffer};
 use sdk::actors::host::Hosted;
 use sdk::handler::exec;
 use sdk::handler::exec::ExecHandler;
@@ -36,12 +36,14 @@ pub(super) struct Checked {
     advertise_http: Option<SocketAddr>,
     keyring: Option<Arc<Keyring>>,
     offer: WorkerOffer,
+    gpu_ids: Vec<String>,
 }
 
 impl Builder {
     /// Checks the settings, and binds the ports for clients.
     pub(super) fn plan(mut self) -> Result<Plan, Diagnostic> {
-        let Checked { listen, http, zookeeper, advertise, advertise_http, keyring, offer, .. } = self.check()?;
+        let Checked { listen, http, zookeeper, advertise, advertise_http, keyring, offer, gpu_ids, .. } =
+            self.check()?;
         let http = http.map(|address| self.http_settings(address)).transpose()?;
         let hosts = self.hosts();
         let zookeeper = self.zookeeper.take().zip(zookeeper);
@@ -66,6 +68,7 @@ impl Builder {
             join: self.join,
             voters: self.voters,
             offer,
+            gpu_ids,
             profile: self.profile,
             handlers: self.handlers,
             hosted: self.hosted,
@@ -110,7 +113,9 @@ impl Builder {
         let http = self.http_address()?;
         let zookeeper = self.zookeeper.as_ref().map(|port| resolve("zookeeper", port.address())).transpose()?;
         check_distinct(&[("listen", Some(listen)), ("http", http), ("zookeeper", zookeeper)])?;
-        Ok(Checked { listen, http, zookeeper, may_leave, advertise, advertise_http, keyring, offer: self.offer()? })
+        let (resources, gpu_ids) = self.offered_resources()?;
+        let offer = self.offer(resources)?;
+        Ok(Checked { listen, http, zookeeper, may_leave, advertise, advertise_http, keyring, offer, gpu_ids })
     }
 
     fn check_limits(&self) -> Result<(), Diagnostic> {
@@ -184,7 +189,7 @@ impl Builder {
         }
     }
 
-    fn offer(&self) -> Result<WorkerOffer, Diagnostic> {
+    fn offer(&self, resources: Resources) -> Result<WorkerOffer, Diagnostic> {
         let mut labels = self.labels.clone();
         let label = labels.remove("name").unwrap_or_default();
         if label.len() > NAME_MAX {
@@ -199,6 +204,7 @@ impl Builder {
             labels,
             never_votes: self.never_votes,
             zone_label,
+            resources,
             ..WorkerOffer::default()
         };
         check_words(&offer).map_err(wrong)?;
@@ -324,7 +330,8 @@ fn check_words(offer: &WorkerOffer) -> Result<(), String> {
         return Err(format!("the zone label `{}` is longer than {ZONE_LABEL_MAX} bytes", excerpt(key)));
     }
     if labels > most {
-        return Err(format!("{labels} labels are more than the {most} allowed"));
+        let beside = if offer.resources.is_empty() { "" } else { " beside these resources" };
+        return Err(format!("{labels} labels are more than the {most} allowed{beside}"));
     }
     if kinds > MAX_KINDS {
         return Err(format!("{kinds} kinds of task are more than the {MAX_KINDS} allowed"));

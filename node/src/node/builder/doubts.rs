@@ -30,6 +30,11 @@ impl Builder {
         if let Some(voters) = self.voters.filter(|voters| ![1, 3, 5, 7].contains(voters)) {
             doubt(format!("no cluster is created with {voters} voters: the number is rounded"), "choose 1, 3, 5 or 7");
         }
+        if self.slots > 0 && self.has_too_many_labels_to_detect() {
+            let why =
+                format!("the node detects no processors, memory or GPUs, because it has {} labels", self.labels.len());
+            doubt(why, "remove labels: each resource counts as two of them");
+        }
         let task_logs::Limits { attempt, node } = self.task_logs;
         if attempt > node && attempt != task_logs::Limits::default().attempt {
             let why =

@@ -3,6 +3,7 @@
 mod checks;
 mod doubts;
 mod rehearsal;
+mod resources;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -61,6 +62,9 @@ pub struct Builder {
     voters: Option<u8>,
     labels: BTreeMap<String, String>,
     slots: u32,
+    /// The amounts that replace the detected ones, also with zero.
+    resources: BTreeMap<String, u64>,
+    gpu_ids: Option<Vec<String>>,
     profile: Profile,
     handlers: BTreeMap<String, Arc<dyn RawHandler>>,
     hosted: Vec<Hosted>,
@@ -115,6 +119,8 @@ impl Builder {
             voters: None,
             labels: BTreeMap::new(),
             slots,
+            resources: BTreeMap::new(),
+            gpu_ids: None,
             profile: Profile::LAN,
             handlers: builtin.collect(),
             hosted: Vec::new(),

@@ -128,9 +128,11 @@ impl HttpWorkers {
                 self.tell(Input::Lend { fence, loan });
             }
             let is_cancelled = relayed.attempt.cx.is_cancelled();
+            // No timer ends a stopped attempt with resources, even if the worker has never got it.
+            let has_resources = !relayed.attempt.cx.resources().is_empty();
             match held.as_ref().map(|held| held.contains(&fence)) {
                 // An attempt that must stop ends without a report.
-                Some(false) if is_cancelled && relayed.has_begun => relayed.reply = None,
+                Some(false) if is_cancelled && (relayed.has_begun || has_resources) => relayed.reply = None,
                 _ if is_cancelled => {}
                 Some(true) => relayed.has_begun = true,
                 Some(false) if !relayed.is_unanswered(id, poll) => self.end_dropped(relayed),

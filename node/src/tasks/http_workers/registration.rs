@@ -20,8 +20,9 @@ use super::{HttpWorkers, Overlap, Table, Worker, unknown};
 
 /// A program that wants to register.
 pub(crate) struct Registration {
-    /// Its name, slots, kinds and labels.
+    /// Its name, slots, kinds, labels and resources.
     pub(crate) offer: WorkerOffer,
+    pub(crate) gpu_ids: Vec<String>,
     pub(crate) defaults: KindDefaults,
     pub(crate) program: Program,
     /// False in cluster version 3, where it becomes a share of the node.
@@ -80,7 +81,7 @@ impl HttpWorkers {
     }
 
     fn insert(self: &Arc<Self>, new: Registration) -> Result<(String, SignOfLife), Diagnostic> {
-        let Registration { mut offer, defaults, mut program, gets_session, moved, token, revocation } = new;
+        let Registration { mut offer, gpu_ids, defaults, mut program, gets_session, moved, token, revocation } = new;
         let id = moved.as_ref().map_or_else(|| format!("{:032x}", rand::random::<u128>()), |moved| moved.id.clone());
         let address =
             Address { worker: worker_id(&id, token), moves: moved.as_ref().map_or(Incarnation(0), |it| it.moves) };
@@ -135,7 +136,7 @@ impl HttpWorkers {
                 offer.slots = 0;
             }
             // This comes before the end of the handlers of an earlier stay, which would otherwise count as failures.
-            let registration = Box::new(worker::Registration { program, offer, moved });
+            let registration = Box::new(worker::Registration { program, offer, gpu_ids, moved });
             self.tell(Input::Outside(address, OutsideInput::Register(registration)));
         }
         if let Some(earlier) = earlier {
@@ -235,12 +236,8 @@ impl HttpWorkers {
     }
 
     /// Refuses a worker that is invalid, or for which this node has no room.
-    fn check(
-        &self,
-        table: &Table,
-        WorkerOffer { slots, kinds, labels, .. }: &WorkerOffer,
-        gets_session: bool,
-    ) -> Result<(), Diagnostic> {
+    fn check(&self, table: &Table, offer: &WorkerOffer, gets_session: bool) -> Result<(), Diagnostic> {
+        let WorkerOffer { slots, kinds, labels, resources, .. } = offer;
         let wrong = |why: String| Err(Diagnostic::new(Code::Invalid, why));
         let full = |why: String| Err(Diagnostic::new(Code::Quota, why).hint("register at another node"));
         if kinds.is_empty() || *slots == 0 || *slots > SLOTS_MAX {
@@ -255,6 +252,13 @@ impl HttpWorkers {
         }
         if let Some(label) = labels.keys().find(|label| label.starts_with("tenure.")) {
             return wrong(format!("the label `{}` is reserved for Tenure", label.escape_debug()));
+        }
+        let all_labels = self.own_labels.iter().chain(labels.keys()).collect::<BTreeSet<_>>().len();
+        let most = offer.max_labels();
+        if !resources.is_empty() && all_labels > most {
+            return wrong(format!(
+                "the worker and its node have {all_labels} labels, but its resources leave only {most}"
+            ));
         }
         if !gets_session {
             let known = table.workers.values().flat_map(|worker| &worker.kinds).chain(kinds);

@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
 use protocol::state::{Delivery, Program};
-use protocol::worker::{News, Run, Share};
+use protocol::worker::{Allocation, News, Run, Share};
 use protocol::{Attempt, Epoch, SessionId, TaskId};
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::TaskCx;
@@ -39,6 +39,8 @@ struct Fixture {
     workers: Arc<HttpWorkers>,
     told: Arc<Mutex<Vec<Input>>>,
     revoked: CancellationToken,
+    /// The allocation of every attempt.
+    allocation: Allocation,
 }
 
 impl Fixture {
@@ -47,7 +49,7 @@ impl Fixture {
         let (workers, told) = (Arc::new(HttpWorkers::new(&own)), Arc::new(Mutex::new(Vec::new())));
         let heard = told.clone();
         workers.connect(move |input| heard.lock().unwrap().push(input));
-        Self { workers, told, revoked: CancellationToken::new() }
+        Self { workers, told, revoked: CancellationToken::new(), allocation: Allocation::default() }
     }
 
     fn register(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Result<String, Diagnostic> {
@@ -72,6 +74,7 @@ impl Fixture {
             (WorkerOffer { kinds, slots, ..WorkerOffer::default() }, Program { ttl, ..Program::default() });
         Registration {
             offer,
+            gpu_ids: Vec::new(),
             defaults: Default::default(),
             program,
             gets_session: false,
@@ -100,7 +103,7 @@ impl Fixture {
         let handler = self.workers.handler_by_kind(&grant);
         let payload = grant.payload.clone();
         let cx = TaskCx::new(
-            &Run { grant, epoch: Epoch(1), options: Default::default() },
+            &Run { grant, epoch: Epoch(1), options: Default::default(), allocation: Box::new(self.allocation.clone()) },
             "test",
             cancel,
             crate::fixtures::idle_client(),
@@ -348,4 +351,19 @@ async fn workers_with_a_kind_in_common_share_their_slots() {
 fn a_secret_leads_to_its_worker_only_with_the_same_token() {
     let ids = [None, Some(1), Some(2)].map(|byte| worker_id("secret", byte.map(|byte| TokenHash([byte; 32]))));
     assert_eq!(BTreeSet::from(ids).len(), 3);
+}
+
+#[tokio::test]
+async fn a_stopped_attempt_with_resources_ends_when_a_poll_leaves_it_out() {
+    let mut fixture = Fixture::new();
+    fixture.allocation.resources.gpus = 1;
+    let (id, _) = fixture.register_with_session().await;
+    let cancel = CancellationToken::new();
+    let attempt = fixture.start(1, cancel.clone());
+    assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);
+    cancel.cancel();
+    fixture.poll(&id, Some(&[Fence(1)]), None, Duration::ZERO).await;
+    assert!(fixture.workers.runs(Fence(1)));
+    fixture.poll(&id, Some(&[]), None, Duration::ZERO).await;
+    assert!(attempt.await.unwrap().is_err());
 }

@@ -8,6 +8,7 @@ mod loss;
 mod offers;
 mod placement;
 mod reconciliation;
+mod resources;
 mod results;
 mod sessions;
 mod setbacks;

@@ -8,9 +8,9 @@ use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
     Counted, DeadLetter, Description, FrozenState, Holding, JobAnswer, JobView, JoinedWorker, KeyPage, KindView,
     LimitView, LimitWait, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress,
-    ReplyState, Retried, RightLine, RightView, RunSurvey, Runner, ScheduleDetails, ScheduleView, Sent, SessionView,
-    SetLine, ShardAnswer, ShardSet, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView,
-    TokenView, Transacted, TreeResults, Value,
+    ReplyState, ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey, Runner, ScheduleDetails,
+    ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls, StoppingAttempt, Submitted, Survey,
+    TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::task_history::HistoryPage;
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
@@ -66,6 +66,8 @@ contents! {
     PauseView: Answer::Pauses(pauses) => pauses,
     HistoryPage: Answer::TaskHistory(page) => *page,
     Survey: Answer::Survey(survey) => survey,
+    Vec<(SessionId, Resources)>: Answer::UsedResources(used) => used,
+    ResourceDemands: Answer::ResourceDemands(demands) => demands,
     Stalls: Answer::Stalls(stalls) => stalls,
     Vec<ScheduleDetails>: Answer::ScheduleDetails(schedules) => schedules,
     Vec<Option<TaskDetails>>: Answer::Details(details) => details,

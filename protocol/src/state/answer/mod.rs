@@ -17,9 +17,9 @@ use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
     FrozenState, JobAnswer, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage,
-    PathView, PauseView, PlanView, Progress, RightLine, RightView, Roster, RunSurvey, Runner, ScheduleDetails,
-    ScheduleView, SessionView, ShardAnswer, Skips, Stalls, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView,
-    TokenView, Transacted, TreeResults, Value,
+    PathView, PauseView, PlanView, Progress, ResourceDemands, Resources, RightLine, RightView, Roster, RunSurvey,
+    Runner, ScheduleDetails, ScheduleView, SessionView, ShardAnswer, Skips, Stalls, StoppingAttempt, Submitted, Survey,
+    TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::task_history::HistoryPage;
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
@@ -186,6 +186,11 @@ pub enum Answer {
     Jobs(JobAnswer),
     /// A page of the task history.
     TaskHistory(Box<HistoryPage>),
+    /// The sessions of some workers in order, each with the resources of its live and stopping attempts. The list is
+    /// empty only at the end.
+    UsedResources(Vec<(SessionId, Resources)>),
+    /// The waiting tasks that ask for resources.
+    ResourceDemands(ResourceDemands),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -79,6 +79,12 @@ impl RefusalCode {
     pub const LONG_POLICY: Self = Self(150);
     /// The defaults of all workers would exceed 32 MiB.
     pub const MANY_DEFAULTS: Self = Self(151);
+    /// There are too many names of resources.
+    pub const MANY_RESOURCES: Self = Self(160);
+    /// The name of a resource is invalid.
+    pub const RESOURCE_NAME: Self = Self(161);
+    /// The amount of a resource is too large.
+    pub const RESOURCE_AMOUNT: Self = Self(162);
 }
 
 impl std::fmt::Display for RefusalCode {

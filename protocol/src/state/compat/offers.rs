@@ -5,6 +5,8 @@
 //! | build | `tenure.build` | `VERSION RELEASE` |
 //! | failing kind | `tenure.failing` | the time, the kind and the message, in three lines |
 //! | share | `tenure.slots KIND` | `NUMBER SLOTS` |
+//! | resource | `tenure.offers NAME` | the amount |
+//! | resource of waiting parents | `tenure.parents NAME` | the amount |
 //! | each numbered field | `tenure.field NUMBER` | its bytes, in hexadecimal digits |
 //!
 //! A [`WorkerOffer`] is encoded as an [`Offer`]. A node announces its build before it knows the version of the cluster.
@@ -114,10 +116,10 @@ impl WorkerOffer {
         self.build.as_ref().map_or(FIRST_RELEASE, |build| build.release.as_str())
     }
 
-    /// Returns the number of labels for which the encoding has room beside the build and the numbered fields.
+    /// Returns the number of labels for which the encoding has room beside its other facts.
     #[must_use]
     pub fn max_labels(&self) -> usize {
-        MAX_LABELS - 1 - self.fields().iter().count()
+        (MAX_LABELS - 1 - self.fields().iter().count()).saturating_sub(2 * self.resources.iter().count())
     }
 
     /// Returns the offer as the log holds it, with a long failure cut.
@@ -161,6 +163,9 @@ impl WorkerOffer {
         labels.extend(self.fields().iter().map(|(number, bytes)| field_label(number, bytes)));
         labels.extend(self.failing.iter().map(|failing| (Failing::LABEL.to_owned(), failing.to_label())));
         labels.extend(self.shares.iter().map(|(kind, share)| (format!("{}{kind}", Share::LABEL), share_label(*share))));
+        for (prefix, resources) in [(OFFERS, &self.resources), (PARENTS, &self.held_by_parents)] {
+            labels.extend(resources.iter().map(|(name, amount)| (format!("{prefix}{name}"), amount.to_string())));
+        }
         labels
     }
 }
@@ -187,6 +192,10 @@ impl From<Offer> for WorkerOffer {
                 && let Some(share) = parse_share(&value)
             {
                 offer.shares.insert(kind.to_owned(), share);
+            } else if let Some((resource, amount)) = parse_amount(OFFERS, &name, &value) {
+                offer.resources.set(resource, amount);
+            } else if let Some((resource, amount)) = parse_amount(PARENTS, &name, &value) {
+                offer.held_by_parents.set(resource, amount);
             } else if name != Build::LABEL || offer.build.as_ref().is_none_or(|build| build.to_label() != value) {
                 offer.labels.insert(name, value);
             }
@@ -275,6 +284,11 @@ fn parse_share(label: &str) -> Option<(u32, u32)> {
     (share_label(share) == label).then_some(share)
 }
 
+fn parse_amount<'a>(prefix: &str, name: &'a str, value: &str) -> Option<(&'a str, u64)> {
+    let (resource, amount) = (name.strip_prefix(prefix)?, value.parse::<u64>().ok()?);
+    (amount > 0 && amount.to_string() == value).then_some((resource, amount))
+}
+
 fn field_label(number: u16, bytes: &[u8]) -> (String, String) {
     (format!("{FIELD}{number}"), hex(bytes))
 }
@@ -299,6 +313,10 @@ const MAX_OFFERED_BEFORE_V8: usize = 1024 * 1024;
 
 /// The beginning of the name of a label that carries a numbered field.
 const FIELD: &str = "tenure.field ";
+
+/// The beginnings of the names of the labels that carry amounts.
+const OFFERS: &str = "tenure.offers ";
+const PARENTS: &str = "tenure.parents ";
 
 /// The release that announces no build.
 const FIRST_RELEASE: &str = "0.1.0";

@@ -13,7 +13,7 @@ use super::labels::{attached_to, replayed_task, schedule_of};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
 use crate::state::tasks::definition::policy::PolicyChoices;
-use crate::state::{Depth, JobMembership, Options, Parent, Refused};
+use crate::state::{Depth, JobMembership, Options, Parent, Refused, Resources};
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 
@@ -108,6 +108,11 @@ impl PackedOptions {
     /// Returns [`Options::survive_outage`] without unpacking the list.
     pub(crate) fn survive_outage(&self) -> Duration {
         self.numbered().map_or(Duration::ZERO, |options| options.survive_outage)
+    }
+
+    /// Returns the [rounded](Resources::rounded) resources without unpacking the list, if there are any.
+    pub(crate) fn resources(&self) -> Option<Resources> {
+        Some(&self.numbered()?.resources).filter(|asked| !asked.is_empty()).map(Resources::rounded)
     }
 
     /// Removes [`Options::headers`]. A list without them stays as it is.

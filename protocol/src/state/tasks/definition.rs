@@ -6,6 +6,7 @@
 pub(in crate::state) mod once_keys;
 pub(in crate::state) mod parents;
 pub(in crate::state) mod policy;
+pub(in crate::state) mod resources;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use self::parents::{Depth, Parent};
 use self::policy::PolicyChoices;
+use self::resources::Resources;
 use super::schedules::FailureNotice;
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::bounds::{MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, MAX_KIND, check_size, check_spec};
@@ -71,6 +73,8 @@ numbered! {
         20, V8 => pub parent: Option<Parent>,
         /// Its depth below tasks that may wait for it. Only the state sets it.
         21, V8 => pub depth: Depth,
+        /// The amounts that each attempt takes of its worker, beside its slot.
+        22, V8 => pub resources: Resources,
     }
 }
 
@@ -142,6 +146,7 @@ impl Options {
     pub(in crate::state) fn check(&self) -> Result<(), Refused> {
         self.check_known()?;
         check_headers(&self.headers)?;
+        self.resources.check()?;
         self.hook_for.as_deref().map_or(Ok(()), FailureNotice::check)?;
         self.chosen.iter().chain(&self.defaults).try_for_each(|choices| choices.check())?;
         if self.survive_outage > MAX_OUTAGE {

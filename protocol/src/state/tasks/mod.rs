@@ -103,7 +103,7 @@ use super::compat::{self, PackedOptions};
 use super::digest::Sum;
 use super::image::{Entry, Item};
 use crate::mutants::{Bug, is_on};
-use crate::state::{ClusterChange, LiveTask, Refused, Summary};
+use crate::state::{ClusterChange, LiveTask, Refused, Resources, Summary};
 use crate::types::{ClusterTime, SessionId, TaskId};
 use crate::version::Version;
 
@@ -119,6 +119,8 @@ pub(super) struct Tasks {
     returned: OrdSet<TaskId>,
     /// Assigned tasks, by the worker's session.
     held: OrdMap<SessionId, OrdSet<TaskId>>,
+    /// The resources of those of them that have some.
+    held_resources: OrdMap<(SessionId, TaskId), Resources>,
     /// Ended tasks, by the time at which their records expire. Members of jobs, pinned tasks and tasks with a stopping
     /// attempt are left out.
     ended: OrdSet<(ClusterTime, TaskId)>,
@@ -465,6 +467,7 @@ impl Tasks {
         match old {
             TaskState::Assigned { session, .. } => {
                 self.reports.end_attempt(id, record.state().stage());
+                self.held_resources.remove(&(session, id));
                 if let Some(tasks) = self.held.get_mut(&session) {
                     tasks.remove(&id);
                     if tasks.is_empty() {
@@ -483,6 +486,7 @@ impl Tasks {
         match (record.grant(), end) {
             (Some(grant), _) => {
                 self.held.entry(grant.session).or_default().insert(id);
+                self.held_resources.extend(record.options.resources().map(|held| ((grant.session, id), held)));
                 self.permits.on_start(id, grant.since);
             }
             (None, Some(_)) => {
@@ -564,7 +568,10 @@ impl Tasks {
     /// Adds a restored record to the indexes.
     fn index(&mut self, id: TaskId, record: &Record) {
         match (record.grant(), record.end()) {
-            (Some(grant), _) => drop(self.held.entry(grant.session).or_default().insert(id)),
+            (Some(grant), _) => {
+                self.held.entry(grant.session).or_default().insert(id);
+                self.held_resources.extend(record.options.resources().map(|held| ((grant.session, id), held)));
+            }
             (None, Some(end)) => drop(self.ended.insert((end, id))),
             (None, None) if record.attempts > 0 => drop(self.returned.insert(id)),
             (None, None) => self.waiting.insert(record),

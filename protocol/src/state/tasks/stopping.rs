@@ -4,12 +4,12 @@
 //! The attempt is **stopping** until its worker confirms the end, or until the worker's session has ended. By then the
 //! worker has stopped the attempt by its own clock (F26), unless the task survives outages (D26).
 //!
-//! Evidence of a worker's death is no proof. So an attempt that evidence takes back is stopping, too, if it has permits
-//! or undo records. Other tasks run again at once (D5).
+//! Evidence of a worker's death is no proof. So an attempt that evidence takes back is stopping, too, if it has permits,
+//! resources or undo records. Other tasks run again at once (D5).
 //!
 //! # Invariants
 //!
-//! * A stopping attempt keeps the permits and the key of its task (D14).
+//! * A stopping attempt keeps the permits, the resources and the key of its task (D14).
 //! * The task's next attempt, its undo tasks and the tasks that wait for its end start only after the stop.
 //! * The record of the task is not removed before the stop.
 //! * A task has at most one stopping attempt, and no live one beside it.
@@ -111,7 +111,8 @@ impl Tasks {
 
     /// Returns what is known of the process of an attempt that the master takes back.
     pub(super) fn process_after(&self, id: TaskId, cause: ReleaseCause) -> Process {
-        let is_guarded = (self.permits.knows(id) || self.undo.concerns(id)) && !is_on(Bug::EvidenceFreesPermits);
+        let is_guarded = (self.resources_of(id).is_some() || self.permits.knows(id) || self.undo.concerns(id))
+            && !is_on(Bug::EvidenceFreesPermits);
         match cause {
             ReleaseCause::TimedOut => Process::MayRun,
             ReleaseCause::Evidence | ReleaseCause::NotHeld if is_guarded => Process::MayRun,

@@ -6,6 +6,7 @@
 
 mod awaited;
 pub(in crate::state) mod deadlocks;
+pub(in crate::state) mod resources;
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::schedules::SkippingSchedule;
 use super::{Need, Tasks};
-use crate::state::State;
 use crate::state::bounds::{MAX_PAGE, MAX_PAGE_BYTES};
+use crate::state::{Resources, State};
 use crate::types::TaskId;
 
 /// The answer to [`Query::Survey`](crate::state::Query::Survey).
@@ -46,19 +47,17 @@ pub struct Demand {
 impl State {
     /// Returns a survey of the kinds and schedules whose names begin with the prefix.
     pub(in crate::state) fn survey(&self, prefix: &str) -> Survey {
-        let Demands { by_need, is_cut, .. } = self.tasks.demands(prefix);
+        let Demands { by_need, is_cut, .. } = self.tasks.demands(prefix, Demands::default());
         let mut schedules = self.schedules.with_prefix(prefix);
         let visited = schedules.by_ref().take(VISITED_MAX);
         let skipping = visited.filter_map(|(name, record)| record.skipping(name, self.time)).take(MAX_PAGE).collect();
-        let demand = |((kind, labels), (tasks, example))| Demand { kind, labels, tasks, example };
-        let demands = by_need.into_iter().map(demand).collect();
+        let demands = by_need.into_values().collect();
         Survey { demands, skipping, is_cut: is_cut || schedules.next().is_some() }
     }
 }
 
 impl Tasks {
-    fn demands(&self, prefix: &str) -> Demands {
-        let mut demands = Demands::default();
+    fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
         let mut queues = self.waiting.with_prefix(prefix);
         for (need, queue) in queues.by_ref().take(VISITED_MAX) {
             demands.add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
@@ -82,8 +81,9 @@ impl Tasks {
 /// The demands that were found so far.
 #[derive(Default)]
 struct Demands {
-    /// The number of tasks and one of them, by their kind and labels.
-    by_need: BTreeMap<(String, Labels), (u64, TaskId)>,
+    /// True if only tasks with resources count. Otherwise, resources are ignored.
+    by_resources: bool,
+    by_need: BTreeMap<(String, Labels, Resources), Demand>,
     /// The size of all needs that were added, in bytes.
     bytes: u64,
     is_cut: bool,
@@ -93,15 +93,19 @@ type Labels = BTreeMap<String, String>;
 
 impl Demands {
     fn add(&mut self, need: &Need, tasks: usize, example: TaskId) {
+        if self.by_resources && need.resources.is_empty() {
+            return;
+        }
         if self.bytes > MAX_PAGE_BYTES as u64 {
             self.is_cut = true;
             return;
         }
-        let (count, _) = self.by_need.entry((need.kind.clone(), need.labels.clone())).or_insert_with(|| {
+        let resources = if self.by_resources { need.resources.clone() } else { Resources::default() };
+        let demand = self.by_need.entry((need.kind.clone(), need.labels.clone(), resources)).or_insert_with(|| {
             self.bytes += need.bytes();
-            (0, example)
+            Demand { kind: need.kind.clone(), labels: need.labels.clone(), tasks: 0, example }
         });
-        *count += tasks as u64;
+        demand.tasks += tasks as u64;
     }
 }
 

@@ -28,17 +28,19 @@ use super::record::Record;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::compat::split_labels;
 use crate::state::compat::{OWN_LABELS, PackedOptions, label_group};
-use crate::state::{Delivery, Depth, Pauses, TaskSpec, WorkerOffer};
+use crate::state::{Delivery, Depth, Pauses, Resources, TaskSpec, WorkerOffer};
 use crate::types::{JobId, TaskId};
 use crate::version::Version;
 
-/// The needs of a task: a worker with the handler of its kind, and labels.
+/// The needs of a task: a worker with the handler of its kind, labels and resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Need {
     /// The task kind.
     pub kind: String,
     /// The labels.
     pub labels: BTreeMap<String, String>,
+    /// The [rounded](Resources::rounded) resources.
+    pub resources: Resources,
     /// True if the next failure is the last one. Such a task does not go to a worker that may be faulty.
     pub is_last_try: bool,
     /// The depth of the task. Each depth has its own queues, so that the master finds children behind many parents.
@@ -64,6 +66,8 @@ pub struct WaitingTasks {
     /// The numbers of tasks that are held back, by need. No number is zero.
     held_back: OrdMap<Arc<Need>, u64>,
     len: usize,
+    /// The number of queues whose tasks ask for resources.
+    with_resources: usize,
     bytes: u64,
     /// The orders to start no attempts. Only the master's copy has them.
     pauses: Pauses,
@@ -91,7 +95,7 @@ impl Need {
     #[must_use]
     pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
         let (labels, tenant) = split_labels(needs);
-        Self { kind, labels, is_last_try, depth: Depth::TOP, tenant, job: None }
+        Self { kind, labels, is_last_try, tenant, ..Self::default() }
     }
 
     /// Returns the same need for this tenant, if there is one.
@@ -103,30 +107,38 @@ impl Need {
         }
     }
 
-    /// Returns the same need for the tenant, the job and the depth in these options.
+    /// Returns the same need for the tenant, the job, the depth and the resources in these options.
     #[must_use]
     pub fn with_options(self, options: &PackedOptions) -> Self {
-        Self { job: options.job().map(|job| job.id), depth: options.depth(), ..self.for_tenant(options.tenant()) }
+        let resources = options.resources().unwrap_or_default();
+        Self {
+            resources,
+            job: options.job().map(|job| job.id),
+            depth: options.depth(),
+            ..self.for_tenant(options.tenant())
+        }
     }
 
     /// Returns true if the needs differ only in the tenant and the job, if at all.
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {
-        (&self.kind, &self.labels, self.is_last_try, self.depth)
-            == (&other.kind, &other.labels, other.is_last_try, other.depth)
+        (&self.resources, &self.kind, &self.labels, self.is_last_try, self.depth)
+            == (&other.resources, &other.kind, &other.labels, other.is_last_try, other.depth)
     }
 
     /// Returns the memory of a queue with this need, without its tasks, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         let label = |(name, value): (&String, &String)| LABEL_BYTES + (name.len() + value.len()) as u64;
         let labels = self.labels.iter().map(label).sum::<u64>();
-        QUEUE_BYTES + (self.kind.len() + self.tenant.len()) as u64 + labels
+        QUEUE_BYTES + (self.kind.len() + self.tenant.len()) as u64 + labels + self.resources.bytes()
     }
 
     /// Returns true if a worker with this offer may run such a task.
     #[must_use]
     pub fn is_met_by(&self, offer: &WorkerOffer) -> bool {
-        offer.kinds.contains(&self.kind) && self.labels.iter().all(|(name, value)| offer.has_label(name, value))
+        offer.resources.covers(&self.resources)
+            && offer.kinds.contains(&self.kind)
+            && self.labels.iter().all(|(name, value)| offer.has_label(name, value))
     }
 
     /// Returns the labels under which a search finds a worker with this offer. A label may occur twice.
@@ -185,7 +197,7 @@ impl Need {
         list: impl Fn(Self) -> I,
     ) -> Vec<T> {
         let (mut visited, mut first) = (Vec::new(), Self::first_with(beginning));
-        while let Some((need, _)) = list(first).next().filter(|(need, _)| need.begins_with(beginning)) {
+        while let Some(need) = Self::take_short_runs(list(first), beginning, &mut visited) {
             let all = Self { tenant: String::new(), job: None, ..need.clone() };
             let begin = Self { tenant: tenant.to_owned(), ..all.clone() };
             let later = list(begin.clone()).take_while(|(need, _)| need.is_like(&all));
@@ -201,6 +213,26 @@ impl Need {
         }
         visited
     }
+
+    /// Takes the entries with this beginning, until very many needs are alike. Returns one of these needs.
+    fn take_short_runs<'a, T>(
+        list: impl Iterator<Item = (&'a Self, T)>,
+        beginning: Beginning<'_>,
+        taken: &mut Vec<T>,
+    ) -> Option<&'a Self> {
+        let (mut last, mut start) = (None, 0);
+        for (need, entry) in list.take_while(|(need, _)| need.begins_with(beginning)) {
+            if !last.replace(need).is_some_and(|last| last.is_like(need)) {
+                start = taken.len();
+            }
+            taken.push(entry);
+            if taken.len() - start >= Self::TENANTS_VISITED {
+                taken.truncate(start);
+                return Some(need);
+            }
+        }
+        None
+    }
 }
 
 impl WaitingTasks {
@@ -208,7 +240,9 @@ impl WaitingTasks {
     pub(super) fn insert(&mut self, task: &Record) {
         let (need, place) = (task.need(), task.place());
         let bytes = if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
+        let has_resources = !need.resources.is_empty();
         let queue = self.queues.entry(Arc::new(need)).or_default();
+        self.with_resources += usize::from(has_resources && queue.is_empty());
         self.bytes += if queue.is_empty() { bytes } else { 0 };
         self.len += usize::from(queue.insert(place).is_none());
         if task.spec().delivery == Delivery::AtMostOnce {
@@ -226,6 +260,7 @@ impl WaitingTasks {
         }
         if queue.is_empty() {
             self.queues.remove(&need);
+            self.with_resources -= usize::from(!need.resources.is_empty());
             self.bytes -= if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
         }
     }
@@ -251,6 +286,11 @@ impl WaitingTasks {
             self.held_back.remove(&need);
             self.bytes -= if self.queues.contains_key(&need) { 0 } else { need.bytes() };
         }
+    }
+
+    /// Returns true if a task in the queues asks for resources.
+    pub(crate) fn has_resources(&self) -> bool {
+        self.with_resources > 0
     }
 
     /// Returns true if any task is held back.

@@ -1,13 +1,14 @@
-//! The offer of a worker: its own slots, those of its shares, the lent ones, and the room for prefetched attempts.
+//! The offer of a worker: its own, shared and lent slots, its resources, and the room for prefetched attempts.
 
 use std::time::Duration;
 
 use super::{RunState, Worker};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::check_offer;
-use crate::state::{Delivery, Depth, Nesting, WorkerOffer};
+use crate::state::compat::PackedOptions;
+use crate::state::{Delivery, Depth, Nesting, Resources, WorkerOffer};
 use crate::types::Nanos;
-use crate::worker::{PREFETCH_MAX, Share};
+use crate::worker::{Allocation, PREFETCH_MAX, Share};
 
 impl Worker {
     /// Returns what this node and its shares can run.
@@ -19,6 +20,12 @@ impl Worker {
         Share::add_all(self.shares.as_deref().unwrap_or_default(), &mut offer);
         if !self.is_open() {
             offer.slots = 0;
+        }
+        offer.resources -= &self.held_by_leftovers;
+        offer.held_by_parents.clone_from(&self.held_by_parents);
+        // Shares take the room of labels, too. They exist only in clusters that are too old for resources.
+        if !offer.shares.is_empty() && check_offer(&offer).is_err() {
+            offer.resources = Resources::default();
         }
         offer.nesting = self.nesting;
         offer.prefetch = self.prefetch.size();
@@ -74,6 +81,25 @@ impl Worker {
             // A `Hello` names all attempts, so a worker with many of them collects its changes for longer.
             self.announce_offer(now + HELLO_PAUSE * lent);
         }
+    }
+
+    /// Announces a change of the resources that parents or leftovers hold.
+    pub(super) fn review_resources(&mut self, now: Nanos) {
+        let parents =
+            self.allocations.sum(|fence, _| self.attempts.loans.is_lent(fence) && !is_on(Bug::LendsNoProcessors));
+        let leftovers = self.allocations.sum(|_, session| self.session().is_some_and(|own| own != session));
+        if (&parents, &leftovers) != (&self.held_by_parents, &self.held_by_leftovers) {
+            (self.held_by_parents, self.held_by_leftovers) = (parents, leftovers);
+            self.announce_offer(now + HELLO_PAUSE * self.lent);
+        }
+    }
+
+    /// Returns the allocation for a task with these options, if its resources are free.
+    pub(super) fn allocation_for(&self, options: &PackedOptions) -> Option<Allocation> {
+        let Some(asked) = options.resources() else { return Some(Allocation::default()) };
+        let mut capacity = self.config.offer.resources.clone();
+        capacity.cpus = capacity.cpus.saturating_add(self.held_by_parents.cpus);
+        self.allocations.find(asked, capacity, &self.config.gpu_ids)
     }
 
     /// Returns true if the worker can hold one more attempt. The master may have granted it for a slot that was lent

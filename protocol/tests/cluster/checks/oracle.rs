@@ -31,6 +31,7 @@ use crate::checks::book::{Book, Moment, Version};
 use crate::checks::dates::{Dates, schedules};
 use crate::checks::depths::DepthBounds;
 use crate::checks::hooks::{each_dead_run_has_one_hook, submitted_by_state};
+use crate::checks::resources::grant_fits;
 use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
 use crate::gateway::TreeRecord;
@@ -225,6 +226,7 @@ impl Oracle {
                     self.follow_tasks(command, &answer, &changes)?;
                     self.follow_jobs(&changes)?;
                     changes.iter().try_for_each(|change| self.depths.follow(change, &self.state))?;
+                    changes.iter().try_for_each(|change| grant_fits(change, &self.state))?;
                     self.follow_orders(command, &answer, &changes, is_repeated)?;
                     self.follow_undo(command, &answer, is_repeated)?;
                     self.follow_ticks(command, &answer, &changes, is_repeated)?;

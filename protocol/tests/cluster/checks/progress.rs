@@ -14,6 +14,7 @@ use protocol::state::bounds::MAX_DEATHS;
 use protocol::state::{ActorId, Depth, MasterView, Need, NodeSession, SetPurpose};
 use protocol::{ClaimId, Epoch, Fence, NodeId, Revision, TaskId};
 
+use crate::checks::resources::has_spare;
 use crate::host::KINDS;
 use crate::options::{MS, SECOND};
 use crate::run::served;
@@ -50,6 +51,8 @@ pub struct LiveWorker {
     pub last_parents: Option<Vec<Fence>>,
     /// The attempts whose handlers have not returned.
     pub attempts: Vec<Fence>,
+    /// The attempts at its node that lend their slots.
+    pub lenders: Vec<Fence>,
 }
 
 impl LiveWorker {
@@ -130,7 +133,7 @@ fn stalls_of_workers(workers: &[LiveWorker], view: &MasterView) -> Vec<Stall> {
 }
 
 /// Returns the first task of each queue, and the tasks whose next attempt is due.
-fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Need)> {
+pub fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Need)> {
     let queues = view.waiting.for_workers(view.nodes.iter().map(|session| &session.offer), "");
     let fresh = queues.into_iter().filter_map(|(need, queue)| Some((queue.get_min()?.1, need.clone())));
     let due = view.returned.clone().filter(|task| task.not_before <= view.time);
@@ -139,13 +142,16 @@ fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Need)> {
 
 /// Returns true if the master has no reason to let a task wait. A kind that fails may wait for the best worker.
 fn could_run(need: &Need, view: &MasterView, workers: &[LiveWorker]) -> bool {
-    let free: Vec<NodeId> = workers.iter().filter(|it| it.has_room(need.depth, view)).map(|it| it.id).collect();
+    let has_room = |session: &&NodeSession| {
+        let worker = workers.iter().find(|it| it.id == session.node);
+        worker.is_some_and(|it| it.has_room(need.depth, view) && has_spare(need, it, &session.offer, view))
+    };
     let pauses = view.waiting.pauses();
     let is_drained = |session: &NodeSession| {
         pauses.is_drained(session.node) || session.outside.as_ref().is_some_and(|it| pauses.is_drained(it.via))
     };
     let fit = view.nodes.iter().filter(|session| need.is_met_by(&session.offer) && !is_drained(session));
-    let (with_room, busy): (Vec<_>, Vec<_>) = fit.partition(|session| free.contains(&session.node));
+    let (with_room, busy): (Vec<_>, Vec<_>) = fit.partition(has_room);
     let never_fails = need.kind == KINDS[0];
     !pauses.is_paused(&need.kind)
         && view.waiting.may_start(need)

@@ -1,6 +1,7 @@
 //! The simulated application of a host: it handles events, runs handlers and makes client calls.
 
 use super::*;
+use crate::checks::resources::Holder;
 use crate::host::KINDS;
 
 impl World {
@@ -86,6 +87,10 @@ impl World {
     pub(super) fn begin_attempt(&mut self, at: usize, run: worker::Run) {
         self.check_start(self.hosts[at].id, &run);
         let fence = run.grant.fence;
+        let offered = resources::offered(self.options.has_resources, self.hosts[at].run);
+        let (holder, verdict) = Holder::start(&run, self.hosts[at].holders.values(), offered);
+        self.judge(verdict);
+        self.hosts[at].holders.insert(fence, holder);
         self.hosts[at].running.insert(fence, run.grant.session);
         self.hosts[at].handlers.insert(fence, run.grant.attempt.task);
         if let Some((span, mut outcome)) = behaviour(&run.grant.kind, run.grant.attempt, fence, self.dice.any()) {
@@ -137,6 +142,8 @@ impl World {
             let (call, work, timeout) = if let Some(call) = self.draw_backlog(at) {
                 call
             } else if let Some(call) = self.draw_short_tasks(at, is_full) {
+                call
+            } else if let Some(call) = self.draw_sized_tasks(at, is_full) {
                 call
             } else if let Some(call) = self.draw_job_call(at, is_full) {
                 call

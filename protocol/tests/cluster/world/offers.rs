@@ -85,6 +85,8 @@ impl World {
     /// Lets a handler begin to wait for another task, or cease to if it waits.
     pub fn toggle_lending(&mut self, at: usize, fence: Fence, loan: Loan) {
         self.hosts[at].has_lent = true;
+        let outside = self.programs.iter_mut().filter_map(|program| program.holder(fence));
+        outside.chain(self.hosts[at].holders.get_mut(&fence)).for_each(|holder| holder.has_lent = true);
         let lenders = &mut self.hosts[at].lenders;
         let loan = if lenders.remove(&fence).is_some() { Loan::None } else { *lenders.entry(fence).or_insert(loan) };
         self.step(at, Local::Worker(Input::Lend { fence, loan }));

@@ -14,8 +14,10 @@ use protocol::version::Version;
 use protocol::worker::{AbortCause, Address, Input, Moved, News, OutsideInput, Registration, Run};
 use protocol::{Fence, Incarnation, NodeId, TaskId};
 
+use super::resources::offered;
 use super::{Happening, Seen, World};
 use crate::checks::progress::LiveWorker;
+use crate::checks::resources::Holder;
 use crate::host::{KINDS, Part, behaviour};
 use crate::options::{MS, SECOND};
 
@@ -47,6 +49,7 @@ pub struct Program {
 struct Held {
     grant: Grant,
     options: state::Options,
+    holder: Holder,
     since: u64,
     /// `None` while it runs.
     outcome: Option<Outcome>,
@@ -85,6 +88,10 @@ impl Program {
         running
             .filter(|held| held.options.survive_outage.is_zero())
             .map(|held| (held.grant.fence, held.grant.attempt.task))
+    }
+
+    pub(super) fn holder(&mut self, fence: Fence) -> Option<&mut Holder> {
+        self.held.get_mut(&fence).map(|held| &mut held.holder)
     }
 
     /// Keeps only the attempts that survive for so long without a lease. Returns false if there are none.
@@ -253,7 +260,10 @@ impl World {
             let held = held
                 .map(|held| (Grant { payload: BROUGHT.into(), ..held.grant.clone() }, held.options.clone()))
                 .collect();
-            Moved { session: found.session, held, last_fence }
+            let gpu_ids = self.programs[index].held.iter();
+            let gpu_ids =
+                gpu_ids.filter_map(|(fence, it)| Some((*fence, it.holder.allocation.gpu_ids.clone()?))).collect();
+            Moved { session: found.session, held, gpu_ids, last_fence }
         });
         let at = self.programs[index].at;
         match moved {
@@ -267,7 +277,9 @@ impl World {
         let (kinds, labels) = (KINDS.map(str::to_owned).into(), [("at".to_owned(), "outside".to_owned())].into());
         let offer = Offer { label: format!("p{index}"), slots: SLOTS, kinds, labels };
         let program = state::Program { ttl: TTL, can_move, ..state::Program::default() };
-        let registration = Box::new(Registration { program, offer: offer.into(), moved });
+        let (resources, gpu_ids) = offered(self.options.has_resources, address.moves.0);
+        let offer = state::WorkerOffer { resources, ..offer.into() };
+        let registration = Box::new(Registration { program, offer, gpu_ids, moved });
         self.tell_worker(at, Input::Outside(address, OutsideInput::Register(registration)));
     }
 
@@ -328,6 +340,9 @@ impl World {
         relayed.is_fetched = true;
         let run = relayed.run.clone();
         self.check_start(address.worker, &run);
+        let others = self.programs[index].held.values().filter(|held| held.outcome.is_none()).map(|held| &held.holder);
+        let (holder, verdict) = Holder::start(&run, others, offered(self.options.has_resources, address.moves.0));
+        self.judge(verdict);
         let Run { grant, options, .. } = run;
         if let Some(seen) = &mut self.seen {
             seen.push(Seen::Fetched(grant.attempt, at));
@@ -340,9 +355,10 @@ impl World {
         self.write_checkpoints(at, grant.attempt.task, fence);
         let program = &mut self.programs[index];
         program.last_fence = program.last_fence.max(fence);
-        program
-            .held
-            .insert(fence, Held { grant, options: *options, since: self.time, outcome: None, is_stopping: false });
+        program.held.insert(
+            fence,
+            Held { grant, options: *options, holder, since: self.time, outcome: None, is_stopping: false },
+        );
         self.tell_worker(at, Input::Began { fence, ran: Duration::ZERO });
     }
 

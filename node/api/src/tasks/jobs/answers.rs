@@ -165,3 +165,47 @@ pub struct JobFailureGroup {
     /// The line of each of these tasks, or its number if it has none.
     pub lines: Vec<u64>,
 }
+
+/// The processor time and the peak memory of the commands of a job that are done or have failed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JobUsage {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The processor time in milliseconds, if it is known for any command.
+    pub cpu_ms: Option<JobDistribution>,
+    /// The peak memory in bytes, if it is known for any command. Short peaks are missed, so these are lower bounds.
+    pub peak_memory: Option<JobDistribution>,
+    /// True if only some tasks were examined: at most 1000, spread over the job. The maxima then include up to 1000
+    /// failed tasks, too.
+    pub is_sample: bool,
+}
+
+/// The distribution of one measure over the commands of a job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JobDistribution {
+    /// The number of examined commands for which the measure is known.
+    pub count: u64,
+    /// The smallest value that half of them do not exceed.
+    pub median: u64,
+    /// The smallest value that 90% of them do not exceed.
+    pub p90: u64,
+    /// The greatest value.
+    pub max: u64,
+}
+
+impl JobDistribution {
+    /// Returns the distribution of these values, if there are any.
+    #[must_use]
+    pub fn of(mut values: Vec<u64>) -> Option<Self> {
+        values.sort_unstable();
+        let max = *values.last()?;
+        let percentile = |percent: usize| values[(values.len() * percent).div_ceil(100) - 1];
+        Some(Self { count: values.len() as u64, median: percentile(50), p90: percentile(90), max })
+    }
+}

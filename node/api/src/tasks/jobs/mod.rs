@@ -53,6 +53,9 @@ endpoints! {
 
     /// List the failed and lost tasks of a job in groups with the same error.
     FAILURES: Endpoint<Name, (), JobFailures> = GET "/v1/jobs/{name}/failures", "groupJobFailures";
+
+    /// Read the processor time and the peak memory of the ended commands of a job.
+    USAGE: Endpoint<Name, (), JobUsage> = GET "/v1/jobs/{name}/usage", "getJobUsage";
 }
 
 rows!(Jobs<Job> in jobs, next |page, _| page.next.as_deref());

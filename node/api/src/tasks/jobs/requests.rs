@@ -1,5 +1,6 @@
 //! The bodies of requests about jobs.
 
+use std::collections::BTreeMap;
 use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
@@ -138,6 +139,9 @@ pub struct RetryJob {
     /// it, the request lasts until all tasks are written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
+    /// Amounts that replace those of these tasks, such as more `memory`. 0 removes one, and the others stay.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
 }
 
 /// The cancellation of a job.

@@ -64,6 +64,8 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
             if is_wide {
                 head.extend(["RTT", "INCARNATION", "SESSION", "KINDS"]);
             }
+            let shows_resources = is_wide || members.iter().any(|member| !member.used.is_empty());
+            head.extend(shows_resources.then_some("RESOURCES"));
             let rows: Vec<Vec<String>> = members
                 .iter()
                 .map(|member| {
@@ -100,6 +102,7 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
                             kinds.join(","),
                         ]);
                     }
+                    row.extend(shows_resources.then(|| fleet::resources(&member.used, &member.resources)));
                     row
                 })
                 .collect();

@@ -166,13 +166,18 @@ impl Submitter {
 
     fn settings_size(&self) -> usize {
         let labels: usize = self.settings.needs.iter().map(|(key, value)| key.len() + value.len()).sum();
-        self.settings.kind.len() + labels + protocol::state::header_bytes(&self.settings.headers) + FRAME_BYTES
+        let resources: usize = self.settings.resources.keys().map(|name| name.len() + size_of::<u64>()).sum();
+        self.settings.kind.len()
+            + labels
+            + resources
+            + protocol::state::header_bytes(&self.settings.headers)
+            + FRAME_BYTES
     }
 }
 
 /// Returns true if the error is about a task that cannot be recorded, and says nothing about others.
 fn is_about_one(error: &Diagnostic) -> bool {
-    matches!(error.code, Code::TooLarge | Code::Invalid)
+    matches!(error.code, Code::TooLarge | Code::Invalid) && !api::compat::is_unknown_field(error)
 }
 
 impl Open {

@@ -54,7 +54,7 @@ pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<Change> {
         Change::of("--tz", old.zone.as_ref(), new.zone.as_ref()),
         Change::of("--overlap", Some(&old.overlap), new.overlap.as_ref()),
         Change::of("--missed", Some(&old.missed), new.missed.as_ref()),
-        Change::of("--on-failure", old.on_failure.as_ref(), hook.map(|task| described(&task.spec))),
+        Change::of("--on-failure", old.on_failure.as_ref(), hook.map(|task| described(&task))),
     ];
     if let (Some(options), Ok(task)) = (&old.options, new.task.definition()) {
         let flags = as_flags(options).into_iter().zip(as_flags(&TaskOptions::from(&task)));

@@ -32,6 +32,13 @@ pub(super) async fn run(
     running: &Running,
     stop: &CancellationToken,
 ) -> Result<(), Diagnostic> {
+    // After a move, the node may not know the attempts that were given up. Their programs may be slow to end.
+    while running.is_any_taken(&task.gpu_ids, task.fence) {
+        if stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_none() {
+            confirm_stop(link, task).await;
+            return Ok(());
+        }
+    }
     let mut known = decoded(task.checkpoint.as_deref(), task.checkpoint_encoding.as_ref()).unwrap_or_default();
     let (file, reports) = match checkpoint_file(&known).and_then(|file| Ok((file, program.reports(task)?))) {
         Ok(files) => files,
@@ -115,13 +122,12 @@ pub(super) async fn run(
     }
     if ended.is_err() && stop.is_cancelled() {
         // The node knows that this attempt was stopped, or that this process is leaving.
+        confirm_stop(link, task).await;
         return Ok(());
     }
     if is_stalled.is_cancelled() {
-        let mut release = ReleaseAttempt::default();
-        (release.fence, release.message) = (task.fence, STALLED.to_owned());
         link.output.note(format!("{}: is handed back: {STALLED}", task.attempt));
-        return link.ask(workers::RELEASE, &release).await.map(drop);
+        return release(link, task.fence, STALLED).await;
     }
     let given_up = async {
         stop.cancelled().await;
@@ -131,6 +137,22 @@ pub(super) async fn run(
         reported = link.report(ended, outage) => reported,
         () = given_up, if !outage.is_zero() => Ok(()),
     }
+}
+
+/// Tells the node that the resources of a stopped attempt are free. If this fails, the next poll tells it.
+async fn confirm_stop(link: &Link, task: &PolledTask) {
+    if !task.resources.is_empty() {
+        // A move in progress may have named the attempt to the next node.
+        let released = link.settled().then(|()| release(link, task.fence, "the program was stopped"));
+        let _ = tokio::time::timeout(CONFIRM_TIMEOUT, released).await;
+    }
+}
+
+/// Hands back an attempt whose program has ended.
+async fn release(link: &Link, fence: u64, why: &str) -> Result<(), Diagnostic> {
+    let mut release = ReleaseAttempt::default();
+    (release.fence, release.message) = (fence, why.to_owned());
+    link.ask(workers::RELEASE, &release).await.map(drop)
 }
 
 /// Returns the time for which an attempt goes on without a lease.
@@ -228,6 +250,9 @@ const STALLED: &str = "the worker stops, and the awaited task does not start";
 
 /// Time for sending the checkpoint of a program that was stopped.
 const LAST_CHECKPOINT: Duration = Duration::from_secs(2);
+
+/// Time for telling the node that a stopped program has ended.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between two looks at the checkpoint of a program.
 const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);

@@ -7,6 +7,7 @@
 //! # Invariants
 //!
 //! * The program starts once for a fence, even if a node of an older release sends the attempt again.
+//! * No two programs have one GPU. The process registers anew only when all its programs have ended.
 //! * If a report does not get through, a short failure with the reason takes its place.
 //! * SIGTERM and Ctrl-C end the process after its attempts. A second signal stops the attempts, which then run elsewhere.
 
@@ -26,6 +27,7 @@ use tokio::task::JoinSet;
 
 use super::attempt;
 use super::link::Link;
+use super::offer::OfferArgs;
 use super::running::{Added, Running};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -49,13 +51,16 @@ pub struct ExecArgs {
     /// A label that tasks can need, beside those of the node; may be repeated
     #[arg(long = "label", value_parser = parse::label, value_name = "KEY=VALUE")]
     labels: Vec<(String, String)>,
+    #[command(flatten)]
+    offer: OfferArgs,
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
 }
 
 pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let ExecArgs { kind, slots, ttl, name, labels, command } = args;
+    let ExecArgs { kind, slots, ttl, name, labels, offer, command } = args;
+    let (resources, gpu_ids) = offer.resolve()?;
     let program = Program::new(command)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
     let (program, cluster) = (Arc::new(program.trusting(frame.authority_file()?)), frame.cluster()?);
@@ -68,6 +73,8 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
         host,
         pid: Some(pid),
         labels: labels.into_iter().collect(),
+        resources,
+        gpu_ids,
         can_move: true,
         ..NewWorker::default()
     };
@@ -179,7 +186,7 @@ impl Worker {
 
     /// Starts an attempt, unless it runs already. Returns false if it has ended already.
     fn start(&mut self, task: PolledTask) -> bool {
-        let stop = match self.running.add(task.fence, attempt::survival(&task)) {
+        let stop = match self.running.add(&task, attempt::survival(&task)) {
             Added::New(stop) => stop,
             Added::Runs => return true,
             Added::HasEnded => {

@@ -60,8 +60,13 @@ impl Link {
     /// Registers at any node.
     pub(super) async fn open(cluster: &Cluster, new: &NewWorker, output: &Output) -> Result<Self, Diagnostic> {
         let anywhere = cluster.clone().beginning_at(RandomState::new().hash_one(()) as usize);
+        let has_resources = !new.resources.is_empty() || !new.gpu_ids.is_empty();
         // If the answer is lost, the node removes the silent worker after its time to live.
         let reply = match anywhere.send(workers::REGISTER.request((), new)).await {
+            Err(error) if compat::is_unknown_field(&error) && has_resources => {
+                return Err(Diagnostic::new(Code::Invalid, "the node is too old for a worker that offers resources")
+                    .hint("upgrade all nodes, or start the worker without resources"));
+            }
             // A node of release 0.3.0 refuses the fields that it does not know.
             Err(error) if compat::is_unknown_field(&error) && new.labels.is_empty() => {
                 let plain = NewWorker { name: None, host: None, pid: None, can_move: false, ..new.clone() };
@@ -122,7 +127,8 @@ impl Link {
     /// Asks for attempts. `key` changes whenever an answer was read.
     pub(super) async fn poll(&self, running: &Running, slots: usize, key: u64) -> Result<PolledTasks, Diagnostic> {
         self.settled().await;
-        let (wait, held, waiting) = (self.ttl / 2, running.fences(), running.waiting());
+        let (held, waiting) = (running.fences(), running.waiting());
+        let wait = if running.has_resources() { LENDING_POLL.min(self.ttl / 2) } else { self.ttl / 2 };
         let max = u32::try_from((slots + waiting.len()).saturating_sub(held.len())).ok();
         let parents = if self.knows_parents() { waiting.clone() } else { Vec::new() };
         let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting, parents, prefetch: false };
@@ -311,6 +317,9 @@ impl Link {
             .and(Err(error))
     }
 }
+
+/// Longest wait of a poll while an attempt has resources. Only the next poll tells the node that a parent waits.
+const LENDING_POLL: Duration = Duration::from_millis(250);
 
 /// Number of times that a report is repeated whose answer does not come from a node.
 const PROXY_RETRIES: u32 = 3;

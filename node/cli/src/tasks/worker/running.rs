@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use api::types::{AttemptProgress, HeldAttempt, TaskProgress, millis};
+use api::types::{AttemptProgress, HeldAttempt, PolledTask, TaskProgress, millis};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +33,9 @@ struct Attempt {
     is_waiting: bool,
     /// The time for which it goes on without a lease. `None` after it was stopped for the lack of one.
     survives: Option<Duration>,
+    /// True if its task asks for resources, until its program has ended.
+    has_resources: bool,
+    gpu_ids: Vec<String>,
 }
 
 /// The result of adding an attempt.
@@ -44,8 +47,8 @@ pub(super) enum Added {
 }
 
 impl Running {
-    pub(super) fn add(&self, fence: u64, survives: Duration) -> Added {
-        let mut attempts = self.lock();
+    pub(super) fn add(&self, task: &PolledTask, survives: Duration) -> Added {
+        let (fence, mut attempts) = (task.fence, self.lock());
         if attempts.running.contains_key(&fence) {
             return Added::Runs;
         }
@@ -54,10 +57,16 @@ impl Running {
         }
         let stop = CancellationToken::new();
         attempts.last_fence = attempts.last_fence.max(fence);
-        let (since, survives) = (Some(Instant::now()), Some(survives));
-        attempts
-            .running
-            .insert(fence, Attempt { stop: stop.clone(), since, progress: None, is_waiting: false, survives });
+        let attempt = Attempt {
+            stop: stop.clone(),
+            since: Some(Instant::now()),
+            progress: None,
+            is_waiting: false,
+            survives: Some(survives),
+            has_resources: !task.resources.is_empty(),
+            gpu_ids: task.gpu_ids.clone(),
+        };
+        attempts.running.insert(fence, attempt);
         Added::New(stop)
     }
 
@@ -71,8 +80,20 @@ impl Running {
     /// Notes that the program of an attempt has ended, and only its result is left.
     pub(super) fn note_exit(&self, fence: u64) {
         if let Some(attempt) = self.lock().running.get_mut(&fence) {
-            attempt.since = None;
+            (attempt.since, attempt.has_resources) = (None, false);
         }
+    }
+
+    /// Returns true if a program has resources.
+    pub(super) fn has_resources(&self) -> bool {
+        self.lock().running.values().any(|one| one.has_resources)
+    }
+
+    /// Returns true if the program of an attempt before this fence still has one of these GPUs.
+    pub(super) fn is_any_taken(&self, gpu_ids: &[String], fence: u64) -> bool {
+        let attempts = self.lock();
+        let holders = || attempts.running.range(..fence).filter(|(_, one)| one.since.is_some());
+        gpu_ids.iter().any(|id| holders().any(|(_, one)| one.gpu_ids.contains(id)))
     }
 
     pub(super) fn set_progress(&self, fence: u64, progress: Option<TaskProgress>) {
@@ -110,14 +131,17 @@ impl Running {
         self.lock().running.keys().copied().collect()
     }
 
-    /// Returns the attempts that were not given up, and the highest fence that there ever was.
+    /// Returns the attempts that a move names, and the highest fence that there ever was.
     pub(super) fn held(&self) -> (Vec<HeldAttempt>, u64) {
         let attempts = self.lock();
         let held = |(&fence, attempt): (&u64, &Attempt)| HeldAttempt {
             fence,
             ran_ms: attempt.since.map_or(0, |since| millis(since.elapsed())),
+            gpu_ids: attempt.gpu_ids.clone(),
         };
-        (attempts.running.iter().filter(|(_, one)| one.survives.is_some()).map(held).collect(), attempts.last_fence)
+        // The next node would give away the resources of an attempt that is left out.
+        let named = attempts.running.iter().filter(|(_, one)| one.survives.is_some() || one.has_resources);
+        (named.map(held).collect(), attempts.last_fence)
     }
 
     /// Returns the attempts that were not told to stop.
@@ -158,3 +182,20 @@ impl Running {
 
 /// Number of ended attempts that are remembered. A worker has no more slots.
 const ENDED_MAX: usize = 4096;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_names_an_attempt_that_was_given_up_while_its_program_has_resources() {
+        let running = Running::default();
+        let resources = [("licence".to_owned(), 1)].into();
+        running.add(&PolledTask { fence: 1, resources, ..PolledTask::default() }, Duration::ZERO);
+        running.add(&PolledTask { fence: 2, ..PolledTask::default() }, Duration::ZERO);
+        assert!(running.give_up(Duration::ZERO));
+        assert!(running.held().0.iter().map(|held| held.fence).eq([1]));
+        running.note_exit(1);
+        assert!(running.held().0.is_empty());
+    }
+}

@@ -1,6 +1,7 @@
 //! The processes of a command that runs: their input, their output and their end. The invariants are in the comment of
 //! the module `exec`.
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Cut;
 use super::leader::{Leader, Outputs};
+use super::meter::{Excess, Meter};
 use super::place::Place;
 use super::written::{Printed, Written};
 use crate::handler::task_error::TaskError;
@@ -29,11 +31,12 @@ pub(super) struct Group {
     pub(super) place: Place,
 }
 
-/// The input of a command, and the receivers of its output.
+/// The input of a command, and the receivers of its output and its usage.
 pub(super) struct Io {
     pub(super) input: Vec<u8>,
     pub(super) written: Written,
     pub(super) log: AttemptLog,
+    pub(super) meter: Meter,
 }
 
 impl Group {
@@ -42,9 +45,12 @@ impl Group {
     pub(super) async fn work(
         self,
         (stdin, mut outputs): (pipe::Sender, Outputs),
-        Io { input, mut written, log }: Io,
+        Io { input, mut written, log, mut meter }: Io,
         stop: impl Future<Output = Stop>,
     ) -> Result<End, TaskError> {
+        if meter.ignores_limit() {
+            log.write_now(b"[tenure: the memory of this command is neither measured nor limited; that needs Linux]\n");
+        }
         let is_lost = written.stdout.is_lost.clone();
         let stop = async {
             // The attempt cannot succeed without its stdout, and the command may print for ever.
@@ -60,20 +66,32 @@ impl Group {
         let mut end = tokio::select! {
             Err(error) = read => return Err(error.into()),
             end = self.supervise(stdin, &input, &open, stop) => end,
+            never = self.limit_memory(&mut meter) => match never {},
         };
+        if let (Cause::Itself, Some(excess)) = (end.cause, meter.excess()) {
+            end.cause = Cause::OutOfMemory(excess);
+            log.write(format!("[tenure: {excess}]\n").as_bytes()).await;
+        }
         if !end.cut.is_empty() {
             log.write(format!("[tenure: {}]\n", end.cut).as_bytes()).await;
         } else if end.has_killed {
             log.write(b"[tenure: the command has left programs in the background, and they were killed]\n").await;
         }
         let status = self.leader.status()?;
-        end.printed = written.finish(status, &mut end.cut).await;
+        end.printed = written.finish(status, meter.usage(self.leader.id()), &mut end.cut).await;
         if self.keeps_background && end.cause == Cause::Itself {
             tokio::spawn(self.keep(outputs));
         } else {
             self.finish().await;
         }
         Ok(end)
+    }
+
+    /// Measures the processes, and kills them if they exceed their memory. They get no grace, in which they would grow.
+    async fn limit_memory(&self, meter: &mut Meter) -> Infallible {
+        meter.watch(self.leader.id()).await;
+        self.leader.session().kill();
+        future::pending().await
     }
 
     /// Writes the input of the child, and waits for its end or stops it. Then ends the other processes, unless they are
@@ -235,6 +253,8 @@ pub(super) enum Cause {
     Stopped,
     /// The command ran for longer than `timeout_ms`.
     TimedOut(Duration),
+    /// The command used more memory than its task has asked for.
+    OutOfMemory(Excess),
 }
 
 /// A request to end a command: SIGTERM now, and SIGKILL after this long.

@@ -22,6 +22,7 @@ use serde::Deserialize;
 use tempfile::TempDir;
 
 use super::group::Io;
+use super::meter::Meter;
 use super::runner::Runner;
 use super::variables::Variables;
 use super::written::Written;
@@ -102,6 +103,7 @@ impl ExecHandler {
         command
             .set(self.http.iter().map(|http| ("TENURE_NODES", http)))
             .set(order.env.iter().map(|(name, value)| (name, &value.0)))
+            .set(variables.of_allocation(order))
             .set(variables.into_pairs())
             .set([("TENURE_EFFECTS", &files.effects), ("TENURE_PROGRESS", &files.progress)])
             .set([(waiting::VARIABLE, &files.waiting)]);
@@ -124,8 +126,8 @@ impl RawHandler for ExecHandler {
                 cx.grace() / 5 * 4
             };
             let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &order)).unwrap_or_default();
-            let work =
-                self.runner.execute(order, command, Io { input, written, log: cx.reports().log().clone() }, stop);
+            let io = Io { input, written, log: cx.reports().log().clone(), meter: Meter::new(cx.resources().memory) };
+            let work = self.runner.execute(order, command, io, stop);
             let end = tokio::select! {
                 end = reporting(work, &files, cx) => end?,
                 never = lend_slot(&files) => match never {},

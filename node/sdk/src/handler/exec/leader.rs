@@ -67,6 +67,10 @@ impl Leader {
         }
     }
 
+    pub(super) fn id(&self) -> Pid {
+        self.id
+    }
+
     /// Waits until the child has ended. Cancellation safe.
     pub(super) async fn ended(&self) {
         self.process.ended().await;

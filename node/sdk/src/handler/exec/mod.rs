@@ -8,6 +8,7 @@
 //!   is killed. With `keep_background`, it runs until it ends by itself, or the node does.
 //! * When the attempt's right ends or its time is up, the session gets SIGTERM, time to end, and then SIGKILL. When the
 //!   handler is dropped for any other reason, the session is killed at once.
+//! * A session that is seen with more memory than its task has asked for is killed at once, and the task fails.
 //! * The filters that a script has started for its own output get no SIGTERM.
 //! * Only a process that has left the session, or was kept, outlives the attempt.
 //! * On Linux, a command is also killed when the process of its node is killed. In the binary, so are all processes in
@@ -22,12 +23,14 @@ mod cut;
 mod group;
 mod handler;
 mod leader;
+mod meter;
 mod order;
 mod place;
 mod program;
 mod report;
 mod runner;
 mod tail;
+mod usage;
 mod variables;
 mod waiting;
 mod written;
@@ -45,6 +48,7 @@ pub use order::Order;
 pub use program::{Program, ProgramReports};
 pub use report::Report;
 use serde::{Deserialize, Serialize};
+pub use usage::Usage;
 #[doc(hidden)]
 pub use waiting::Waiting;
 
@@ -154,7 +158,8 @@ mod tests {
             timeout: Duration::ZERO,
             once_key: None,
         };
-        TaskCx::new(&Run { grant, epoch: Epoch(1), options: Default::default() }, "test", cancel, Client::nowhere())
+        let run = Run { grant, epoch: Epoch(1), options: Default::default(), allocation: Default::default() };
+        TaskCx::new(&run, "test", cancel, Client::nowhere())
     }
 
     pub(super) fn shell(script: &str) -> Exec {

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::Order;
 use super::group::Io;
 use super::handler::{ExecHandler, Files};
+use super::meter::Meter;
 use super::variables::Variables;
 use super::written::Written;
 use crate::handler::task_error::TaskError;
@@ -149,7 +150,8 @@ impl Program {
         };
         let command = self.handler.command(&order, Variables::outside(task), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
-        let io = Io { input, written: Written::default(), log: log.clone() };
+        let meter = Meter::new(task.resources.get("memory").copied().unwrap_or_default());
+        let io = Io { input, written: Written::default(), log: log.clone(), meter };
         let end = self.handler.runner.execute(order, command, io, stop).await?;
         if end.cut.stdout_bytes > 0 || end.cut.filter_killed {
             return Err(

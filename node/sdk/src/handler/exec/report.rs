@@ -4,10 +4,10 @@ use api::types::{Encoded, Encoding, coded, decoded, encoded};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Cut;
+use super::{Cut, Usage};
 use crate::handler::outputs::OutputFiles;
 
-/// The output of an `exec` task, also of one that failed. [`Cut`] tells if it is whole.
+/// The output of an `exec` task, also of one that failed. [`Cut`] tells if it is whole, and [`Usage`] what it cost.
 ///
 /// ```
 /// use tenure::builtin::exec::Report;
@@ -48,12 +48,12 @@ impl Report {
     }
 
     /// Returns the result of the task. The streams are in base64 if it would have more than `limit` bytes as text.
-    pub(super) fn to_output(&self, cut: Cut, files: &OutputFiles, limit: usize) -> Bytes {
+    pub(super) fn to_output(&self, cut: Cut, usage: Usage, files: &OutputFiles, limit: usize) -> Bytes {
         let output = |encode: fn(&[u8]) -> Encoded| {
             let (stderr, stderr_encoding) = encode(&self.stderr);
             let (stdout, stdout_encoding) = encode(&self.stdout);
             let (exit_code, signal) = (self.exit_code, self.signal);
-            let report = ReportText { cut, exit_code, signal, stderr, stderr_encoding, stdout, stdout_encoding };
+            let report = ReportText { cut, exit_code, signal, stderr, stderr_encoding, stdout, stdout_encoding, usage };
             serde_json::to_vec(&WithFiles { report, files }).expect("a report is plain data")
         };
         let text = output(encoded);
@@ -85,6 +85,8 @@ struct ReportText {
     stderr_encoding: Option<Encoding>,
     stdout: Option<String>,
     stdout_encoding: Option<Encoding>,
+    #[serde(skip_deserializing, skip_serializing_if = "Usage::is_empty")]
+    usage: Usage,
 }
 
 #[derive(Serialize)]

@@ -183,12 +183,14 @@ impl Runner {
 
 /// Returns the error for a command that has not succeeded.
 fn failure(End { cause, printed, .. }: End) -> TaskError {
-    let message = match cause {
-        Cause::TimedOut(limit) => format!("timed out after {limit:?}"),
-        Cause::Stopped => "stopped".to_owned(),
-        Cause::Itself => printed.failure,
+    let error = match cause {
+        Cause::TimedOut(limit) => TaskError::retry(format!("timed out after {limit:?}")),
+        Cause::Stopped => TaskError::retry("stopped"),
+        Cause::Itself => TaskError::retry(printed.failure),
+        // Another attempt would have the same limit.
+        Cause::OutOfMemory(excess) => TaskError::fatal(excess.to_string()),
     };
-    printed.loss.unwrap_or_else(|| TaskError::retry(message)).with_output(printed.result)
+    printed.loss.unwrap_or(error).with_output(printed.result)
 }
 
 /// Returns the exit code with which a shell reports that a program cannot be started. Returns `None` if the program is

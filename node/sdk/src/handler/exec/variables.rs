@@ -1,10 +1,14 @@
 //! The environment variables that tell a command about its attempt.
 
+use std::collections::BTreeMap;
+
 use api::tasks::parent;
 use api::trace_context::Span;
 use api::types::{PolledTask, PreviousAttempt};
 use serde_json::{Value, json};
 
+use super::Order;
+use crate::handler::allocation;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 
 /// The facts about an attempt that its command gets, at a node and at an outside worker alike.
@@ -17,10 +21,12 @@ pub(super) struct Variables {
     headers: Value,
     span: Option<Span>,
     previous: Option<PreviousAttempt>,
+    allocation: BTreeMap<String, String>,
 }
 
 impl Variables {
     pub(super) async fn at_node(cx: &TaskCx) -> Self {
+        let allocation = allocation::variables(cx.allocation());
         Self {
             task: cx.task().to_string(),
             attempt: cx.attempt().to_string(),
@@ -30,6 +36,7 @@ impl Variables {
             headers: json!(cx.headers()),
             span: cx.span().cloned(),
             previous: cx.previous().await.as_ref().map(PreviousAttempt::from),
+            allocation: allocation.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         }
     }
 
@@ -43,10 +50,17 @@ impl Variables {
             headers: json!(task.headers),
             span: task.traceparent.clone().map(|parent| Span { parent, state: task.tracestate.clone() }),
             previous: task.previous.clone(),
+            allocation: task.env.clone(),
         }
     }
 
-    /// Returns the names and values. A missing fact is empty, so that the command inherits no other value.
+    /// Returns the variables about resources that the task does not set itself. A task cannot choose its GPUs, because
+    /// other attempts may hold them.
+    pub(super) fn of_allocation(&self, order: &Order) -> impl Iterator<Item = (&String, &String)> {
+        self.allocation.iter().filter(move |&(name, _)| name == "CUDA_VISIBLE_DEVICES" || !order.env.contains_key(name))
+    }
+
+    /// Returns the other names and values. A missing fact is empty, so that the command inherits no other value.
     pub(super) fn into_pairs(self) -> Vec<(&'static str, String)> {
         let (end, error) =
             self.previous.map(|previous| (previous.end.to_string(), previous.message)).unwrap_or_default();

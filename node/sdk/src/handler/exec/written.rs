@@ -8,7 +8,7 @@ use protocol::text::abridged;
 use protocol::wire::MAX_VALUE;
 
 use super::tail::{NOTE_MAX, OUTPUT_MAX, Tail};
-use super::{Cut, Order, Report};
+use super::{Cut, Order, Report, Usage};
 use crate::client::ClientInternals as _;
 use crate::handler::outputs::{OutputFiles, OutputStore, Spool, Stream};
 use crate::handler::task_cx::TaskCx;
@@ -53,11 +53,11 @@ impl Written {
 
     /// Completes the output of a command that has ended with this exit code or signal. Notes in `cut` what its result
     /// lacks.
-    pub(super) async fn finish(self, status: Status, cut: &mut Cut) -> Printed {
+    pub(super) async fn finish(self, status: Status, usage: Usage, cut: &mut Cut) -> Printed {
         let mut report = self.report(status, (STDOUT_MAX, OUTPUT_MAX), cut);
         let mut failure = if report.exit_code == Some(0) { String::new() } else { report.failure() };
         if self.is_member {
-            report = self.small_report(status, cut);
+            report = self.small_report(status, usage, cut);
             failure = abridged(&failure, MEMBER_MESSAGE_MAX).into_owned();
         } else if self.has_short_result && cut.stdout_bytes > 0 {
             report = self.report(status, (SHORT_END_MAX, OUTPUT_MAX), cut);
@@ -66,21 +66,22 @@ impl Written {
         // Without its file, stderr is cut. That is no reason to repeat the work.
         let stderr_file = if cut.stderr_bytes > 0 { self.stderr.store().await.unwrap_or_default() } else { None };
         let files = OutputFiles { stdout_file: stdout.clone().unwrap_or_default(), stderr_file };
-        let result = report.to_output(*cut, &files, if self.is_member { MEMBER_RESULT_MAX } else { MAX_VALUE });
+        let result = report.to_output(*cut, usage, &files, if self.is_member { MEMBER_RESULT_MAX } else { MAX_VALUE });
         Printed { report, result, failure, loss: stdout.err() }
     }
 
     /// Returns the longest report that fits into the result of a member, beside the names of its files.
-    fn small_report(&self, status: Status, cut: &mut Cut) -> Report {
-        for rooms in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX), (NOTE_MAX, 5 * NOTE_MAX), (NOTE_MAX, 3 * NOTE_MAX)] {
+    fn small_report(&self, status: Status, usage: Usage, cut: &mut Cut) -> Report {
+        let shorter = [5, 3, 2].map(|notes| (NOTE_MAX, notes * NOTE_MAX));
+        for rooms in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX)].into_iter().chain(shorter) {
             let report = self.report(status, rooms, cut);
             let files = usize::from(cut.stdout_bytes > 0) + usize::from(cut.stderr_bytes > 0);
             let limit = MEMBER_RESULT_MAX - files * FILE_FIELD_MAX;
-            if report.to_output(*cut, &OutputFiles::default(), limit).len() <= limit {
+            if report.to_output(*cut, usage, &OutputFiles::default(), limit).len() <= limit {
                 return report;
             }
         }
-        self.report(status, (NOTE_MAX, 2 * NOTE_MAX), cut)
+        self.report(status, (NOTE_MAX, NOTE_MAX + NOTE_MAX / 2), cut)
     }
 
     /// Returns a report with at most so many bytes of each stream.
@@ -94,7 +95,7 @@ impl Written {
 
 impl From<Report> for Printed {
     fn from(report: Report) -> Self {
-        let result = report.to_output(Cut::default(), &OutputFiles::default(), MAX_VALUE);
+        let result = report.to_output(Cut::default(), Usage::default(), &OutputFiles::default(), MAX_VALUE);
         Self { result, failure: report.failure(), report, loss: None }
     }
 }

@@ -39,7 +39,17 @@ fn facts(state: TaskState, nodes: Vec<WorkerView>, needs: &[(&str, &str)], histo
         TaskView { id, kind: "resize".into(), state, attempts, once_key: None, submitted: ClusterTime(0), history };
     let names = (1..4).map(|number| (NodeId(number), format!("n{number}"))).collect();
     let pauses = PauseView::default();
-    Facts { task, details: Some(details), pauses, nodes, now: NOW, names, unled: None }
+    Facts {
+        task,
+        details: Some(details),
+        pauses,
+        nodes,
+        used: BTreeMap::new(),
+        rivals: ResourceDemands::default(),
+        now: NOW,
+        names,
+        unled: None,
+    }
 }
 
 fn pending() -> TaskState {
@@ -293,4 +303,26 @@ fn every_attempt_without_a_result_is_explained() {
     // The oldest lines of a long history are missing.
     let cut = facts(pending(), Vec::new(), &[], history[1..].to_vec()).explanation();
     assert!(cut.repeats[0].text.starts_with("its node did not renew its session, or restarted, during attempt 1"));
+}
+
+#[test]
+fn the_missing_amount_is_named() {
+    let size = |cpus, gib: u64| Resources::from_iter([("cpus", cpus), ("memory", gib << 30)]);
+    let mut facts = facts(pending(), vec![node(1, 1, &[]), node(2, 0, &[])], &[], Vec::new());
+    (facts.nodes[0].offer.resources, facts.nodes[1].offer.resources) = (size(4, 32), size(8, 8));
+    facts.nodes[0].offer.held_by_parents = size(1, 4);
+    let rival = serde_json::json!({ "kind": "resize", "labels": {}, "tasks": 1, "example": TaskId(7) });
+    facts.rivals.demands.push((serde_json::from_value(rival).unwrap(), size(4, 0)));
+    facts.used.insert(SessionId(1), size(2, 20));
+    for (asked, code, text) in [
+        (size(1, 64), "too-large", "no worker that runs `resize` offers memory=64GiB (the most is 32GiB)"),
+        (size(8, 16), "too-large", "offers cpus=8 memory=16GiB together"),
+        (size(1, 30), "no-resources", "leave no worker memory=30GiB (the most is 28GiB)"),
+        (size(1, 20), "no-resources", "has free memory=20GiB (the most is 12GiB)"),
+        (size(3, 12), "no-resources", "is free on n1, but may be kept for t7, which waits for cpus=4"),
+    ] {
+        facts.details.as_mut().unwrap().definition.options.resources = asked;
+        let reasons = facts.reasons();
+        assert!(matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text)), "{reasons:?}");
+    }
 }

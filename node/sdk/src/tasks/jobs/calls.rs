@@ -4,7 +4,7 @@
 //!
 //! * After the first answer, each request carries the id of the job. So it never reaches a later job with that name.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -90,10 +90,15 @@ impl JobCalls {
     }
 
     /// Runs ended members again, portion by portion, and returns their number.
-    pub async fn retry(&self, with_lost: bool, numbers: Option<BTreeSet<u64>>) -> Result<u64, Error> {
+    pub async fn retry(
+        &self,
+        with_lost: bool,
+        numbers: Option<BTreeSet<u64>>,
+        resources: BTreeMap<String, u64>,
+    ) -> Result<u64, Error> {
         let (mut after, mut count) = (0, 0);
         loop {
-            let portion = match self.retry_portion(with_lost, numbers.clone(), after).await {
+            let portion = match self.retry_portion(with_lost, numbers.clone(), resources.clone(), after).await {
                 Err(why) if count > 0 => return Err(Error::PartlyRetried { count, why: Box::new(why) }),
                 portion => portion?,
             };
@@ -108,10 +113,11 @@ impl JobCalls {
         &self,
         with_lost: bool,
         numbers: Option<BTreeSet<u64>>,
+        resources: BTreeMap<String, u64>,
         after: u64,
     ) -> Result<Retried, Error> {
         let mut retry = JobRetry::new(self.status().await?.kinds);
-        (retry.with_lost, retry.numbers, retry.after) = (with_lost, numbers, after);
+        (retry.with_lost, retry.numbers, retry.resources, retry.after) = (with_lost, numbers, resources, after);
         Ok(self.write(JobAction::Retry(Box::new(retry))).await?.try_into()?)
     }
 

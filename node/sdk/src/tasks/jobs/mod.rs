@@ -5,6 +5,8 @@ mod options;
 mod results;
 mod upload;
 
+use std::collections::BTreeMap;
+
 use protocol::state::{JobAction, JobQuery, JobView, NewJob, Query};
 
 use self::calls::JobCalls;
@@ -88,12 +90,23 @@ impl Job {
     ///
     /// [`Error::PartlyRetried`] if the call fails after some of them; see [`Error`].
     pub async fn retry(&self) -> Result<u64, Error> {
-        self.calls.retry(false, None).await
+        self.calls.retry(false, None, BTreeMap::new()).await
     }
 
     /// Does the same as [`Self::retry`], and includes lost tasks. These may have run already.
     pub async fn retry_with_lost(&self) -> Result<u64, Error> {
-        self.calls.retry(true, None).await
+        self.calls.retry(true, None, BTreeMap::new()).await
+    }
+
+    /// Does the same as [`Self::retry`] with other amounts, such as `[("memory", 16 << 30)]`. Zero removes an amount,
+    /// and those that are not named stay.
+    pub async fn retry_with_resources(
+        &self,
+        amounts: impl IntoIterator<Item = (impl Into<String>, u64)>,
+    ) -> Result<u64, Error> {
+        let resources: BTreeMap<String, u64> =
+            amounts.into_iter().map(|(name, amount)| (name.into(), amount)).collect();
+        self.calls.retry(false, None, resources).await
     }
 
     /// Runs the tasks with these numbers again, even if they are done, and returns their number. Those that have not
@@ -103,7 +116,7 @@ impl Job {
     ///
     /// [`Error::Invalid`] if one of them is lost or does not exist, and [`Error::TooLarge`] for more than 1,024.
     pub async fn retry_tasks(&self, numbers: &[u64]) -> Result<u64, Error> {
-        self.calls.retry(false, Some(numbers.iter().copied().collect())).await
+        self.calls.retry(false, Some(numbers.iter().copied().collect()), BTreeMap::new()).await
     }
 
     /// Cancels the tasks that have not ended. None starts afterwards, and [`Self::wait`] returns when all have stopped.

@@ -3,6 +3,7 @@
 import { change, enc, fitsPath, may, optional, read } from "./api.js";
 import { back, button, facts, h, namedLink, remark, section, table, taskLink } from "./dom.js";
 import { lastRuns } from "./history.js";
+import { askedAmounts } from "./task.js";
 import { badge, command, hookOf, moment, number, span } from "./words.js";
 
 /** @type {import("./app.js").View} */
@@ -44,6 +45,7 @@ async function oneSchedule(name, query) {
     schedule === null && remark("There is no such schedule."),
     schedule && h("section", {}, facts([
       ["Kind", [schedule.kind, command(schedule.command)]],
+      ["Asks for", askedAmounts(schedule.options)],
       ["Dates", dates(schedule)],
       ["Next", next(schedule)],
       ["Last success", [moment(schedule.last_success), failing(schedule)].flat()],

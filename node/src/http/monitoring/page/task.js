@@ -25,8 +25,9 @@ import { badge, counted, date, relative, span } from "./words.js";
  * @typedef {{
  *   delivery: string, retries: number, backoff_ms: number, timeout_ms: number, priority: number, keep_ms: number,
  *   needs: Record<string, string>, limits: string[], one_per: string | null, survive_outage_ms?: number,
- *   backoff_max_ms?: number, jitter?: string,
+ *   backoff_max_ms?: number, jitter?: string, resources?: Record<string, number>,
  * }} TaskOptions
+ * @typedef {{cpu_ms?: number, peak_memory?: number}} Usage
  */
 /** @typedef {import("./app.js").Context} Context */
 
@@ -54,7 +55,7 @@ export async function oneTask({ query, now, act }, id) {
     given,
     task.attempts > 0 && section("Attempts", timeline(task, now)),
     printed,
-    details(task),
+    details(task, usageOf(task)),
   ];
 }
 
@@ -168,10 +169,25 @@ async function output(task, attempt) {
     rest && block("Output", rest, "tail"), remark(rest === whole ? note : cut));
 }
 
-/** @param {Task} task */
-const details = ({ options, ...task }) => section("Details", facts([
+/** Returns an amount of memory in binary units. @param {number} bytes */
+export function memory(bytes) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return `${Math.floor((100 * bytes) / 1024 ** power) / 100} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** Returns the resources that a task asks for. @param {TaskOptions | undefined} options */
+export const askedAmounts = (options) => Object.entries(options?.resources ?? {})
+  .map(([name, amount]) => `${name}=${name === "memory" ? memory(amount) : amount}`).join(", ");
+
+/** Returns the processor time and the peak memory of an ended command. @param {Task} task @returns {Usage} */
+const usageOf = ({ kind, output: text = "" }) => (kind === "exec" && exitOf(text)?.usage) || {};
+
+/** @param {Task} task @param {Usage} usage */
+const details = ({ options, ...task }, usage) => section("Details", facts([
   ["Submitted", task.submitted_at && date(task.submitted_at)],
   ["Ended", task.ended_at && date(task.ended_at)],
+  ["Processor time", usage.cpu_ms !== undefined && span(Number(usage.cpu_ms))],
+  ["Peak memory", usage.peak_memory && `at least ${memory(Number(usage.peak_memory))}`],
   ["Deadline", task.deadline_at && date(task.deadline_at)],
   ["After", task.after?.flatMap((id) => [taskLink(id), " "])],
   ["Delivery", options?.delivery],
@@ -182,6 +198,7 @@ const details = ({ options, ...task }) => section("Details", facts([
   ["Attempt timeout", options?.timeout_ms && span(options.timeout_ms)],
   ["Priority", options?.priority],
   ["Needs", Object.entries(options?.needs ?? {}).map((label) => label.join("=")).join(", ")],
+  ["Asks for", askedAmounts(options)],
   ["Limits", options?.limits.join(", ")],
   ["One per", options?.one_per],
   ["Survives outage", options?.survive_outage_ms && span(options.survive_outage_ms)],

@@ -42,6 +42,7 @@ export async function workers(context) {
   const nodes = members.filter((member) => member.slots !== undefined);
   const isCut = pages[states.indexOf("assigned")].tasks.length >= TASKS_MAX;
   const inner = select(nodeRows(nodes), context, "workers", "nodes");
+  const hasResources = outside.workers.some((one) => one.resources);
   const outer = select(outside.workers.map(workerRow), context, "workers", "outside");
   return [
     h("h1", {}, "Workers"),
@@ -54,8 +55,8 @@ export async function workers(context) {
     outside.workers.length > 0 && h("section", {},
       h("h2", {}, "Outside workers"),
       outer.above,
-      table(["Name", "Node", "State", "Running", "Kinds", "Action"],
-        outer.rows.map(({ item }) => row(item, act))),
+      table(["Name", "Node", "State", "Running", ...(hasResources ? ["Resources"] : []), "Kinds", "Action"],
+        outer.rows.map(({ item }) => row(item, act, hasResources))),
       outer.below,
       outside.next && remark("There are more: `tenure worker ls` lists all.")),
   ].flat();
@@ -74,11 +75,22 @@ async function readOutside() {
   return { workers: all, next };
 }
 
-/** @param {any} one an outside worker @param {import("./app.js").Context["act"]} act */
-function row(one, act) {
+/** @param {any} one an outside worker @param {import("./app.js").Context["act"]} act @param {boolean} hasResources */
+function row(one, act, hasResources) {
   const kinds = one.kinds.slice(0, KINDS_MAX).join(", ") + (one.kinds.length > KINDS_MAX ? ", …" : "");
   const state = badge(workerRow(one).states[0]);
-  return [one.name, one.label, state, `${one.assigned} of ${one.slots}`, kinds, order(one.id, one.name, one.is_drained, act) || "–"];
+  const load = [`${one.assigned} of ${one.slots}`, ...(hasResources ? [resourcesOf(one) || "–"] : [])];
+  return [one.name, one.label, state, ...load, kinds, order(one.id, one.name, one.is_drained, act) || "–"];
+}
+
+/** Returns the used and offered amounts, such as "cpus 2 of 8". @param {any} one a node or an outside worker */
+function resourcesOf(one) {
+  const used = new Map(Object.entries(one.used ?? {}));
+  const gib = (/** @type {number} */ bytes) => Number((bytes / 2 ** 30).toFixed(2));
+  return Object.entries(one.resources ?? {}).map(([name, offered]) => {
+    const taken = used.get(name) ?? 0;
+    return name === "memory" ? `memory ${gib(taken)} of ${gib(offered)} GiB` : `${name} ${taken} of ${offered}`;
+  }).join(" · ");
 }
 
 /**
@@ -111,6 +123,7 @@ function worker(member, runs, now, act, isCut) {
       badge(member.is_drained ? "drained" : member.state),
       h("span", {}, `${member.assigned} of ${member.slots} slots in use`),
       order(member.node, member.label, member.is_drained, act)),
+    member.resources && h("p", {}, `Reserved on the node itself: ${resourcesOf(member)}`),
     member.failing && h("p", { class: "odd" }, `⚠ ${member.failing.kind} fails here: ${member.failing.last_failure}`),
     lanes(member, runs, now),
     scale([0, 0.25, 0.5, 0.75, 1].map((at) => ({ at, text: at < 1 ? `−${span(SPAN * (1 - at))}` : "now" }))),

@@ -13,6 +13,7 @@ mod fleet;
 mod held;
 mod nodes;
 mod report;
+mod resources;
 mod runs;
 mod seats;
 mod stalls;

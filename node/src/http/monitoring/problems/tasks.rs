@@ -14,6 +14,7 @@ use sdk::tasks::dead_tasks::{DeadTasks, find};
 use sdk::tasks::outside;
 
 use super::report::{Report, critical_if, warning};
+use super::resources;
 
 /// Reports the tasks that wait in vain, and the schedules that skip.
 pub(super) async fn stuck(client: &Client, report: &Report) -> Result<(), Error> {
@@ -25,6 +26,9 @@ pub(super) async fn stuck(client: &Client, report: &Report) -> Result<(), Error>
     let survey = survey(client, report).await?;
     let unmet = survey.demands.iter().filter_map(|demand| unmet(demand, workers.get(&*demand.kind)?));
     unmet.chain(survey.skipping.iter().map(skipping)).for_each(|problem| report.add(problem));
+    if !survey.demands.is_empty() {
+        resources::missing(client, &workers, report).await?;
+    }
 
     let due: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect();
     let mut page = client.kinds(None, u32::MAX).await?;

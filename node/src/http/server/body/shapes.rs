@@ -2,6 +2,7 @@
 
 use api::diagnostic::Code::{Invalid, TooLarge, Usage};
 use api::types::JobSetting;
+use protocol::state::Resources;
 use protocol::state::bounds::{
     MAX_ACCESS_RULES, MAX_ACTOR_STEPS, MAX_AFTER, MAX_BATCH, MAX_HEADERS, MAX_KINDS, MAX_LABELS, MAX_SHARDS, MAX_STEPS,
     MAX_TASK_LIMITS, MAX_TREE_STEPS,
@@ -15,6 +16,7 @@ pub(crate) const TASKS_MAX: usize = 1_000;
 
 pub(crate) const TASK: Shape = Object(&[
     ("needs", Map(Count::new(MAX_LABELS, "labels for one task", TooLarge))),
+    ("resources", RESOURCES),
     ("headers", HEADERS),
     ("after", List(Count::new(MAX_AFTER, "tasks to wait for", Invalid).together(MAX_BATCH), &Plain)),
     ("limits", List(Count::new(MAX_TASK_LIMITS, "limits for one task", TooLarge), &Plain)),
@@ -41,7 +43,9 @@ pub(crate) const WORKER: Shape = Object(&[
     ("kinds", List(Count::new(MAX_KINDS, "kinds of task", Invalid), &Plain)),
     ("labels", Map(Count::new(MAX_LABELS, "labels for one worker", TooLarge))),
     ("defaults", Map(Count::new(MAX_KINDS, "kinds with defaults", Invalid))),
-    ("resume", HELD),
+    ("resources", RESOURCES),
+    ("gpu_ids", GPU_IDS),
+    ("resume", Object(&[("held", HELD_ATTEMPTS)])),
 ]);
 
 /// A poll or a heartbeat of a worker.
@@ -60,7 +64,8 @@ pub(crate) const JOB_CHANGE: Shape =
 pub(crate) const JOB_TASKS: Shape =
     Object(&[("tasks", TASKS), ("lines", List(Count::new(TASKS_MAX, "lines", Invalid), &Plain))]);
 
-pub(crate) const JOB_RETRY: Shape = Object(&[("numbers", List(Count::new(TASKS_MAX, "numbers", Invalid), &Plain))]);
+pub(crate) const JOB_RETRY: Shape =
+    Object(&[("numbers", List(Count::new(TASKS_MAX, "numbers", Invalid), &Plain)), ("resources", RESOURCES)]);
 
 pub(crate) const FENCES: Shape =
     Object(&[("fences", List(Count::new(MAX_SHARDS as usize, "fences", Invalid), &Plain))]);
@@ -82,6 +87,16 @@ const WITH_ACCESS: Shape =
     Object(&[("access", List(Count::new(MAX_ACCESS_RULES, "rules of access", TooLarge).together(RULES_MAX), &Plain))]);
 
 const ATTEMPTS: Shape = List(Count::new(ATTEMPTS_MAX, "attempts", Invalid), &Plain);
+
+const HELD_ATTEMPTS: Shape = List(Count::new(ATTEMPTS_MAX, "attempts", Invalid), &Object(&[("gpu_ids", GPU_IDS)]));
+
+/// The names of the user's own, with `cpus`, `memory` and `gpus`.
+const RESOURCES: Shape = Map(Count::new(Resources::MAX_NAMES + 3, "resources", Invalid));
+
+const GPU_IDS: Shape = List(Count::new(GPUS_MAX, "GPU ids", Invalid).together(ATTEMPTS_MAX), &Plain);
+
+/// Maximum number of GPU ids in one list.
+const GPUS_MAX: usize = 1_024;
 
 /// Maximum number of rules in one request. More do not fit into a command.
 const RULES_MAX: usize = 32_768;

@@ -3,6 +3,7 @@
 mod answer;
 mod members;
 mod upload;
+mod usage;
 
 use std::collections::BTreeSet;
 
@@ -34,6 +35,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(jobs::RETRY, retry);
     routes.add(jobs::CANCEL, cancel);
     routes.add(jobs::FAILURES, members::failures);
+    routes.add(jobs::USAGE, usage::show);
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Jobs> {
@@ -52,13 +54,15 @@ async fn show(state: HttpState, headers: HeaderMap, name: Name, query: JobQuery)
 }
 
 async fn retry(state: HttpState, headers: HeaderMap, name: Name, body: Body<RetryJob>) -> Answer<RetriedJob> {
-    let RetryJob { id, lost, numbers, after } = parsed_or_default(body::counted(body, &shapes::JOB_RETRY)?)
+    let RetryJob { id, lost, numbers, after, resources } = parsed_or_default(body::counted(body, &shapes::JOB_RETRY)?)
         .map_err(|why| why.hint(r#"send no body, or for example {"numbers": [7]}"#))?;
     let job = NamedJob::new(&state, &headers, name, id);
     let numbers = numbers.map(BTreeSet::from_iter);
     let (retried, next) = match after {
-        Some(after) => job.answer(job.calls.retry_portion(lost, numbers, after)).await.map(|it| (it.count, it.next))?,
-        None => (job.answer(job.calls.retry(lost, numbers)).await?, None),
+        Some(after) => {
+            job.answer(job.calls.retry_portion(lost, numbers, resources, after)).await.map(|it| (it.count, it.next))?
+        }
+        None => (job.answer(job.calls.retry(lost, numbers, resources)).await?, None),
     };
     let view = job.answer(job.calls.status()).await.map_err(|why| why.maybe_applied(true))?;
     Ok(RetriedJob { schema: Schema, retried, next, job: job.shown(view).await })

@@ -1,6 +1,7 @@
 //! Tests of the routes for jobs.
 
 mod library;
+mod resources;
 
 use super::*;
 

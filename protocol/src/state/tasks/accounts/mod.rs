@@ -3,4 +3,5 @@
 #[cfg(test)]
 mod audit;
 mod hashes;
+mod resources;
 mod sizes;

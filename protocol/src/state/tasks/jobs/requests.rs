@@ -1,6 +1,6 @@
 //! Operations on jobs, and queries about them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -108,6 +108,8 @@ numbered! {
         2, V8 => pub numbers: Option<BTreeSet<u64>>,
         /// The `next` of the previous answer, or zero in the first request.
         3, V8 => pub after: u64,
+        /// Amounts by name that replace those of the members. Zero removes one.
+        4, V8 => pub resources: BTreeMap<String, u64>,
     }
 }
 

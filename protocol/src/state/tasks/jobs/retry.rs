@@ -14,7 +14,7 @@ use crate::numbered::Numbered as _;
 use crate::state::bounds::{check_size, fitting_page};
 use crate::state::compat::{PackedOptions, replayed_task};
 use crate::state::tasks::{Doubt, Tasks};
-use crate::state::{Options, Pauses, RefusalCode, Refused, Step, TaskDefinition, TaskSpec};
+use crate::state::{Options, Pauses, RefusalCode, Refused, Resources, Step, TaskDefinition, TaskSpec};
 use crate::types::{JobId, TaskId};
 
 impl Tasks {
@@ -27,6 +27,7 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<Retried, Refused> {
         retry.check_known()?;
+        require(retry.resources.len() <= 2 * Resources::MAX_NAMES, RefusalCode::MANY_RESOURCES, 0)?;
         require(self.jobs.records[&id].kinds.is_subset(&retry.kinds), RefusalCode::JOB_KINDS, 0)?;
         let status = self.jobs.statuses[&id];
         // A stop between two portions is newer than the retry.
@@ -35,8 +36,9 @@ impl Tasks {
         }
         require(!status.is_cancelling(), RefusalCode::JOB_BUSY, 0)?;
         let numbers = self.jobs.chosen(id, retry)?;
-        let tasks = numbers.iter().take(PORTION).map(|&number| self.repetition_of((id, number)));
+        let tasks = numbers.iter().take(PORTION).map(|&number| self.repetition_of((id, number), retry));
         let tasks: Vec<TaskDefinition> = fitting_page(tasks, TaskDefinition::size).collect();
+        tasks.iter().try_for_each(|task| task.options.resources.check())?;
         self.check_drains(&tasks, pauses)?;
 
         let (portion, rest) = numbers.split_at(tasks.len());
@@ -85,10 +87,11 @@ impl Tasks {
     }
 
     /// Returns the next task of a member. Like a replay, it keeps the limits and has no start time or deadline.
-    fn repetition_of(&self, key: MemberKey) -> TaskDefinition {
+    fn repetition_of(&self, key: MemberKey, retry: &JobRetry) -> TaskDefinition {
         let record = self.record_of_member(key);
         let spec = TaskSpec { once_key: None, ..record.spec().clone() };
-        let task = TaskDefinition::of_record(spec, self.permits.named_by(record.id()), &record.options);
+        let mut task = TaskDefinition::of_record(spec, self.permits.named_by(record.id()), &record.options);
+        retry.resources.iter().for_each(|(name, amount)| task.options.resources.set(name, *amount));
         TaskDefinition { options: Options { replay_of: None, schedule: None, defaults: None, ..task.options }, ..task }
     }
 

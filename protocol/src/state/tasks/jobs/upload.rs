@@ -177,7 +177,10 @@ impl Tasks {
 
     /// Returns the memory of the queues that these members add, in bytes.
     fn bytes_of_queues(&self, id: JobId, members: &[TaskDefinition]) -> u64 {
-        let needs = members.iter().map(|task| Need::of(&task.spec).for_tenant(task.options.tenant.as_deref()));
+        let needs = members.iter().map(|task| Need {
+            resources: task.options.resources.rounded(),
+            ..Need::of(&task.spec).for_tenant(task.options.tenant.as_deref())
+        });
         let needs: BTreeSet<Need> = needs.map(|need| Need { job: Some(id), ..need }).collect();
         needs.iter().filter(|need| self.waiting.queue(need).is_none()).map(Need::bytes).sum()
     }

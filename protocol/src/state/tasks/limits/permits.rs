@@ -143,9 +143,9 @@ impl LimitedTask {
     }
 
     /// Takes the facts that the record of the task has.
-    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, tenant, job, .. }: Need) {
+    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, resources, tenant, job, .. }: Need) {
         self.job = job.filter(|_| !self.names.is_empty());
-        self.need = Arc::new(Need { kind, labels, ..Need::default() });
+        self.need = Arc::new(Need { kind, labels, resources, ..Need::default() });
         if !tenant.is_empty() {
             self.tenant = tenant.into();
         }

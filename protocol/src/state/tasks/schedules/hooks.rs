@@ -59,10 +59,10 @@ impl Hook {
         self.task.check()?;
         check_size(self.size(), HOOK_MAX)?;
         let TaskDefinition { spec, plan, options } = &self.task;
-        let Options { headers, tenant, trace, chosen, survive_outage, .. } = options.clone();
+        let Options { headers, tenant, trace, chosen, survive_outage, resources, .. } = options.clone();
         let is_plain = spec.once_key.is_none()
             && *plan == TaskPlan { limits: plan.limits.clone(), ..TaskPlan::default() }
-            && *options == Options { headers, tenant, trace, chosen, survive_outage, ..Options::new() };
+            && *options == Options { headers, tenant, trace, chosen, survive_outage, resources, ..Options::new() };
         if is_plain { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_HOOK).into()) }
     }
 }

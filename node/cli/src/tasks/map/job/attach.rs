@@ -6,7 +6,7 @@ use std::cell::RefCell;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::text::quoted;
-use api::types::{self, Job, JobTasks, TaskState};
+use api::types::{self, Job, JobTasks, RetryJob, TaskState};
 use futures_util::stream::{self, StreamExt as _};
 use protocol::access::HIDDEN;
 use sdk::handler::exec::Waiting;
@@ -120,7 +120,7 @@ impl<'a> Attachment<'a> {
                 let later = tasks.iter().filter(|task| task.number > Some(number));
                 let missing = retry::missing(later, &printer.outputs).await?;
                 let numbers: Vec<u64> = missing.iter().filter_map(|task| task.number).chain([number]).collect();
-                job.answer(|| job.retry(Some(numbers.clone()), false)).await?;
+                job.answer(|| job.retry(RetryJob { numbers: Some(numbers.clone()), ..RetryJob::default() })).await?;
                 self.next.remakes += 1;
                 return Ok(false);
             }

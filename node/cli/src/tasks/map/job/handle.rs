@@ -71,9 +71,9 @@ impl JobHandle {
         self.cluster.call(jobs::TASKS, &self.name, &self.query(from, limit)).await
     }
 
-    /// Runs the tasks with these numbers again, or else the failed and the cancelled ones. Each portion is a request.
-    pub(super) async fn retry(&self, numbers: Option<Vec<u64>>, lost: bool) -> Result<RetriedJob, Diagnostic> {
-        let mut request = RetryJob { id: Some(self.id), lost, numbers, after: Some(0) };
+    /// Runs the wanted tasks again. Each portion is a request.
+    pub(super) async fn retry(&self, wanted: RetryJob) -> Result<RetriedJob, Diagnostic> {
+        let mut request = RetryJob { id: Some(self.id), after: Some(0), ..wanted };
         let (mut retried, mut progress) = (0_u64, ProgressLine::default());
         loop {
             let so_far = format!("{} will run again", counted(retried, "task"));

@@ -37,7 +37,7 @@ use crate::shell::signals::{Interrupts, exit_if_insisted};
 pub enum Verb {
     /// List the jobs with their progress
     Ls,
-    /// Show the progress and the settings of a job, and its failures by their error
+    /// Show the progress, the settings and the usage of a job, and its failures by their error
     Get {
         /// Name of the job
         name: String,
@@ -52,6 +52,8 @@ pub enum Verb {
         name: String,
     },
     /// Run the failed and the cancelled tasks of a job again
+    ///
+    /// An amount such as --memory replaces that of these tasks, and 0 removes it. Their other amounts stay.
     Retry(retry::Retry),
     /// Change or clear settings of a job; the others stay
     Set(settings::Set),

@@ -3,7 +3,7 @@
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::{jobs, task};
 use api::text::counted;
-use api::types::{Delivery, RetriedJob, Task, TaskState};
+use api::types::{Delivery, RetriedJob, RetryJob, Task, TaskState};
 use futures_util::stream::{self, StreamExt as _};
 
 use super::handle::{JobHandle, PAGE, TIMEOUT};
@@ -11,6 +11,7 @@ use super::numbering;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::map::printer::FETCHES_MAX;
+use crate::tasks::options::AskedResources;
 use crate::tasks::outputs::{CommandOutput, OutputError, Outputs};
 
 /// Flags of `job retry`.
@@ -27,22 +28,26 @@ pub struct Retry {
     /// Include at-most-once tasks, although they may have run
     #[arg(long)]
     lost: bool,
+    #[command(flatten)]
+    resources: AskedResources,
 }
 
 pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
+    let wanted = RetryJob { lost: args.lost, resources: args.resources.amounts()?, ..RetryJob::default() };
+    let has_amounts = !wanted.resources.is_empty();
     let (job, output) = (frame.cluster()?.fetch(jobs::GET.at(&args.name)).await?, &frame.output);
     let handle = JobHandle::new(&job, frame)?;
     let mut answer = RetriedJob { job, ..RetriedJob::default() };
     let left_out = if args.missing {
-        let left_out = retry_missing(&handle, args.lost, &mut answer).await;
+        let left_out = retry_missing(&handle, &wanted, &mut answer).await;
         left_out
             .map_err(|error| error.cause(format!("retried before this error: {}", counted(answer.retried, "task"))))?
     } else if args.lines.is_empty() {
-        answer = handle.retry(None, args.lost).await?;
+        answer = handle.retry(wanted).await?;
         if args.lost { 0 } else { answer.job.lost }
     } else {
         let tasks = numbering::tasks_of(&handle, &args.lines).await?;
-        answer = handle.retry(Some(numbers_to_retry(&tasks, args.lost)?), args.lost).await?;
+        answer = handle.retry(RetryJob { numbers: Some(numbers_to_retry(&tasks, args.lost)?), ..wanted }).await?;
         0
     };
     match output.format() {
@@ -51,6 +56,9 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
         Format::Table | Format::Wide => {
             output.line(format!("{}: {} will run again", args.name, counted(answer.retried, "task")))
         }
+    }
+    if has_amounts && answer.retried == 0 && answer.job.waiting > 0 {
+        output.warning("only ended tasks get new amounts; for the waiting ones, use `tenure job cancel` first");
     }
     if left_out > 0 {
         let tasks = counted(left_out, "at-most-once task");
@@ -72,21 +80,21 @@ fn numbers_to_retry(tasks: &[Task], lost: bool) -> Result<Vec<u64>, Diagnostic> 
 }
 
 /// Retries the tasks without an output, and adds them to `sum`. Returns the number of those that may not run twice.
-async fn retry_missing(job: &JobHandle, lost: bool, sum: &mut RetriedJob) -> Result<u64, Diagnostic> {
+async fn retry_missing(job: &JobHandle, wanted: &RetryJob, sum: &mut RetriedJob) -> Result<u64, Diagnostic> {
     let outputs = Outputs::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
     let (mut next, mut left_out) = (Some(1), 0);
     while let Some(from) = next {
         let (page, mut numbers) = (job.tasks(from, PAGE).await?, Vec::<u64>::new());
         job.output.status(&format!("checking the outputs: {from} of {}", page.job.total));
         for task in missing(page.tasks.iter(), &outputs).await? {
-            if lost || may_run_twice(job, &task.id).await? {
+            if wanted.lost || may_run_twice(job, &task.id).await? {
                 numbers.extend(task.number);
             } else {
                 left_out += 1;
             }
         }
         if !numbers.is_empty() {
-            let part = job.retry(Some(numbers), lost).await?;
+            let part = job.retry(RetryJob { numbers: Some(numbers), ..wanted.clone() }).await?;
             *sum = RetriedJob { retried: sum.retried + part.retried, ..part };
         }
         next = page.next;

@@ -127,7 +127,7 @@ impl<'a> Upload<'a> {
         let expected = job.expected_tasks.unwrap_or(job.total);
         let (what, detail) = match equal_hashes {
             0 => ("another command or folder", format!("the job runs: {}", job.description)),
-            1 => ("other options", "flags such as --retries and --needs must stay the same".to_owned()),
+            1 => ("other options", SAME_OPTIONS.to_owned()),
             3 => ("another input", "its lines have other numbers; empty lines count, too".to_owned()),
             _ if expected != lines => {
                 ("another input", format!("the job has {}, and this input has {lines}", counted(expected, "line")))
@@ -175,12 +175,23 @@ fn hash_of_options(task: &NewTask) -> String {
 /// The advice after an upload that has stopped early.
 pub(super) const RESUME: &str = "the upload is incomplete; repeat the command to continue it";
 
+const SAME_OPTIONS: &str =
+    "flags such as --retries and --needs must stay the same; `tenure job retry` can change resources such as --memory";
+
 /// Bytes that a node adds to a task, such as its summary and its trace, estimated generously.
 const ADDED_BYTES: usize = 400;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn other_resources_make_another_job() {
+        let hash = |cpus: u64| {
+            hash_of_options(&NewTask { resources: [("cpus".to_owned(), cpus)].into(), ..NewTask::default() })
+        };
+        assert_ne!(hash(1), hash(2));
+    }
 
     #[test]
     fn the_options_of_a_stored_job_keep_their_hash() {

@@ -1,9 +1,11 @@
 //! Jobs as people read them: the list, the description of one, and its progress in a line.
 
+use api::compat::is_unknown_path;
 use api::diagnostic::Diagnostic;
 use api::tasks::jobs;
 use api::text::{counted, quoted, truncated};
-use api::types::{Job, JobFailureGroup, JobFailures, JobState, PageQuery};
+use api::types::{Job, JobDistribution, JobFailureGroup, JobFailures, JobState, JobUsage, PageQuery};
+use protocol::state::Resources;
 use serde_json::json;
 
 use crate::shell::frame::Frame;
@@ -27,15 +29,20 @@ pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
     let mut job = cluster.fetch(jobs::GET.document().at(name)).await?;
     let has_failures = job.failed + job.lost > 0;
     let failures = if has_failures { cluster.fetch(jobs::FAILURES.at(name)).await? } else { JobFailures::default() };
+    let usage = match cluster.fetch(jobs::USAGE.at(name)).await {
+        Err(error) if is_unknown_path(&error) => JobUsage::default(),
+        usage => usage?,
+    };
     match output.format() {
         Format::Json | Format::Jsonl => {
             if let Some(fields) = job.json.as_object_mut() {
                 fields.insert("failures".into(), json!(failures.groups));
+                fields.insert("usage".into(), json!(usage));
             }
             output.json(job);
         }
         Format::Name => output.line(name),
-        Format::Table | Format::Wide => describe(&job, &failures, output),
+        Format::Table | Format::Wide => describe(&job, &usage, &failures, output),
     }
     Ok(())
 }
@@ -101,7 +108,7 @@ pub(super) fn settings(job: &Job) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-fn describe(job: &Job, failures: &JobFailures, output: &Output) {
+fn describe(job: &Job, usage: &JobUsage, failures: &JobFailures, output: &Output) {
     print(job, output);
     let facts = [
         ("command", Some(job.description.clone()).filter(|text| !text.is_empty())),
@@ -115,6 +122,7 @@ fn describe(job: &Job, failures: &JobFailures, output: &Output) {
     for (name, value) in facts.into_iter().filter_map(|(name, value)| Some((name, value?))) {
         output.line(format!("  {name:<11}{value}"));
     }
+    print_usage(usage, output);
     if !failures.groups.is_empty() {
         let rows: Vec<_> = failures.groups.iter().map(|group| failure_cells(group, output)).collect();
         output.line("");
@@ -123,6 +131,21 @@ fn describe(job: &Job, failures: &JobFailures, output: &Output) {
     if failures.others > 0 {
         output.line(format!("and {} more", failures.others));
     }
+}
+
+fn print_usage(usage: &JobUsage, output: &Output) {
+    let memory = |bytes: u64| Resources::amount_text("memory", bytes);
+    let mut rows =
+        Vec::from_iter(usage.cpu_ms.as_ref().map(|found| usage_cells("processor time", found, times::rounded)));
+    rows.extend(usage.peak_memory.as_ref().map(|found| usage_cells("peak memory, at least", found, memory)));
+    if !rows.is_empty() {
+        output.line("");
+        output.table(&["USAGE", if usage.is_sample { "SAMPLE" } else { "COMMANDS" }, "MEDIAN", "90%", "MAX"], &rows);
+    }
+}
+
+fn usage_cells(measure: &str, found: &JobDistribution, text: impl Fn(u64) -> String) -> Vec<String> {
+    vec![measure.to_owned(), found.count.to_string(), text(found.median), text(found.p90), text(found.max)]
 }
 
 fn cells(job: &Job, output: &Output) -> Vec<String> {

@@ -7,6 +7,7 @@ import {
   address, back, button, chip, facts, field, h, namedLink, pages, progress, remark, section, table, taskLink, tooOld,
 } from "./dom.js";
 import { call } from "./payload.js";
+import { memory } from "./task.js";
 import { badge, command, counted, date, hookOf, number, relative, shortened, span } from "./words.js";
 
 /**
@@ -19,6 +20,7 @@ import { badge, command, counted, date, hookOf, number, relative, shortened, spa
  * }} Job
  * @typedef {{job: Job, tasks: import("./task.js").Task[], next: number | null}} Members
  * @typedef {{state: string, pattern: string, example: string, task: string, count: number, numbers: number[]}} Group
+ * @typedef {{count: number, median: number, p90: number, max: number} | null} Distribution
  * @typedef {import("./app.js").Context} Context
  */
 
@@ -36,6 +38,8 @@ const CHANGE_MAX = 30_000;
 
 /** @type {Cached<{groups: Group[], others: number}>} The node examines up to 10,000 tasks for them. */
 const grouped = new Cached(3000, 60_000);
+/** @type {Cached<{cpu_ms: Distribution, peak_memory: Distribution, is_sample: boolean} | Error | null>} */
+const measured = new Cached(30_000, 120_000);
 
 /** @type {import("./app.js").View} */
 export async function jobs(context) {
@@ -74,6 +78,7 @@ async function oneJob(context, name) {
       job.state === "open" && remark("The job can end only after its client has added all tasks and closed it.")),
     // The place stays when the first task fails, so the form below keeps what a user has typed.
     h("div", {}, job.failed + job.lost > 0 && await failures(job)),
+    h("div", {}, job.kinds.includes("exec") && job.done + job.failed > 0 && await usage(job)),
     members(page, context),
     details(job),
   ];
@@ -139,6 +144,21 @@ async function failures({ name, id, state }) {
         group.count > group.numbers.length && " …"))));
   return h("section", { class: "alarm" }, h("h2", {}, "Failures"), h("ul", { class: "items" }, items),
     others > 0 && remark(`Not counted in these groups: ${counted(others, "task")}.`));
+}
+
+/** @param {Job} job */
+async function usage({ name, id, state }) {
+  // An error is kept, too, so that a slow node is not asked with every refresh.
+  const found = await measured.read(`${id} ${state}`,
+    () => optional(read(`/v1/jobs/${enc(name)}/usage`)).catch((/** @type {Error} */ error) => error));
+  if (!found) return null;
+  if (found instanceof Error) return section("Usage", remark(`It could not be read: ${found.message}`));
+  /** @param {string} measure @param {Distribution} all @param {(value: number) => string} text */
+  const row = (measure, all, text) =>
+    (all ? [[measure, number(all.count), text(all.median), text(all.p90), text(all.max)]] : []);
+  const rows = [...row("Processor time", found.cpu_ms, span), ...row("Peak memory, at least", found.peak_memory, memory)];
+  return rows.length > 0 && section("Usage", table(["Measure", "Commands", "Median", "90%", "Maximum"], rows),
+    found.is_sample && remark("This is a sample of the ended commands. Another one may have used more."));
 }
 
 /** @param {Members} page @param {Context} context */

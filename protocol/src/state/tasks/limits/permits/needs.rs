@@ -1,6 +1,6 @@
 //! The needs of the tasks that name limits, and which of these tasks cannot start.
 //!
-//! A need is **blocked** if its kind is paused, or if no worker offers its kind and labels.
+//! A need is **blocked** if its kind is paused, or if no worker offers its kind, labels and resources.
 //!
 //! # Invariants
 //!
@@ -73,7 +73,7 @@ impl Needs {
             Some(offer) => self.offers.insert(node, Arc::new(offer.clone())),
             None => self.offers.remove(&node),
         };
-        let meets = |offer: Option<&WorkerOffer>, need: &Need| offer.is_some_and(|offer| need.is_met_by(offer));
+        let meets = |offer: Option<&WorkerOffer>, need: &Need| offer.is_some_and(|offer| can_run(offer, need));
         // Only a blocked need can gain its first worker, and only another one can lose its last.
         self.review(|need, is_blocked| meets(offer, need) == is_blocked && meets(old.as_deref(), need) != is_blocked)
     }
@@ -99,8 +99,13 @@ impl Needs {
 
     fn cannot_start(&self, need: &Need) -> bool {
         self.paused_kinds.contains(need.kind.as_str())
-            || (self.follows_offers && !self.offers.values().any(|offer| need.is_met_by(offer)))
+            || (self.follows_offers && !self.offers.values().any(|offer| can_run(offer, need)))
     }
+}
+
+/// Returns true if such a task can start at a worker before its waiting parents end. Their children may need the permit.
+fn can_run(offer: &WorkerOffer, need: &Need) -> bool {
+    need.is_met_by(offer) && !offer.needs_parents_to_end(&need.resources)
 }
 
 #[cfg(test)]

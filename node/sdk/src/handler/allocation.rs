@@ -1,0 +1,49 @@
+//! The environment variables that tell a program its processors, memory and GPUs.
+
+use protocol::worker::Allocation;
+
+use super::gpus;
+
+/// Returns the names and values. There are none if the task names no resources.
+#[must_use]
+pub fn variables(allocation: &Allocation) -> Vec<(&'static str, String)> {
+    let Allocation { resources, gpu_ids, .. } = allocation;
+    let mut variables = Vec::from_iter(gpu_ids.as_ref().map(|ids| (gpus::VARIABLE, ids.join(","))));
+    if resources.cpus > 0 {
+        variables.extend(THREADS.map(|name| (name, resources.cpus.to_string())));
+    }
+    if resources.memory > 0 {
+        variables.push(("TENURE_TASK_MEMORY", resources.memory.to_string()));
+    }
+    variables
+}
+
+/// The variables with the number of processors. Without them, libraries start a thread for each one of the machine.
+const THREADS: [&str; 8] = [
+    "TENURE_TASK_CPUS",
+    "OMP_NUM_THREADS",
+    "MKL_NUM_THREADS",
+    "OPENBLAS_NUM_THREADS",
+    "NUMEXPR_NUM_THREADS",
+    "RAYON_NUM_THREADS",
+    "GOMAXPROCS",
+    "JULIA_NUM_THREADS",
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_named_resources_set_variables() {
+        let mut allocation = Allocation::default();
+        assert!(variables(&allocation).is_empty());
+        (allocation.resources.memory, allocation.gpu_ids) = (1024, Some(Vec::new()));
+        assert_eq!(
+            variables(&allocation),
+            [(gpus::VARIABLE, String::new()), ("TENURE_TASK_MEMORY", "1024".to_owned())]
+        );
+        allocation.resources.cpus = 4;
+        assert!(variables(&allocation).contains(&("OMP_NUM_THREADS", "4".to_owned())));
+    }
+}

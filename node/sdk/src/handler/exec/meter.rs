@@ -1,0 +1,148 @@
+//! The measurement of a running command, and the limit of its memory.
+//!
+//! # Invariants
+//!
+//! * The measured memory is a lower bound, so a command is not killed for pages that its processes share.
+//! * Samples are taken on threads for blocking work. A sample that hangs delays the others only once, and briefly.
+//! * A pause in proportion to its cost follows each sample. So with many commands, each one is sampled less often.
+
+use std::fmt;
+use std::time::Duration;
+
+use nix::time::ClockId;
+use nix::unistd::Pid;
+use platform::system;
+use protocol::state::Resources;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::Usage;
+
+/// The highest values that the samples of a command have shown.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Meter {
+    /// The memory that the task has asked for, in bytes.
+    limit: Option<u64>,
+    /// `None` before the first sample.
+    cpu_time: Option<Duration>,
+    peak_memory: u64,
+}
+
+impl Meter {
+    /// Creates the meter for a task that has asked for so many bytes. Zero means no limit.
+    pub(super) fn new(memory: u64) -> Self {
+        Self { limit: (memory > 0).then_some(memory), ..Self::default() }
+    }
+
+    /// Returns true if the command has a limit that this system cannot enforce.
+    pub(super) fn ignores_limit(&self) -> bool {
+        self.limit.is_some() && platform::is_portable()
+    }
+
+    /// Samples a session until it exceeds the limit. Cancellation safe.
+    pub(super) async fn watch(&mut self, leader: Pid) {
+        if platform::is_portable() {
+            return std::future::pending().await;
+        }
+        let pacer = if self.limit.is_some() { &LIMITED } else { &UNLIMITED };
+        let mut pause = FIRST_PAUSE;
+        while self.excess().is_none() {
+            sleep(pause).await;
+            let before = *self;
+            let Some((after, cost)) = pacer.run(move || before.sampled(leader)).await else { continue };
+            *self = after;
+            pause = (pause * 3 / 2).min(pacer.interval).max(cost * pacer.rest);
+        }
+    }
+
+    /// Returns both amounts if the command has exceeded its limit.
+    pub(super) fn excess(&self) -> Option<Excess> {
+        self.limit.filter(|limit| self.peak_memory > *limit).map(|limit| Excess { used: self.peak_memory, limit })
+    }
+
+    /// Returns the usage of a command whose leader has ended and is not collected yet.
+    pub(super) fn usage(&self, leader: Pid) -> Usage {
+        // Only the samples know the time of children that were killed together with their parent.
+        let cpu_time = system().final_processor_time(leader).max(self.cpu_time);
+        Usage { cpu_time, peak_memory: (self.peak_memory > 0).then_some(self.peak_memory) }
+    }
+
+    /// Returns the meter after one more sample. This may block.
+    fn sampled(mut self, leader: Pid) -> Self {
+        if self.cpu_time.is_none() {
+            system().raise_oom_scores(leader);
+        }
+        let Some(sample) = system().sample(leader) else { return self };
+        self.cpu_time = self.cpu_time.max(Some(sample.cpu_time));
+        self.peak_memory = self.peak_memory.max(sample.memory_min);
+        // The exact amount is expensive. It matters only if it may exceed the limit, or be clearly above the peak.
+        let threshold = (self.peak_memory + self.peak_memory / 32 + NEGLIGIBLE).min(self.limit.unwrap_or(u64::MAX));
+        if sample.memory_max > threshold && self.excess().is_none() {
+            self.peak_memory = self.peak_memory.max(system().joint_memory(&sample.processes).unwrap_or_default());
+        }
+        self
+    }
+}
+
+/// The memory of a command that has exceeded its limit, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Excess {
+    used: u64,
+    limit: u64,
+}
+
+impl fmt::Display for Excess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [used, limit] = [self.used, self.limit].map(|bytes| Resources::amount_text("memory", bytes));
+        write!(f, "out of memory: the task asked for {limit}, and was killed at {used}; ask for more memory")
+    }
+}
+
+/// A queue in which commands take turns to be sampled.
+struct Pacer {
+    /// The earliest time for the next sample.
+    next: Mutex<Option<Instant>>,
+    /// The usual time between two samples of a command.
+    interval: Duration,
+    /// The pause after a sample, as a multiple of its processor time.
+    rest: u32,
+}
+
+impl Pacer {
+    /// Waits for a turn, and takes a sample on another thread. Returns its result and its processor time.
+    async fn run(&self, sample: impl FnOnce() -> Meter + Send + 'static) -> Option<(Meter, Duration)> {
+        let mut next = self.next.lock().await;
+        if let Some(next) = *next {
+            sleep_until(next).await;
+        }
+        let mut work = tokio::task::spawn_blocking(move || {
+            let begin = thread_time();
+            (sample(), thread_time().saturating_sub(begin))
+        });
+        let Ok(result) = timeout(SLOW_SAMPLE, &mut work).await else {
+            drop(next);
+            return work.await.ok();
+        };
+        result.ok().inspect(|(_, cost)| *next = Some(Instant::now() + *cost * self.rest))
+    }
+}
+
+/// Returns the processor time that the calling thread has used.
+fn thread_time() -> Duration {
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from).unwrap_or_default()
+}
+
+/// The queue of the commands with a limit.
+static LIMITED: Pacer = Pacer { next: Mutex::const_new(None), interval: Duration::from_millis(100), rest: 10 };
+
+/// The queue of the other commands, whose samples are not urgent.
+static UNLIMITED: Pacer = Pacer { next: Mutex::const_new(None), interval: Duration::from_secs(1), rest: 100 };
+
+/// Time before the first sample. A shorter command costs none.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+
+/// Time after which a sample lets the next one begin.
+const SLOW_SAMPLE: Duration = Duration::from_millis(100);
+
+/// The memory by which a peak may be too low, in bytes. It is enough for a shell around the main program.
+const NEGLIGIBLE: u64 = 2 << 20;

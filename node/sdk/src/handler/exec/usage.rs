@@ -1,0 +1,61 @@
+//! The processor time and the memory that a command has used.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The processor time and the memory of a command with all its programs. It is the field `usage` of the task's output.
+///
+/// ```
+/// use std::time::Duration;
+/// use tenure::builtin::exec::Usage;
+///
+/// let usage = Usage::parse(br#"{"exit_code": 0, "usage": {"cpu_ms": 12}}"#).expect("it was measured");
+/// assert_eq!((usage.cpu_time, usage.peak_memory), (Some(Duration::from_millis(12)), None));
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "UsageText", into = "UsageText")]
+#[non_exhaustive]
+pub struct Usage {
+    /// The time on all processors together, in user and system mode.
+    pub cpu_time: Option<Duration>,
+    /// The most resident memory that a sample has shown, in bytes. A very short command has no sample.
+    pub peak_memory: Option<u64>,
+}
+
+impl Usage {
+    /// Parses the output of an `exec` task. Returns `None` if nothing was measured, or the output is something else.
+    #[must_use]
+    pub fn parse(output: &[u8]) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Output {
+            usage: Option<Usage>,
+        }
+        serde_json::from_slice::<Output>(output).ok()?.usage.filter(|usage| !usage.is_empty())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A [`Usage`] as JSON.
+#[derive(Serialize, Deserialize)]
+struct UsageText {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cpu_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    peak_memory: Option<u64>,
+}
+
+impl From<UsageText> for Usage {
+    fn from(UsageText { cpu_ms, peak_memory }: UsageText) -> Self {
+        Self { cpu_time: cpu_ms.map(Duration::from_millis), peak_memory }
+    }
+}
+
+impl From<Usage> for UsageText {
+    fn from(Usage { cpu_time, peak_memory }: Usage) -> Self {
+        Self { cpu_ms: cpu_time.and_then(|time| time.as_millis().try_into().ok()), peak_memory }
+    }
+}

@@ -1,0 +1,81 @@
+//! The metrics of resources: the sums over all workers, and the amounts of a bounded number of workers.
+
+use protocol::state::Resources;
+use sdk::client::Client;
+use sdk::error::Error;
+use sdk::tasks::outside;
+
+use super::exposition::Page;
+use crate::tasks::used_resources::UsedResources;
+
+/// The nodes and outside workers that offer resources.
+pub(super) struct ResourceMetrics(Vec<Worker>);
+
+#[derive(Clone, Default)]
+struct Worker {
+    id: String,
+    name: String,
+    offered: Resources,
+    used: Resources,
+}
+
+impl ResourceMetrics {
+    pub(super) async fn read(client: &Client) -> Result<Self, Error> {
+        let workers = outside::beside_nodes(client, &mut client.pauses().await?).await?;
+        let used = UsedResources::read(client).await?;
+        let workers = workers.into_iter().filter(|view| !view.offer.resources.is_empty()).map(|view| Worker {
+            id: view.node.to_string(),
+            used: used.at(&view),
+            name: view.offer.label,
+            offered: view.offer.resources,
+        });
+        Ok(Self(workers.collect()))
+    }
+
+    pub(super) fn add_to(&self, page: &mut Page) {
+        self.add(page, "tenure_resources_offered", "tenure_worker_resources_offered", |worker| &worker.offered);
+        self.add(page, "tenure_resources_used", "tenure_worker_resources_used", |worker| &worker.used);
+    }
+
+    /// Adds one kind of amount. Each offered resource has a series, also if that amount is zero.
+    fn add(&self, page: &mut Page, of_all: &'static str, of_each: &'static str, amounts: fn(&Worker) -> &Resources) {
+        let offered: Resources = self.0.iter().map(|worker| &worker.offered).sum();
+        let sum: Resources = self.0.iter().map(amounts).sum();
+        if page.begin(of_all) {
+            for (resource, _) in offered.iter().take(NAMES_MAX) {
+                page.sample(of_all, &[("resource", resource)], sum.get(resource));
+            }
+        }
+        if page.begin(of_each) {
+            let all =
+                self.0.iter().flat_map(|worker| worker.offered.iter().map(move |(resource, _)| (worker, resource)));
+            for (worker, resource) in all.take(SERIES_MAX) {
+                let labels = [("worker", &*worker.id), ("worker_name", &*worker.name), ("resource", resource)];
+                page.sample(of_each, &labels, amounts(worker).get(resource));
+            }
+        }
+    }
+}
+
+/// The number of resources that have sums. Processors, memory and GPUs come first.
+const NAMES_MAX: usize = 50;
+
+/// The number of series in a metric of single workers.
+const SERIES_MAX: usize = 1_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_resource_has_all_series_and_their_number_is_bounded() {
+        let mut offered: Resources = (0..100).map(|number| (format!("disk{number}"), 1)).collect();
+        offered.gpus = 2;
+        let mut page = Page::new(String::new());
+        ResourceMetrics(vec![Worker { offered, ..Worker::default() }; 20]).add_to(&mut page);
+        let text = page.finish();
+        assert!(text.contains(r#"tenure_resources_offered{resource="gpus"} 40"#), "{text}");
+        assert!(text.contains(r#"tenure_worker_resources_used{worker="",worker_name="",resource="gpus"} 0"#), "{text}");
+        assert_eq!(text.matches("resource=").count(), 2 * (NAMES_MAX + SERIES_MAX));
+    }
+}

@@ -1,0 +1,125 @@
+//! The resources that a node offers: those that its settings name, and otherwise those of its machine.
+
+use api::diagnostic::{Code, Diagnostic};
+use protocol::state::{Resources, WorkerOffer};
+use sdk::error::Error;
+use sdk::handler::gpus;
+
+use super::Builder;
+
+impl Builder {
+    /// Offers this many processors to tasks that ask for some. The default is all that this process may use.
+    pub fn cpus(self, count: u64) -> Self {
+        self.resource("cpus", count)
+    }
+
+    /// Offers this much memory, in bytes. The default is that of the machine or container, less a part for the node.
+    pub fn memory(self, bytes: u64) -> Self {
+        self.resource("memory", bytes)
+    }
+
+    /// Offers this many GPUs: the first ones of [`Builder::gpu_ids`] or of `CUDA_VISIBLE_DEVICES`, or else those with the
+    /// ids from 0 on.
+    pub fn gpus(self, count: u64) -> Self {
+        self.resource("gpus", count)
+    }
+
+    /// Offers the GPUs with these ids. The default is those in `CUDA_VISIBLE_DEVICES`, or else all of the machine. Two
+    /// nodes on one machine need different ones.
+    pub fn gpu_ids<I: Into<String>>(mut self, ids: impl IntoIterator<Item = I>) -> Self {
+        self.gpu_ids = Some(ids.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Offers an amount of a resource with a name of your own, such as licences.
+    pub fn resource(mut self, name: impl Into<String>, amount: u64) -> Self {
+        self.resources.insert(name.into(), amount);
+        self
+    }
+
+    /// Returns the amounts that the node offers, and the ids of its GPUs.
+    pub(super) fn offered_resources(&self) -> Result<(Resources, Vec<String>), Diagnostic> {
+        let wrong = |why: String| Diagnostic::new(Code::Config, why);
+        let detects = self.slots > 0 && !self.has_too_many_labels_to_detect();
+        let mut resources = if detects { detected() } else { Resources::default() };
+        self.resources.iter().for_each(|(name, amount)| resources.set(name, *amount));
+        let count = self.resources.get("gpus").copied();
+        let ids = match self.gpu_ids.clone().or_else(|| gpus::inherited().filter(|_| detects || count.is_some())) {
+            Some(ids) => gpus::choose(count, ids),
+            None => gpus::choose(Some(resources.gpus), Vec::new()),
+        };
+        let ids = ids.map_err(wrong)?;
+        resources.gpus = ids.len() as u64;
+        resources.check().map_err(|why| wrong(Diagnostic::from(Error::from(why)).message))?;
+        Ok((resources, ids))
+    }
+
+    /// Returns true if the offer cannot hold both the labels and the resources of a machine.
+    pub(super) fn has_too_many_labels_to_detect(&self) -> bool {
+        let mut resources = Resources::from_iter([("cpus", 1), ("memory", 1), ("gpus", 1)]);
+        self.resources.iter().for_each(|(name, amount)| resources.set(name, *amount));
+        self.labels.len() + SPARE_LABELS > WorkerOffer { resources, ..WorkerOffer::default() }.max_labels()
+    }
+}
+
+/// Returns the resources of this machine, within the limits of its container.
+fn detected() -> Resources {
+    Resources::from_iter([
+        ("cpus", std::thread::available_parallelism().map_or(1, |count| count.get() as u64)),
+        ("memory", platform::system().memory_limit().map_or(0, memory_for_tasks)),
+        ("gpus", platform::system().gpus().min(gpus::MAX) as u64),
+    ])
+}
+
+/// Returns the memory that is left beside the node and the system, rounded down to whole MiB.
+fn memory_for_tasks(limit: u64) -> u64 {
+    let kept = (limit / 10).clamp(KEPT_MIN, KEPT_MAX).min(limit / 2);
+    (limit - kept).min(Resources::MAX_AMOUNT) / MIB * MIB
+}
+
+const MIB: u64 = 1 << 20;
+
+/// The bounds on the memory that a node keeps for itself and the system.
+const KEPT_MIN: u64 = 256 * MIB;
+const KEPT_MAX: u64 = 4096 * MIB;
+
+/// The labels that the numbered fields of an offer and a failing kind may take.
+const SPARE_LABELS: usize = 5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plain() -> Builder {
+        Builder::new("photos".into())
+    }
+
+    #[test]
+    fn settings_replace_what_is_detected() {
+        assert!(plain().offered_resources().unwrap().0.cpus > 0);
+        assert!(plain().slots(0).offered_resources().unwrap().0.is_empty());
+        let builder = plain().cpus(96).memory(0).gpu_ids(["4", "6"]).gpus(1).resource("seats", 2);
+        let (resources, ids) = builder.offered_resources().unwrap();
+        assert_eq!(resources.to_string(), "cpus=96 gpus=1 seats=2");
+        assert_eq!(ids, ["4"]);
+    }
+
+    #[test]
+    fn invalid_resources_are_refused() {
+        for builder in [plain().gpu_ids(["0", "0"]), plain().gpus(u64::MAX), plain().resource("a b", 1)] {
+            assert_eq!(builder.offered_resources().unwrap_err().code, Code::Config);
+        }
+    }
+
+    #[test]
+    fn a_node_with_all_labels_starts_with_a_warning() {
+        let mut builder = (0..63).fold(plain(), |builder, number| builder.label(format!("label{number}"), "yes"));
+        assert!(builder.check().is_ok());
+        assert_eq!(builder.doubts().len(), 1);
+    }
+
+    #[test]
+    fn a_node_keeps_some_memory() {
+        assert_eq!([128, 1024, 10_240, 102_400].map(|mib| memory_for_tasks(mib * MIB) / MIB), [64, 768, 9216, 98_304]);
+    }
+}

@@ -1,0 +1,26 @@
+//! The resources that nodes and outside workers have in use, for their lists and metrics.
+
+use std::collections::BTreeMap;
+
+use protocol::SessionId;
+use protocol::state::{Resources, WorkerView};
+use sdk::client::Client;
+use sdk::error::Error;
+use sdk::tasks::outside;
+
+/// The amounts that live and stopping attempts hold, by the sessions of their workers.
+#[derive(Default)]
+pub(crate) struct UsedResources(BTreeMap<SessionId, Resources>);
+
+impl UsedResources {
+    pub(crate) async fn read(client: &Client) -> Result<Self, Error> {
+        outside::used_resources(client).await.map(Self)
+    }
+
+    /// Returns the amounts of one worker. Lent processors are left out, because they would count twice.
+    pub(crate) fn at(&self, worker: &WorkerView) -> Resources {
+        let mut used = self.0.get(&worker.session).cloned().unwrap_or_default();
+        used.cpus = used.cpus.saturating_sub(worker.offer.held_by_parents.cpus);
+        used
+    }
+}

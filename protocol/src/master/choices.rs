@@ -1,0 +1,55 @@
+//! The choices of workers during one placement, by their numbers.
+//!
+//! A choice for tasks with resources is made only when it is needed. In a full cluster, the first task usually takes
+//! the only gap, and the choices for all other sizes would be in vain.
+
+use super::candidates::{Candidates, Choice};
+use super::live_tasks::Wish;
+
+/// The choices of the demands that a placement visits.
+#[derive(Default)]
+pub(super) struct Choices<'a>(Vec<Entry<'a>>);
+
+enum Entry<'a> {
+    Deferred(Wish<'a>),
+    Open(Box<Choice<'a>>),
+    /// No worker has room. That lasts, because loads only grow during a placement.
+    Closed,
+}
+
+impl<'a> Choices<'a> {
+    /// Adds the choice for a demand, and returns its number.
+    pub(super) fn add(&mut self, wish: Wish<'a>) -> usize {
+        self.0.push(Entry::Deferred(wish));
+        self.0.len() - 1
+    }
+
+    /// Returns a choice, unless it is closed or has no workers.
+    pub(super) fn get(&mut self, number: usize, candidates: &mut Candidates<'a>) -> Option<&mut Choice<'a>> {
+        let entry = self.0.get_mut(number)?;
+        if let Entry::Deferred(wish) = *entry {
+            let choice = if candidates.may_cover(&wish.need.resources) { Choice::new(wish, candidates) } else { None };
+            *entry = choice.map_or(Entry::Closed, |choice| Entry::Open(Box::new(choice)));
+        }
+        if let Entry::Open(choice) = entry { Some(choice) } else { None }
+    }
+
+    pub(super) fn close(&mut self, number: usize) {
+        if let Some(entry) = self.0.get_mut(number) {
+            *entry = Entry::Closed;
+        }
+    }
+
+    /// Returns true if a worker of this choice has room.
+    pub(super) fn has_room(&mut self, number: usize, candidates: &mut Candidates<'a>) -> bool {
+        self.get(number, candidates).is_some_and(|choice| choice.has_room(candidates))
+    }
+
+    /// Returns true if any choice has room. It drops the last ones that have none, so no choice may be added later.
+    pub(super) fn has_any_room(&mut self, candidates: &mut Candidates<'a>) -> bool {
+        while !self.0.is_empty() && !self.has_room(self.0.len() - 1, candidates) {
+            self.0.pop();
+        }
+        !self.0.is_empty()
+    }
+}

@@ -1,0 +1,82 @@
+//! The decision whether a task may overtake larger ones that have found no room in the same placement.
+//!
+//! If it would take resources that such a task lacks, that task earmarks the worker instead (M3). So nothing is kept
+//! idle unless a task is about to be overtaken.
+
+use std::collections::BTreeSet;
+
+use super::earmarks::{WaitingTask, spare_beside};
+use crate::master::candidates::{Candidates, Choice};
+use crate::master::order::{Next, ReadyTasks};
+use crate::mutants::{Bug, is_on};
+use crate::state::Depth;
+use crate::types::{NodeId, TaskId};
+
+/// The tasks that one placement has passed over, and its new earmarks.
+#[derive(Default)]
+pub(in crate::master) struct Overtaking<'a> {
+    /// The first task of each demand without room, in the order of the placement.
+    passed: Vec<Next<'a>>,
+    pub(in crate::master) earmarks: Vec<(NodeId, WaitingTask)>,
+    /// The tasks of these earmarks.
+    served: BTreeSet<TaskId>,
+}
+
+impl<'a> Overtaking<'a> {
+    /// Records a task that has found no room.
+    pub(in crate::master) fn pass(&mut self, task: Next<'a>) {
+        if !task.wish.need.resources.is_empty() && !is_on(Bug::NeverEarmarks) {
+            self.passed.push(task);
+        }
+    }
+
+    /// Earmarks a worker if `next` must not overtake there, and returns true then.
+    pub(in crate::master) fn prevent(&mut self, next: Next<'a>, node: NodeId, candidates: &mut Candidates<'a>) -> bool {
+        let (ground, asked) = (candidates.ground(), &next.wish.need.resources);
+        if asked.is_empty() || self.passed.is_empty() {
+            return false;
+        }
+        let spare = candidates.spare(node, next.wish.need.depth);
+        let offer = ground.workers.offers().offer(node).expect("the worker was picked");
+        let binds = |larger| next.wish.need.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
+        for passed in self.passed.iter().filter(|passed| !passed.yields_to(next)) {
+            let (need, left) = (passed.wish.need, spare_beside(spare.clone(), &passed.wish.need.resources));
+            let may_add = |&(_, task): &(i32, TaskId)| {
+                !self.served.contains(&task) && ground.workers.earmarks().may_add(task, node, ground.now)
+            };
+            if !left.covers(asked)
+                && ground.can_collect(node, need)
+                && binds(&need.resources)
+                && let Some((priority, id)) = passed.ahead_of(next).take(candidates.jobs.left(need.job)).find(may_add)
+                && Choice::accepts(passed.wish, node, candidates)
+            {
+                candidates.earmark(node, &need.resources);
+                self.served.insert(id);
+                self.earmarks.push((node, WaitingTask { id, priority, need: need.clone() }));
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl Next<'_> {
+    /// Returns true if `next` is one of the next members of the same job. A job ends sooner if these fill its gaps.
+    fn yields_to(self, next: Self) -> bool {
+        let job = self.wish.need.job;
+        job.is_some()
+            && (job, self.priority) == (next.wish.need.job, next.priority)
+            && next.task.0.saturating_sub(self.task.0) <= LEEWAY
+    }
+
+    /// Returns this task, and those behind it that have a higher priority than `next`, with their priorities.
+    fn ahead_of(self, next: Self) -> impl Iterator<Item = (i32, TaskId)> {
+        let queue = Some(self.queue).filter(|_| self.priority > next.priority).into_iter().flat_map(ReadyTasks::ranks);
+        let behind =
+            queue.map(|(priority, _, task)| (priority.0, task)).skip_while(move |it| it.1 != self.task).skip(1);
+        std::iter::once((self.priority, self.task)).chain(behind.take_while(move |it| it.0 > next.priority))
+    }
+}
+
+/// The greatest number of later members of its job that overtake a task freely.
+const LEEWAY: u64 = 64;

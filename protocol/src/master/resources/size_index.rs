@@ -1,0 +1,66 @@
+//! An index of workers by their spare GPUs, processors and memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::state::Resources;
+use crate::types::NodeId;
+
+/// The workers by their GPUs and processors, of which there are few different numbers, and then by their memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::master) struct SizeIndex(BTreeMap<(u64, u64), BTreeSet<(u64, NodeId)>>);
+
+/// The spare GPUs, processors and memory of the workers that no other worker surpasses. A full cluster has only a few.
+pub(in crate::master) struct LargestGaps(Vec<[u64; 3]>);
+
+impl SizeIndex {
+    /// Moves a worker to the place for its new spare resources.
+    pub(in crate::master) fn reorder(&mut self, node: NodeId, old: Option<&Resources>, new: Option<&Resources>) {
+        if let Some(old) = old
+            && let Some(alike) = self.0.get_mut(&(old.gpus, old.cpus))
+        {
+            alike.remove(&(old.memory, node));
+            if alike.is_empty() {
+                self.0.remove(&(old.gpus, old.cpus));
+            }
+        }
+        if let Some(new) = new {
+            self.0.entry((new.gpus, new.cpus)).or_default().insert((new.memory, node));
+        }
+    }
+
+    /// Returns the largest gaps. `current` returns the spare resources of a worker if they have shrunk since.
+    pub(in crate::master) fn largest_gaps<'a>(&self, current: impl Fn(NodeId) -> Option<&'a Resources>) -> LargestGaps {
+        let mut gaps = LargestGaps(Vec::new());
+        for (&(gpus, cpus), alike) in self.0.iter().rev() {
+            for &(memory, node) in alike.iter().rev() {
+                if gaps.contain([gpus, cpus, memory]) {
+                    break;
+                }
+                let gap = current(node).map_or([gpus, cpus, memory], |spare| [spare.gpus, spare.cpus, spare.memory]);
+                if !gaps.contain(gap) {
+                    gaps.0.push(gap);
+                }
+            }
+        }
+        gaps
+    }
+
+    /// Returns the workers that have these three amounts. The tightest fit comes first, which leaves the GPUs and the
+    /// large gaps to the tasks that need them.
+    pub(in crate::master) fn covering(&self, asked: &Resources) -> impl Iterator<Item = NodeId> + use<'_> {
+        let &Resources { gpus, cpus, memory, .. } = asked;
+        let enough = self.0.range((gpus, cpus)..).filter(move |((_, spare), _)| *spare >= cpus);
+        enough.flat_map(move |(_, alike)| alike.range((memory, NodeId(0))..)).map(|&(_, node)| node)
+    }
+}
+
+impl LargestGaps {
+    /// Returns false if no worker has these amounts.
+    pub(in crate::master) fn may_cover(&self, asked: &Resources) -> bool {
+        self.contain([asked.gpus, asked.cpus, asked.memory])
+    }
+
+    fn contain(&self, [gpus, cpus, memory]: [u64; 3]) -> bool {
+        self.0.iter().any(|gap| gap[0] >= gpus && gap[1] >= cpus && gap[2] >= memory)
+    }
+}

@@ -1,0 +1,136 @@
+//! Tests of the placement by resources. The scripts of the rules M1 to M5 show whole nodes.
+
+use super::*;
+use crate::state::{Resources, TaskDefinition, WorkerOffer};
+use crate::version::{Build, Version};
+
+#[test]
+fn a_task_takes_the_tightest_fit_and_leaves_the_gpus() {
+    let mut bench = with_offers(&[("cpus", 2), ("gpus", 1)], &[("cpus", 4), ("seats", 1)]);
+    let tasks = [("cpus", 2), ("cpus", 2), ("cpus", 2), ("cpus", 1), ("seats", 1), ("seats", 1), ("gpus", 1)];
+    let tasks = tasks.map(|asked| bench.ask(asked, 0));
+    assert_eq!(tasks.map(|task| bench.worker(task)), [Some(C), Some(C), Some(B), None, Some(C), None, Some(B)]);
+}
+
+#[test]
+fn a_task_that_is_too_large_for_all_workers_earmarks_none() {
+    let mut bench = with_offers(&[("cpus", 2)], &[]);
+    let tasks = [3, 1, 1].map(|cpus| bench.ask(("cpus", cpus), 0));
+    assert_eq!(tasks.map(|task| bench.worker(task)), [None, Some(B), Some(B)]);
+}
+
+#[test]
+fn large_tasks_earmark_one_worker_but_all_against_a_lower_priority() {
+    for (priority, worker) in [(0, Some(C)), (1, None)] {
+        let mut bench = nearly_full();
+        bench.ask(("cpus", 4), priority);
+        bench.ask(("cpus", 4), priority);
+        let small = bench.ask(("cpus", 1), 0);
+        assert_eq!(bench.worker(small), worker);
+    }
+}
+
+#[test]
+fn a_task_earmarks_a_second_worker_after_ten_minutes() {
+    let mut bench = nearly_full();
+    let [large, first, second] = [4, 1, 1].map(|cpus| bench.ask(("cpus", cpus), 0));
+    for _ in 0..601 {
+        bench.wait(Duration::from_secs(1));
+        bench.hello_with(B, &[("cpus", 4)]);
+        bench.hello_with(C, &[("cpus", 4)]);
+    }
+    bench.complete(first);
+    assert_eq!(bench.worker(second), None);
+    bench.complete(TaskId(2));
+    assert_eq!([large, second].map(|task| bench.worker(task)), [Some(C), Some(B)]);
+}
+
+#[test]
+fn a_large_task_starts_amid_small_ones_of_a_higher_priority() {
+    let mut bench = with_offers(&[("cpus", 2)], &[]);
+    let mut running = std::collections::VecDeque::from([1; 3].map(|cpus| bench.ask(("cpus", cpus), 1)));
+    let large = bench.ask(("cpus", 2), 0);
+    let starts = (0..40).any(|_| {
+        running.push_back(bench.ask(("cpus", 1), 1));
+        bench.complete(running.pop_front().unwrap());
+        bench.is_granted(large)
+    });
+    assert!(starts);
+}
+
+#[test]
+fn an_earmark_behind_a_parent_is_suspended_after_ten_minutes() {
+    let mut bench = with_offers(&[("memory", 4)], &[]);
+    let [_parent, _large, small] = [1, 4, 1].map(|bytes| bench.ask(("memory", bytes), 0));
+    let offer = WorkerOffer { held_by_parents: Resources::from_iter([("memory", 1)]), ..offering(&[("memory", 4)]) };
+    let waited = (1..700).find(|_| {
+        bench.wait(Duration::from_secs(1));
+        bench.hello_offering(B, offer.clone().into(), &[]);
+        bench.settle();
+        bench.is_granted(small)
+    });
+    assert_eq!(waited, Some(600));
+}
+
+#[test]
+fn neither_the_next_master_nor_the_log_grants_the_gpu_of_a_stopping_attempt() {
+    let mut bench = with_offers(&[("gpus", 1)], &[]);
+    let [first, task] = [1; 2].map(|gpus| bench.ask(("gpus", gpus), 0));
+    bench.operate(Operation::Cancel { task: first, reason: String::new() });
+    bench.begin(2);
+    bench.hello_with(B, &[("gpus", 1)]);
+    bench.wait(Duration::from_secs(1));
+    let (attempt, session) = (Attempt { task, number: 1 }, bench.session(B));
+    let grant = Command::Master(MasterCommand::Assign { attempt, session });
+    assert!(!bench.proposed().contains(&grant));
+    bench.commit(&[grant]);
+    assert!(!bench.is_granted(task));
+}
+
+/// Returns a master whose two workers have one of four processors free.
+fn nearly_full() -> Bench {
+    let mut bench = with_offers(&[("cpus", 4)], &[("cpus", 4)]);
+    bench.ask(("cpus", 3), 0);
+    bench.ask(("cpus", 3), 0);
+    bench
+}
+
+fn with_offers(of_b: &[(&str, u64)], of_c: &[(&str, u64)]) -> Bench {
+    let mut bench = Bench::new();
+    bench.commit(&Vec::from_iter((2..=Version::V8.0).map(|next| Command::Raise { version: Version(next) })));
+    bench.hello_with(B, of_b);
+    bench.hello_with(C, of_c);
+    bench
+}
+
+fn offering(offered: &[(&str, u64)]) -> WorkerOffer {
+    let build = Some(Build { speaks: Version::V8, release: "1".into() });
+    WorkerOffer { slots: 8, build, resources: offered.iter().copied().collect(), ..offer().into() }
+}
+
+impl Bench {
+    fn hello_with(&mut self, node: NodeId, offered: &[(&str, u64)]) {
+        self.hello_offering(node, offering(offered).into(), &[]);
+        self.settle();
+    }
+
+    fn ask(&mut self, asked: (&str, u64), priority: i32) -> TaskId {
+        let mut task = TaskDefinition::from(TaskSpec { priority, ..echo() });
+        task.options.resources = Resources::from_iter([asked]);
+        let Answer::Submitted(submitted) = self.operate(Operation::submit(vec![task])) else {
+            panic!("it was refused")
+        };
+        self.settle();
+        submitted[0].task
+    }
+
+    fn complete(&mut self, task: TaskId) {
+        let (node, Held { fence, .. }) = self.grant(task);
+        self.hear(node, ToMaster::Finish { task, fence, outcome: done() });
+        self.settle();
+    }
+
+    fn worker(&self, task: TaskId) -> Option<NodeId> {
+        self.is_granted(task).then(|| self.grant(task).0)
+    }
+}

@@ -1,0 +1,56 @@
+//! The resources that attempts hold.
+//!
+//! # Invariants
+//!
+//! * A grant fits into the recorded offer of its worker, beside the live and stopping attempts there (M1). The master
+//!   counts them, too, but an offer may shrink while its grant is in flight.
+
+use std::collections::BTreeMap;
+
+use crate::mutants::{Bug, is_on};
+use crate::state::bounds::fitting_page;
+use crate::state::tasks::Tasks;
+use crate::state::{Refused, Resources, StoppingAttempt, WorkerOffer};
+use crate::types::{SessionId, TaskId};
+
+impl Tasks {
+    /// Refuses a grant whose resources are not free under this session.
+    pub(in crate::state) fn check_resources(
+        &self,
+        task: TaskId,
+        session: SessionId,
+        offer: &WorkerOffer,
+    ) -> Result<(), Refused> {
+        // This spares most clusters the decoding of the record.
+        if !self.waiting.has_resources() && !self.returned.contains(&task) {
+            return Ok(());
+        }
+        let Some(asked) = self.resources_of(task).filter(|_| !is_on(Bug::GrantsBeyondOffer)) else { return Ok(()) };
+        let live = self.held_resources.range((session, TaskId(0))..=(session, TaskId(u64::MAX)));
+        let mut used: Resources = live.map(|(_, held)| held).sum();
+        let stopping = self.stopping.under(session).filter(|_| !is_on(Bug::GrantsWhileStopping));
+        stopping.filter_map(|it| self.resources_of(it.attempt.task)).for_each(|held| used += &held);
+        if offer.free_beside(&used).covers(&asked) { Ok(()) } else { Err(Refused::Busy) }
+    }
+
+    /// Returns the resources of the live and stopping attempts, for a page of the sessions after this one.
+    pub(in crate::state) fn used_resources(&self, after: SessionId) -> Vec<(SessionId, Resources)> {
+        let mut used = BTreeMap::<SessionId, Resources>::new();
+        for ((session, _), held) in self.held_resources.range((after, TaskId(u64::MAX))..) {
+            *used.entry(*session).or_default() += held;
+        }
+        for (stopping, held) in self.stopping_resources().filter(|(stopping, _)| stopping.session > after) {
+            *used.entry(stopping.session).or_default() += &held;
+        }
+        fitting_page(used.into_iter(), |row| size_of_val(row) + row.1.bytes() as usize).collect()
+    }
+
+    /// Returns the stopping attempts that hold resources.
+    pub(in crate::state) fn stopping_resources(&self) -> impl Iterator<Item = (StoppingAttempt, Resources)> {
+        self.all_stopping().into_iter().filter_map(|it| Some((it, self.resources_of(it.attempt.task)?)))
+    }
+
+    pub(in crate::state::tasks) fn resources_of(&self, task: TaskId) -> Option<Resources> {
+        self.records.get(&task)?.record().options.resources()
+    }
+}

@@ -1,0 +1,56 @@
+//! The resources and the GPUs that the attempts of one worker hold.
+//!
+//! The master counts them, too. But it cannot know all: a handler may outlast its session, and an offer may shrink
+//! while a grant is in flight.
+//!
+//! # Invariants
+//!
+//! * An attempt holds its allocation until its handler has returned.
+//! * An attempt starts only if its amounts are free, and no GPU is in two allocations (M2).
+
+use std::collections::BTreeMap;
+
+use crate::mutants::{Bug, is_on};
+use crate::state::Resources;
+use crate::types::{Fence, SessionId};
+
+/// The part of a worker that one attempt may use. It is empty if the task names no resources.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Allocation {
+    /// The amounts.
+    pub resources: Resources,
+    /// The ids of its GPUs. `None` if the worker offers none.
+    pub gpu_ids: Option<Vec<String>>,
+}
+
+/// The allocations that are not empty, each with the session of its attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Allocations(BTreeMap<Fence, (SessionId, Allocation)>);
+
+impl Allocations {
+    /// Returns an allocation of these amounts, if they are free at a worker with this capacity and these GPUs.
+    pub(super) fn find(&self, resources: Resources, mut capacity: Resources, gpu_ids: &[String]) -> Option<Allocation> {
+        capacity -= &self.sum(|_, _| true);
+        let held = || self.0.values().flat_map(|(_, held)| held.gpu_ids.iter().flatten());
+        let free = gpu_ids.iter().filter(|id| !held().any(|held| held == *id));
+        let gpu_ids = (!gpu_ids.is_empty()).then(|| free.take(resources.gpus as usize).cloned().collect());
+        (capacity.covers(&resources) || is_on(Bug::TrustsTheGrant)).then_some(Allocation { resources, gpu_ids })
+    }
+
+    pub(super) fn insert(&mut self, fence: Fence, session: SessionId, allocation: &Allocation) {
+        if !allocation.resources.is_empty() {
+            self.0.insert(fence, (session, allocation.clone()));
+        }
+    }
+
+    pub(super) fn remove(&mut self, fence: Fence) {
+        self.0.remove(&fence);
+    }
+
+    /// Returns the amounts of some attempts together.
+    pub(super) fn sum(&self, counts: impl Fn(Fence, SessionId) -> bool) -> Resources {
+        let counted = self.0.iter().filter(|&(&fence, &(session, _))| counts(fence, session));
+        counted.map(|(_, (_, held))| &held.resources).sum()
+    }
+}

@@ -1,0 +1,89 @@
+//! The laws of resources: for the grants in the log (M1), for the handlers that run (M2), and for progress (M4, M5).
+
+use protocol::state::{ClusterChange, Depth, MasterView, Need, Query, Resources, State, WorkerOffer};
+use protocol::worker::{Allocation, Run};
+use protocol::{Epoch, Fence, SessionId};
+
+use crate::checks::check::Verdict;
+use crate::checks::progress::{LiveWorker, ready_tasks};
+
+/// An attempt whose handler has not returned.
+#[derive(Clone)]
+pub struct Holder {
+    pub allocation: Allocation,
+    /// True if it has ever lent its processors.
+    pub has_lent: bool,
+}
+
+/// Checks that a grant fits into the offer in the log.
+pub fn grant_fits(change: &ClusterChange, state: &State) -> Verdict {
+    let ClusterChange::Assigned(granted) = change else { return Ok(()) };
+    let asked = granted.options.unpack().resources;
+    let Some(grant) = granted.assigned.filter(|_| !asked.is_empty()) else { return Ok(()) };
+    let answer = state.query(&Query::UsedResources { after: SessionId(grant.session.0 - 1) });
+    let (_, mut used) = Vec::<(SessionId, Resources)>::try_from(answer).expect("the answer fits").remove(0);
+    used -= &asked;
+    let worker = state.master_view(Epoch(0)).nodes.into_iter().find(|it| it.session == grant.session);
+    let fits = worker.is_some_and(|it| it.offer.free_beside(&used).covers(&asked));
+    fits.then_some(()).ok_or_else(|| format!("M1 {} is granted {asked} beside {used}", grant.node))
+}
+
+impl Holder {
+    /// Returns the holder for an attempt that starts, and checks that it fits beside the others of its worker.
+    pub fn start<'a>(
+        run: &Run,
+        others: impl Iterator<Item = &'a Self>,
+        (mut free, mut gpu_ids): (Resources, Vec<String>),
+    ) -> (Self, Verdict) {
+        let (asked, got) = (&run.options.resources, run.allocation.gpu_ids.as_deref().unwrap_or_default());
+        for other in others {
+            free -= &other.held(other.has_lent);
+            gpu_ids.retain(|id| !other.allocation.gpu_ids.iter().flatten().any(|held| held == id));
+        }
+        let fits = free.covers(asked) && gpu_ids.iter().filter(|id| got.contains(id)).count() as u64 == asked.gpus;
+        let why = || format!("M2 {} starts with {asked} {got:?}, and free is {free} {gpu_ids:?}", run.grant.attempt);
+        (Self { allocation: (*run.allocation).clone(), has_lent: false }, fits.then_some(()).ok_or_else(why))
+    }
+
+    fn held(&self, lends: bool) -> Resources {
+        let mut held = self.allocation.resources.clone();
+        held.cpus *= u64::from(!lends);
+        held
+    }
+}
+
+/// Returns true if a worker has the resources for a task, and no reason to keep them for another one.
+pub fn has_spare(need: &Need, worker: &LiveWorker, offer: &WorkerOffer, view: &MasterView) -> bool {
+    if need.resources.is_empty() {
+        return true;
+    }
+    let (mut free, mut attainable) = (offer.resources.clone(), offer.resources.clone());
+    let held_by = |fence: &Fence| {
+        let live = view.tasks.iter().find(|task| task.assigned.is_some_and(|grant| grant.fence == *fence));
+        live.map(|task| task.options.unpack().resources).or_else(|| view.stopping_resources.get(fence).cloned())
+    };
+    for fence in &worker.attempts {
+        let mut held = held_by(fence).unwrap_or_default();
+        if worker.lenders.contains(fence) {
+            held.cpus = 0;
+            attainable -= &held;
+        }
+        free -= &held;
+    }
+    let may_keep = |other: Need| {
+        other.is_met_by(offer)
+            && (attainable.covers(&other.resources) || need.depth == Depth::TOP)
+            && !free.covers(&other.resources)
+            && (free.covers(&devices(&other)) || !devices(need).is_empty())
+    };
+    free.covers(&need.resources) && !ready_with_resources(view).any(may_keep)
+}
+
+/// Returns the needs of the ready tasks that ask for resources.
+pub fn ready_with_resources(view: &MasterView) -> impl Iterator<Item = Need> {
+    ready_tasks(view).map(|(_, need)| need).filter(|need| !need.resources.is_empty())
+}
+
+fn devices(need: &Need) -> Resources {
+    need.resources.iter().filter(|(name, _)| !["cpus", "memory"].contains(name)).collect()
+}

@@ -1,0 +1,57 @@
+//! Tests of the way of amounts from the command line to a command.
+
+use api::types::ClusterProblems;
+use serde_json::json;
+
+use super::{node, run, submit};
+use crate::command_line::{ask, err};
+
+#[test]
+fn a_command_learns_its_amounts_and_may_choose_its_threads_but_not_its_gpus() {
+    let cluster = node(&["--cpus=4", "--memory=2GiB", "--gpu-ids=7"]);
+    let script = "echo $TENURE_TASK_CPUS,$OMP_NUM_THREADS,$TENURE_TASK_MEMORY,$CUDA_VISIBLE_DEVICES";
+    assert_eq!(submit(&cluster, &["--cpus=3", "--memory=1GiB", "--gpus=1", "--wait"], script), "3,3,1073741824,7");
+    assert_eq!(submit(&cluster, &["--wait"], "echo ${TENURE_TASK_CPUS-none}"), "none");
+
+    let env = json!({ "OMP_NUM_THREADS": "1", "CUDA_VISIBLE_DEVICES": "0" });
+    let input = json!({ "command": ["sh", "-c", script], "env": env }).to_string();
+    assert_eq!(run(&cluster, &["submit", "exec", &input, "--cpus=2", "--gpus=1", "--wait"]), "2,1,,7");
+}
+
+#[test]
+fn a_task_that_is_too_large_names_the_amount_and_holds_up_no_other() {
+    let cluster = node(&["--memory=2GiB"]);
+    let large = submit(&cluster, &["--memory=64GiB"], "true");
+    assert_eq!(submit(&cluster, &["--memory=2GiB", "--wait"], "echo fits"), "fits");
+    let explained = run(&cluster, &["explain", &large]);
+    assert!(explained.contains("memory=64GiB"), "{explained}");
+    cluster.until("a problem names the amount", || {
+        let found = cluster.wait(cluster.http().get::<ClusterProblems>("/v1/problems")).expect("the node answers");
+        found.problems.iter().any(|one| one.code.as_str() == "no-worker" && one.message.contains("memory=64GiB"))
+    });
+}
+
+#[test]
+fn a_mistaken_amount_is_refused_with_advice() {
+    let cluster = node(&[]);
+    for (flag, advice) in [
+        ("--cpus=0.5", "whole number"),
+        ("--gpus=0,1", "whole number"),
+        ("--resource=gpu=1", "use --gpus"),
+        ("--resource=CPUs=1", "use --cpus"),
+        ("--resource=mem=1GiB", "use --memory"),
+    ] {
+        let refusal = err(&ask(&cluster, &["submit", "exec", flag, "--", "true"]));
+        assert!(refusal.contains(advice), "{flag}: {refusal}");
+    }
+}
+
+#[test]
+fn the_runs_of_a_schedule_have_its_resources() {
+    let cluster = node(&["--cpus=4", "--gpu-ids=7"]);
+    let runs = cluster.ledger("runs");
+    let script = runs.append("$TENURE_TASK_CPUS $CUDA_VISIBLE_DEVICES");
+    run(&cluster, &["schedule", "add", "train", "--every=1s", "--cpus=3", "--gpus=1", "--", "sh", "-c", &script]);
+    cluster.until("it has run", || !runs.lines().is_empty());
+    assert_eq!(runs.lines()[0], "3 7");
+}

@@ -1,0 +1,67 @@
+//! Tests of the measurement of commands, and of the limit of their memory.
+
+use std::time::Duration;
+
+use api::types::{Task, TaskState};
+use tenure::builtin::exec::Usage;
+
+use super::{node, run, submit, worker};
+use crate::support::TestCluster;
+
+#[test]
+fn a_command_that_outgrows_its_memory_fails_once_and_its_neighbour_goes_on() {
+    let cluster = node(&["--memory=1GiB"]);
+    let runs = cluster.ledger("runs");
+    // The sizes of these processes add up to more than the limit, but they share their pages.
+    let forks = format!("for _ in $(seq 20); do (sleep 600; :) & done; {}", runs.append("forked"));
+    let script = format!("text=$(head -c 4M /dev/zero | tr '\\0' x); {forks}; {}", runs.until_open());
+    let neighbour = submit(&cluster, &["--memory=48MiB"], &script);
+    cluster.until("the neighbour runs", || runs.lines().len() == 1);
+
+    let large = submit(&cluster, &["--memory=32MiB", "--retries=3"], &format!("{HOLD_20_MIB} & {HOLD_20_MIB}"));
+    assert_out_of_memory(&cluster, &large, "32MiB");
+    let peak = usage(&cluster, &large).peak_memory.expect("it was sampled");
+    assert!((32 << 20..48 << 20).contains(&peak), "{peak}");
+    runs.open();
+    assert_eq!(cluster.ended(&neighbour).state, TaskState::Done);
+}
+
+#[test]
+fn the_program_of_a_worker_has_the_same_limit() {
+    let cluster = node(&[]);
+    let _worker = worker(&cluster, &["--memory=1GiB"], HOLD_20_MIB);
+    assert_out_of_memory(&cluster, &run(&cluster, &["submit", "job", "--queue", "--memory=8MiB"]), "8MiB");
+}
+
+#[test]
+fn an_ended_command_shows_the_processor_time_of_its_children() {
+    let cluster = node(&[]);
+    let task = submit(&cluster, &[], "(ulimit -t 1; while :; do :; done); true");
+    assert_eq!(cluster.ended(&task).state, TaskState::Done);
+    let time = usage(&cluster, &task).cpu_time.expect("it was measured");
+    assert!((Duration::from_millis(500)..Duration::from_secs(2)).contains(&time), "{time:?}");
+}
+
+#[test]
+fn the_kernel_prefers_a_command_to_its_node_when_memory_runs_out() {
+    let cluster = node(&[]);
+    let inherited = std::fs::read_to_string("/proc/self/oom_score_adj").expect("this is Linux");
+    let scores = submit(&cluster, &["--wait"], "cat /proc/$PPID/oom_score_adj /proc/self/oom_score_adj; true");
+    assert_eq!(scores, format!("{inherited}1000"));
+}
+
+#[track_caller]
+fn assert_out_of_memory(cluster: &TestCluster, task: &str, limit: &str) {
+    let ended = cluster.ended(task);
+    assert_eq!((ended.state, ended.attempts), (TaskState::Failed, 1));
+    let shown = run(cluster, &["task", "get", task]);
+    assert!(shown.contains(&format!("out of memory: the task asked for {limit}, and was killed at ")), "{shown}");
+}
+
+fn usage(cluster: &TestCluster, task: &str) -> Usage {
+    let shown: Task = serde_json::from_str(&run(cluster, &["task", "get", task, "-o", "json"])).expect("it is a task");
+    Usage::parse(&shown.output().expect("it has ended")).expect("it has a usage")
+}
+
+/// A script that fills a buffer, and then waits for a pipe that is never read.
+const HOLD_20_MIB: &str = "dd if=/dev/zero bs=20M count=1 | sleep 600";
