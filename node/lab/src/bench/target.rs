@@ -55,7 +55,7 @@ use Target::{AtLeast, AtMost};
 
 /// All targets. Times are in milliseconds, those of decisions in microseconds, rates per second, memory in MiB, and processor time in percent of one
 /// processor.
-const TARGETS: [(&str, Target); 79] = [
+const TARGETS: [(&str, Target); 80] = [
     ("kv.write_1.p50", AtMost(0.5)),
     ("kv.write_128.per_s", AtLeast(20_000.0)),
     ("kv.write_512.per_s", AtLeast(30_000.0)),
@@ -124,6 +124,7 @@ const TARGETS: [(&str, Target); 79] = [
     ("backlog.master_killed_task.ratio", AtMost(3.0)),
     ("backlog.restart.median", AtMost(5000.0)),
     ("decisions.p50", AtMost(50.0)),
+    ("decisions.sizes.ratio", AtMost(3.0)),
     // Encryption may cost 15 %.
     ("secure.kv.write_1.p50.ratio", AtMost(1.15)),
     ("secure.kv.write_128.per_s.ratio", AtLeast(0.85)),
