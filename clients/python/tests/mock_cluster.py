@@ -49,7 +49,7 @@ class MockCluster:
                 self.drop(id)
 
     def drop(self, id: str) -> None:
-        del self.workers[id]
+        self.workers.pop(id)["kinds"] = []  # Its open poll gets no task.
         for task in self.tasks.values():
             if task["state"] == "assigned" and task["worker"] == id:
                 task.update(state="pending", worker=None)
@@ -167,7 +167,7 @@ class MockCluster:
     def assign(self, task: dict[str, Any], id: str) -> dict[str, Any]:
         self.fence += 1
         task.update(state="assigned", worker=id, fence=self.fence, attempts=task["attempts"] + 1)
-        fields = ("id", "fence", "kind", "once_key", "checkpoint")
+        fields = ("id", "fence", "kind", "once_key", "checkpoint", "resources", "gpu_ids", "env")
         given: dict[str, Any] = {name: task[name] for name in fields if name in task}
         attempt = f"{task['id']}#{task['attempts']}"
         if task.get("message"):

@@ -59,6 +59,8 @@ class Attempt:
         headers: Mapping[str, str] | None = None,
         parent: str | None = None,
         planned_at: datetime | None = None,
+        resources: Mapping[str, int] | None = None,
+        gpu_ids: Sequence[str] = (),
     ) -> None:
         #: The id of the task, such as ``t42``.
         self.task = task
@@ -72,6 +74,10 @@ class Attempt:
         self.parent = parent
         #: The planned time of the run, if a schedule has submitted the task.
         self.planned_at = planned_at
+        #: The amounts that it may use, by name. ``memory`` is in bytes.
+        self.resources: Mapping[str, int] = resources or {}
+        #: The ids of its GPUs. A child process sees only these, and CUDA numbers them from 0 there.
+        self.gpu_ids = list(gpu_ids)
         #: A number that is larger than that of every earlier attempt. A storage system can refuse lower ones.
         self.fence = fence
         self._once_key = once_key

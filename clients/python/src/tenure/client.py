@@ -16,6 +16,7 @@ from ._claims import acquire
 from ._ends import Ends
 from ._find import find
 from ._forms.fields import decoded, record
+from ._forms.resources import Resources
 from ._http import Transport, escape
 from ._tokens import Hidden
 from .actors import Actor, Actors
@@ -136,6 +137,9 @@ class Client:
         priority are taken in turns between tenants. ``limits`` names limits under which the task runs, and only one
         task runs at a time for each value of ``one_per``. The task waits if no worker runs its kind yet.
 
+        ``resources`` has the amounts that a worker sets aside for the task, such as ``{"cpus": 4, "memory": "8GiB",
+        "gpus": 1, "licence": 1}``. They replace those of the decorator name by name, and zero removes one.
+
         It starts at ``start`` at the earliest, and fails if it has not ended by the ``deadline``. Both are a date or a
         time from now. It starts when the tasks in ``after`` are done, and fails if one of them ends without a result.
         Those in ``after_any`` may end in any way.
@@ -215,23 +219,27 @@ class Client:
         return self.task(id).result(timeout)
 
     @overload
-    def map(self, kind: str, inputs: Iterable[Any]) -> Iterator[Any]: ...
+    def map(self, kind: str, inputs: Iterable[Any], *, resources: Resources | None = None) -> Iterator[Any]: ...
 
     @overload
-    def map(self, kind: Callable[[A], Coroutine[Any, Any, T]], inputs: Iterable[A]) -> Iterator[T]: ...
+    def map(
+        self, kind: Callable[[A], Coroutine[Any, Any, T]], inputs: Iterable[A], *, resources: Resources | None = None
+    ) -> Iterator[T]: ...
 
     @overload
-    def map(self, kind: Callable[[A], T], inputs: Iterable[A]) -> Iterator[T]: ...
+    def map(
+        self, kind: Callable[[A], T], inputs: Iterable[A], *, resources: Resources | None = None
+    ) -> Iterator[T]: ...
 
-    def map(self, kind: Any, inputs: Iterable[Any]) -> Iterator[Any]:
+    def map(self, kind: Any, inputs: Iterable[Any], *, resources: Resources | None = None) -> Iterator[Any]:
         """Run a task for every input, and yield the results in the order of the inputs.
 
         At most 1000 tasks are open at the same time, so there may be any number of inputs. If the iterator is closed
-        early, they are cancelled.
+        early, they are cancelled. Each asks for the ``resources``, as with :meth:`submit`.
         """
         from .executor import Executor
 
-        executor = Executor(client=self)
+        executor = Executor(client=self, resources=resources)
         try:
             yield from executor.map(kind, inputs, buffersize=1000)
         finally:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._calls.describe import describe
 from ._fork import PerProcess, process
+from ._forms.resources import Resources, amounts_of
 from ._sender import CLOSED, Sender, TaskFuture
 from .client import Client
 from .tasks import Call
@@ -33,12 +34,14 @@ class Executor(BaseExecutor):
     ``with tenure.Executor() as ex: ex.map(f, xs)`` returns each result once, whatever node or worker dies meanwhile.
     Failed functions are tried again: see ``retries`` of :func:`tenure.task`. A future that has failed for good raises
     :class:`tenure.TaskFailed`. A future can be cancelled until a worker has its task.
+    Each task asks for the ``resources``, as with :meth:`tenure.Client.submit`.
 
     After a ``fork``, both processes can submit. A future and a shutdown concern only the process that made them.
     An executor that is dropped without a shutdown still ends its futures, and then frees its thread.
     """
 
-    def __init__(self, *, client: Client | None = None) -> None:
+    def __init__(self, *, client: Client | None = None, resources: Resources | None = None) -> None:
+        self._options = {"resources": amounts_of(resources)} if resources else {}
         used, first = client or Client(), process()
         self._nodes = used.nodes
         self._is_closed = False
@@ -188,7 +191,7 @@ class Executor(BaseExecutor):
             raise
 
     def _add(self, call: Call[Any]) -> TaskFuture[Any]:
-        new = describe(call, self._nodes)
+        new = describe(call, self._nodes, self._options)
         if self._is_closed:
             raise RuntimeError(CLOSED)
         return self._sender.get().add(new)

@@ -17,6 +17,7 @@ import sysconfig
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -25,6 +26,7 @@ from types import ModuleType
 from typing import Any, Union
 from unittest import mock
 
+from ._forms.resources import Resources, amounts_of
 from ._http import Transport
 from ._lifeline import Tied
 from ._worker.modules import functions_of
@@ -38,12 +40,20 @@ Tasks = Union[Callable[..., Any], ModuleType, str]
 
 
 @contextmanager
-def cluster(*tasks: Tasks, nodes: int = 1, slots: int | None = None, processes: int | None = None) -> Iterator[Client]:
+def cluster(
+    *tasks: Tasks,
+    nodes: int = 1,
+    slots: int | None = None,
+    processes: int | None = None,
+    resources: Resources | None = None,
+) -> Iterator[Client]:
     """Start an empty cluster and a worker for these tasks, and yield a client.
 
     Within the block, each :class:`tenure.Client` that names no cluster uses this one, and so do new programs. The
     functions run in threads of this process, so that they see its mocks, unless ``processes`` is given. The binary is
     ``TENURE_BINARY``, or the ``tenure`` of this environment or of ``PATH``.
+
+    The worker offers the ``resources``. By default, it claims to have all that the decorators ask for together.
     """
     functions = _functions(tasks)
     with ExitStack() as stack:
@@ -56,7 +66,8 @@ def cluster(*tasks: Tasks, nodes: int = 1, slots: int | None = None, processes: 
         _wait_for_version(client)
         stack.enter_context(mock.patch.object(Transport, "test_place", client._http.place))
         if tasks:
-            stack.enter_context(_running(Worker(functions, slots=slots, processes=processes, client=client)))
+            offer = _offer_for(functions, resources)
+            stack.enter_context(_running(Worker(functions, slots=slots, processes=processes, client=client, **offer)))
         yield client
 
 
@@ -74,6 +85,16 @@ def _functions(tasks: tuple[Tasks, ...]) -> list[TaskFunction[Any, Any]]:
     given = [importlib.import_module(one) if isinstance(one, str) else one for one in tasks]
     modules = [one for one in given if not callable(one)]
     return [*map(as_task, filter(callable, given)), *functions_of(*modules)]
+
+
+def _offer_for(functions: list[TaskFunction[Any, Any]], resources: Resources | None) -> dict[str, Any]:
+    if resources is not None:
+        return {"resources": resources}
+    total: Counter[str] = Counter()
+    for function in functions:
+        total.update(amounts_of(function._declared.get("resources", {})))
+    total["memory"] += total["memory"] // 8  # The cluster rounds the memory of a task up by so much at most.
+    return {"resources": total, "gpu_ids": range(total["gpus"])}
 
 
 def _binary() -> str:

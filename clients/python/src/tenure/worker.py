@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from ._forms.resources import Resources
 from ._worker import modules
 from ._worker.children import ChildThread
+from ._worker.offer import offer_of
 from ._worker.pool import Plan
 from ._worker.reports import Notes
 from ._worker.signals import draining
@@ -21,6 +24,10 @@ class Worker:
     Without ``processes``, they run in threads of this process, at most ``slots`` at the same time. Such a function can
     only be asked to stop. With ``processes``, so many children import the modules of the functions, and each has
     ``slots`` threads, by default one. A child is renewed after ``max_tasks`` tasks, or above ``max_memory`` bytes.
+
+    The worker offers the ``resources`` once, for all of its processes. ``gpu_ids`` names its GPUs. Only with
+    ``processes`` does a task get variables such as ``CUDA_VISIBLE_DEVICES``. In a thread, it must read
+    ``tenure.current().gpu_ids``.
 
     ``note`` gets lines about the worker and about failures.
     """
@@ -37,20 +44,26 @@ class Worker:
         ttl: float = 10.0,
         name: str | None = None,
         labels: Mapping[str, str] | None = None,
+        resources: Resources | None = None,
+        gpu_ids: Iterable[str | int] | None = None,
         note: Callable[[str], None] = lambda line: None,
     ) -> None:
-        known = by_kind(functions)
+        known, offer = by_kind(functions), offer_of(resources or {}, gpu_ids)
         if processes is not None:
             limits = {"slots": slots, "max_tasks": max_tasks, "max_memory": max_memory}
             plan = process_plan(
                 modules.sources_of(known), sorted(known), takes_all=False, processes=processes, **limits
             )
         elif max_tasks is None and max_memory is None:
-            plan = Plan(lambda listener, _: ChildThread(known, listener), False, 1, SLOTS if slots is None else slots)
+            plan = Plan(lambda listener, *_: ChildThread(known, listener), False, 1, SLOTS if slots is None else slots)
         else:
             raise ValueError("`max_tasks` and `max_memory` need `processes`")
+        if processes is None and "gpus" in offer.get("resources", ()):
+            logging.getLogger("tenure").warning(
+                "tasks in threads see all GPUs; give the worker `processes`, or use only `tenure.current().gpu_ids`"
+            )
         http, notes = (client or Client())._http, Notes(event=note, routine=lambda line: None)
-        self._supervisor = Supervisor(plan, lambda _: http, notes, ttl=ttl, name=name, labels=labels or {})
+        self._supervisor = Supervisor(plan, lambda _: http, notes, ttl=ttl, name=name, labels=labels or {}, offer=offer)
 
     def stop(self) -> None:
         """Take no more tasks. :meth:`run` returns when those that run have ended."""

@@ -26,6 +26,7 @@ SHARED = {
     **dict.fromkeys(["tenant", "limits", "one_per"], "name"),
     **dict.fromkeys(["needs", "headers"], {"a": "b"}),
     "jitter": "full",
+    "resources": {"cpus": 2},
     "at_most_once": True,
 }
 

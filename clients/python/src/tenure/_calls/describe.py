@@ -23,9 +23,9 @@ def describe(
 ) -> dict[str, Any]:
     """Call the hooks, and return the description of a new task for these nodes.
 
-    The options replace those of the decorator, but the headers of both are merged. A single task always has a key, so
-    that it can be sent again. The cluster tells the others apart by a date or a number. If the call wraps that of
-    the user, the hooks get the arguments of ``shown``.
+    The options replace those of the decorator, but the headers and resources of both are merged. A single task always
+    has a key, so that it can be sent again. The cluster tells the others apart by a date or a number. If the call wraps
+    that of the user, the hooks get the arguments of ``shown``.
     """
     (new, declared), own = _resolve(call, nodes), given(options)
     headers = {**declared.get("headers", {}), **own.get("headers", {})}

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from .._forms.fields import millis, moment
+from .._forms.resources import Resources, amounts_of, resources_field
 
 if TYPE_CHECKING:
     from ..sessions import Session
@@ -24,6 +25,7 @@ class RunOptions(TypedDict, total=False):
     keep: float | timedelta | None
     priority: int | None
     needs: Mapping[str, str] | None
+    resources: Resources | None
     tenant: str | None
     limits: str | Iterable[str]
     one_per: str | None
@@ -62,6 +64,8 @@ def given(options: Mapping[str, Any]) -> dict[str, Any]:
 def merged(general: Mapping[str, Any], specific: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options of both. The specific ones win, also over another option that would defeat them."""
     found = {**general, **_with_implied(specific)}
+    if general.get("resources") and specific.get("resources") is not None:
+        found["resources"] = {**amounts_of(general["resources"]), **amounts_of(specific["resources"])}
     if specific.get("backoff") and found.get("backoff_max") and "backoff_max" not in specific:
         found["backoff_max"] = max(found["backoff"], found["backoff_max"], key=millis)
     return found
@@ -103,6 +107,7 @@ FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "keep": lambda span: {"keep_ms": millis(span)},
     "priority": lambda number: {"priority": number},
     "needs": lambda labels: {"needs": dict(labels)} if labels else {},
+    "resources": resources_field,
     "tenant": lambda name: {"tenant": name},
     "limits": lambda names: {"limits": names} if names else {},
     "one_per": lambda name: {"one_per": name},
@@ -118,7 +123,7 @@ FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
 }
 
 #: The options that give way to a parameter with their name, because release 0.7.0 passes them to the function.
-YIELDING = frozenset({"backoff", "backoff_max", "jitter", "headers", "attached_to", "survive_outage"})
+YIELDING = frozenset({"backoff", "backoff_max", "jitter", "headers", "attached_to", "survive_outage", "resources"})
 YIELDING_IN_SCHEDULES = YIELDING | {"start", "deadline"}
 
 #: The options that a worker declares for the tasks that were submitted without them.

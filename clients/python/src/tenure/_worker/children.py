@@ -33,6 +33,8 @@ class Child:
     """The connection to a child. A message never blocks its sender, although the child may not read for long."""
 
     def __init__(self, end: socket.socket, listener: Listener) -> None:
+        #: False until :meth:`admit`. The child gets no message before, so a process imports no application.
+        self.is_admitted = False
         self._channel = Channel(end)
         self._listener = listener
         self._sending = threading.Lock()
@@ -45,6 +47,11 @@ class Child:
         """Begin to exchange messages."""
         threading.Thread(target=self._serve, name="tenure-child", daemon=True).start()
 
+    def admit(self) -> None:
+        """Let the child have its messages."""
+        self.is_admitted = True
+        self.send()
+
     def stage(self, *messages: Message) -> None:
         """Keep messages until the next :meth:`send`, so that the child wakes once for all of them."""
         with self._sending:
@@ -52,6 +59,8 @@ class Child:
 
     def send(self, *messages: Message) -> None:
         self.stage(*messages)
+        if not self.is_admitted:
+            return
         with self._sending:
             data, self._staged = self._staged, bytearray()
             if not data:
@@ -125,14 +134,15 @@ class ChildThread(Child):
 class ChildProcess(Child):
     """Runs functions in a new interpreter. A fork would copy the threads' locks, and is not safe on macOS."""
 
-    def __init__(self, setup: Setup, listener: Listener) -> None:
+    def __init__(self, setup: Setup, listener: Listener, env: Mapping[str, str] | None) -> None:
         ours, theirs = socket.socketpair()
         flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
         command = [sys.executable, *flags, "-c", _PROGRAM, str(Path(__file__).parents[2]), str(theirs.fileno())]
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "bufsize": 0}
+        variables = {**os.environ, **env} if env else None
         with theirs:
             try:
-                self._tied = Tied(command, signal.SIGKILL, pass_fds=[theirs.fileno()], **pipes)
+                self._tied = Tied(command, signal.SIGKILL, pass_fds=[theirs.fileno()], env=variables, **pipes)
             except OSError:
                 ours.close()
                 raise

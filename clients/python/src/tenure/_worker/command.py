@@ -10,12 +10,14 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from .._forms.resources import memory_of
 from .._forms.text import printable
 from .._http import Transport
 from .._lifeline import reap_orphans
 from ..client import Client
 from ..errors import TenureError
 from .cores import cores
+from .offer import offer_of
 from .reports import Notes
 from .signals import draining
 from .supervisor import Supervisor, process_plan
@@ -27,7 +29,8 @@ def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
     plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], **limits)
     notes = Notes(event=_say, routine=(lambda lines: None) if options["quiet"] else _say_all)
     try:
-        supervisor = Supervisor(plan, _connect, notes, ttl=10.0, name=options["name"], labels=dict(options["label"]))
+        labels, offer = dict(options["label"]), _offer(options)
+        supervisor = Supervisor(plan, _connect, notes, ttl=10.0, name=options["name"], labels=labels, offer=offer)
     except ValueError as error:
         _say(f"error: {error}")
         return 2
@@ -40,6 +43,11 @@ def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
         _say(f"error: {error}".rstrip(), keep="\n")
         return 3 if error.code == "unreachable" else 1
     return 0
+
+
+def _offer(options: Mapping[str, Any]) -> dict[str, Any]:
+    standard = {name: options[name] for name in ("cpus", "memory", "gpus") if options[name] is not None}
+    return offer_of({**dict(options["resource"]), **standard}, options["gpu_ids"])
 
 
 def _connect(settings: Mapping[str, str]) -> Transport:
@@ -63,6 +71,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--name", help="name in `tenure worker ls` and in histories [default: HOST:PID]")
     add("--label", type=_label, action="append", default=[], metavar="KEY=VALUE", help="a label that tasks can need")
     add("-q", "--quiet", action="store_true", help="print no lines for attempts that succeed")
+    add = parser.add_argument_group("resources that the worker offers, for all of its processes together").add_argument
+    add("--cpus", type=_amount, metavar="N", help="number of processors")
+    add("--memory", type=_memory, metavar="SIZE", help="memory, as in 32GiB")
+    add("--gpus", type=_amount, metavar="N", help="number of GPUs: the first of CUDA_VISIBLE_DEVICES, or 0 to N-1")
+    add("--gpu-ids", metavar="IDS", help="ids of the GPUs, as in 2,3")
+    add("--resource", type=_resource, action="append", default=[], metavar="NAME=N", help="an amount of your own")
 
 
 def _count(text: str) -> int:
@@ -80,6 +94,26 @@ def _size(text: str) -> int:
     if not found or not float(found[1]):
         raise argparse.ArgumentTypeError(f"{text!r} is not a size; use for example 500MB or 2GiB")
     return int(float(found[1]) * (1024 if found[3] else 1000) ** (1 + "kmgt".index(found[2])))
+
+
+def _amount(text: str) -> int:
+    if not re.fullmatch(r"[0-9]{1,18}", text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number")
+    return int(text)
+
+
+def _memory(text: str) -> int:
+    try:
+        return memory_of(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def _resource(text: str) -> tuple[str, int]:
+    name, separator, amount = text.partition("=")
+    if not name or not separator:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a resource; use for example licence=2")
+    return name, _memory(amount) if name == "memory" else _amount(amount)
 
 
 def _label(text: str) -> tuple[str, str]:

@@ -25,7 +25,7 @@ class Link:
         try:
             reply = self._register(description, repeatable=True, first=first)
         except TenureError as error:
-            if not is_unknown_field(error) or "labels" in description:
+            if not is_unknown_field(error) or "labels" in description or "resources" in description:
                 raise
             # A node of release 0.3.0 knows only these fields.
             plain = {name: description[name] for name in ("kinds", "slots", "ttl_ms")}

@@ -51,6 +51,10 @@ class Start(NamedTuple):
     planned_at: str | None = None
     #: True if the task is known to run again after it is handed back.
     may_repeat: bool = False
+    resources: dict[str, int] | None = None
+    gpu_ids: tuple[str, ...] = ()
+    #: The variables that tell libraries about these.
+    env: dict[str, str] | None = None
 
 
 class Lease(NamedTuple):

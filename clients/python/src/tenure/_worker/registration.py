@@ -190,6 +190,9 @@ class Registration:
             timeout=given.get("timeout_ms", 0) / 1000,
             planned_at=given.get("planned_at"),
             may_repeat=_may_repeat(given),
+            resources=given.get("resources"),
+            gpu_ids=tuple(given.get("gpu_ids") or ()),
+            env=given.get("env"),
         )
         run = self._held[start.fence] = Run(start, self._reports)
         self._last_fence = max(self._last_fence, start.fence)
@@ -361,11 +364,11 @@ class Registration:
         with self._changed:
             self.link.moves += 1
             self.link.is_settled.clear()
-            runs = [run for run in self._held.values() if not run.is_given_up]
-            held = [
-                {"fence": run.start.fence, "ran_ms": 0 if run.has_outcome else int((now() - run.since) * 1000)}
-                for run in runs
-            ]
+            # The next node would give away the resources of an attempt that is left out.
+            holders = [run for run in self._running() if run.is_given_up and run.start.resources]
+            for run in holders:
+                run.needs_release = True
+            held = [_moved(run) for run in self._held.values() if not run.is_given_up or run in holders]
             return {"moves": self.link.moves, "held": held, "last_fence": self._last_fence}
 
     def _lose(self) -> bool:
@@ -378,6 +381,12 @@ class Registration:
                 self._stop_in_time(run)
             self._changed.notify_all()
         return had_lease
+
+
+def _moved(run: Run) -> dict[str, Any]:
+    """Return the description of an attempt for the next node."""
+    gpus = {"gpu_ids": run.start.gpu_ids} if run.start.gpu_ids else {}
+    return {"fence": run.start.fence, "ran_ms": 0 if run.has_outcome else int((now() - run.since) * 1000), **gpus}
 
 
 def _may_repeat(given: dict[str, Any]) -> bool:

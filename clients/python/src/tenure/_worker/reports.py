@@ -198,6 +198,8 @@ class Reports:
                 if log is not None:
                     self._flush(run, log, 0.0)
                 self._deliver(run, verb, report)
+            elif run.needs_release and self._link.can_move:
+                self._deliver(run, "release", {"fence": run.start.fence, "message": "the worker had lost its lease"})
         except Lost as error:
             if verb == "complete":
                 self._notes.event(str(error))

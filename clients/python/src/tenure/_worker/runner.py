@@ -180,6 +180,10 @@ class Runner:
         if reason := green.obstacle():  # An earlier task has imported the library.
             self.channel.send(Broken(reason))
             self._finish(Failed(start.fence, reason))
+        elif start.gpu_ids and (holders := self._holders_of_gpus(job)):
+            threading.Thread(
+                target=self._work_after, args=(holders, job), name="tenure-task", daemon=threads.DAEMON
+            ).start()
         elif job.function is not None and job.function._is_async:
             self._event_loop().call_soon_threadsafe(self._start_async, job)
         elif self._is_first_idle:
@@ -201,6 +205,19 @@ class Runner:
             else:
                 self._idle.append(queue)
             self._finish(outcome)
+
+    def _holders_of_gpus(self, job: Job) -> set[int]:
+        """Return the fences of the other functions that have a GPU of this job. A thread can outlast its attempt."""
+        own, jobs = set(job.start.gpu_ids), self.jobs.copy()
+        return {fence for fence, other in jobs.items() if other is not job and own.intersection(other.start.gpu_ids)}
+
+    def _work_after(self, holders: set[int], job: Job) -> None:
+        job.attempt.log("waits for its GPUs, which the function of a stopped attempt still holds")
+        while not job.attempt.stopped.wait(WORK_PAUSE):
+            if not any(fence in self.jobs for fence in holders):
+                self._finish(copy_context().run(job.call, self._event_loop))
+                return
+        self._finish(job.failed(Stopped()))
 
     def _start_async(self, job: Job) -> None:
         running = job.spawn(job.call_async(), partial(self._finish_async, job))
@@ -234,7 +251,7 @@ class Runner:
 
     def _await_work(self, attempt: Attempt, outcome: Done | Failed) -> None:
         """Report the end of a stopped attempt when its work has ended, since the next attempt may then begin."""
-        end = now() + WORK_TIMEOUT
+        end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
         while not Work.of(attempt).has_ended() and not self._is_ending and now() < end:
             time.sleep(WORK_PAUSE)
         self._report(outcome)
@@ -259,6 +276,8 @@ class Runner:
             headers=start.headers,
             parent=start.parent,
             planned_at=date_of(start.planned_at),
+            resources=start.resources,
+            gpu_ids=start.gpu_ids,
         )
         attempt._on_wait = partial(self._lend, fence)
         return attempt
@@ -309,5 +328,5 @@ def _plain_progress(fraction: Any, text: Any) -> tuple[float | None, str]:
 #: Time in seconds between two looks at the work of a stopped attempt.
 WORK_PAUSE = 0.05
 
-#: Time in seconds after which these looks end. The supervisor has given the attempt up long before.
+#: Time in seconds after which these looks end. The supervisor gives up an attempt without resources long before.
 WORK_TIMEOUT = 30.0

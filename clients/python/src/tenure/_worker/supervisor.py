@@ -30,6 +30,7 @@ class Supervisor:
         ttl: float,
         name: str | None,
         labels: Mapping[str, str],
+        offer: Mapping[str, Any],
     ) -> None:
         if min(plan.children, plan.slots, plan.max_tasks or 1, plan.max_memory or 1) < 1:
             raise ValueError("the numbers of processes and slots, and their limits, must be at least 1")
@@ -41,6 +42,7 @@ class Supervisor:
         self._ttl = ttl
         self._name = name
         self._labels = dict(labels)
+        self._offer = offer
         self._is_stopping = threading.Event()
         self._registration: Registration | None = None
         #: Set when the cluster knows the worker.
@@ -80,8 +82,21 @@ class Supervisor:
                 if pool.ready.defaults and not registration.link.registered.get("knows_retries"):
                     self._notes.event("upgrade that node: tasks submitted by name lack the options of their decorators")
                 registration.serve(self._is_stopping)
+                self._await_resources(pool)
         finally:
             pool.close()
+
+    def _await_resources(self, pool: Pool) -> None:
+        """Wait until no function holds resources, since a new registration offers all of them."""
+
+        def holders() -> list[str]:
+            with pool.changed:
+                return [run.start.attempt for run in pool.runs() if run.start.resources]
+
+        if not self._is_stopping.is_set() and (attempts := holders()):
+            self._notes.event(f"registers again when the resources of {', '.join(attempts)} are free")
+        while holders() and not self._is_stopping.wait(0.05):
+            pass
 
     def _description(self, ready: Ready, slots: int) -> dict[str, Any]:
         host, pid = socket.gethostname(), os.getpid()
@@ -93,6 +108,7 @@ class Supervisor:
             "host": host,
             "pid": pid,
             "can_move": True,
+            **self._offer,
             **({"labels": self._labels} if self._labels else {}),
             **({"defaults": ready.defaults} if ready.defaults else {}),
         }
@@ -114,7 +130,7 @@ def process_plan(
     wanted = None if kinds is None else list(kinds)
     setup = Setup(list(modules), wanted, path, argv, max_memory is not None, async_max, takes_all)
     return Plan(
-        launch=lambda listener, is_alone: ChildProcess(setup._replace(is_alone=is_alone), listener),
+        launch=lambda listener, is_alone, env: ChildProcess(setup._replace(is_alone=is_alone), listener, env),
         has_processes=True,
         children=1 if processes is None else processes,
         slots=slots if slots is not None else SLOTS if processes is None else 1,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from .._forms.resources import Resources
 from ..attempts import Wait
 from ..tasks import Call
 from .uploads import AddOptions, JobSettings
@@ -68,9 +69,11 @@ class AsyncJob:
         """Yield all tasks in their order, or only the failed and lost ones."""
         return self._ready(self._job.tasks(failed=failed))
 
-    async def retry(self, numbers: Iterable[int] | None = None, *, lost: bool = False) -> int:
+    async def retry(
+        self, numbers: Iterable[int] | None = None, *, lost: bool = False, resources: Resources | None = None
+    ) -> int:
         """Run the failed and cancelled tasks again, or those with these numbers. Returns how many they are."""
-        return await self._call(self._job.retry, numbers, lost=lost)
+        return await self._call(self._job.retry, numbers, lost=lost, resources=resources)
 
     async def cancel(self) -> JobStatus:
         """Cancel the tasks that have not ended."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .._calls.options import given
 from .._forms.fields import check_options, record, state_of
+from .._forms.resources import Resources, amounts_of
 from .._http import Transport, escape, with_query
 from .._http.polling import PATIENCE, Steps, end_of, poll, ready
 from ..attempts import Wait
@@ -143,13 +144,17 @@ class Job:
             yield from (record(JobTask, view, state=state_of(view)) for view in page["tasks"])
             first = page.get("next")
 
-    def retry(self, numbers: Iterable[int] | None = None, *, lost: bool = False) -> int:
+    def retry(
+        self, numbers: Iterable[int] | None = None, *, lost: bool = False, resources: Resources | None = None
+    ) -> int:
         """Run the failed and cancelled tasks again, and return how many they are.
 
         ``numbers`` chooses at most 1000 ended tasks instead, also with a result. ``lost`` includes tasks that may have
-        run, and were submitted to run at most once.
+        run, and were submitted to run at most once. ``resources`` replaces their amounts by name, and zero removes one.
         """
-        body = {"lost": lost, **({} if numbers is None else {"numbers": list(numbers)})}
+        body: dict[str, Any] = {"lost": lost, **({} if numbers is None else {"numbers": list(numbers)})}
+        if resources:
+            body["resources"] = amounts_of(resources)
         retried, after = 0, 0
         while True:
             # A second request would also run the tasks that have failed since the first, so this is not repeated.

@@ -84,7 +84,13 @@ def run_here(call: Call[Any], new: Mapping[str, Any]) -> None:
     function = as_task(call.kind)
     args, kwargs = function._arguments(new["payload_text"].encode())
     attempt = Attempt(
-        task="t0", attempt="t0#1", fence=0, once_key=new["once_key"], kind=new["kind"], headers=new.get("headers", {})
+        task="t0",
+        attempt="t0#1",
+        fence=0,
+        once_key=new["once_key"],
+        kind=new["kind"],
+        headers=new.get("headers", {}),
+        resources=new.get("resources"),
     )
     context = copy_context()
     context.run(CURRENT.set, attempt)
@@ -101,6 +107,7 @@ async def _wait_for(result: Awaitable[object]) -> None:
 HINTS = {
     "no-handler": "start `manage.py tenure_worker`, and import the task in the module `tasks` of an installed app",
     "no-label": "start `manage.py tenure_worker` with its `--queue` or `--label`",
+    "too-large": "start `manage.py tenure_worker` with enough `--cpus`, `--memory` or `--gpus`",
 }
 
 #: The interval in seconds in which a process checks the workers of a kind once.

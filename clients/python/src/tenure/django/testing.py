@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from .. import testing
+from .._forms.resources import Resources
 from .._worker import modules
 from ..client import Client
 from ..worker import Worker
@@ -13,15 +14,17 @@ from ._tasks import known_queues, labels_of, make_functions
 
 
 @contextmanager
-def cluster(*, slots: int = 1) -> Iterator[Client]:
+def cluster(*, slots: int = 1, resources: Resources | None = None) -> Iterator[Client]:
     """Start an empty cluster and a worker for all tasks of the project, like :func:`tenure.testing.cluster`.
 
     The tasks run in threads of this process, so they use the database of the tests. They see only committed data, which
     needs a ``TransactionTestCase``.
     """
     make_functions()
+    functions = list(modules.find((), None).values())
+    offer = testing._offer_for(functions, resources)
     with testing.cluster() as client:
-        worker = Worker(modules.find((), None).values(), slots=slots, labels=labels_of(*known_queues()), client=client)
+        worker = Worker(functions, slots=slots, labels=labels_of(*known_queues()), client=client, **offer)
         with testing._running(worker):
             yield client
 

@@ -34,11 +34,13 @@ from ..messages import (
     Progress,
     Ready,
     Request,
+    Start,
     Stop,
     Suspended,
     Waiting,
 )
-from .processes import LAUNCH_PAUSE, SLOW_START, Plan, Processes, State
+from .environments import Environments
+from .processes import LAUNCH_PAUSE, SLOW_START, SPARE_TIME, Plan, Processes, State
 from .runs import Run
 from .suspects import Suspects
 
@@ -68,6 +70,7 @@ class Pool:
         self._is_open = False
         self._timers = threading.Event()
         self._processes = Processes(plan, self, self._timers)
+        self._environments = Environments(plan, self._processes)
         self._children = self._processes.states
 
     def open(self, is_stopping: threading.Event) -> None:
@@ -115,24 +118,32 @@ class Pool:
         return unplaced
 
     def _stage(self, run: Run) -> bool:
-        child = self._processes.apart() if self._plan.has_processes and run.start in self._suspects else None
-        child = child or self._processes.least_busy(lambda state: not state.is_retiring) or self._processes.launch()
+        is_suspect = self._plan.has_processes and run.start in self._suspects
+        child = self._child_for(run.start, is_suspect)
         if child is None:
             return False
         state = self._children[child]
-        if (
-            not state.is_ready
-            and run.start.may_repeat
-            and 0 < run.start.timeout * NEGLIGIBLE < self._processes.start_time
-        ):
+        if not state.is_ready and not self._may_await_process(run.start):
             state.expected = run.start.task
             return False
         child.stage(*([] if state.runs else [Lease(self._lease)]), run.start)
         state.runs[run.start.fence] = run
         state.given += 1
-        if state.given == self._plan.max_tasks:
+        if state.given == self._plan.max_tasks or (is_suspect and state.env):
             self._retire(child, state)
         return True
+
+    def _child_for(self, start: Start, is_suspect: bool) -> Child | None:
+        if start.env and self._plan.has_processes:
+            return self._environments.child_for(start, is_suspect=is_suspect)
+        child = self._processes.apart() if is_suspect else None
+        return child or self._processes.least_busy(lambda state: state.takes_plain) or self._processes.launch()
+
+    def _may_await_process(self, start: Start) -> bool:
+        # Each attempt may get other GPUs, and so need another process. Its task must not be handed back for ever.
+        if start.env and (start.previous or {}).get("end") == "not-held":
+            return True
+        return not (start.may_repeat and 0 < start.timeout * NEGLIGIBLE < self._processes.start_time)
 
     def renew(self, until: float) -> None:
         """Let functions run until this time."""
@@ -185,9 +196,11 @@ class Pool:
     def bury(self, child: Child, end: str) -> None:
         with self.changed:
             state = self._children.pop(child)
+            self._processes.admit()
             self._check_readiness()
             runs = list(state.runs.values())
-            if state.broken is not None or not (state.is_ready or state.is_killed):
+            cannot_start = state.broken is not None or not (state.is_ready or state.is_killed)
+            if cannot_start:
                 self._processes.pause(state.broken or f"its process {end}")
                 if state.expected is not None:
                     self._suspects.note(state.expected, False)
@@ -200,6 +213,10 @@ class Pool:
         for run in runs:
             if run.is_stopped:
                 run.end(Failed(run.start.fence, "it did not stop, so its process was ended"))
+            elif state.env and cannot_start:  # The variables may be the cause, so each attempt might end like this.
+                cause = (state.broken or f"it {end}").strip().rpartition("\n")[2]
+                why = f"the worker cannot start a process with its resources: {cause}"
+                run.end(Failed(run.start.fence, why, trace=state.broken or ""))
             elif state.is_killed:
                 run.owner.hand_back(run, "its process was ended to stop another task")
             elif len(runs) > 1 or not state.is_ready:
@@ -252,6 +269,8 @@ class Pool:
             self._stopping.pop(run, None)
             if self.has_prefetched and not state.runs:
                 self.changed.notify_all()
+            if state.env:
+                state.spare_until = now() + SPARE_TIME
             if state.is_retiring:
                 self._retire(child, state)
         return run
@@ -297,7 +316,7 @@ class Pool:
             if self._plan.has_processes:
                 del self._stopping[run]
                 self._processes.kill(child)
-            else:
+            elif not run.start.resources or self._processes.is_closed:  # Resources are held until the thread ends.
                 self._remove(child, state, run.start.fence)
                 abandoned.append(run)
         return abandoned

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from ..._clock import now
@@ -19,8 +19,8 @@ from .runs import Run
 class Plan:
     """The size of a pool, and the limits of its children."""
 
-    #: Starts a child, which is meant for one function at a time or not.
-    launch: Callable[[Listener, bool], Child]
+    #: Starts a child, which is meant for one function at a time or not, with additional variables.
+    launch: Callable[[Listener, bool, Mapping[str, str] | None], Child]
     #: False if the children are threads, which nothing can end.
     has_processes: bool
     children: int
@@ -35,6 +35,9 @@ class State:
 
     #: True if it runs only suspects, and ends with them.
     is_apart: bool
+    #: Its additional variables. It runs only attempts that have the same.
+    env: Mapping[str, str] | None = None
+    gpu_ids: frozenset[str] = frozenset()
     runs: dict[int, Run] = field(default_factory=dict)
     #: The number of them whose slots are lent.
     waiting: int = 0
@@ -51,14 +54,24 @@ class State:
     exit_at: float | None = None
     #: The last task that was handed back to await its start.
     expected: str | None = None
-    #: The time at which a process for suspects ends if it has got none.
+    #: The time at which an extra process ends if it is idle.
     spare_until: float = float("inf")
     #: The reason why it cannot start.
     broken: str | None = None
 
     @property
+    def is_extra(self) -> bool:
+        """True if it is not one of the children of the plan."""
+        return self.is_apart or bool(self.env)
+
+    @property
+    def takes_plain(self) -> bool:
+        """True if it takes attempts without variables."""
+        return not self.is_retiring and not self.env
+
+    @property
     def is_serving(self) -> bool:
-        return self.is_ready and not self.is_retiring
+        return self.is_ready and self.takes_plain
 
     @property
     def busy(self) -> int:
@@ -93,19 +106,31 @@ class Processes:
         wanted = {child: state for child, state in self.states.items() if is_wanted(state)}
         return min(wanted, key=lambda it: (not wanted[it].is_ready, wanted[it].busy, wanted[it].waiting), default=None)
 
-    def launch(self, *, is_apart: bool = False) -> Child | None:
+    def launch(
+        self, *, is_apart: bool = False, env: Mapping[str, str] | None = None, gpu_ids: Iterable[str] = ()
+    ) -> Child | None:
         try:
-            child = self._plan.launch(self._listener, is_apart or self._plan.slots == 1)
+            child = self._plan.launch(self._listener, is_apart or self._plan.slots == 1, env)
         except OSError as error:
             self.pause(str(error))
             return None
-        self.states[child] = State(is_apart, is_retiring=is_apart)
+        self.states[child] = State(is_apart, env, frozenset(gpu_ids), is_retiring=is_apart)
         child.start()
+        self.admit()
         return child
+
+    def admit(self) -> None:
+        """Let each new child begin, unless an earlier one has one of its GPUs."""
+        taken: set[str] = set()
+        for child, state in self.states.items():
+            if not child.is_admitted and taken.isdisjoint(state.gpu_ids):
+                state.since = now()
+                child.admit()
+            taken |= state.gpu_ids
 
     def replenish(self) -> None:
         """Start the children that are missing. One that retires is replaced as soon as it has a free slot."""
-        states = [state for state in self.states.values() if not state.is_apart]
+        states = [state for state in self.states.values() if not state.is_extra]
         present = sum(not state.is_retiring or state.busy >= self._plan.slots for state in states)
         for _ in range(self._plan.children - present):
             if not self.is_closed and now() >= self._next_launch:
@@ -119,6 +144,7 @@ class Processes:
     def _dismiss_if_done(self, child: Child, state: State) -> None:
         if not state.runs and state.exit_at is None:
             child.send(Exit())
+            state.is_retiring = True
             state.exit_at = now() + (EXIT_TIME if state.is_ready else 0.0)
             self._timers.set()
 
@@ -148,7 +174,7 @@ class Processes:
     def note_ready(self, state: State) -> None:
         """Note that a child has started."""
         self.start_time = now() - state.since
-        if state.is_apart:
+        if state.is_extra:
             state.spare_until = now() + SPARE_TIME
         state.is_ready = True
 
@@ -183,7 +209,7 @@ class Processes:
 #: Number of processes for suspects. Each needs the memory of a child.
 APART_MAX = 8
 
-#: Time in seconds for which such a process waits for a suspect that was handed back. Another worker may have got it.
+#: Time in seconds for which an idle extra process waits for an attempt. Another worker may have got it.
 SPARE_TIME = 60.0
 
 #: Time in seconds before the next try, if a child has not started.

@@ -47,8 +47,10 @@ class Run:
     is_suspended: bool = False
     #: The reason why the worker has stopped it, if it is to be handed back.
     recalled: str | None = None
-    #: True if it was stopped for the lack of a lease. Nothing more is said about it.
+    #: True if it was stopped for the lack of a lease. Its outcome is not reported.
     is_given_up: bool = False
+    #: True if a move has named it after that, because its function still had resources. Its end must free them.
+    needs_release: bool = False
     #: True if the worker itself has stopped it at its time limit. It fails, whatever the function returns.
     is_late: bool = False
     #: True once the function has ended. Its result may wait for the end of an outage, beyond the time limit.

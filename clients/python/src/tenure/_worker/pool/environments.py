@@ -1,0 +1,47 @@
+"""The extra processes for attempts that have variables of their own, such as ``CUDA_VISIBLE_DEVICES``.
+
+Libraries read these variables when they are loaded, and keep a GPU until their process ends. So a process has the same
+variables for its whole life, and imports the application only after the earlier processes with its GPUs have ended.
+"""
+
+from __future__ import annotations
+
+from ..children import Child
+from ..messages import Start
+from .processes import Plan, Processes, State
+
+
+class Environments:
+    """Chooses the process for such an attempt. The caller holds the lock of the pool."""
+
+    def __init__(self, plan: Plan, processes: Processes) -> None:
+        self._processes = processes
+        self._kept = max(plan.children, min(plan.children * plan.slots, KEPT))
+
+    def child_for(self, start: Start, *, is_suspect: bool) -> Child | None:
+        """Return a process with the variables of an attempt. It is a new one if none has room."""
+        is_alone = is_suspect or bool(start.gpu_ids)
+
+        def fits(state: State) -> bool:
+            has_room = not state.runs if is_alone else self._processes.room(state) > 0
+            return state.env == start.env and not state.is_retiring and has_room
+
+        return self._processes.least_busy(fits) or self._launch(start)
+
+    def _launch(self, start: Start) -> Child | None:
+        """Start a process, in place of those that have its GPUs or have been idle for longest."""
+        for child, state in self._open():
+            if not state.gpu_ids.isdisjoint(start.gpu_ids):
+                self._processes.retire(child, state)
+        others = sorted(self._open(), key=lambda pair: pair[1].spare_until)
+        idle = [(child, state) for child, state in others if not state.runs]
+        for child, state in idle[: max(0, len(others) + 1 - self._kept)]:
+            self._processes.retire(child, state)
+        return self._processes.launch(env=start.env, gpu_ids=start.gpu_ids)
+
+    def _open(self) -> list[tuple[Child, State]]:
+        return [pair for pair in self._processes.states.items() if pair[1].env and not pair[1].is_retiring]
+
+
+#: Number of such processes from which a new one replaces an idle one, unless the plan has more children or fewer slots.
+KEPT = 8

@@ -1,0 +1,1 @@
+"""Tests of the resources that tasks ask for and workers offer."""

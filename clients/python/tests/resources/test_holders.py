@@ -1,0 +1,78 @@
+"""A GPU has one holder, even with a node that gives it away too early."""
+
+import tempfile
+import threading
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from mock_cluster import MockCluster
+from real_cluster import TESTS, RealCluster, is_alive
+
+import tenure
+from tenure.testing import _environment, _running
+
+
+class Holders(RealCluster):
+    def setUp(self) -> None:
+        self.stack = ExitStack()
+        self.addCleanup(self.stack.close)
+        self.folder = Path(self.stack.enter_context(tempfile.TemporaryDirectory()))
+        self.cluster = self.stack.enter_context(MockCluster())
+        self.client = self.stack.enter_context(tenure.Client(self.cluster.nodes))
+        self.stack.enter_context(_environment({"TENURE_NODES": self.cluster.nodes[0]}))
+
+    def give(self, gpus: str, kind: str, *args: Any) -> tenure.Task[Any]:
+        """Submit a task whose attempts get these GPUs."""
+        task, ids = self.client.submit("not yet", *args, retries=0), gpus.split(",")
+        env = {"CUDA_VISIBLE_DEVICES": gpus, "TENURE_TASK_CPUS": "1"}
+        with self.cluster.changed:
+            self.cluster.tasks[task.id].update(kind=kind, resources={"gpus": len(ids)}, gpu_ids=ids, env=env)
+            self.cluster.changed.notify_all()
+        return task
+
+    def start_processes(self) -> None:
+        self.python("-m", "tenure", "worker", str(TESTS / "resources/devices.py"), "--processes=2", "--gpu-ids=a,b")
+
+    def test_a_process_is_used_again_until_another_one_needs_its_gpu(self) -> None:
+        self.start_processes()
+        pids = [self.give(gpus, "look").result(60)["pid"] for gpus in ("a", "b", "a", "a,b", "a")]
+        assert [pids.index(pid) for pid in pids] == [0, 1, 0, 3, 4] and not any(map(is_alive, pids[:4]))
+        assert self.client.submit("look").result(60)["pid"] not in pids
+        assert [worker["resources"] for worker in self.cluster.workers.values()] == [{"gpus": 2}]
+
+    def test_the_process_of_a_cancelled_function_ends_first(self) -> None:
+        self.start_processes()
+        first, holder = self.give("a", "look").result(60), self.give("a", "hold", "begun")
+        self.until((self.folder / "begun").exists)
+        holder.cancel()
+        assert self.give("a", "look").result(60)["ids"] == ["a"] and not is_alive(first["pid"])
+
+    def test_an_attempt_fails_if_its_process_cannot_start(self) -> None:
+        self.start_processes()
+        with self.assertRaisesRegex(tenure.TaskFailed, "cannot start a process .* FileNotFoundError"):
+            self.give("no/such", "look").result(60)
+
+    def test_a_thread_keeps_its_gpu_after_a_stop_and_after_the_lease(self) -> None:
+        begun, notes, may_end = [], [], threading.Event()
+
+        @tenure.task
+        def train(name: str) -> None:
+            begun.append(name)
+            may_end.wait()
+
+        with self.assertLogs("tenure", "WARNING"):
+            worker = tenure.Worker([train], client=self.client, gpu_ids=["a"], note=notes.append)
+        self.stack.enter_context(_running(worker))
+        self.stack.callback(may_end.set)
+        first = self.give("a", "train", "first")
+        self.until(lambda: begun)
+        first.cancel()
+        second = self.give("a", "train", "second")
+        self.until(lambda: "log" in self.cluster.tasks[second.id])
+        with self.cluster.changed:
+            self.cluster.drop(*self.cluster.workers)
+        self.until(lambda: any("registers again when" in line for line in notes))
+        assert begun == ["first"] and not self.cluster.workers
+        may_end.set()
+        second.result(60)
