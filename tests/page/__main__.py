@@ -24,6 +24,7 @@ import history
 import keys
 import named_jobs
 import overview
+import resources
 import tasks
 import views
 from browser import Browser
@@ -49,6 +50,7 @@ def main(binary: str, pictures: Path) -> None:
         overview.check(browser, node)
         named_jobs.check(browser, node)
         history.check(browser, node)
+        resources.check(browser, node)
 
         overview.lose_quorum(browser, cluster)
         master = cluster.master()
