@@ -16,6 +16,7 @@ import job_faults
 import large_job
 import large_output
 import map_job
+import mixed_sizes
 import overwrites
 import quiet_watches
 import schedules
@@ -31,6 +32,7 @@ LOADS = {
     "map": map_job,
     "job-faults": job_faults,
     "large-job": large_job,
+    "mixed-sizes": mixed_sizes,
     "schedules": schedules,
     "upgrade": upgrade,
 }

@@ -142,7 +142,8 @@ def spawn(command: list[str], log: Path, stack: ExitStack) -> subprocess.Popen[b
 
 def environment() -> dict[str, str]:
     """Return the variables of this process, without those that would change the settings of a server or client."""
-    return {name: value for name, value in os.environ.items() if not name.startswith(("TENURE_", "ETCD_", "OTEL_"))}
+    settings = ("TENURE_", "ETCD_", "OTEL_", "CUDA_")
+    return {name: value for name, value in os.environ.items() if not name.startswith(settings)}
 
 
 def free_ports(count: int) -> list[int]:

@@ -18,12 +18,14 @@ CHUNK_BYTES = 65_536
 
 
 class Workers(Tenure):
+    slots = 4
+
     def __init__(self, binary: Path, profile: str = "lan") -> None:
         super().__init__(binary)
         self.profile = profile
 
     def arguments(self, index: int, data: Path) -> list[str]:
-        return [*super().arguments(index, data), "--allow-exec", "--slots=4", f"--profile={self.profile}"]
+        return [*super().arguments(index, data), "--allow-exec", f"--slots={self.slots}", f"--profile={self.profile}"]
 
     def command(self, *words: str) -> list[str]:
         """Return a call of `tenure` that knows all nodes."""
