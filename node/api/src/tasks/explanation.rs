@@ -75,10 +75,6 @@ words! {
         NoHandler = "no-handler",
         /// No node that runs this kind of task has the labels that the task needs.
         NoLabel = "no-label",
-        /// No worker that could run the task offers the amounts that it asks for.
-        TooLarge = "too-large",
-        /// The amounts that the task asks for are in use.
-        NoResources = "no-resources",
         /// All slots of the nodes that can run the task are taken.
         NoSlot = "no-slot",
         /// The nodes with free slots are those on which this task or its kind has failed before.

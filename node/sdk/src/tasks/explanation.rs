@@ -178,7 +178,7 @@ impl Facts {
         reasons.extend(planned);
         let place = self.place();
         // A free slot matters only when the task may start.
-        if may_start || [ReasonCode::NoHandler, ReasonCode::NoLabel, ReasonCode::TooLarge].contains(&place.code) {
+        if may_start || [ReasonCode::NoHandler, ReasonCode::NoLabel].contains(&place.code) {
             reasons.push(place);
         }
     }
@@ -285,7 +285,7 @@ impl Facts {
         if let Some(missing) = shortage(&asked, fit.iter().map(|node| node.offer.resources.clone())) {
             let labels = if needs.is_empty() { "" } else { " and has its labels" };
             let note = if asked == named { "" } else { "; its memory is rounded up" };
-            return reason(ReasonCode::TooLarge, format!("no worker {runners}{labels} offers {missing}{note}"));
+            return reason(ReasonCode::NoLabel, format!("no worker {runners}{labels} offers {missing}{note}"));
         }
         let (drained, fit): (Vec<&WorkerView>, Vec<&WorkerView>) = fit
             .into_iter()
@@ -298,10 +298,10 @@ impl Facts {
         }
         if let Some(missing) = shortage(&asked, fit.iter().map(|node| node.offer.attainable())) {
             let text = format!("tasks that wait for other tasks hold resources, and leave no worker {missing}");
-            return reason(ReasonCode::NoResources, text);
+            return reason(ReasonCode::NoSlot, text);
         }
         if let Some(missing) = shortage(&asked, fit.iter().map(|node| self.free_at(node))) {
-            return reason(ReasonCode::NoResources, format!("it waits until a worker has free {missing}"));
+            return reason(ReasonCode::NoSlot, format!("it waits until a worker has free {missing}"));
         }
         let fit: Vec<&WorkerView> = fit.into_iter().filter(|node| self.free_at(node).covers(&asked)).collect();
         let free: Vec<&WorkerView> = fit.iter().copied().filter(|node| node.assigned < node.offer.slots).collect();
@@ -331,7 +331,7 @@ impl Facts {
         }
         if let Some((larger, size)) = self.larger_task(&free) {
             let text = format!("{asked} is free on {names}, but may be kept for {larger}, which waits for {size}");
-            return reason(ReasonCode::NoResources, text);
+            return reason(ReasonCode::NoSlot, text);
         }
         reason(ReasonCode::Soon, format!("there are free slots on {names}, so its next attempt starts soon"))
     }

@@ -107,7 +107,6 @@ async def _wait_for(result: Awaitable[object]) -> None:
 HINTS = {
     "no-handler": "start `manage.py tenure_worker`, and import the task in the module `tasks` of an installed app",
     "no-label": "start `manage.py tenure_worker` with its `--queue` or `--label`",
-    "too-large": "start `manage.py tenure_worker` with enough `--cpus`, `--memory` or `--gpus`",
 }
 
 #: The interval in seconds in which a process checks the workers of a kind once.

@@ -46,8 +46,7 @@ async fn first(cluster: &Cluster, open: &Open) -> Option<Task> {
 /// with a label may be restarting. A node of the first release gives no reasons.
 async fn obstacle(cluster: &Cluster, task: &str) -> Option<String> {
     let explained = cluster.fetch(task::EXPLAIN.at(task)).await.ok()?;
-    let lasting =
-        [ReasonCode::NoLabel, ReasonCode::TooLarge, ReasonCode::NoHandler, ReasonCode::Paused, ReasonCode::Drained];
+    let lasting = [ReasonCode::NoLabel, ReasonCode::NoHandler, ReasonCode::Paused, ReasonCode::Drained];
     explained.explanation.reasons.into_iter().find(|reason| lasting.contains(&reason.code)).map(|reason| reason.text)
 }
 

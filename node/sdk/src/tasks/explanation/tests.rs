@@ -315,11 +315,11 @@ fn the_missing_amount_is_named() {
     facts.rivals.demands.push((serde_json::from_value(rival).unwrap(), size(4, 0)));
     facts.used.insert(SessionId(1), size(2, 20));
     for (asked, code, text) in [
-        (size(1, 64), "too-large", "no worker that runs `resize` offers memory=64GiB (the most is 32GiB)"),
-        (size(8, 16), "too-large", "offers cpus=8 memory=16GiB together"),
-        (size(1, 30), "no-resources", "leave no worker memory=30GiB (the most is 28GiB)"),
-        (size(1, 20), "no-resources", "has free memory=20GiB (the most is 12GiB)"),
-        (size(3, 12), "no-resources", "is free on n1, but may be kept for t7, which waits for cpus=4"),
+        (size(1, 64), "no-label", "no worker that runs `resize` offers memory=64GiB (the most is 32GiB)"),
+        (size(8, 16), "no-label", "offers cpus=8 memory=16GiB together"),
+        (size(1, 30), "no-slot", "leave no worker memory=30GiB (the most is 28GiB)"),
+        (size(1, 20), "no-slot", "has free memory=20GiB (the most is 12GiB)"),
+        (size(3, 12), "no-slot", "is free on n1, but may be kept for t7, which waits for cpus=4"),
     ] {
         facts.details.as_mut().unwrap().definition.options.resources = asked;
         let reasons = facts.reasons();
