@@ -306,7 +306,7 @@ impl Facts {
         let fit: Vec<&WorkerView> = fit.into_iter().filter(|node| self.free_at(node).covers(&asked)).collect();
         let free: Vec<&WorkerView> = fit.iter().copied().filter(|node| node.assigned < node.offer.slots).collect();
         if free.is_empty() {
-            return reason(ReasonCode::NoSlot, self.no_slot(&fit, !needs.is_empty()));
+            return reason(ReasonCode::NoSlot, self.no_slot(&fit, !needs.is_empty(), &asked));
         }
         let names: Vec<String> = free.iter().map(|node| self.name(node.node)).collect();
         let names = names.join(", ");
@@ -349,11 +349,16 @@ impl Facts {
         node.offer.free_beside(self.used.get(&node.session).unwrap_or(&Resources::default()))
     }
 
-    /// Says that all slots of the nodes that could run the task are taken.
-    fn no_slot(&self, fit: &[&WorkerView], has_needs: bool) -> String {
+    /// Says that all slots of the nodes that could run the task are taken. `fit` has only those where `asked` is free.
+    fn no_slot(&self, fit: &[&WorkerView], has_needs: bool, asked: &Resources) -> String {
         let slots: u64 = fit.iter().map(|node| u64::from(node.offer.slots)).sum();
-        let labels = if has_needs { " and have its labels" } else { "" };
-        let runners = format!("the nodes that run `{}`{labels}", self.task.kind.escape_debug());
+        let having = match (has_needs, asked.is_empty()) {
+            (false, true) => String::new(),
+            (true, true) => " and have its labels".to_owned(),
+            (false, false) => format!(" and have {asked} free"),
+            (true, false) => format!(" and have its labels and {asked} free"),
+        };
+        let runners = format!("the nodes that run `{}`{having}", self.task.kind.escape_debug());
         match slots {
             0 => format!("{runners} have no slots"),
             1 => format!("the only slot of {runners} is taken"),

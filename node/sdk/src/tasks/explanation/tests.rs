@@ -326,3 +326,23 @@ fn the_missing_amount_is_named() {
         assert!(matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text)), "{reasons:?}");
     }
 }
+
+#[test]
+fn taken_slots_are_counted_where_the_resources_are_free() {
+    let cpus = |count| Resources::from_iter([("cpus", count)]);
+    for (needs, text) in [
+        (&[][..], "all 4 slots of the nodes that run `resize` and have cpus=2 free are taken"),
+        (
+            &[("zone", "a")][..],
+            "all 4 slots of the nodes that run `resize` and have its labels and cpus=2 free are taken",
+        ),
+    ] {
+        // The second node has free slots, but no free processor.
+        let nodes = vec![node(1, 4, &[("zone", "a")]), node(2, 1, &[("zone", "a")])];
+        let mut facts = facts(pending(), nodes, needs, Vec::new());
+        (facts.nodes[0].offer.resources, facts.nodes[1].offer.resources) = (cpus(4), cpus(4));
+        facts.used.insert(SessionId(2), cpus(4));
+        facts.details.as_mut().unwrap().definition.options.resources = cpus(2);
+        check(&facts, &[("no-slot", text)]);
+    }
+}
