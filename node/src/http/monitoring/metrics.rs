@@ -22,6 +22,7 @@ use super::catalog::Metric;
 use super::exposition::Page;
 use super::recorder::Recorder;
 use super::resource_metrics::ResourceMetrics;
+use super::workers::Workers;
 use super::{actor_metrics, problems, schedule_metrics};
 use crate::cluster::node_access::{Member, Presence};
 use crate::http::HttpState;
@@ -58,8 +59,10 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     if let Some(status) = status.filter(|status| status.part != Part::Outside) {
         let client = state.client(&headers).stale();
         let runs = tokio::time::timeout(TIMEOUT, schedules::runs(&client));
-        let resources = tokio::time::timeout(TIMEOUT, ResourceMetrics::read(&client));
-        let (found, runs, resources) = tokio::join!(problems::for_metrics(&state, &status, &client), runs, resources);
+        let workers = Workers::default();
+        let resources = tokio::time::timeout(TIMEOUT, ResourceMetrics::read(&client, &workers));
+        let found = problems::for_metrics(&state, &status, &client, &workers);
+        let (found, runs, resources) = tokio::join!(found, runs, resources);
         add_problems(&mut page, found);
         if let Ok(Ok(resources)) = resources {
             resources.add_to(&mut page);

@@ -12,6 +12,7 @@ mod problems;
 mod recorder;
 mod resource_metrics;
 mod schedule_metrics;
+mod workers;
 
 use super::server::routes::Routes;
 

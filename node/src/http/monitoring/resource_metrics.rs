@@ -3,9 +3,9 @@
 use protocol::state::Resources;
 use sdk::client::Client;
 use sdk::error::Error;
-use sdk::tasks::outside;
 
 use super::exposition::Page;
+use super::workers::Workers;
 use crate::tasks::used_resources::UsedResources;
 
 /// The nodes and outside workers that offer resources.
@@ -20,14 +20,14 @@ struct Worker {
 }
 
 impl ResourceMetrics {
-    pub(super) async fn read(client: &Client) -> Result<Self, Error> {
-        let workers = outside::beside_nodes(client, &mut client.pauses().await?).await?;
+    pub(super) async fn read(client: &Client, workers: &Workers) -> Result<Self, Error> {
+        let workers = workers.all(client).await?;
         let used = UsedResources::read(client).await?;
-        let workers = workers.into_iter().filter(|view| !view.offer.resources.is_empty()).map(|view| Worker {
+        let workers = workers.iter().filter(|view| !view.offer.resources.is_empty()).map(|view| Worker {
             id: view.node.to_string(),
-            used: used.at(&view),
-            name: view.offer.label,
-            offered: view.offer.resources,
+            used: used.at(view),
+            name: view.offer.label.clone(),
+            offered: view.offer.resources.clone(),
         });
         Ok(Self(workers.collect()))
     }

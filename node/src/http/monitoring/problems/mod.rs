@@ -30,6 +30,7 @@ use sdk::client::{Client, ClientInternals as _};
 
 pub(super) use self::report::Counts;
 use self::report::Report;
+use super::workers::Workers;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::cluster::status::not_running;
@@ -44,8 +45,9 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
     let status = state.node.status().await.ok_or_else(not_running)?;
     let client = state.client(&headers).stale();
     let report = Report::new(TIMEOUT.min(client.call_timeout() / 2));
+    let workers = Workers::default();
     tokio::join!(
-        check_work(&state, &status, &client, &report),
+        check_work(&state, &status, &client, &workers, &report),
         report.check(ClusterProblems::DEAD_TASKS_CHECK, tasks::dead(&client, &report))
     );
     Ok(report.finish())
@@ -53,14 +55,19 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
 
 /// Returns the numbers of problems and of incomplete checks, for a scrape. It leaves out dead tasks, because their search
 /// may visit all tasks.
-pub(super) async fn for_metrics(state: &HttpState, status: &Status, client: &Client) -> (Counts, usize) {
+pub(super) async fn for_metrics(
+    state: &HttpState,
+    status: &Status,
+    client: &Client,
+    workers: &Workers,
+) -> (Counts, usize) {
     let report = Report::new(TIMEOUT);
-    check_work(state, status, client, &report).await;
+    check_work(state, status, client, workers, &report).await;
     (report.counts(), report.finish().unchecked.len())
 }
 
 /// Runs the checks whose cost does not grow with the number of tasks.
-async fn check_work(state: &HttpState, status: &Status, client: &Client, report: &Report) {
+async fn check_work(state: &HttpState, status: &Status, client: &Client, workers: &Workers, report: &Report) {
     nodes::master(&*state.node, status, report);
     nodes::master_changes(&state.masters, report);
     nodes::alarms(&*state.node, report);
@@ -68,7 +75,7 @@ async fn check_work(state: &HttpState, status: &Status, client: &Client, report:
     tokio::join!(
         report.check("voters", nodes::voters(&*state.node, status, client, report)),
         report.check("quota", data::room(client, report)),
-        report.check("waiting tasks and schedules", tasks::stuck(client, report)),
+        report.check("waiting tasks and schedules", tasks::stuck(client, workers, report)),
         report.check(runs::NAME, runs::failures(client, report)),
         report.check("held tasks", held::tasks(client, report)),
         report.check(stalls::NAME, stalls::all(client, report)),

@@ -11,16 +11,16 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::exec;
 use sdk::tasks::dead_tasks::{DeadTasks, find};
-use sdk::tasks::outside;
 
 use super::report::{Report, critical_if, warning};
 use super::resources;
+use crate::http::monitoring::workers::Workers;
 
 /// Reports the tasks that wait in vain, and the schedules that skip.
-pub(super) async fn stuck(client: &Client, report: &Report) -> Result<(), Error> {
-    let offers = outside::open_offers(client).await?;
+pub(super) async fn stuck(client: &Client, workers: &Workers, report: &Report) -> Result<(), Error> {
+    let offers = workers.open_offers(client).await?;
     let mut workers = BTreeMap::<&str, Vec<&WorkerOffer>>::new();
-    for offer in &offers {
+    for offer in offers {
         offer.kinds.iter().for_each(|kind| workers.entry(kind).or_default().push(offer));
     }
     let survey = survey(client, report).await?;

@@ -1,0 +1,32 @@
+//! The nodes and outside workers of the cluster, read once for all parts of a request.
+
+use protocol::state::{PauseView, WorkerOffer, WorkerView};
+use sdk::client::Client;
+use sdk::error::Error;
+use sdk::tasks::outside;
+use tokio::sync::OnceCell;
+
+/// The workers, which the first caller reads. If that read fails or exceeds its time limit, the next caller reads them.
+#[derive(Default)]
+pub(super) struct Workers(OnceCell<(Vec<WorkerView>, PauseView)>);
+
+impl Workers {
+    /// Returns the nodes and then the outside workers.
+    pub(super) async fn all(&self, client: &Client) -> Result<&[WorkerView], Error> {
+        let (workers, _) = self.0.get_or_try_init(|| read(client)).await?;
+        Ok(workers.as_slice())
+    }
+
+    /// Returns the offers of the workers that take tasks: they have slots, and are not drained.
+    pub(super) async fn open_offers(&self, client: &Client) -> Result<Vec<&WorkerOffer>, Error> {
+        let (workers, pauses) = self.0.get_or_try_init(|| read(client)).await?;
+        let open = workers.iter().filter(|worker| worker.offer.slots > 0 && !pauses.workers.contains(&worker.node));
+        Ok(open.map(|worker| &worker.offer).collect())
+    }
+}
+
+async fn read(client: &Client) -> Result<(Vec<WorkerView>, PauseView), Error> {
+    let mut pauses = client.pauses().await?;
+    let workers = outside::beside_nodes(client, &mut pauses).await?;
+    Ok((workers, pauses))
+}
