@@ -23,7 +23,7 @@ def amounts(browser: Browser, node: str) -> None:
     [attempt] = post(node, f"{worker}/poll", wait_ms=15_000)["tasks"]
 
     browser.go("workers")
-    browser.expect("cpus 2 of 8", "memory 8 of 32 GiB", "gpus 1 of 2", "licence 0 of 1")
+    browser.expect("cpus 2 of 8", "memory 8 GiB of 32 GiB", "gpus 1 of 2", "licence 0 of 1")
     browser.look("resources-workers")
     browser.go(f"tasks/{task}")
     browser.expect("Asks for", "cpus=2, gpus=1, memory=8 GiB")

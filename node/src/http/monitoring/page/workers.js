@@ -5,6 +5,7 @@ import { LOOKS, attemptsOf } from "./attempts.js";
 import { fitting, scale } from "./charts.js";
 import { button, h, remark, s, table, taskLink } from "./dom.js";
 import { nodeRows, select, workerRow } from "./fleet.js";
+import { memory } from "./task.js";
 import { badge, span } from "./words.js";
 
 /** Time that the lanes show, in milliseconds. */
@@ -86,10 +87,9 @@ function row(one, act, hasResources) {
 /** Returns the used and offered amounts, such as "cpus 2 of 8". @param {any} one a node or an outside worker */
 function resourcesOf(one) {
   const used = new Map(Object.entries(one.used ?? {}));
-  const gib = (/** @type {number} */ bytes) => Number((bytes / 2 ** 30).toFixed(2));
   return Object.entries(one.resources ?? {}).map(([name, offered]) => {
     const taken = used.get(name) ?? 0;
-    return name === "memory" ? `memory ${gib(taken)} of ${gib(offered)} GiB` : `${name} ${taken} of ${offered}`;
+    return name === "memory" ? `memory ${memory(taken)} of ${memory(offered)}` : `${name} ${taken} of ${offered}`;
   }).join(" · ");
 }
 
