@@ -31,6 +31,18 @@ pub fn choose(count: Option<u64>, mut ids: Vec<String>) -> Result<Vec<String>, S
     Ok(ids)
 }
 
+/// Returns the first `count` of the [`inherited`] ids, or all without a count. An empty list allows no GPU.
+///
+/// # Errors
+///
+/// The reason, if there are too few.
+pub fn choose_inherited(count: Option<u64>, ids: Vec<String>) -> Result<Vec<String>, String> {
+    if ids.is_empty() && count.is_some_and(|count| count > 0) {
+        return Err(format!("cannot offer GPUs, because {VARIABLE} hides all of them; unset it, or name their ids"));
+    }
+    choose(count, ids)
+}
+
 /// Checks that ids differ and fit into [`VARIABLE`].
 ///
 /// # Errors
@@ -95,6 +107,16 @@ mod tests {
         assert_eq!(choose(Some(1), visible("5,7")).unwrap(), ["5"]);
         assert_eq!(choose(Some(2), Vec::new()).unwrap(), ["0", "1"]);
         assert!(choose(Some(3), visible("5,7")).is_err() && choose(Some(u64::MAX), Vec::new()).is_err());
+    }
+
+    #[test]
+    fn hidden_gpus_are_not_offered() {
+        for list in ["", "-1", "NoDevFiles"] {
+            assert!(choose_inherited(Some(1), visible(list)).is_err(), "{list:?}");
+            assert_eq!(choose_inherited(Some(0), visible(list)), Ok(Vec::new()));
+            assert_eq!(choose_inherited(None, visible(list)), Ok(Vec::new()));
+        }
+        assert_eq!(choose_inherited(Some(1), visible("5,7")).unwrap(), ["5"]);
     }
 
     #[test]

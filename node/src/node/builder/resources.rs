@@ -44,9 +44,10 @@ impl Builder {
         let mut resources = if detects { detected() } else { Resources::default() };
         self.resources.iter().for_each(|(name, amount)| resources.set(name, *amount));
         let count = self.resources.get("gpus").copied();
-        let ids = match self.gpu_ids.clone().or_else(|| gpus::inherited().filter(|_| detects || count.is_some())) {
-            Some(ids) => gpus::choose(count, ids),
-            None => gpus::choose(Some(resources.gpus), Vec::new()),
+        let ids = match (self.gpu_ids.clone(), gpus::inherited().filter(|_| detects || count.is_some())) {
+            (Some(ids), _) => gpus::choose(count, ids),
+            (None, Some(ids)) => gpus::choose_inherited(count, ids),
+            (None, None) => gpus::choose(Some(resources.gpus), Vec::new()),
         };
         let ids = ids.map_err(wrong)?;
         resources.gpus = ids.len() as u64;
