@@ -492,8 +492,7 @@ impl Stage {
             let tasks = specs.map(|spec| {
                 let mut task = state::TaskDefinition::new(spec, plan.clone());
                 task.options.parent = parent;
-                task.options.resources =
-                    ["cpus", "memory", "gpus"].map(|name| (name, words.number(name, 0))).into_iter().collect();
+                task.options.resources = jobs::words::amounts(words);
                 task.options.survive_outage = outage;
                 task
             });

@@ -6,7 +6,7 @@ use protocol::JobId;
 use protocol::client::{Consistency, Work};
 use protocol::state::{
     Answer, Delivery, JobAction, JobAnswer, JobQuery, JobRef, JobRetry, JobSetting, JobTask, JobView, MemberFilter,
-    MemberRange, NewJob, Operation, Query, Refusal, RefusalCode, Refused, TaskDefinition, TaskSpec,
+    MemberRange, NewJob, Operation, Query, Refusal, RefusalCode, Refused, Resources, TaskDefinition, TaskSpec,
 };
 
 use super::calls::hook;
@@ -68,6 +68,7 @@ fn action(words: &Words) -> JobAction {
             (retry.with_lost, retry.after) = (words.named.contains_key("lost"), words.number("after", 0));
             let numbers = rest.iter().map(|word| word.parse::<u64>().expect("the number of a member"));
             retry.numbers = (!rest.is_empty()).then(|| numbers.collect());
+            retry.resources = amounts(words).to_map();
             JobAction::Retry(Box::new(retry))
         }
         "cancel" => JobAction::Cancel,
@@ -83,7 +84,13 @@ fn member(kind: &str, input: &str, words: &Words) -> JobTask {
     let mut task = TaskDefinition::from(spec);
     task.plan.limits.one_per = text("one-per");
     task.plan.limits.names.extend(text("limit"));
+    task.options.resources = amounts(words);
     JobTask::new(task, input)
+}
+
+/// Returns the resources that a command names.
+pub fn amounts(words: &Words) -> Resources {
+    ["cpus", "memory", "gpus", "seats"].map(|name| (name, words.number(name, 0))).into_iter().collect()
 }
 
 fn kinds<'a>(words: &Words<'a>) -> std::str::Split<'a, char> {

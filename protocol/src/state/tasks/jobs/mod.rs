@@ -85,7 +85,7 @@ impl Tasks {
             JobAction::Close { total } => self.jobs.close(id, *total)?,
             JobAction::Cancel => self.jobs.stop(id, JobStop::Cancelled),
             JobAction::Retry(retry) => {
-                return self.retry_members(id, retry, allowance.pauses, step).map(JobAnswer::Retried).map(Answer::Jobs);
+                return self.retry_members(id, retry, allowance, step).map(JobAnswer::Retried).map(Answer::Jobs);
             }
             JobAction::Remove => {
                 self.jobs.begin_removal(id);

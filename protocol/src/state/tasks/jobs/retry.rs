@@ -3,18 +3,19 @@
 //! # Invariants
 //!
 //! * A member gets a new task only after the old one has ended and stopped.
-//! * The new task of a retry takes the place of the old record, so the quota never refuses it.
+//! * The new task of a retry takes the place of the old record, so the quota refuses only further names of resources.
 //! * The new task is held if a lost cluster may have run it already (F34).
 
 use std::collections::BTreeSet;
 
 use super::records::{Member, MemberKey, Phase, Status};
+use super::upload::Allowance;
 use super::{JobMembership, JobRetry, Jobs, PORTION, Retried, require};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{check_size, fitting_page};
 use crate::state::compat::{PackedOptions, replayed_task};
 use crate::state::tasks::{Doubt, Tasks};
-use crate::state::{Options, Pauses, RefusalCode, Refused, Resources, Step, TaskDefinition, TaskSpec};
+use crate::state::{Options, RefusalCode, Refused, Resources, Step, TaskDefinition, TaskSpec};
 use crate::types::{JobId, TaskId};
 
 impl Tasks {
@@ -23,7 +24,7 @@ impl Tasks {
         &mut self,
         id: JobId,
         retry: &JobRetry,
-        pauses: &Pauses,
+        allowance: Allowance<'_>,
         step: &mut Step<'_>,
     ) -> Result<Retried, Refused> {
         retry.check_known()?;
@@ -39,9 +40,10 @@ impl Tasks {
         let tasks = numbers.iter().take(PORTION).map(|&number| self.repetition_of((id, number), retry));
         let tasks: Vec<TaskDefinition> = fitting_page(tasks, TaskDefinition::size).collect();
         tasks.iter().try_for_each(|task| task.options.resources.check())?;
-        self.check_drains(&tasks, pauses)?;
-
+        self.check_drains(&tasks, allowance.pauses)?;
         let (portion, rest) = numbers.split_at(tasks.len());
+        self.check_growth(id, portion, &tasks, allowance)?;
+
         let goes_on = !portion.is_empty() || !status.is_closed;
         if goes_on && (retry.after == 0 || status.ended.is_some()) {
             self.jobs.edit(id, Status::resume);
@@ -50,6 +52,25 @@ impl Tasks {
             self.replace_task((id, number), task, step);
         }
         Ok(Retried { count: portion.len() as u64, next: portion.last().copied().filter(|_| !rest.is_empty()) })
+    }
+
+    /// Refuses the next tasks of these members if their further names of resources do not fit into the quota.
+    fn check_growth(
+        &self,
+        id: JobId,
+        numbers: &[u64],
+        tasks: &[TaskDefinition],
+        allowance: Allowance<'_>,
+    ) -> Result<(), Refused> {
+        let named = numbers.iter().zip(tasks).filter(|(_, task)| task.options.resources.bytes() > 0);
+        let growth = named.map(|(&number, task)| {
+            let old = self.record_of_member((id, number)).options.resources().unwrap_or_default();
+            task.options.resources.bytes().saturating_sub(old.bytes())
+        });
+        match growth.sum() {
+            0 => Ok(()),
+            bytes => self.jobs.check_room(bytes, allowance),
+        }
     }
 
     /// Refuses the replay of a member whose attempt is stopping. It could not take the member's place yet.

@@ -94,7 +94,11 @@ impl Jobs {
     }
 
     /// Refuses to add so many bytes if they do not fit, and names the quota with which they would.
-    fn check_room(&self, bytes: u64, Allowance { quota, taken, share, .. }: Allowance<'_>) -> Result<(), Refused> {
+    pub(super) fn check_room(
+        &self,
+        bytes: u64,
+        Allowance { quota, taken, share, .. }: Allowance<'_>,
+    ) -> Result<(), Refused> {
         if share.has_room(bytes) && bytes <= quota.left(taken) {
             return Ok(());
         }
