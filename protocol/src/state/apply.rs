@@ -449,9 +449,8 @@ impl State {
     ) -> Result<Answer, Refused> {
         let run = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
         self.pauses.check_grant(attempt.task, self.is_drained(run), &self.tasks)?;
-        self.tasks.check_resources(attempt.task, session, &run.offer)?;
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        self.tasks.assign(attempt, session, run.location(), self.nodes.defaults_of(session), step)?;
+        self.tasks.assign(attempt, session, run.location(), &run.offer, self.nodes.defaults_of(session), step)?;
         if run.outside.is_some() {
             self.tasks
                 .set_runner(attempt, Runner { worker: run.node, name: run.offer.label.clone(), via: run.location() });

@@ -24,7 +24,7 @@ use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_DEATHS, NO_ROOM_FOR_RESULT};
 use crate::state::{
     Answer, Assigned, ClusterChange, Delivery, HistoryEvent, KindDefaults, Options, Outcome, PolicyChoices, Refused,
-    ReleaseCause, Step, TaskState,
+    ReleaseCause, Step, TaskState, WorkerOffer,
 };
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
@@ -56,6 +56,7 @@ impl Tasks {
         attempt: Attempt,
         session: SessionId,
         node: NodeId,
+        offer: &WorkerOffer,
         declared: Option<&KindDefaults>,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
@@ -72,6 +73,9 @@ impl Tasks {
             || self.doubts.holds_back(attempt.task);
         if is_held_back || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline)) {
             return Err(elsewhere(&record));
+        }
+        if let Some(asked) = record.options.resources() {
+            self.check_resources(&asked, session, offer)?;
         }
         let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
         if record.options.defaults() != defaults {

@@ -58,7 +58,8 @@ impl State {
 
 impl Tasks {
     fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
-        let mut queues = self.waiting.with_prefix(prefix);
+        let may_count = !demands.by_resources || self.waiting.has_resources();
+        let mut queues = self.waiting.with_prefix(prefix).take_while(|_| may_count);
         for (need, queue) in queues.by_ref().take(VISITED_MAX) {
             demands.add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
         }

@@ -15,22 +15,21 @@ use crate::types::{SessionId, TaskId};
 
 impl Tasks {
     /// Refuses a grant whose resources are not free under this session.
-    pub(in crate::state) fn check_resources(
+    pub(in crate::state::tasks) fn check_resources(
         &self,
-        task: TaskId,
+        asked: &Resources,
         session: SessionId,
         offer: &WorkerOffer,
     ) -> Result<(), Refused> {
-        // This spares most clusters the decoding of the record.
-        if !self.waiting.has_resources() && !self.returned.contains(&task) {
-            return Ok(());
-        }
-        let Some(asked) = self.resources_of(task).filter(|_| !is_on(Bug::GrantsBeyondOffer)) else { return Ok(()) };
         let live = self.held_resources.range((session, TaskId(0))..=(session, TaskId(u64::MAX)));
         let mut used: Resources = live.map(|(_, held)| held).sum();
         let stopping = self.stopping.under(session).filter(|_| !is_on(Bug::GrantsWhileStopping));
         stopping.filter_map(|it| self.resources_of(it.attempt.task)).for_each(|held| used += &held);
-        if offer.free_beside(&used).covers(&asked) { Ok(()) } else { Err(Refused::Busy) }
+        if offer.free_beside(&used).covers(asked) || is_on(Bug::GrantsBeyondOffer) {
+            Ok(())
+        } else {
+            Err(Refused::Busy)
+        }
     }
 
     /// Returns the resources of the live and stopping attempts, for a page of the sessions after this one.
