@@ -267,11 +267,8 @@ fn check(undo: &TaskDefinition) -> Result<(), Refused> {
 
 /// Returns the size that an undo record counts for, in bytes. It is an upper bound of what its task will count for,
 /// together with the pair and the start time.
-fn weight(TaskDefinition { spec, options, .. }: &TaskDefinition) -> u64 {
-    2 * PLAN_BYTES
-        + spec_weight(spec)
-        + options.size() as u64
-        + Need::of(spec).for_tenant(options.tenant.as_deref()).bytes()
+fn weight(undo: &TaskDefinition) -> u64 {
+    2 * PLAN_BYTES + spec_weight(&undo.spec) + undo.options.size() as u64 + Need::of_definition(undo).bytes()
 }
 
 /// The wait in version 3 before an attempt is undone that its worker may still run, because the task was cancelled or its time is

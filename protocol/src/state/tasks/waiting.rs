@@ -28,7 +28,7 @@ use super::record::Record;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::compat::split_labels;
 use crate::state::compat::{OWN_LABELS, PackedOptions, label_group};
-use crate::state::{Delivery, Depth, Pauses, Resources, TaskSpec, WorkerOffer};
+use crate::state::{Delivery, Depth, Pauses, Resources, TaskDefinition, TaskSpec, WorkerOffer};
 use crate::types::{JobId, TaskId};
 use crate::version::Version;
 
@@ -116,6 +116,16 @@ impl Need {
             job: options.job().map(|job| job.id),
             depth: options.depth(),
             ..self.for_tenant(options.tenant())
+        }
+    }
+
+    /// Returns the need that a task will have when it is recorded.
+    pub(super) fn of_definition(TaskDefinition { spec, options, .. }: &TaskDefinition) -> Self {
+        Self {
+            resources: options.resources.rounded(),
+            job: options.job.as_ref().map(|job| job.id),
+            depth: options.depth,
+            ..Self::of(spec).for_tenant(options.tenant.as_deref())
         }
     }
 

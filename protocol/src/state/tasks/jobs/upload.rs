@@ -134,7 +134,7 @@ impl Tasks {
         self.check_drains(&members, allowance.pauses)?;
         job.kinds.extend(members.iter().map(|task| task.spec.kind.clone()));
         require(job.kinds.len() <= KINDS_MAX, RefusalCode::JOB_KINDS, 0)?;
-        let charge = job.charge(count, fresh.iter().map(JobTask::weight).sum()) + self.bytes_of_queues(id, &members);
+        let charge = job.charge(count, fresh.iter().map(JobTask::weight).sum()) + self.bytes_of_queues(&members);
         self.jobs.check_room(charge.saturating_sub(status.reserve), allowance)?;
 
         let before = self.bytes();
@@ -180,12 +180,8 @@ impl Tasks {
     }
 
     /// Returns the memory of the queues that these members add, in bytes.
-    fn bytes_of_queues(&self, id: JobId, members: &[TaskDefinition]) -> u64 {
-        let needs = members.iter().map(|task| Need {
-            resources: task.options.resources.rounded(),
-            ..Need::of(&task.spec).for_tenant(task.options.tenant.as_deref())
-        });
-        let needs: BTreeSet<Need> = needs.map(|need| Need { job: Some(id), ..need }).collect();
+    fn bytes_of_queues(&self, members: &[TaskDefinition]) -> u64 {
+        let needs: BTreeSet<Need> = members.iter().map(Need::of_definition).collect();
         needs.iter().filter(|need| self.waiting.queue(need).is_none()).map(Need::bytes).sum()
     }
 }
