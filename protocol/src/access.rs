@@ -397,7 +397,8 @@ impl Judge<'_> {
             Query::Counters { prefix, .. }
             | Query::ScheduleRuns { prefix }
             | Query::Survey { prefix }
-            | Query::Stalls { prefix } | Query::ResourceDemands { prefix }
+            | Query::Stalls { prefix }
+            | Query::ResourceDemands { prefix }
             | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
             // The tasks of others are left out of the answer.
             Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),
@@ -416,7 +417,8 @@ impl Judge<'_> {
             | Query::Workers
             | Query::Pauses
             | Query::Room
-            | Query::Capacities | Query::UsedResources { .. }
+            | Query::Capacities
+            | Query::UsedResources { .. }
             | Query::BareNodes
             | Query::VoterNodes
             | Query::Calendar

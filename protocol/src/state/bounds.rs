@@ -206,6 +206,10 @@ pub(super) const COUNTER_BYTES: u64 = 96;
 pub(super) const MARK_BYTES: u64 = 192;
 /// Memory of a stored reply in addition to its content, in bytes.
 pub(super) const REPLY_BYTES: u64 = 160;
+/// Memory of the result for an accepted message in a stored reply, in bytes.
+pub(super) const SENT_BYTES: u64 = 48;
+/// Memory of the result for a refused message in a stored reply, in bytes.
+pub(super) const UNSENT_BYTES: u64 = 192;
 /// Approximate memory of one line of task history in a stored reply, in bytes.
 pub(super) const LINE_BYTES: u64 = 96;
 /// The greatest number of kinds of task that are paused or draining.

@@ -17,7 +17,10 @@ use std::time::Duration;
 
 use imbl::OrdSet;
 
-use super::bounds::{LINE_BYTES, MAX_HOSTED, MAX_REPLY_BYTES, MAX_SESSIONS, REPLY_BYTES, TASK_BYTES, WINDOW, page_len};
+use super::bounds::{
+    LINE_BYTES, MAX_HOSTED, MAX_REPLY_BYTES, MAX_SESSIONS, REPLY_BYTES, SENT_BYTES, TASK_BYTES, UNSENT_BYTES, WINDOW,
+    page_len,
+};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::sessions::{Session, Sessions};
@@ -299,7 +302,7 @@ fn weight(answer: &Answer) -> u64 {
         Answer::TreeChanged(results) => REPLY_BYTES + results.bytes(),
         Answer::Actors(ActorAnswer::Sent(Sent::Accepted(ids))) => REPLY_BYTES + 8 * ids.len() as u64,
         Answer::Actors(ActorAnswer::SentEach(results)) => {
-            REPLY_BYTES + results.iter().map(|sent| if sent.is_ok() { 48 } else { 192 }).sum::<u64>()
+            REPLY_BYTES + results.iter().map(|sent| if sent.is_ok() { SENT_BYTES } else { UNSENT_BYTES }).sum::<u64>()
         }
         Answer::Actors(ActorAnswer::Judged(verdicts)) => REPLY_BYTES + verdicts.len() as u64,
         Answer::Jobs(JobAnswer::Job(job)) => REPLY_BYTES + TASK_BYTES + job.fields().size() as u64,
