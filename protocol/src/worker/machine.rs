@@ -11,6 +11,7 @@
 //!   Any other master gets a `Hello`. So does one that may not know the present offer.
 
 mod offer;
+mod program;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +20,6 @@ use super::allocations::{Allocation, Allocations};
 use super::announcement::Announcement;
 use super::attempts::{Attempts, Ended, Running, Stopping};
 use super::message::{AbortCause, Config, Input, Run, ToMaster};
-use super::outside::Moved;
 use super::prefetch::Prefetch;
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
@@ -185,68 +185,6 @@ impl Worker {
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         self.session.map(|session| session.id)
-    }
-
-    // ---- for outside workers ----
-
-    /// Creates the state machine of an outside worker, which knows the same master as this one, and the link to it.
-    pub(super) fn beside(&self, config: Config, now: Nanos) -> Self {
-        let (epoch, master) = (self.epoch, self.master);
-        let links = master.into_iter().filter(|&master| self.has_link(master)).collect();
-        Self { links, epoch, master, is_outside: true, ..Self::new(config, now) }
-    }
-
-    /// Continues the session and the attempts of a program that has moved here. The master must confirm that by `end`.
-    pub(super) fn adopt(&mut self, moved: Moved, end: Nanos, effects: &mut Effects) {
-        let Moved { session, held, mut gpu_ids, last_fence } = moved;
-        self.session = Some(Session { id: session, end });
-        if !is_on(Bug::ForgetsLastFence) {
-            self.attempts.forget_through(last_fence);
-        }
-        for (grant, options) in held {
-            let gpu_ids = gpu_ids.remove(&grant.fence).filter(|_| !is_on(Bug::ForgetsMovedDevices));
-            let allocation = Allocation { resources: options.resources.rounded(), gpu_ids };
-            self.start(grant, options.into(), allocation, Nanos::NEVER, effects);
-        }
-    }
-
-    /// Begins the time limit of an attempt that its program has had for the time `ran`.
-    pub(super) fn limit(&mut self, now: Nanos, fence: Fence, limit: Duration, ran: Duration) {
-        if !limit.is_zero() {
-            self.attempts.limit(fence, now + limit.saturating_sub(ran) + LAST_WORDS);
-        }
-    }
-
-    pub(super) fn has_link(&self, node: NodeId) -> bool {
-        self.links.contains(&node)
-    }
-
-    /// Records a link that came up earlier.
-    pub(super) fn note_link(&mut self, node: NodeId) {
-        self.links.insert(node);
-    }
-
-    pub(super) fn config(&self) -> &Config {
-        &self.config
-    }
-
-    pub(super) fn epoch(&self) -> Epoch {
-        self.epoch
-    }
-
-    /// Returns the end of the session by this node's clock.
-    pub(super) fn session_end(&self) -> Option<Nanos> {
-        self.session.map(|session| session.end)
-    }
-
-    /// Returns true if an attempt runs that survives outages.
-    pub(super) fn has_survivors(&self) -> bool {
-        self.attempts.running().values().any(|running| !running.survive_outage.is_zero())
-    }
-
-    /// Returns the reason why the cluster refuses this worker, if it does.
-    pub(super) fn refusal(&self) -> Option<&Refused> {
-        self.refused.as_ref()
     }
 
     // ---- time ----

@@ -1,0 +1,74 @@
+//! The parts of a worker's state machine with which a node speaks for an outside program.
+
+use std::time::Duration;
+
+use super::{LAST_WORDS, Session, Worker};
+use crate::effects::Effects;
+use crate::mutants::{Bug, is_on};
+use crate::state::Refused;
+use crate::types::{Epoch, Fence, Nanos, NodeId};
+use crate::worker::allocations::Allocation;
+use crate::worker::message::Config;
+use crate::worker::outside::Moved;
+
+impl Worker {
+    /// Creates the state machine of an outside worker, which knows the same master as this one, and the link to it.
+    pub(in crate::worker) fn beside(&self, config: Config, now: Nanos) -> Self {
+        let (epoch, master) = (self.epoch, self.master);
+        let links = master.into_iter().filter(|&master| self.has_link(master)).collect();
+        Self { links, epoch, master, is_outside: true, ..Self::new(config, now) }
+    }
+
+    /// Continues the session and the attempts of a program that has moved here. The master must confirm that by `end`.
+    pub(in crate::worker) fn adopt(&mut self, moved: Moved, end: Nanos, effects: &mut Effects) {
+        let Moved { session, held, mut gpu_ids, last_fence } = moved;
+        self.session = Some(Session { id: session, end });
+        if !is_on(Bug::ForgetsLastFence) {
+            self.attempts.forget_through(last_fence);
+        }
+        for (grant, options) in held {
+            let gpu_ids = gpu_ids.remove(&grant.fence).filter(|_| !is_on(Bug::ForgetsMovedDevices));
+            let allocation = Allocation { resources: options.resources.rounded(), gpu_ids };
+            self.start(grant, options.into(), allocation, Nanos::NEVER, effects);
+        }
+    }
+
+    /// Begins the time limit of an attempt that its program has had for the time `ran`.
+    pub(in crate::worker) fn limit(&mut self, now: Nanos, fence: Fence, limit: Duration, ran: Duration) {
+        if !limit.is_zero() {
+            self.attempts.limit(fence, now + limit.saturating_sub(ran) + LAST_WORDS);
+        }
+    }
+
+    pub(in crate::worker) fn has_link(&self, node: NodeId) -> bool {
+        self.links.contains(&node)
+    }
+
+    /// Records a link that came up earlier.
+    pub(in crate::worker) fn note_link(&mut self, node: NodeId) {
+        self.links.insert(node);
+    }
+
+    pub(in crate::worker) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(in crate::worker) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    /// Returns the end of the session by this node's clock.
+    pub(in crate::worker) fn session_end(&self) -> Option<Nanos> {
+        self.session.map(|session| session.end)
+    }
+
+    /// Returns true if an attempt runs that survives outages.
+    pub(in crate::worker) fn has_survivors(&self) -> bool {
+        self.attempts.running().values().any(|running| !running.survive_outage.is_zero())
+    }
+
+    /// Returns the reason why the cluster refuses this worker, if it does.
+    pub(in crate::worker) fn refusal(&self) -> Option<&Refused> {
+        self.refused.as_ref()
+    }
+}
