@@ -1,5 +1,7 @@
 //! The answers about jobs.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::types::{Hook, Schema, Task, TaskState};
@@ -166,7 +168,7 @@ pub struct JobFailureGroup {
     pub lines: Vec<u64>,
 }
 
-/// The processor time and the peak memory of the commands of a job that are done or have failed.
+/// The amounts that the tasks of a job ask for, and the usage of its commands that are done or have failed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -181,6 +183,11 @@ pub struct JobUsage {
     /// True if only some tasks were examined: at most 1000, spread over the job. The maxima then include up to 1000
     /// failed tasks, too.
     pub is_sample: bool,
+    /// The number of examined tasks in any state. A large job has more tasks.
+    pub examined: u64,
+    /// The largest amount of each resource that an examined task asks for, with at most 19 names. The amounts may be
+    /// those of different tasks.
+    pub largest_asked: BTreeMap<String, u64>,
 }
 
 /// The distribution of one measure over the commands of a job.

@@ -54,7 +54,7 @@ endpoints! {
     /// List the failed and lost tasks of a job in groups with the same error.
     FAILURES: Endpoint<Name, (), JobFailures> = GET "/v1/jobs/{name}/failures", "groupJobFailures";
 
-    /// Read the processor time and the peak memory of the ended commands of a job.
+    /// Read the amounts that a job asks for, and the processor time and the peak memory of its ended commands.
     USAGE: Endpoint<Name, (), JobUsage> = GET "/v1/jobs/{name}/usage", "getJobUsage";
 }
 

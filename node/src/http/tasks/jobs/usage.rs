@@ -1,16 +1,21 @@
-//! The route that shows the processor time and the peak memory of the commands of a job.
+//! The route that shows the amounts that a job asks for, and the processor time and the peak memory of its commands.
 //!
 //! # Invariants
 //!
-//! * The number of reads does not grow with the job: one page for each of [`PARTS`], and one of failures.
+//! * The number of reads does not grow with the job: one page for each of [`PARTS`], one of failures, and the
+//!   options of the tasks on these pages.
 //! * The node reads with the access of the client, so results that are hidden from the client do not count.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::endpoint::Name;
 use api::types::{JobDistribution, JobUsage, millis};
 use axum::http::HeaderMap;
-use protocol::state::{JobCounts, MemberFilter, MemberRange, MemberView, TaskState};
+use protocol::TaskId;
+use protocol::access::HIDDEN;
+use protocol::state::{JobCounts, MemberFilter, MemberRange, MemberView, Resources, TaskDetails, TaskState};
+use sdk::client::ClientInternals as _;
 use sdk::handler::exec::{self, Usage};
 
 use super::NamedJob;
@@ -22,18 +27,20 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
     let job = NamedJob::new(&state, &headers, name, None);
     let view = job.answer(job.calls.status()).await?;
     let mut usage = JobUsage::default();
-    if !view.kinds.contains(exec::KIND) {
-        return Ok(usage);
-    }
+    let has_commands = view.kinds.contains(exec::KIND);
     let (mut sample, mut failures) = (Measures::default(), Measures::default());
-    for range in sampled_ranges(&view.counts) {
+    for mut range in sampled_ranges(&view.counts) {
+        range.with_outputs = has_commands;
         sample.read(&job, range).await?;
     }
-    usage.is_sample = sample.examined < view.counts.done + view.counts.failed;
+    usage.is_sample = sample.ended < view.counts.done + view.counts.failed;
     // A sample would miss the few commands that have run out of memory.
     if usage.is_sample && view.counts.failed > 0 {
         failures.read(&job, MemberRange::new(1, LIST_MAX, MemberFilter::Dead)).await?;
     }
+    let (client, tasks) = (state.client(&headers), Vec::from_iter(sample.tasks.union(&failures.tasks).copied()));
+    usage.examined = tasks.len() as u64;
+    usage.largest_asked = largest_asked(&job.answer(client.describe(&tasks)).await?);
     usage.cpu_ms = distribution(sample.cpu_ms, failures.cpu_ms);
     usage.peak_memory = distribution(sample.peak_memory, failures.peak_memory);
     Ok(usage)
@@ -58,11 +65,22 @@ fn distribution(sample: Vec<u64>, failures: Vec<u64>) -> Option<JobDistribution>
     Some(found)
 }
 
+/// Returns the largest amount of each resource. If the tasks have too many names, the standard ones stay.
+fn largest_asked(tasks: &[Option<TaskDetails>]) -> BTreeMap<String, u64> {
+    let mut largest = Resources::default();
+    for (name, amount) in tasks.iter().flatten().flat_map(|task| task.definition.options.resources.iter()) {
+        largest.set(name, amount.max(largest.get(name)));
+    }
+    largest.iter().take(NAMES_MAX).map(|(name, amount)| (name.to_owned(), amount)).collect()
+}
+
 /// The values in the results of some members.
 #[derive(Default)]
 struct Measures {
+    /// The tasks of the members that the client may see, in any state.
+    tasks: BTreeSet<TaskId>,
     /// The number of members that are done or have failed, with or without values.
-    examined: u64,
+    ended: u64,
     cpu_ms: Vec<u64>,
     peak_memory: Vec<u64>,
 }
@@ -75,8 +93,9 @@ impl Measures {
     }
 
     fn add(&mut self, MemberView { task, .. }: &MemberView) {
+        self.tasks.extend((task.kind != HIDDEN).then_some(task.id));
         let (TaskState::Done { output, .. } | TaskState::Failed { output, .. }) = &task.state else { return };
-        self.examined += 1;
+        self.ended += 1;
         if task.kind == exec::KIND
             && let Some(usage) = Usage::parse(output)
         {
@@ -91,3 +110,6 @@ const PARTS: u64 = 20;
 
 /// The number of members that are read from each part. A page with large results has fewer.
 const PART_SAMPLE: u64 = 50;
+
+/// Maximum number of resources in an answer. One task has no more.
+const NAMES_MAX: usize = Resources::MAX_NAMES + 3;

@@ -80,6 +80,18 @@ async fn a_retry_replaces_the_amounts_that_it_names() {
 }
 
 #[tokio::test]
+async fn the_usage_has_the_largest_amounts_that_tasks_of_any_kind_and_state_ask_for() {
+    let rig = Rig::new();
+    let client = unlimited(&rig.fixture);
+    let task = || client.submit_raw("tenure.echo", "x");
+    let tasks = [task().cpus(2).memory(4_096), task().cpus(8).memory(1_024).resource("licence", 3), task()];
+    client.job("a/b").add(tasks).await.unwrap();
+    rig.cancel(1).await;
+    let largest = json!({ "cpus": 8, "memory": 4_096, "licence": 3 });
+    check_fields(rig.get("/usage").await, json!({ "largest_asked": largest, "examined": 3, "cpu_ms": null }));
+}
+
+#[tokio::test]
 async fn the_usage_of_a_small_job_has_all_ended_commands() {
     let rig = Rig::with_commands(120).await;
     check_fields(rig.get("/usage").await, json!({ "cpu_ms": null, "peak_memory": null, "is_sample": false }));
@@ -97,4 +109,5 @@ async fn the_sample_of_a_large_job_is_spread_and_its_maximum_has_a_rare_failure(
     let cpu_ms = json!({ "count": 1_000, "median": 950, "p90": 1_750, "max": 2_000 });
     let peak_memory = json!({ "count": 1_000, "median": 7, "p90": 7, "max": 900 });
     check_fields(rig.get("/usage").await, json!({ "cpu_ms": cpu_ms, "peak_memory": peak_memory, "is_sample": true }));
+    check_fields(rig.get("/usage").await, json!({ "largest_asked": {}, "examined": 1_001 }));
 }

@@ -113,6 +113,7 @@ fn describe(job: &Job, usage: &JobUsage, failures: &JobFailures, output: &Output
     let facts = [
         ("command", Some(job.description.clone()).filter(|text| !text.is_empty())),
         ("settings", Some(settings(job))),
+        ("asks for", asked(job, usage)),
         ("created", job.created_at.clone()),
         ("stopped", job.message.clone()),
         ("ended", job.ended_at.clone()),
@@ -131,6 +132,13 @@ fn describe(job: &Job, usage: &JobUsage, failures: &JobFailures, output: &Output
     if failures.others > 0 {
         output.line(format!("and {} more", failures.others));
     }
+}
+
+/// Returns the largest amounts that the tasks of a job ask for, if they ask for any.
+fn asked(job: &Job, usage: &JobUsage) -> Option<String> {
+    let amounts: Resources = usage.largest_asked.iter().map(|(name, amount)| (name, *amount)).collect();
+    let sample = (usage.examined < job.total).then(|| format!(", in a sample of {}", counted(usage.examined, "task")));
+    (!amounts.is_empty()).then(|| format!("up to {amounts} per task{}", sample.unwrap_or_default()))
 }
 
 fn print_usage(usage: &JobUsage, output: &Output) {
@@ -210,6 +218,17 @@ mod tests {
     fn lost_lines_get_the_command_that_runs_them() {
         let job = Job { name: "frames".into(), lost: 1, ..Job::default() };
         assert!(retry_hints(&job).collect::<String>().starts_with("`tenure job retry --lost frames`"));
+    }
+
+    #[test]
+    fn the_asked_amounts_say_if_they_are_those_of_a_sample() {
+        let (job, mut usage) = (Job { total: 3, ..Job::default() }, JobUsage::default());
+        assert_eq!(asked(&job, &usage), None);
+        usage.largest_asked = [("memory".to_owned(), 8 << 30), ("gpus".to_owned(), 1)].into();
+        usage.examined = 2;
+        assert_eq!(asked(&job, &usage).unwrap(), "up to memory=8GiB gpus=1 per task, in a sample of 2 tasks");
+        usage.examined = 3;
+        assert_eq!(asked(&job, &usage).unwrap(), "up to memory=8GiB gpus=1 per task");
     }
 
     #[test]

@@ -7,7 +7,7 @@ import {
   address, back, button, chip, facts, field, h, namedLink, pages, progress, remark, section, table, taskLink, tooOld,
 } from "./dom.js";
 import { call } from "./payload.js";
-import { memory } from "./task.js";
+import { askedAmounts, memory } from "./task.js";
 import { badge, command, counted, date, hookOf, number, relative, shortened, span } from "./words.js";
 
 /**
@@ -21,6 +21,9 @@ import { badge, command, counted, date, hookOf, number, relative, shortened, spa
  * @typedef {{job: Job, tasks: import("./task.js").Task[], next: number | null}} Members
  * @typedef {{state: string, pattern: string, example: string, task: string, count: number, numbers: number[]}} Group
  * @typedef {{count: number, median: number, p90: number, max: number} | null} Distribution
+ * @typedef {{
+ *   cpu_ms: Distribution, peak_memory: Distribution, is_sample: boolean, largest_asked: Record<string, number>,
+ * }} Usage
  * @typedef {import("./app.js").Context} Context
  */
 
@@ -38,7 +41,7 @@ const CHANGE_MAX = 30_000;
 
 /** @type {Cached<{groups: Group[], others: number}>} The node examines up to 10,000 tasks for them. */
 const grouped = new Cached(3000, 60_000);
-/** @type {Cached<{cpu_ms: Distribution, peak_memory: Distribution, is_sample: boolean} | Error | null>} */
+/** @type {Cached<Usage | Error | null>} */
 const measured = new Cached(30_000, 120_000);
 
 /** @type {import("./app.js").View} */
@@ -157,7 +160,9 @@ async function usage({ name, id, state }) {
   const row = (measure, all, text) =>
     (all ? [[measure, number(all.count), text(all.median), text(all.p90), text(all.max)]] : []);
   const rows = [...row("Processor time", found.cpu_ms, span), ...row("Peak memory, at least", found.peak_memory, memory)];
+  const asked = askedAmounts(/** @type {any} */ ({ resources: found.largest_asked }));
   return rows.length > 0 && section("Usage", table(["Measure", "Commands", "Median", "90%", "Maximum"], rows),
+    asked && h("p", {}, `The examined tasks ask for up to ${asked} each.`),
     found.is_sample && remark("This is a sample of the ended commands. Another one may have used more."));
 }
 
