@@ -6,6 +6,7 @@ use api::types::{Task, TaskState};
 use tenure::builtin::exec::Usage;
 
 use super::{node, run, submit, worker};
+use crate::command_line::{ask, err};
 use crate::support::TestCluster;
 
 #[test]
@@ -31,6 +32,21 @@ fn the_program_of_a_worker_has_the_same_limit() {
     let cluster = node(&[]);
     let _worker = worker(&cluster, &["--memory=1GiB"], HOLD_20_MIB);
     assert_out_of_memory(&cluster, &run(&cluster, &["submit", "job", "--queue", "--memory=8MiB"]), "8MiB");
+}
+
+#[test]
+fn a_job_whose_command_outgrows_its_memory_suggests_a_retry_with_more() {
+    let cluster = node(&["--memory=1GiB"]);
+    let lines = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(lines.path(), "x\n").expect("it is writable");
+    let input = format!("--input={}", lines.path().display());
+    let map = ["map", "--job=large", "--memory=8MiB", input.as_str(), "--", "sh", "-c", HOLD_20_MIB];
+    for args in [&map[..], &["job", "attach", "large"], &["job", "wait", "large"]] {
+        let notes = err(&ask(&cluster, args));
+        assert!(notes.contains("`tenure job retry large --memory 16MiB`"), "{args:?}: {notes}");
+    }
+    let shown = run(&cluster, &["job", "get", "large"]);
+    assert!(shown.contains("up to memory=8MiB per task"), "{shown}");
 }
 
 #[test]

@@ -188,6 +188,8 @@ pub struct JobUsage {
     /// The largest amount of each resource that an examined task asks for, with at most 19 names. The amounts may be
     /// those of different tasks.
     pub largest_asked: BTreeMap<String, u64>,
+    /// The largest limit of memory that an examined task has exceeded, in bytes, if any was killed for that.
+    pub exceeded_limit: Option<u64>,
 }
 
 /// The distribution of one measure over the commands of a job.

@@ -64,7 +64,8 @@ impl Meter {
     pub(super) fn usage(&self, leader: Pid) -> Usage {
         // Only the samples know the time of children that were killed together with their parent.
         let cpu_time = system().final_processor_time(leader).max(self.cpu_time);
-        Usage { cpu_time, peak_memory: (self.peak_memory > 0).then_some(self.peak_memory) }
+        let exceeded_limit = self.excess().map(|excess| excess.limit);
+        Usage { cpu_time, peak_memory: (self.peak_memory > 0).then_some(self.peak_memory), exceeded_limit }
     }
 
     /// Returns the meter after one more sample. This may block.

@@ -21,6 +21,8 @@ pub struct Usage {
     pub cpu_time: Option<Duration>,
     /// The most resident memory that a sample has shown, in bytes. A very short command has no sample.
     pub peak_memory: Option<u64>,
+    /// The limit of its memory in bytes, if the command was killed for exceeding it.
+    pub exceeded_limit: Option<u64>,
 }
 
 impl Usage {
@@ -46,16 +48,18 @@ struct UsageText {
     cpu_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     peak_memory: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exceeded_limit: Option<u64>,
 }
 
 impl From<UsageText> for Usage {
-    fn from(UsageText { cpu_ms, peak_memory }: UsageText) -> Self {
-        Self { cpu_time: cpu_ms.map(Duration::from_millis), peak_memory }
+    fn from(UsageText { cpu_ms, peak_memory, exceeded_limit }: UsageText) -> Self {
+        Self { cpu_time: cpu_ms.map(Duration::from_millis), peak_memory, exceeded_limit }
     }
 }
 
 impl From<Usage> for UsageText {
-    fn from(Usage { cpu_time, peak_memory }: Usage) -> Self {
-        Self { cpu_ms: cpu_time.and_then(|time| time.as_millis().try_into().ok()), peak_memory }
+    fn from(Usage { cpu_time, peak_memory, exceeded_limit }: Usage) -> Self {
+        Self { cpu_ms: cpu_time.and_then(|time| time.as_millis().try_into().ok()), peak_memory, exceeded_limit }
     }
 }

@@ -34,13 +34,14 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
         sample.read(&job, range).await?;
     }
     usage.is_sample = sample.ended < view.counts.done + view.counts.failed;
-    // A sample would miss the few commands that have run out of memory.
-    if usage.is_sample && view.counts.failed > 0 {
+    // A sample would miss the few commands that have run out of memory. The sample of other kinds has no outputs.
+    if (usage.is_sample || !has_commands) && view.counts.failed > 0 {
         failures.read(&job, MemberRange::new(1, LIST_MAX, MemberFilter::Dead)).await?;
     }
     let (client, tasks) = (state.client(&headers), Vec::from_iter(sample.tasks.union(&failures.tasks).copied()));
     usage.examined = tasks.len() as u64;
     usage.largest_asked = largest_asked(&job.answer(client.describe(&tasks)).await?);
+    usage.exceeded_limit = sample.exceeded_limit.max(failures.exceeded_limit);
     usage.cpu_ms = distribution(sample.cpu_ms, failures.cpu_ms);
     usage.peak_memory = distribution(sample.peak_memory, failures.peak_memory);
     Ok(usage)
@@ -83,6 +84,7 @@ struct Measures {
     ended: u64,
     cpu_ms: Vec<u64>,
     peak_memory: Vec<u64>,
+    exceeded_limit: Option<u64>,
 }
 
 impl Measures {
@@ -96,9 +98,13 @@ impl Measures {
         self.tasks.extend((task.kind != HIDDEN).then_some(task.id));
         let (TaskState::Done { output, .. } | TaskState::Failed { output, .. }) = &task.state else { return };
         self.ended += 1;
-        if task.kind == exec::KIND
-            && let Some(usage) = Usage::parse(output)
-        {
+        let (is_command, has_failed) = (task.kind == exec::KIND, matches!(task.state, TaskState::Failed { .. }));
+        // `tenure worker exec` reports a failure in the same form, for any kind.
+        let Some(usage) = (is_command || has_failed).then_some(output).and_then(|output| Usage::parse(output)) else {
+            return;
+        };
+        self.exceeded_limit = self.exceeded_limit.max(usage.exceeded_limit);
+        if is_command {
             self.cpu_ms.extend(usage.cpu_time.map(millis));
             self.peak_memory.extend(usage.peak_memory);
         }

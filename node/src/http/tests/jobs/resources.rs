@@ -92,6 +92,20 @@ async fn the_usage_has_the_largest_amounts_that_tasks_of_any_kind_and_state_ask_
 }
 
 #[tokio::test]
+async fn the_usage_has_the_largest_exceeded_limit_also_for_the_programs_of_a_worker() {
+    let rig = Rig::new();
+    rig.upload(&["x", "y", "z"]).await;
+    rig.finish(1, Err("out of memory"));
+    assert_eq!(rig.get("/usage").await["exceeded_limit"], Value::Null);
+    for (task, limit) in [(2, 2_048), (3, 1_024)] {
+        let output = json!({ "usage": { "exceeded_limit": limit } }).to_string().into();
+        let outcome = Outcome::Failed { message: "no".into(), output, retry: false };
+        rig.fixture.toy.finish(rig.worker, TaskId(task), outcome);
+    }
+    assert_eq!(rig.get("/usage").await["exceeded_limit"], 2_048);
+}
+
+#[tokio::test]
 async fn the_usage_of_a_small_job_has_all_ended_commands() {
     let rig = Rig::with_commands(120).await;
     check_fields(rig.get("/usage").await, json!({ "cpu_ms": null, "peak_memory": null, "is_sample": false }));

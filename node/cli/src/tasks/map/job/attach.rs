@@ -72,7 +72,7 @@ impl<'a> Attachment<'a> {
         };
         let job = printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
         let exit = self.counts.finish(output);
-        view::note_retry(&job, output);
+        view::note_retry(&job, self.job).await;
         if self.has_missed {
             output.note(format!("`tenure job retry --missing {}` makes missing outputs again", quoted(name)));
         }

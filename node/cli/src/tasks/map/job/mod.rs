@@ -131,16 +131,17 @@ pub(super) async fn map(
         let (lines, name) = (counted(job.total, "line"), quoted(name));
         let done = format!("the cluster has all {lines}; `tenure job attach {name}` prints their outputs");
         view::confirm(&job, &done, &frame.output);
-        view::note_retry(&job, &frame.output);
+        view::note_retry(&job, &handle).await;
         Ok(Exit::OK)
     };
     until_stopped(work, || if is_uploaded.get() { detached(name) } else { upload::RESUME.to_owned() }, frame).await
 }
 
 async fn wait(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let job = JobHandle::find(name, frame).await?.ended().await?;
+    let handle = JobHandle::find(name, frame).await?;
+    let job = handle.ended().await?;
     view::print(&job, &frame.output);
-    view::note_retry(&job, &frame.output);
+    view::note_retry(&job, &handle).await;
     Ok(if job.state == JobState::Done { Exit::OK } else { Exit::FAILED })
 }
 

@@ -2,12 +2,14 @@
 
 use api::compat::is_unknown_path;
 use api::diagnostic::Diagnostic;
+use api::parse;
 use api::tasks::jobs;
 use api::text::{counted, quoted, truncated};
 use api::types::{Job, JobDistribution, JobFailureGroup, JobFailures, JobState, JobUsage, PageQuery};
 use protocol::state::Resources;
 use serde_json::json;
 
+use super::handle::JobHandle;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
@@ -62,21 +64,38 @@ pub(super) fn confirm(job: &Job, note: &str, output: &Output) {
 }
 
 /// Tells the user why a job has stopped, and how to go on.
-pub(super) fn note_retry(job: &Job, output: &Output) {
+pub(super) async fn note_retry(job: &Job, handle: &JobHandle) {
+    let output = &handle.output;
     if let Some(why) = job.message.as_ref().filter(|_| job.state != JobState::Done) {
         output.note(format!("the job has stopped: {why}"));
     }
-    retry_hints(job).for_each(|hint| output.note(hint));
+    // The usage only improves a hint, so an error must not fail the command.
+    let usage = if job.failed > 0 { handle.cluster.fetch(jobs::USAGE.at(&job.name)).await.ok() } else { None };
+    retry_hints(job, usage.as_ref().and_then(more_memory)).for_each(|hint| output.note(hint));
 }
 
-fn retry_hints(job: &Job) -> impl Iterator<Item = String> {
+/// Returns the memory for a retry, if a command has exceeded its limit. The retry gives it to all its tasks, so it is
+/// no less than any task asks for.
+fn more_memory(usage: &JobUsage) -> Option<u64> {
+    let asked = usage.largest_asked.get("memory").copied().unwrap_or(0);
+    Some(usage.exceeded_limit?.saturating_mul(2).max(asked).min(Resources::MAX_AMOUNT))
+}
+
+fn retry_hints(job: &Job, memory: Option<u64>) -> impl Iterator<Item = String> {
     let name = quoted(&job.name);
+    let (flag, how) = match memory {
+        Some(bytes) => (format!(" --memory {}", parse::memory_text(bytes)), ", with more memory"),
+        None => (String::new(), ""),
+    };
     let hints = [
         (
             job.failed + job.cancelled,
-            format!("`tenure job retry {name}` runs the failed and the cancelled lines again"),
+            format!("`tenure job retry {name}{flag}` runs the failed and the cancelled lines again{how}"),
         ),
-        (job.lost, format!("`tenure job retry --lost {name}` includes the lost lines, although they may have run")),
+        (
+            job.lost,
+            format!("`tenure job retry --lost {name}{flag}` includes the lost lines, although they may have run"),
+        ),
     ];
     hints.into_iter().filter(|(count, _)| *count > 0).map(|(_, hint)| hint)
 }
@@ -217,7 +236,18 @@ mod tests {
     #[test]
     fn lost_lines_get_the_command_that_runs_them() {
         let job = Job { name: "frames".into(), lost: 1, ..Job::default() };
-        assert!(retry_hints(&job).collect::<String>().starts_with("`tenure job retry --lost frames`"));
+        assert!(retry_hints(&job, None).collect::<String>().starts_with("`tenure job retry --lost frames`"));
+    }
+
+    #[test]
+    fn a_retry_doubles_an_exceeded_limit_and_lowers_no_other() {
+        let mut usage = JobUsage::default();
+        usage.largest_asked.insert("memory".to_owned(), 8 << 30);
+        let suggested = [None, Some(8 << 30), Some(1 << 30)].map(|limit| {
+            usage.exceeded_limit = limit;
+            more_memory(&usage)
+        });
+        assert_eq!(suggested, [None, Some(16 << 30), Some(8 << 30)]);
     }
 
     #[test]
