@@ -1,6 +1,6 @@
 //! Tests of the way of amounts from the command line to a command.
 
-use api::types::ClusterProblems;
+use api::types::{ClusterProblems, TaskState};
 use serde_json::json;
 
 use super::{node, run, submit};
@@ -44,6 +44,18 @@ fn a_mistaken_amount_is_refused_with_advice() {
         let refusal = err(&ask(&cluster, &["submit", "exec", flag, "--", "true"]));
         assert!(refusal.contains(advice), "{flag}: {refusal}");
     }
+}
+
+#[test]
+fn a_replay_gets_other_amounts_and_keeps_the_rest() {
+    let cluster = node(&["--cpus=4", "--memory=4GiB"]);
+    let script = "test $TENURE_TASK_CPUS,$TENURE_TASK_MEMORY = 3,2147483648";
+    let dead = submit(&cluster, &["--cpus=3", "--memory=1GiB", "--retries=0"], script);
+    assert_eq!(cluster.ended(&dead).state, TaskState::Failed);
+    let replay = run(&cluster, &["task", "replay", &dead, "--memory=2GiB", "-o", "name"]);
+    assert_eq!(cluster.ended(&replay).state, TaskState::Done);
+    let warning = err(&ask(&cluster, &["task", "dead", "replay", &dead, "--memory=3GiB"]));
+    assert!(warning.contains("an earlier replay keeps its amounts"), "{warning}");
 }
 
 #[test]

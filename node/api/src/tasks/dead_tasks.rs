@@ -1,5 +1,6 @@
 //! Dead tasks, which failed for good or were lost: `/v1/tasks:replay` and `/v1/tasks:drop`.
 
+use std::collections::BTreeMap;
 use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,10 @@ pub struct WantedDeadTasks {
     /// Confirms that all dead tasks are meant if there is no condition.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub all: bool,
+    /// Only for a replay: amounts that replace those of these tasks, such as more `memory`. 0 removes one, and the
+    /// others stay. A replay that exists already does not change.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
 }
 
 /// The tasks that replay dead tasks.

@@ -12,6 +12,7 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
+use crate::tasks::options::AskedResources;
 use crate::tasks::task::{Conditions, get};
 use crate::tasks::task_list::{Filter, Selection, list};
 use crate::tasks::{dead_groups, states};
@@ -32,7 +33,9 @@ pub enum Verb {
     /// The new task has the same input and settings, and a once key that names the dead task. So each dead task is
     /// replayed once, however often this command runs. If it died while it waited for other tasks, the new task waits
     /// for their replays.
-    Replay(Chosen),
+    ///
+    /// An amount such as --memory replaces that of these tasks, and 0 removes it. Their other amounts stay.
+    Replay(Replayed),
     /// Remove the records of dead tasks at once
     ///
     /// If a task is a replay, the dead task that it replays is removed, too.
@@ -66,6 +69,15 @@ pub struct Listed {
     by_error: bool,
 }
 
+/// Flags of `task replay`.
+#[derive(Debug, clap::Args)]
+pub struct Replayed {
+    #[command(flatten)]
+    chosen: Chosen,
+    #[command(flatten)]
+    resources: AskedResources,
+}
+
 /// The dead tasks to replay or to drop.
 #[derive(Debug, clap::Args)]
 pub struct Chosen {
@@ -93,18 +105,21 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             if by_error { dead_groups::list(filter, frame).await? } else { list(filter, frame).await? }
         }
         Verb::Show { task } => get(task, frame).await?,
-        Verb::Replay(chosen) => replay(chosen, frame).await?,
+        Verb::Replay(args) => replay(args, frame).await?,
         Verb::Drop(chosen) => drop_tasks(chosen, frame).await?,
     }
     Ok(Exit::OK)
 }
 
-pub(super) async fn replay(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnostic> {
+    let (amounts, mut has_old_replays) = (args.resources.amounts()?, false);
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
-    for mut request in chosen.requests() {
+    for mut request in args.chosen.requests() {
+        request.resources.clone_from(&amounts);
         loop {
             let part = cluster.call(dead_tasks::REPLAY, (), &request).await?;
+            has_old_replays |= part.tasks.iter().any(|task| !task.fresh);
             replays.page(&part.tasks, |task| &task.replay, row);
             for LeftOutTask { id, needs } in &part.left_out {
                 output.note(format!(
@@ -116,6 +131,9 @@ pub(super) async fn replay(chosen: Chosen, frame: &Frame) -> Result<(), Diagnost
         }
     }
     replays.end(json!({}));
+    if has_old_replays && !amounts.is_empty() {
+        output.warning("an earlier replay keeps its amounts; replay that task when it has failed or was cancelled");
+    }
     Ok(())
 }
 
@@ -161,13 +179,13 @@ impl Chosen {
             return tasks.chunks(NAMED).map(named).collect();
         }
         vec![WantedDeadTasks {
-            tasks: Vec::new(),
             kind,
             since_ms: since.map(millis),
             after: after.map(|task| task.to_string()),
             before: before.map(|task| task.to_string()),
             lost,
             all,
+            ..WantedDeadTasks::default()
         }]
     }
 }

@@ -55,7 +55,7 @@ pub enum Verb {
     },
     /// Submit dead tasks again; short for `tenure task dead replay`
     #[command(visible_alias = "retry")]
-    Replay(dead_tasks::Chosen),
+    Replay(dead_tasks::Replayed),
     /// Remove tasks that wait for a worker, or the records of ended ones
     ///
     /// Without --ended, only waiting tasks are removed, so there is no --state. Tasks that run continue. A client that waits for a
@@ -87,7 +87,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             };
         }
         Verb::Cancel { tasks, reason } => cancel(&tasks, &CancelTask { reason }, frame).await?,
-        Verb::Replay(chosen) => dead_tasks::replay(chosen, frame).await?,
+        Verb::Replay(args) => dead_tasks::replay(args, frame).await?,
         Verb::Purge(conditions) => purge(conditions, frame).await?,
         Verb::Held(verb) => held_tasks::run(verb, frame).await?,
         Verb::Dead(verb) => return dead_tasks::run(verb, frame).await,

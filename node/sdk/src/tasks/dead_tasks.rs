@@ -5,6 +5,7 @@
 //! * A dead task is replayed once, however often a client asks for it, because the once key of the replay names it.
 //! * A replayed task is no longer listed. It is not listed again when its replay is removed, because both go together.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use protocol::TaskId;
@@ -71,7 +72,22 @@ impl Client {
     /// [`Error::Invalid`] if one of the tasks is not dead or has no record; then none is replayed. The same while a
     /// node of an earlier release is in the cluster; see [`Error`].
     pub async fn replay_tasks(&self, tasks: &[TaskId]) -> Result<Vec<Submitted>, Error> {
-        let replays = replay(self, tasks, Choice::Named).await?;
+        self.replay_tasks_with_resources(tasks, BTreeMap::<String, u64>::new()).await
+    }
+
+    /// Does the same as [`Self::replay_tasks`] with other amounts, such as `[("memory", 16 << 30)]`. Zero removes an
+    /// amount, and those that are not named stay. A replay that exists already does not change.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] for an invalid name or amount.
+    pub async fn replay_tasks_with_resources(
+        &self,
+        tasks: &[TaskId],
+        amounts: impl IntoIterator<Item = (impl Into<String>, u64)>,
+    ) -> Result<Vec<Submitted>, Error> {
+        let amounts: BTreeMap<String, u64> = amounts.into_iter().map(|(name, amount)| (name.into(), amount)).collect();
+        let replays = replay(self, tasks, Choice::Named, &amounts).await?;
         let submitted = tasks.iter().map(|task| match replays[task] {
             Replay::Submitted(submitted) => submitted,
             Replay::Needs(_) => unreachable!("no named task is left out"),

@@ -34,12 +34,19 @@ pub enum Replay {
 }
 
 /// Replays dead tasks, and returns the result for each. None is replayed if one of them is not dead.
-pub async fn replay(client: &Client, tasks: &[TaskId], choice: Choice) -> Result<BTreeMap<TaskId, Replay>, Error> {
+///
+/// `amounts` replace the resources with these names, and zero removes one.
+pub async fn replay(
+    client: &Client,
+    tasks: &[TaskId],
+    choice: Choice,
+    amounts: &BTreeMap<String, u64>,
+) -> Result<BTreeMap<TaskId, Replay>, Error> {
     for (&task, known) in tasks.iter().zip(client.describe(tasks).await?) {
         dead(task, known)?;
     }
     let tasks: Vec<TaskId> = tasks.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
-    let mut replays = Replays { client, gathered: Vec::new(), done: BTreeMap::new() };
+    let mut replays = Replays { client, amounts, gathered: Vec::new(), done: BTreeMap::new() };
     while replays.done.len() < tasks.len() {
         let rest = &tasks[replays.done.len()..];
         for (&task, known) in rest.iter().zip(details::page(client, rest, TaskPart::Input).await?) {
@@ -53,6 +60,7 @@ pub async fn replay(client: &Client, tasks: &[TaskId], choice: Choice) -> Result
 /// Replays that are submitted together where possible.
 struct Replays<'a> {
     client: &'a Client,
+    amounts: &'a BTreeMap<String, u64>,
     gathered: Vec<(TaskId, TaskDefinition)>,
     done: BTreeMap<TaskId, Replay>,
 }
@@ -60,6 +68,7 @@ struct Replays<'a> {
 impl Replays<'_> {
     async fn add(&mut self, dead: TaskDetails, choice: Choice) -> Result<(), Error> {
         let mut replay = dead.definition.into_replay(dead.task);
+        self.amounts.iter().for_each(|(name, amount)| replay.options.resources.set(name, *amount));
         if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
             if self.gathered.iter().any(|(task, _)| after.contains(task)) {
                 self.submit().await?;

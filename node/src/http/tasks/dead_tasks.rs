@@ -28,11 +28,13 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<ReplayedTasks> {
     let client = state.client(&headers);
-    let Chosen { tasks: mut dead, next, before, choice } = chosen(&state, &client, body).await?;
+    let mut wanted = wanted_tasks(body)?;
+    let amounts = std::mem::take(&mut wanted.resources);
+    let Chosen { tasks: mut dead, next, before, choice } = chosen(&state, &client, wanted).await?;
     if choice == Choice::Found && !admission::name_prefix().is_empty() {
         dead = state.answer(under_own_limits(&client, &dead)).await?;
     }
-    let results = state.answer(replays::replay(&client, &dead, choice)).await?;
+    let results = state.answer(replays::replay(&client, &dead, choice, &amounts)).await?;
     let mut answer = ReplayedTasks::default();
     let mut first = None;
     for task in dead {
@@ -51,7 +53,11 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
 
 async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<DroppedTasks> {
     let client = state.client(&headers);
-    let Chosen { tasks, next, .. } = chosen(&state, &client, body).await?;
+    let wanted = wanted_tasks(body)?;
+    if !wanted.resources.is_empty() {
+        return Err(Diagnostic::new(Code::Usage, "`resources` is only for a replay; it does not choose tasks"));
+    }
+    let Chosen { tasks, next, .. } = chosen(&state, &client, wanted).await?;
     let dropped = state.answer(client.drop_tasks(&tasks)).await?;
     let left = state.answer(client.describe(&tasks)).await.map_err(|why| why.maybe_applied(true))?;
     let in_jobs = left.iter().flatten().filter(|task| task.definition.options.job.is_some()).count() as u64;
@@ -68,11 +74,14 @@ struct Chosen {
     choice: Choice,
 }
 
-/// Returns the tasks that the body names, or the first ones that meet its conditions.
-async fn chosen(state: &HttpState, client: &Client, body: Body<WantedDeadTasks>) -> Result<Chosen, Diagnostic> {
-    let body = body::counted(body, &shapes::TASK_IDS)?;
-    let WantedDeadTasks { tasks, kind, since_ms, after, before, lost, all } =
-        parsed(body).map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}, or {"all": true}"#))?;
+fn wanted_tasks(body: Body<WantedDeadTasks>) -> Result<WantedDeadTasks, Diagnostic> {
+    parsed(body::counted(body, &shapes::DEAD_TASKS)?)
+        .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}, or {"all": true}"#))
+}
+
+/// Returns the tasks that the request names, or the first ones that meet its conditions.
+async fn chosen(state: &HttpState, client: &Client, wanted: WantedDeadTasks) -> Result<Chosen, Diagnostic> {
+    let WantedDeadTasks { tasks, kind, since_ms, after, before, lost, all, resources: _ } = wanted;
     let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
     let before = before.as_deref().map(task_id).transpose()?;
     let has_conditions = kind.is_some() || since_ms.is_some() || after.is_some() || before.is_some();

@@ -24,7 +24,9 @@ pub(crate) const TASK: Shape = Object(&[
 
 pub(crate) const BATCH: Shape = Object(&[("tasks", TASKS)]);
 
-pub(crate) const TASK_IDS: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "tasks", Usage), &Plain))]);
+pub(crate) const TASK_IDS: Shape = Object(&[("tasks", IDS)]);
+
+pub(crate) const DEAD_TASKS: Shape = Object(&[("tasks", IDS), ("resources", RESOURCES)]);
 
 pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK), ("on_failure", TASK)]);
 
@@ -76,6 +78,8 @@ pub(crate) const FOUNDING: Shape =
     Object(&[("without", List(Count::new(ADDRESSES_MAX, "addresses", Invalid), &Plain))]);
 
 const TASKS: Shape = List(Count::new(TASKS_MAX, "tasks in one batch", Invalid), &TASK);
+
+const IDS: Shape = List(Count::new(TASKS_MAX, "tasks", Usage), &Plain);
 
 const HEADERS: Shape = Map(Count::new(MAX_HEADERS, "headers for one task", Invalid));
 

@@ -80,6 +80,25 @@ async fn a_retry_replaces_the_amounts_that_it_names() {
 }
 
 #[tokio::test]
+async fn a_replay_replaces_the_amounts_that_it_names_unless_it_exists() {
+    let rig = Rig::new();
+    rig.upload(&["x"]).await;
+    rig.finish(1, Err("no"));
+    let wanted = |resources: Value| json!({ "tasks": ["t1"], "resources": resources });
+    let replay = |resources: Value| rig.fixture.post("/v1/tasks:replay", wanted(resources));
+    check_refusal(rig.fixture.post("/v1/tasks:drop", wanted(json!({ "cpus": 1 }))).await, Code::Usage, "a replay");
+    check_refusal(replay(json!({ "a b": 1 })).await, Code::Invalid, "name of a resource");
+    replay(json!({ "cpus": 2, "gpus": 1 })).await.unwrap();
+    let again = replay(json!({ "cpus": 9 })).await.unwrap();
+    assert_eq!(again["tasks"], json!([{ "id": "t1", "replay": "t2", "fresh": false }]));
+    assert_eq!(rig.asked(2).await, json!({ "cpus": 2, "gpus": 1 }));
+
+    rig.cancel(2).await;
+    unlimited(&rig.fixture).replay_tasks_with_resources(&[TaskId(2)], [("gpus", 0), ("memory", 2_048)]).await.unwrap();
+    assert_eq!(rig.asked(3).await, json!({ "cpus": 2, "memory": 2_048 }));
+}
+
+#[tokio::test]
 async fn the_usage_has_the_largest_amounts_that_tasks_of_any_kind_and_state_ask_for() {
     let rig = Rig::new();
     let client = unlimited(&rig.fixture);
