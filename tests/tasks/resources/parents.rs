@@ -16,6 +16,19 @@ fn a_worker_with_free_slots_lends_the_processors_of_a_parent() {
 }
 
 #[test]
+fn a_worker_lends_the_processors_of_a_parent_that_waits_late_in_a_poll() {
+    let cluster = node(&[]);
+    let runs = cluster.ledger("runs");
+    let waits = format!("{}; {}; '{BINARY}' submit job --cpus=1 --wait", runs.append("parent"), runs.until_open());
+    let script = format!("[ $TENURE_TASK_CPUS = 1 ] || {{ {waits}; }}");
+    let _worker = worker(&cluster, &["--slots=8", "--cpus=4", "--ttl=5m"], &script);
+    let parents = [(); 2].map(|()| run(&cluster, &["submit", "job", "--queue", "--cpus=2"]));
+    cluster.until("both parents run", || runs.lines().len() == 2);
+    runs.open();
+    assert_eq!(parents.map(|task| cluster.ended(&task).state), [TaskState::Done, TaskState::Done]);
+}
+
+#[test]
 fn a_task_that_waits_for_the_memory_of_a_parent_leaves_its_limit_to_the_child() {
     let cluster = node(&["--memory=4GiB"]);
     run(&cluster, &["limit", "set", "database", "--at-once=1"]);

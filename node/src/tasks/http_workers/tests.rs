@@ -187,6 +187,22 @@ async fn a_repeated_poll_gets_its_attempt_again_until_that_has_begun() {
 }
 
 #[tokio::test]
+async fn a_poll_that_only_names_parents_lends_at_once_and_leaves_the_open_poll_valid() {
+    let fixture = Fixture::new();
+    let (id, _) = fixture.register_with_session().await;
+    let _parent = fixture.start(1, CancellationToken::new());
+    let held = fixture.fetch(&id, &[]).await;
+    let mut open = pin!(fixture.poll(&id, Some(&held), Some("a"), LONG));
+    assert!(open.as_mut().now_or_never().is_none());
+    let _child = fixture.start(2, CancellationToken::new());
+    let report = Poll { waiting: &held, parents: &held, ..Poll::default() };
+    assert!(fixture.workers.fetch(&id, report, Duration::ZERO, allow).await.unwrap().is_empty());
+    assert!(fixture.told.lock().unwrap().contains(&Input::Lend { fence: Fence(1), loan: Loan::ToChildren }));
+    assert_eq!(open.await, [Fence(2)]);
+    assert_eq!(fixture.lost(), []);
+}
+
+#[tokio::test]
 async fn a_poll_that_the_worker_has_given_up_takes_and_ends_nothing() {
     let fixture = Fixture::new();
     let id = fixture.register(&["resize"], 2, LONG).unwrap();

@@ -5,6 +5,7 @@
 //! * [`Link::keep`] lets no program run beyond the lease, except those of tasks that survive outages.
 //! * The answer to a poll counts only if no move has begun since it was sent.
 
+use std::convert::Infallible;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -127,12 +128,34 @@ impl Link {
     /// Asks for attempts. `key` changes whenever an answer was read.
     pub(super) async fn poll(&self, running: &Running, slots: usize, key: u64) -> Result<PolledTasks, Diagnostic> {
         self.settled().await;
-        let (held, waiting) = (running.fences(), running.waiting());
-        let wait = if running.has_resources() { LENDING_POLL.min(self.ttl / 2) } else { self.ttl / 2 };
+        let (held, waiting, wait) = (running.fences(), running.waiting(), self.ttl / 2);
         let max = u32::try_from((slots + waiting.len()).saturating_sub(held.len())).ok();
-        let parents = if self.knows_parents() { waiting.clone() } else { Vec::new() };
-        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting, parents, prefetch: false };
-        self.send(workers::POLL.request(&self.worker, &body).header("idempotency-key", &key.to_string()), wait).await
+        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), ..self.lending(&waiting) };
+        let request = workers::POLL.request(&self.worker, &body).header("idempotency-key", &key.to_string());
+        tokio::select! {
+            polled = self.send(request, wait) => polled,
+            never = self.report_loans(running, waiting) => match never {},
+        }
+    }
+
+    /// Tells the node when the waiting attempts differ from those that it was `told`, so that it lends their processors.
+    ///
+    /// The report is a second poll. It takes no attempts and has no `held`, so the open poll stays valid.
+    async fn report_loans(&self, running: &Running, mut told: Vec<u64>) -> Infallible {
+        while running.has_resources() {
+            sleep(LOAN_CHECK).await;
+            let waiting = running.waiting();
+            if waiting != told && self.ask(workers::POLL, &self.lending(&waiting)).await.is_ok() {
+                told = waiting;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Returns a poll that only names the waiting attempts.
+    fn lending(&self, waiting: &[u64]) -> PollTasks {
+        let parents = if self.knows_parents() { waiting.to_vec() } else { Vec::new() };
+        PollTasks { max: Some(0), waiting: waiting.to_vec(), parents, ..PollTasks::default() }
     }
 
     /// Tells the node to send only children. No heartbeat is sent meanwhile, so this must not take long.
@@ -318,8 +341,8 @@ impl Link {
     }
 }
 
-/// Longest wait of a poll while an attempt has resources. Only the next poll tells the node that a parent waits.
-const LENDING_POLL: Duration = Duration::from_millis(250);
+/// Interval between two looks at the waiting attempts during a poll. It also keeps a report from overtaking that poll.
+const LOAN_CHECK: Duration = Duration::from_millis(250);
 
 /// Number of times that a report is repeated whose answer does not come from a node.
 const PROXY_RETRIES: u32 = 3;
