@@ -73,9 +73,9 @@ words! {
         Limit = "limit",
         /// No live node has a handler for this kind of task.
         NoHandler = "no-handler",
-        /// No node that runs this kind of task has the labels that the task needs.
+        /// No node that runs this kind of task has the labels and offers the resources that the task needs.
         NoLabel = "no-label",
-        /// All slots of the nodes that can run the task are taken.
+        /// The nodes that can run the task have no free slot, or its resources are in use or kept for a larger task.
         NoSlot = "no-slot",
         /// The nodes with free slots are those on which this task or its kind has failed before.
         Avoided = "avoided",

@@ -55,7 +55,8 @@ def send(new: dict[str, Any]) -> None:
     """Submit a described task, and log a warning if no worker can run it."""
     http = client()._http
     task = http.send("POST", "/v1/tasks", new, repeatable=True).json()["id"]
-    checked, demand = _checked(http, now() // CHECK_INTERVAL), (new["kind"], *new.get("needs", {}).items())
+    checked = _checked(http, now() // CHECK_INTERVAL)
+    demand = (new["kind"], *new.get("needs", {}).items(), *new.get("resources", {}).items())
     if demand not in checked:
         checked.add(demand)
         _warn_without_worker(http, task)
@@ -63,7 +64,7 @@ def send(new: dict[str, Any]) -> None:
 
 @lru_cache(maxsize=1)
 def _checked(_http: Transport, _interval: float) -> set[object]:
-    """Return the kinds and labels whose workers were checked in this interval."""
+    """Return the kinds, labels and resources whose workers were checked in this interval."""
     return set()
 
 
@@ -106,7 +107,10 @@ async def _wait_for(result: Awaitable[object]) -> None:
 #: The remedies for the reasons why no worker takes a task.
 HINTS = {
     "no-handler": "start `manage.py tenure_worker`, and import the task in the module `tasks` of an installed app",
-    "no-label": "start `manage.py tenure_worker` with its `--queue` or `--label`",
+    "no-label": (
+        "start `manage.py tenure_worker` with its `--queue` or `--label`, "
+        "and with enough `--cpus`, `--memory`, `--gpus` or `--resource`"
+    ),
 }
 
 #: The interval in seconds in which a process checks the workers of a kind once.

@@ -186,6 +186,15 @@ class WithCluster(TransactionTestCase):
         self.assertRaisesRegex(tenure.TaskFailed, "submit it with `enqueue`", task.result, 60)
 
 
+class WithResources(TransactionTestCase):
+    def test_a_task_that_no_worker_can_hold_gets_a_warning(self):
+        call, later = tasks.note.with_args(1), timedelta(days=1)
+        with tenure.django.testing.cluster(resources={"cpus": 1}), self.assertLogs("tenure") as logs:
+            for cpus in (1, 2):
+                submit_on_commit(call, start=later, resources={"cpus": cpus})
+        self.assertRegex("".join(logs.output), "offers cpus=2.*--cpus")
+
+
 class WithCommand(TransactionTestCase):
     def test_the_worker_finds_the_tasks_of_its_queues(self):
         command = [sys.executable, "-m", "django", "tenure_worker", "--queue", "default", "--slots", "1", "--name", "w"]
