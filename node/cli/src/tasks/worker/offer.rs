@@ -33,7 +33,10 @@ impl OfferArgs {
         amounts.extend(self.memory.map(|bytes| ("memory".to_owned(), bytes)));
         amounts.retain(|_, amount| *amount > 0);
         let inherited = gpus::inherited().filter(|_| self.gpus.is_some() && self.gpu_ids.is_empty());
-        let ids = gpus::choose(self.gpus, inherited.unwrap_or(self.gpu_ids));
+        let ids = match inherited {
+            Some(ids) => gpus::choose_inherited(self.gpus, ids),
+            None => gpus::choose(self.gpus, self.gpu_ids),
+        };
         Ok((amounts, ids.map_err(|why| Diagnostic::new(Code::Usage, why))?))
     }
 }
