@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{OutsidePage, OutsideView, PauseView, Query, Resources, Runner, WorkerOffer, WorkerView};
+use protocol::state::{OutsidePage, OutsideView, PauseView, Query, Resources, Runner, WorkerView};
 use protocol::{NodeId, SessionId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
@@ -37,14 +37,6 @@ pub async fn used_resources(client: &Client) -> Result<BTreeMap<SessionId, Resou
         }
         used.extend(page);
     }
-}
-
-/// Returns the offers of the nodes and outside workers that take tasks: they have slots, and are not drained.
-pub async fn open_offers(client: &Client) -> Result<Vec<WorkerOffer>, Error> {
-    let mut pauses = client.pauses().await?;
-    let workers = beside_nodes(client, &mut pauses).await?;
-    let open = workers.into_iter().filter(|worker| worker.offer.slots > 0 && !pauses.workers.contains(&worker.node));
-    Ok(open.map(|worker| worker.offer).collect())
 }
 
 /// Returns the nodes and then the outside workers, each with its own offer. Adds the drained workers to `pauses`.
