@@ -259,10 +259,16 @@ deliberate_bugs! {
     ForgetsMovedDevices,
     /// Lets small tasks overtake a large one for ever (M3).
     NeverEarmarks,
+    /// Lets small members take all places of a job while a large one waits (M3).
+    KeepsNoPlaceInJob,
     /// Keeps processors idle for a task that waits for a GPU (M4).
     EarmarksEverything,
     /// Keeps the processors of a waiting parent (M5).
     LendsNoProcessors,
+    /// Lets a task keep its permits while it needs the resources of waiting parents (M5).
+    KeepsPermitsBehindParents,
+    /// Lets further parents overtake a task that has given its permits back (M5).
+    EarmarksOnlyWithPermits,
     /// Stores the checkpoint of an attempt that was replaced (D15).
     ReportsWithoutFence,
     /// Leaves the date out of the entries, so that decisions use an old one or none (D16).

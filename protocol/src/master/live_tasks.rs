@@ -26,7 +26,7 @@ use super::resources::WaitingTask;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_DEATHS;
 use crate::state::{Assigned, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks, WorkerOffer};
-use crate::types::{ClusterTime, NodeId, TaskId};
+use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 use bytes::Bytes;
 
 /// All tasks that have not ended.
@@ -170,13 +170,24 @@ impl LiveTasks {
         self.had_resources || self.fresh.has_resources()
     }
 
-    /// Returns true if a task is still ready, and neither a pause nor its job holds it back.
-    pub(super) fn may_start(&self, &WaitingTask { id, priority, ref need }: &WaitingTask) -> bool {
+    /// Returns true if a task is still ready, and its kind is not paused.
+    pub(super) fn is_ready(&self, &WaitingTask { id, priority, ref need }: &WaitingTask) -> bool {
+        let is_queued = || self.fresh.queue(need).is_some_and(|queue| queue.contains(&(Reverse(priority), id)));
         let is_ready = match self.items.get(&id) {
             Some(item) => matches!(item.stage, Stage::Ready(_)),
-            None => self.fresh.queue(need).is_some_and(|queue| queue.contains(&(Reverse(priority), id))),
+            None => self.fresh.has_permits(id) || is_queued(),
         };
-        is_ready && !self.pauses().is_paused(&need.kind) && self.job_room().has(need.job)
+        is_ready && !self.pauses().is_paused(&need.kind)
+    }
+
+    /// Returns true if a task is ready, or lacks its permits only because no worker can run it now.
+    pub(super) fn may_earmark(&self, task: &WaitingTask) -> bool {
+        self.is_ready(task) || (self.fresh.is_blocked(task.id) && !self.pauses().is_paused(&task.need.kind))
+    }
+
+    /// Returns the first task of each need with resources that lacks its permits because no worker can run it now.
+    pub(super) fn blocked(&self) -> impl Iterator<Item = WaitingTask> {
+        self.fresh.blocked().map(|((Reverse(priority), id), need)| WaitingTask { id, priority, need })
     }
 
     /// Returns the orders to start no attempts.
@@ -187,6 +198,11 @@ impl LiveTasks {
     /// Returns true if children are deeper than their parents.
     pub(super) fn has_depths(&self) -> bool {
         self.fresh.has_depths()
+    }
+
+    /// Returns true if a job has a limit or a stop.
+    pub(super) fn is_limited(&self, job: JobId) -> bool {
+        self.fresh.room_of(job) < i64::MAX
     }
 
     /// Returns the room that jobs have after the decisions in flight.

@@ -187,6 +187,11 @@ impl Group {
         firsts.map(|&(location, _)| location)
     }
 
+    /// Returns all workers.
+    pub(super) fn workers(&self) -> impl Iterator<Item = NodeId> {
+        self.members.iter().map(|&(_, node)| node)
+    }
+
     /// Returns the workers at one location.
     pub(super) fn at(&self, location: NodeId) -> impl Iterator<Item = NodeId> {
         self.members.range((location, NodeId(0))..=(location, NodeId(u64::MAX))).map(|&(_, node)| node)

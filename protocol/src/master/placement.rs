@@ -91,6 +91,11 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Plan
         && choices.has_any_room(&mut candidates)
         && let Some(next) = order.next(turns)
     {
+        if overtaking.is_job_taken(next, &candidates) {
+            order.close(next.choice);
+            choices.close(next.choice);
+            continue;
+        }
         let mut choice = choices.get(next.choice, &mut candidates);
         let mut pick = |candidates: &mut Candidates<'_>| pick(choice.as_mut()?, next.task, candidates);
         let mut picked = pick(&mut candidates);
@@ -168,7 +173,7 @@ pub(super) fn place_earmarked(ground: Ground<'_>, limit: usize) -> Vec<(String, 
     let mut candidates = Candidates::new(ground);
     isolate(ground, &mut candidates, 0);
     let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, need, .. })| {
-        let may_start = ground.live_tasks.may_start(task) && candidates.jobs.has(need.job);
+        let may_start = ground.live_tasks.is_ready(task) && candidates.jobs.has(need.job);
         (may_start && ground.can_collect(node, need) && candidates.slot(node, need).is_some())
             .then(|| (need.tenant.clone(), Placement::take(&mut candidates, node, *id, need)))
     });

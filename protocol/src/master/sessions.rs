@@ -162,6 +162,8 @@ impl Master {
             worker.asked = None;
             worker.proposed = None;
         }
+        // A job may have kept a place for a member that only this worker could run.
+        self.has_news |= self.live_tasks.has_resources();
         self.forget_if_nothing(node);
     }
 

@@ -108,6 +108,12 @@ impl WorkerTable {
         self.earmarks.insert(node, task, self.now);
     }
 
+    /// Ends the earmark of a task at one worker.
+    pub(super) fn end_earmark(&mut self, node: NodeId, task: TaskId) {
+        self.changed.insert(node);
+        self.earmarks.remove_at(node, task);
+    }
+
     /// Ends the earmarks of a task. Returns true if it had any.
     pub(super) fn end_earmarks(&mut self, task: TaskId) -> bool {
         let nodes = self.earmarks.remove(task);

@@ -22,7 +22,8 @@ fn every_deliberate_bug_is_found() {
     // runs rarely have this case, but the search in `founding` finds it. The two bugs of task placement break no
     // invariant here, because tasks and nodes fail at random anyway. `protocol/tests/machines` has worlds for them.
     let elsewhere = [Bug::StaysOutbid, Bug::RetriesWhereItFailed, Bug::SuspectsRunTogether];
-    let is_for_chance = |bug: &Bug| !elsewhere.contains(bug) && SCRIPTED.iter().all(|(other, ..)| other != bug);
+    let scripted: Vec<Bug> = SCRIPTED.iter().map(|it| it.0).chain(STARVING.iter().map(|it| it.0)).collect();
+    let is_for_chance = |bug: &Bug| !elsewhere.contains(bug) && !scripted.contains(bug);
     let bugs = asked().map_or_else(|| Bug::ALL.iter().copied().filter(is_for_chance).collect(), |bug| vec![bug]);
     // Number of seeds in which the swarm must find a bug: about ten minutes of processor time in the profile `sim`.
     let seeds = crate::number("TENURE_SEEDS").unwrap_or(1_400);
@@ -62,6 +63,30 @@ fn every_deliberate_bug_of_a_rare_order_is_found() {
         assert!(why.contains(rule), "{bug:?}: {why}");
     }
 }
+
+#[test]
+fn every_deliberate_bug_that_starves_a_task_is_found() {
+    for &(bug, start, script) in STARVING {
+        set(Some(bug));
+        assert!(script.contains(start), "{bug:?}");
+        assert_ne!(play(script).find(start), script.find(start), "{bug:?}");
+    }
+}
+
+/// Bugs that only keep a task waiting, each with the start that it delays and the script that has it.
+const STARVING: &[(Bug, &str, &str)] = &[
+    (Bug::KeepsNoPlaceInJob, "t2#1 starts", include_str!("scripts/resources/m3_a_large_member_keeps_its_place.txt")),
+    (
+        Bug::KeepsPermitsBehindParents,
+        "child#1 starts",
+        include_str!("scripts/resources/m5_a_child_gets_the_permit_of_a_large_task.txt"),
+    ),
+    (
+        Bug::EarmarksOnlyWithPermits,
+        "large#1 starts",
+        include_str!("scripts/resources/m5_a_task_without_permits_is_not_overtaken.txt"),
+    ),
+];
 
 /// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
 const SCRIPTED: &[(Bug, &str, &str)] = &[

@@ -6,33 +6,49 @@
 //! An earmark is **behind parents** if waiting parents hold what it lacks. Their children must run, so it then holds up
 //! only tasks of the top depth, such as further parents (M5).
 //!
+//! A task under a limit gives its permits back while it is behind parents at every worker, because their children may
+//! need them. It is then in no queue, so the review earmarks a worker for it.
+//!
 //! Earmarks exist only in the master's memory. The next master makes them again before it lets a task overtake.
 //!
 //! # Invariants
 //!
 //! * The earmarks of a worker are served in their order, so they never wait for each other in a cycle.
 //! * An earmark ends with the grant of its task, or soon after the task could no longer start at that worker.
+//! * The periods of a task count from its first earmark, also if that one has ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::master::candidates::Ground;
 use crate::master::depths::DepthRoom;
 use crate::master::machine::Master;
+use crate::master::offer_index::Group;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Need, Resources, WorkerOffer};
-use crate::types::{ClusterTime, NodeId, TaskId};
+use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 
 /// All earmarks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct Earmarks {
     /// The tasks of each worker, in the order of their earmarks.
-    by_worker: BTreeMap<NodeId, Vec<WaitingTask>>,
-    /// The time of each task's first earmark, and its workers.
-    by_task: BTreeMap<TaskId, (ClusterTime, Vec<NodeId>)>,
+    by_worker: BTreeMap<NodeId, Vec<TaskId>>,
+    by_task: BTreeMap<TaskId, Earmarker>,
+    /// Those of these tasks that are members of jobs.
+    by_job: BTreeSet<(JobId, TaskId)>,
 }
 
-/// A ready task that has found no room.
+/// A task that has made an earmark, and still waits.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Earmarker {
+    task: WaitingTask,
+    /// The time of its first earmark.
+    since: ClusterTime,
+    /// The workers of its present earmarks.
+    nodes: Vec<NodeId>,
+}
+
+/// A task that has found no room.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::master) struct WaitingTask {
     pub(in crate::master) id: TaskId,
@@ -42,21 +58,38 @@ pub(in crate::master) struct WaitingTask {
 
 impl Earmarks {
     pub(in crate::master) fn insert(&mut self, node: NodeId, task: WaitingTask, now: ClusterTime) {
-        self.by_task.entry(task.id).or_insert((now, Vec::new())).1.push(node);
-        self.by_worker.entry(node).or_default().push(task);
+        let Earmarker { task, nodes, .. } =
+            self.by_task.entry(task.id).or_insert(Earmarker { task, since: now, nodes: Vec::new() });
+        nodes.push(node);
+        self.by_worker.entry(node).or_default().push(task.id);
+        self.by_job.extend(task.need.job.map(|job| (job, task.id)));
+    }
+
+    /// Ends the earmark of a task at one worker.
+    pub(in crate::master) fn remove_at(&mut self, node: NodeId, task: TaskId) {
+        if let Some(earmarker) = self.by_task.get_mut(&task) {
+            earmarker.nodes.retain(|other| *other != node);
+        }
+        let tasks = self.by_worker.entry(node).or_default();
+        tasks.retain(|other| *other != task);
+        if tasks.is_empty() {
+            self.by_worker.remove(&node);
+        }
     }
 
     /// Ends the earmarks of a task, and returns their workers.
-    pub(in crate::master) fn remove(&mut self, task: TaskId) -> Vec<NodeId> {
-        let (_, nodes) = self.by_task.remove(&task).unwrap_or_default();
-        for &node in &nodes {
-            let tasks = self.by_worker.entry(node).or_default();
-            tasks.retain(|other| other.id != task);
-            if tasks.is_empty() {
-                self.by_worker.remove(&node);
-            }
+    pub(in crate::master) fn remove(&mut self, id: TaskId) -> Vec<NodeId> {
+        let Some(Earmarker { task, nodes, .. }) = self.by_task.remove(&id) else { return Vec::new() };
+        if let Some(job) = task.need.job {
+            self.by_job.remove(&(job, id));
         }
+        nodes.iter().for_each(|&node| self.remove_at(node, id));
         nodes
+    }
+
+    /// Returns the members of a job that have made an earmark.
+    pub(super) fn of_job(&self, job: JobId) -> impl Iterator<Item = &WaitingTask> {
+        self.by_job.range((job, TaskId(0))..=(job, TaskId(u64::MAX))).map(|(_, id)| &self.by_task[id].task)
     }
 
     /// Returns true if a worker has an earmark.
@@ -72,7 +105,8 @@ impl Earmarks {
         used: &Resources,
     ) -> (Resources, Option<&WaitingTask>) {
         let (mut free, mut complete) = (offer.free_beside(used), None);
-        for task in self.at(node).filter(|task| !offer.needs_parents_to_end(&task.need.resources)) {
+        let tasks = self.at(node).map(|earmarker| &earmarker.task);
+        for task in tasks.filter(|task| !offer.needs_parents_to_end(&task.need.resources)) {
             complete = complete.or(free.covers(&task.need.resources).then_some(task));
             free = spare_beside(free, &task.need.resources);
         }
@@ -87,20 +121,20 @@ impl Earmarks {
         offer: &WorkerOffer,
         now: ClusterTime,
     ) -> Vec<&Resources> {
-        let holding = self.at(node).filter(|task| period(now.since(self.by_task[&task.id].0)).is_multiple_of(2));
-        holding.map(|task| &task.need.resources).filter(|asked| offer.needs_parents_to_end(asked)).collect()
+        let holding = self.at(node).filter(|it| period(now.since(it.since)).is_multiple_of(2));
+        holding.map(|it| &it.task.need.resources).filter(|asked| offer.needs_parents_to_end(asked)).collect()
     }
 
-    fn at(&self, node: NodeId) -> impl Iterator<Item = &WaitingTask> {
-        self.by_worker.get(&node).into_iter().flatten()
+    fn at(&self, node: NodeId) -> impl Iterator<Item = &Earmarker> {
+        self.by_worker.get(&node).into_iter().flatten().map(|id| &self.by_task[id])
     }
 
     /// Returns true if a task may earmark this worker. The attempts on its other workers may never end, so it gets
     /// one more in each period.
     pub(super) fn may_add(&self, task: TaskId, node: NodeId, now: ClusterTime) -> bool {
-        self.by_task
-            .get(&task)
-            .is_none_or(|(since, nodes)| !nodes.contains(&node) && nodes.len() <= period(now.since(*since)))
+        self.by_task.get(&task).is_none_or(|Earmarker { since, nodes, .. }| {
+            !nodes.contains(&node) && nodes.len() <= period(now.since(*since))
+        })
     }
 }
 
@@ -111,20 +145,59 @@ impl Ground<'_> {
         offer.is_some_and(|offer| need.is_met_by(offer))
             && DepthRoom::of(&self.workers[&node]).is_none_or(|room| !room.closed().contains(need.depth))
     }
+
+    /// Returns true if such a task can start at some worker, even if no waiting parent ends.
+    pub(super) fn can_collect_anywhere(&self, need: &Need) -> bool {
+        let mut nodes = self.workers.offers().narrowest(need).into_iter().flat_map(Group::workers);
+        nodes.any(|node| self.can_collect(node, need) && !self.is_behind_parents(node, need))
+    }
+
+    fn is_behind_parents(&self, node: NodeId, need: &Need) -> bool {
+        self.workers.offers().offer(node).is_some_and(|offer| offer.needs_parents_to_end(&need.resources))
+    }
+
+    /// Returns new earmarks for the tasks that have given their permits back because of waiting parents.
+    fn earmarks_without_permits(&self) -> Vec<(NodeId, WaitingTask)> {
+        let mut blocked = self.live_tasks.blocked().filter(|_| !is_on(Bug::EarmarksOnlyWithPermits)).peekable();
+        if blocked.peek().is_none() {
+            return Vec::new();
+        }
+        let (offers, earmarks) = (self.workers.offers(), self.workers.earmarks());
+        let has_parents = |node: &NodeId| offers.offer(*node).is_some_and(|offer| !offer.held_by_parents.is_empty());
+        let with_parents: Vec<NodeId> = offers.all().workers().filter(has_parents).collect();
+        let earmark = |task: WaitingTask| {
+            let is_useful =
+                |&node: &NodeId| self.can_collect(node, &task.need) && earmarks.may_add(task.id, node, self.now);
+            Some((with_parents.iter().copied().find(is_useful)?, task))
+        };
+        blocked.filter_map(earmark).collect()
+    }
 }
 
 impl Master {
-    /// Ends the earmarks whose tasks could not use them.
+    /// Ends the earmarks whose tasks could not use them, and makes those that no placement makes.
     pub(in crate::master) fn review_earmarks(&mut self, now: ClusterTime) {
-        let ground = self.ground(now);
-        let useless = ground.workers.earmarks().by_worker.iter().flat_map(|(&node, tasks)| {
-            tasks.iter().filter(move |task| !ground.live_tasks.may_start(task) || !ground.can_collect(node, &task.need))
-        });
-        for task in useless.map(|task| task.id).collect::<Vec<_>>() {
-            self.has_news |= self.workers.end_earmarks(task);
+        let (ground, jobs) = (self.ground(now), self.live_tasks.job_room());
+        let may_start = |task: &WaitingTask| ground.live_tasks.may_earmark(task) && jobs.has(task.need.job);
+        let (mut ended, mut useless) = (Vec::new(), Vec::new());
+        for Earmarker { task, nodes, .. } in ground.workers.earmarks().by_task.values() {
+            if may_start(task) {
+                useless.extend(
+                    nodes.iter().filter(|&&node| !ground.can_collect(node, &task.need)).map(|&node| (node, task.id)),
+                );
+            } else {
+                ended.push(task.id);
+            }
         }
-        // A period may have ended.
+        let mut new = ground.earmarks_without_permits();
+        new.retain(|(_, task)| may_start(task));
+        // An earmark or a period may have ended.
         self.has_news |= !self.workers.earmarks().by_task.is_empty();
+        for task in ended {
+            self.workers.end_earmarks(task);
+        }
+        useless.into_iter().for_each(|(node, task)| self.workers.end_earmark(node, task));
+        new.into_iter().for_each(|(node, task)| self.workers.earmark(node, task));
     }
 }
 

@@ -2,8 +2,10 @@
 //!
 //! If it would take resources that such a task lacks, that task earmarks the worker instead (M3). So nothing is kept
 //! idle unless a task is about to be overtaken.
+//!
+//! In a job with a limit, a larger member also keeps one place. Otherwise the job could be full whenever a worker has room.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::earmarks::{WaitingTask, spare_beside};
 use crate::master::candidates::{Candidates, Choice};
@@ -28,6 +30,21 @@ impl<'a> Overtaking<'a> {
         if !task.wish.need.resources.is_empty() && !is_on(Bug::NeverEarmarks) {
             self.passed.push(task);
         }
+    }
+
+    /// Returns true if all places that the job of `next` has left are kept for larger members.
+    pub(in crate::master) fn is_job_taken(&self, next: Next<'a>, candidates: &Candidates<'a>) -> bool {
+        let Some(job) = next.wish.need.job.filter(|_| !is_on(Bug::KeepsNoPlaceInJob)) else { return false };
+        let (ground, left) = (candidates.ground(), candidates.jobs.left(Some(job)));
+        if left == 0 || !ground.live_tasks.is_limited(job) {
+            return false;
+        }
+        let passed = self.passed.iter().filter(|passed| passed.wish.need.job == Some(job) && !passed.yields_to(next));
+        let earmarked = ground.workers.earmarks().of_job(job).map(|task| (task.id, &task.need));
+        let larger: BTreeMap<_, _> = passed.map(|passed| (passed.task, passed.wish.need)).chain(earmarked).collect();
+        larger.len() >= left
+            && !larger.contains_key(&next.task)
+            && larger.values().filter(|need| ground.can_collect_anywhere(need)).count() >= left
     }
 
     /// Earmarks a worker if `next` must not overtake there, and returns true then.
@@ -78,5 +95,5 @@ impl Next<'_> {
     }
 }
 
-/// The greatest number of later members of its job that overtake a task freely.
+/// The greatest distance of ids at which later members of its job overtake a task freely.
 const LEEWAY: u64 = 64;

@@ -1,7 +1,7 @@
 //! Tests of the placement by resources. The scripts of the rules M1 to M5 show whole nodes.
 
 use super::*;
-use crate::state::{Resources, TaskDefinition, WorkerOffer};
+use crate::state::{JobAction, JobRef, JobSetting, JobTask, NewJob, Resources, TaskDefinition, WorkerOffer};
 use crate::version::{Build, Version};
 
 #[test]
@@ -34,15 +34,41 @@ fn large_tasks_earmark_one_worker_but_all_against_a_lower_priority() {
 fn a_task_earmarks_a_second_worker_after_ten_minutes() {
     let mut bench = nearly_full();
     let [large, first, second] = [4, 1, 1].map(|cpus| bench.ask(("cpus", cpus), 0));
-    for _ in 0..601 {
-        bench.wait(Duration::from_secs(1));
-        bench.hello_with(B, &[("cpus", 4)]);
-        bench.hello_with(C, &[("cpus", 4)]);
-    }
+    bench.keep_offering(601, 4, 4);
     bench.complete(first);
     assert_eq!(bench.worker(second), None);
     bench.complete(TaskId(2));
     assert_eq!([large, second].map(|task| bench.worker(task)), [Some(C), Some(B)]);
+}
+
+#[test]
+fn a_task_that_loses_one_worker_keeps_its_other_earmark_and_its_time() {
+    let mut bench = nearly_full();
+    let [_large, first, second] = [4, 1, 1].map(|cpus| bench.ask(("cpus", cpus), 0));
+    bench.keep_offering(601, 4, 4);
+    bench.complete(first);
+    bench.keep_offering(5, 3, 4);
+    bench.keep_offering(1, 4, 4);
+    assert_eq!(bench.worker(second), None);
+}
+
+#[test]
+fn a_large_member_keeps_a_place_in_its_job_while_a_worker_is_large_enough() {
+    let mut bench = with_offers(&[("cpus", 4)], &[("cpus", 1)]);
+    bench.ask(("cpus", 4), 0);
+    let job = || JobRef::new("job", None);
+    let limited = NewJob { settings: vec![JobSetting::MaxRunning(Some(1))], ..NewJob::new() };
+    bench.operate(Operation::Job(job(), JobAction::Open(Box::new(limited))));
+    let sizes = std::iter::once(4).chain([1; 70]);
+    let tasks = sizes.map(|cpus| JobTask::new(asking(("cpus", cpus), 0), "")).collect();
+    bench.operate(Operation::Job(job(), JobAction::Add { first: 1, tasks }));
+    bench.settle();
+    let large = TaskId(2);
+    (1..=64).for_each(|later| bench.complete(TaskId(large.0 + later)));
+    let next = TaskId(large.0 + 65);
+    assert_eq!(bench.worker(next), None);
+    bench.hello_with(B, &[("cpus", 3)]);
+    assert_eq!(bench.worker(next), Some(C));
 }
 
 #[test]
@@ -108,16 +134,29 @@ fn offering(offered: &[(&str, u64)]) -> WorkerOffer {
     WorkerOffer { slots: 8, build, resources: offered.iter().copied().collect(), ..offer().into() }
 }
 
+fn asking(asked: (&str, u64), priority: i32) -> TaskDefinition {
+    let mut task = TaskDefinition::from(TaskSpec { priority, ..echo() });
+    task.options.resources = Resources::from_iter([asked]);
+    task
+}
+
 impl Bench {
     fn hello_with(&mut self, node: NodeId, offered: &[(&str, u64)]) {
         self.hello_offering(node, offering(offered).into(), &[]);
         self.settle();
     }
 
+    /// Lets the two workers offer so many processors for some seconds.
+    fn keep_offering(&mut self, seconds: u32, of_b: u64, of_c: u64) {
+        for _ in 0..seconds {
+            self.wait(Duration::from_secs(1));
+            self.hello_with(B, &[("cpus", of_b)]);
+            self.hello_with(C, &[("cpus", of_c)]);
+        }
+    }
+
     fn ask(&mut self, asked: (&str, u64), priority: i32) -> TaskId {
-        let mut task = TaskDefinition::from(TaskSpec { priority, ..echo() });
-        task.options.resources = Resources::from_iter([asked]);
-        let Answer::Submitted(submitted) = self.operate(Operation::submit(vec![task])) else {
+        let Answer::Submitted(submitted) = self.operate(Operation::submit(vec![asking(asked, priority)])) else {
             panic!("it was refused")
         };
         self.settle();

@@ -13,6 +13,7 @@
 //! * Tasks of one queue are ordered by priority, then by age.
 //! * `bytes` is the sum of [`Need::bytes`] over the needs of all tasks, whether they are in a queue or held back.
 
+mod blocked;
 mod slot_bound;
 
 use std::cmp::Reverse;
@@ -76,6 +77,8 @@ pub struct WaitingTasks {
     /// True if the cluster records the depths of tasks. Only the master's copy has it.
     has_depths: bool,
     slot_bound: SlotBound,
+    /// The tasks without permits whose need is blocked. Only the master's copy has them.
+    blocked: OrdSet<(Arc<Need>, TaskId)>,
 }
 
 impl Need {
@@ -374,6 +377,7 @@ impl WaitingTasks {
     /// Adds the limits and the deadlines of tasks, for the master.
     pub(super) fn with_plans(mut self, plans: &Plans, permits: &Permits) -> Self {
         (self.slot_bound.planned, self.slot_bound.limited) = (plans.conditions(), permits.tasks());
+        self.blocked = permits.all_blocked();
         self
     }
 

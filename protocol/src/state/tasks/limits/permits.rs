@@ -143,12 +143,17 @@ impl LimitedTask {
     }
 
     /// Takes the facts that the record of the task has.
-    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, resources, tenant, job, .. }: Need) {
+    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, resources, depth, tenant, job, .. }: Need) {
         self.job = job.filter(|_| !self.names.is_empty());
-        self.need = Arc::new(Need { kind, labels, resources, ..Need::default() });
+        self.need = Arc::new(Need { kind, labels, resources, depth, ..Need::default() });
         if !tenant.is_empty() {
             self.tenant = tenant.into();
         }
+    }
+
+    /// Returns these facts. They lack [`Need::is_last_try`].
+    pub(in crate::state::tasks) fn need(&self) -> Need {
+        Need { tenant: self.tenant.to_string(), job: self.job, ..Need::clone(&self.need) }
     }
 
     fn digest(&self, id: TaskId) -> u64 {
@@ -157,7 +162,7 @@ impl LimitedTask {
     }
 
     /// Returns its place among the tasks with its key.
-    fn place(&self, id: TaskId) -> Place {
+    pub(in crate::state::tasks) fn place(&self, id: TaskId) -> Place {
         (Reverse(self.priority), id)
     }
 

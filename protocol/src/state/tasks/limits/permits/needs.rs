@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use crate::mutants::{Bug, is_on};
 use crate::state::{Need, WorkerOffer};
 use crate::types::NodeId;
 
@@ -105,7 +106,7 @@ impl Needs {
 
 /// Returns true if such a task can start at a worker before its waiting parents end. Their children may need the permit.
 fn can_run(offer: &WorkerOffer, need: &Need) -> bool {
-    need.is_met_by(offer) && !offer.needs_parents_to_end(&need.resources)
+    need.is_met_by(offer) && (!offer.needs_parents_to_end(&need.resources) || is_on(Bug::KeepsPermitsBehindParents))
 }
 
 #[cfg(test)]

@@ -71,6 +71,11 @@ impl Permits {
         later.map(|(need, task)| (&**need, *task)).take_while(move |(need, _)| need.kind.starts_with(prefix))
     }
 
+    /// Returns a cheap copy of all these tasks.
+    pub(in crate::state::tasks) fn all_blocked(&self) -> OrdSet<(Arc<Need>, TaskId)> {
+        self.recalls.paused.clone()
+    }
+
     /// Returns the last task that has a permit of this limit and waits for a worker.
     pub(in crate::state::tasks) fn last_admitted(&self, name: &str) -> Option<TaskId> {
         last(&self.recalls.by_limit, &name.into()).map(|position| position.task)
