@@ -18,7 +18,7 @@ use super::depths::DepthRoom;
 use super::faults::Faults;
 use super::jobs::JobRoom;
 use super::live_tasks::{LiveTasks, SETTLED};
-use super::offer_index::Standing;
+use super::offer_index::{Group, Standing};
 use super::resources::{LargestGaps, spare_beside};
 use super::worker_table::WorkerTable;
 use crate::state::{Depth, Need, Resources, WorkerOffer};
@@ -56,8 +56,8 @@ pub(super) struct Candidates<'a> {
     met: BTreeMap<NodeId, Candidate<'a>>,
     /// The number of workers with room.
     free: usize,
-    /// The largest gaps since the last task was placed, if they were needed.
-    gaps: Option<LargestGaps>,
+    /// The largest gaps in the groups for which they were needed since the last task was placed.
+    gaps: Vec<(&'a Group, LargestGaps)>,
     /// True if workers with shares get nothing.
     pub(super) skips_shared: bool,
     /// True if workers get tasks beyond their slots. It must not become true while a [`Choice`] exists.
@@ -87,7 +87,7 @@ struct Candidate<'a> {
 impl<'a> Candidates<'a> {
     pub(super) fn new(ground: Ground<'a>) -> Self {
         let (free, jobs) = (ground.workers.offers().all().free.len(), ground.live_tasks.job_room());
-        Self { ground, met: BTreeMap::new(), free, gaps: None, skips_shared: false, may_prefetch: false, jobs }
+        Self { ground, met: BTreeMap::new(), free, gaps: Vec::new(), skips_shared: false, may_prefetch: false, jobs }
     }
 
     pub(super) fn ground(&self) -> Ground<'a> {
@@ -101,11 +101,23 @@ impl<'a> Candidates<'a> {
         earmarks.fold(candidate.spare.clone(), spare_beside)
     }
 
-    /// Returns false if no worker has these amounts left.
-    pub(super) fn may_cover(&mut self, asked: &Resources) -> bool {
-        let index = &self.ground.workers.offers().all().spare;
-        let find = || index.largest_gaps(|node| self.met.get(&node).map(|candidate| &candidate.spare));
-        asked.is_empty() || self.gaps.get_or_insert_with(find).may_cover(asked)
+    /// Returns false if no worker that may meet a need has its amounts left.
+    pub(super) fn may_cover(&mut self, need: &Need) -> bool {
+        let (offers, asked) = (self.ground.workers.offers(), &need.resources);
+        // The gaps of all workers rule out most sizes without a search for their group.
+        let is_all = |group: &Group| group.size() == offers.all().size();
+        asked.is_empty()
+            || (self.gaps(offers.all()).may_cover(asked)
+                && offers.narrowest(need).is_some_and(|group| is_all(group) || self.gaps(group).may_cover(asked)))
+    }
+
+    fn gaps(&mut self, group: &'a Group) -> &LargestGaps {
+        let known = self.gaps.iter().position(|(other, _)| std::ptr::eq(*other, group)).unwrap_or_else(|| {
+            let gaps = group.spare.largest_gaps(|node| self.met.get(&node).map(|candidate| &candidate.spare));
+            self.gaps.push((group, gaps));
+            self.gaps.len() - 1
+        });
+        &self.gaps[known].1
     }
 
     /// Keeps resources of a worker for a task that has asked for these.
@@ -138,7 +150,7 @@ impl<'a> Candidates<'a> {
 
     /// Takes a slot of a worker that a [`Choice`] has returned, and returns its session.
     pub(super) fn take(&mut self, node: NodeId, need: &Need) -> SessionId {
-        self.gaps = None;
+        self.gaps.clear();
         let candidate = self.meet(node);
         let (had_room, session) = (candidate.has_room(), candidate.session);
         candidate.load += 1;

@@ -7,7 +7,6 @@ use super::candidates::{Candidates, Choice};
 use super::live_tasks::Wish;
 
 /// The choices of the demands that a placement visits.
-#[derive(Default)]
 pub(super) struct Choices<'a>(Vec<Entry<'a>>);
 
 enum Entry<'a> {
@@ -18,6 +17,16 @@ enum Entry<'a> {
 }
 
 impl<'a> Choices<'a> {
+    /// Creates the list for at most so many choices.
+    pub(super) fn new(most: usize) -> Self {
+        Self(Vec::with_capacity(most))
+    }
+
+    /// Returns the number of choices that were added and not dropped.
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
     /// Adds the choice for a demand, and returns its number.
     pub(super) fn add(&mut self, wish: Wish<'a>) -> usize {
         self.0.push(Entry::Deferred(wish));
@@ -28,7 +37,7 @@ impl<'a> Choices<'a> {
     pub(super) fn get(&mut self, number: usize, candidates: &mut Candidates<'a>) -> Option<&mut Choice<'a>> {
         let entry = self.0.get_mut(number)?;
         if let Entry::Deferred(wish) = *entry {
-            let choice = if candidates.may_cover(&wish.need.resources) { Choice::new(wish, candidates) } else { None };
+            let choice = if candidates.may_cover(wish.need) { Choice::new(wish, candidates) } else { None };
             *entry = choice.map_or(Entry::Closed, |choice| Entry::Open(Box::new(choice)));
         }
         if let Entry::Open(choice) = entry { Some(choice) } else { None }

@@ -41,8 +41,8 @@ pub(super) struct Order<'a> {
     heads: BinaryHeap<Reverse<(Head, usize)>>,
     /// The demand of the last task, with the turn of its tenant. Its next task is read only if its choice stays open.
     unread: Option<(usize, u64)>,
-    /// The choices of workers that have no room left.
-    closed: BTreeSet<usize>,
+    /// True for each choice of workers that has no room left.
+    closed: Vec<bool>,
     /// True if a task has a tenant.
     has_tenants: bool,
     /// The oldest task of each demand and priority. Created when an old task has its turn.
@@ -59,7 +59,8 @@ type Head = (Reverse<i32>, u64, TaskId);
 struct Demanded<'a> {
     wish: Wish<'a>,
     tasks: ReadyTasks<'a>,
-    ranks: Ranks<'a>,
+    /// The tasks after the first one. Most placements read none of them.
+    rest: Option<Ranks<'a>>,
     /// The number of the choice of workers, which several demands can share.
     choice: usize,
 }
@@ -75,12 +76,13 @@ pub(super) struct Next<'a> {
     pub(super) choice: usize,
 }
 
-#[derive(Default)]
 struct Ages<'a> {
     /// The next task of each list.
-    heads: BTreeSet<(TaskId, usize)>,
-    /// The tasks with one priority, each with the number of their demand and that priority.
-    lists: Vec<(usize, i32, Ranks<'a>)>,
+    heads: BinaryHeap<Reverse<(TaskId, usize)>>,
+    /// The number of a demand, a priority, and the tasks with both after the first one, once they are needed.
+    lists: Vec<(usize, i32, Option<Ranks<'a>>)>,
+    /// The list of the last task. Its next task is read only if its choice stays open.
+    unread: Option<usize>,
 }
 
 impl<'a> ReadyTasks<'a> {
@@ -88,12 +90,40 @@ impl<'a> ReadyTasks<'a> {
     pub(super) fn ranks(self) -> Ranks<'a> {
         match self {
             Self::Fresh(queue, taken) => {
-                // Of most queues only the first task is needed, and an iterator is costly to create.
+                // Often only the first task is needed, and an iterator is costly to create.
                 let rest = std::iter::once_with(move || queue.iter().skip(1)).flatten();
                 Box::new(free(queue.get_min().into_iter().chain(rest), taken))
             }
             Self::Returned(ranks) => Box::new(ranks.iter().copied()),
         }
+    }
+
+    /// Returns the first task.
+    fn first(self) -> Option<Rank> {
+        match self {
+            Self::Fresh(queue, taken) => {
+                free(queue.get_min().into_iter(), taken).next().or_else(|| self.ranks().next())
+            }
+            Self::Returned(ranks) => ranks.first().copied(),
+        }
+    }
+
+    /// Returns the first task of each of the lowest priorities, at most [`PRIORITIES_MAX`].
+    fn first_of_priorities(self) -> Vec<Rank> {
+        // From the highest priority down, one search finds both the next priority and its first task.
+        if let Self::Fresh(queue, taken) = self
+            && let Some(&(Reverse(lowest), _)) = queue.get_max()
+            && let Some(first @ &(Reverse(highest), _)) = queue.get_min()
+            && highest.abs_diff(lowest) < PRIORITIES_MAX as u32
+        {
+            let below = |&&(Reverse(priority), _): &&Place| {
+                (priority > lowest).then(|| queue.get_next(&(Reverse(priority - 1), TaskId(0))))?
+            };
+            let first_free =
+                |place: &'a Place| free(std::iter::once(place), taken).next().or_else(|| self.with(place.0.0).next());
+            return std::iter::successors(Some(first), below).filter_map(first_free).collect();
+        }
+        self.priorities().filter_map(|priority| self.with(priority).next()).collect()
     }
 
     /// Returns the tasks with this priority.
@@ -130,19 +160,24 @@ impl<'a> ReadyTasks<'a> {
 }
 
 impl<'a> Order<'a> {
+    /// Creates the order for so many demands and choices.
+    pub(super) fn new(demands: usize, choices: usize) -> Self {
+        let (demands, heads) = (Vec::with_capacity(demands), BinaryHeap::with_capacity(demands));
+        Self { demands, heads, closed: vec![false; choices], ..Self::default() }
+    }
+
     /// Adds the tasks of a demand, with the number of their choice of workers.
     pub(super) fn add(&mut self, wish: Wish<'a>, choice: usize, tasks: ReadyTasks<'a>, turns: &Turns) {
         let tenant = &wish.need.tenant;
         self.has_tenants |= !tenant.is_empty();
-        let mut ranks = tasks.ranks();
-        if let Some(head) = ranks.next() {
+        if let Some(head) = tasks.first() {
             let highest = head.0.0;
             let lowest = if self.has_choice() { highest } else { tasks.next_priority(None).unwrap_or(highest) };
             let (most, least) = self.priorities.unwrap_or((highest, lowest));
             self.priorities = Some((most.max(highest), least.min(lowest)));
             self.heads.push(Reverse(((head.0, turns.of(tenant), head.2), self.demands.len())));
         }
-        self.demands.push(Demanded { wish, tasks, ranks, choice });
+        self.demands.push(Demanded { wish, tasks, rest: None, choice });
     }
 
     /// Returns the next task.
@@ -153,7 +188,7 @@ impl<'a> Order<'a> {
 
     /// Leaves out all further tasks with this choice of workers.
     pub(super) fn close(&mut self, choice: usize) {
-        self.closed.insert(choice);
+        self.closed[choice] = true;
     }
 
     /// Returns true if a task has a tenant.
@@ -170,7 +205,7 @@ impl<'a> Order<'a> {
     fn first(&mut self, turns: &Turns) -> Option<Next<'a>> {
         while let Some(((priority, known, task), number)) = self.pop_head() {
             let Demanded { wish, tasks: queue, choice, .. } = self.demands[number];
-            if self.closed.contains(&choice) {
+            if self.closed[choice] {
                 continue;
             }
             let turn = turns.of(&wish.need.tenant);
@@ -189,8 +224,9 @@ impl<'a> Order<'a> {
 
     fn pop_head(&mut self) -> Option<(Head, usize)> {
         if let Some((number, turn)) = self.unread.take()
-            && !self.closed.contains(&self.demands[number].choice)
-            && let Some((priority, _, next)) = self.demands[number].ranks.next()
+            && let Demanded { tasks, rest, choice, .. } = &mut self.demands[number]
+            && !self.closed[*choice]
+            && let Some((priority, _, next)) = read_on(rest, || tasks.ranks())
         {
             self.heads.push(Reverse(((priority, turn, next), number)));
         }
@@ -200,17 +236,10 @@ impl<'a> Order<'a> {
     /// Returns the oldest task.
     fn oldest(&mut self) -> Option<Next<'a>> {
         let ages = self.ages.get_or_insert_with(|| Ages::of(&self.demands, &self.closed));
-        while let Some((task, list)) = ages.heads.pop_first() {
-            let (number, priority, ranks) = &mut ages.lists[list];
-            let Demanded { wish, tasks: queue, choice, .. } = self.demands[*number];
-            if self.closed.contains(&choice) {
-                continue;
-            }
-            if let Some((.., next)) = ranks.next() {
-                ages.heads.insert((next, list));
-            }
-            if self.returned.insert(task) {
-                return Some(Next { task, priority: *priority, wish, queue, choice });
+        while let Some((task, number, priority)) = ages.pop(&self.demands, &self.closed) {
+            let Demanded { wish, tasks: queue, choice, .. } = self.demands[number];
+            if !self.closed[choice] && self.returned.insert(task) {
+                return Some(Next { task, priority, wish, queue, choice });
             }
         }
         None
@@ -218,18 +247,37 @@ impl<'a> Order<'a> {
 }
 
 impl<'a> Ages<'a> {
-    fn of(demands: &[Demanded<'a>], closed: &BTreeSet<usize>) -> Self {
-        let mut ages = Self::default();
-        for (number, demand) in demands.iter().enumerate().filter(|(_, demand)| !closed.contains(&demand.choice)) {
-            for priority in demand.tasks.priorities() {
-                let mut ranks = demand.tasks.with(priority);
-                if let Some((.., first)) = ranks.next() {
-                    ages.heads.insert((first, ages.lists.len()));
-                    ages.lists.push((number, priority, ranks));
-                }
+    fn of(demands: &[Demanded<'a>], closed: &[bool]) -> Self {
+        let (mut heads, mut lists) = (Vec::new(), Vec::new());
+        for (number, demand) in demands.iter().enumerate().filter(|(_, demand)| !closed[demand.choice]) {
+            for (Reverse(priority), _, first) in demand.tasks.first_of_priorities() {
+                heads.push(Reverse((first, lists.len())));
+                lists.push((number, priority, None));
             }
         }
-        ages
+        Self { heads: heads.into(), lists, unread: None }
+    }
+
+    /// Returns the oldest task, the number of its demand, and its priority.
+    fn pop(&mut self, demands: &[Demanded<'a>], closed: &[bool]) -> Option<(TaskId, usize, i32)> {
+        if let Some(list) = self.unread.take()
+            && let (number, priority, rest) = &mut self.lists[list]
+            && !closed[demands[*number].choice]
+            && let Some((.., next)) = read_on(rest, || demands[*number].tasks.with(*priority))
+        {
+            self.heads.push(Reverse((next, list)));
+        }
+        let Reverse((task, list)) = self.heads.pop()?;
+        self.unread = Some(list);
+        Some((task, self.lists[list].0, self.lists[list].1))
+    }
+}
+
+/// Returns the next of the tasks after the first one.
+fn read_on<'a>(rest: &mut Option<Ranks<'a>>, all: impl FnOnce() -> Ranks<'a>) -> Option<Rank> {
+    match rest {
+        Some(rest) => rest.next(),
+        None => rest.insert(all()).nth(1),
     }
 }
 

@@ -75,10 +75,11 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Plan
     let mut placements = isolate(ground, &mut candidates, limit);
     candidates.may_prefetch = ground.live_tasks.isolated().next().is_none();
     let (queues, mut choices) = ready_queues(&mut candidates, turns);
+    let count = choices.count();
     if !choices.has_any_room(&mut candidates) {
         return Plan { placements, earmarks: Vec::new() };
     }
-    let (mut order, mut overtaking) = (Order::default(), Overtaking::default());
+    let (mut order, mut overtaking) = (Order::new(queues.len(), count), Overtaking::default());
     for (wish, number, tasks) in queues {
         order.add(wish, number, tasks, turns);
         // Each look at a next task costs a search in its queue. Without room, only an earmark is worth that.
@@ -136,17 +137,18 @@ fn pick(choice: &mut Choice<'_>, task: TaskId, candidates: &mut Candidates<'_>) 
 
 /// Returns the queues that this placement visits, and their choices of workers.
 fn ready_queues<'a>(candidates: &mut Candidates<'a>, turns: &mut Turns) -> (Vec<Queue<'a>>, Choices<'a>) {
-    let (ground, mut queues, mut choices, mut number) = (candidates.ground(), Vec::new(), Choices::default(), 0);
+    let ready = candidates.ground().live_tasks.ready(candidates.sample_offers().into_iter(), turns.begin());
+    let (mut queues, mut choices, mut number) = (Vec::with_capacity(ready.len()), Choices::new(ready.len()), 0);
     // The last demand, and the number of tenants in a row whose demands differ in nothing else.
     let (mut last, mut tenants): (Option<Wish<'_>>, usize) = (None, 0);
     let (mut ends, mut had_attempts) = (Vec::new(), false);
-    for (wish, tasks) in ground.live_tasks.ready(candidates.sample_offers().into_iter(), turns.begin()) {
+    for (wish, tasks) in ready {
         let is_like_last = last.is_some_and(|last| last.need.is_like(wish.need));
-        let is_same_tenant = last.is_some_and(|last| last.need.tenant == wish.need.tenant);
+        let is_same_tenant = || last.is_some_and(|last| last.need.tenant == wish.need.tenant);
         // New tasks and those with an attempt are two lists, and each can be too long.
         let is_new_list = !had_attempts && matches!(tasks, ReadyTasks::Returned(_));
         had_attempts |= is_new_list;
-        tenants = if is_like_last && !is_new_list { tenants + usize::from(!is_same_tenant) } else { 1 };
+        tenants = if is_like_last && !is_new_list { tenants + usize::from(!is_same_tenant()) } else { 1 };
         if tenants == Need::TENANTS_VISITED {
             ends.push(wish.need.tenant.as_str());
         }
