@@ -41,7 +41,7 @@ pub use self::abort::Abort;
 pub use self::launch::{Command, Launch};
 pub use self::linger::Linger;
 pub use self::sample::Sample;
-pub use self::session::ProcessSession;
+pub use self::session::{InnerSession, ProcessSession};
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("Tenure needs Linux or macOS: leases need a clock that is known to run while the machine sleeps");
@@ -168,6 +168,12 @@ pub trait System: Sync {
     /// Returns the running processes of the session that has this leader, or `None` if the system cannot list them.
     fn session_members(&self, _leader: Pid) -> Option<Vec<Pid>> {
         None
+    }
+
+    /// Returns the ids of the sessions that the children of a session's processes are in, and so on. The fallback knows
+    /// none.
+    fn inner_sessions(&self, _leader: Pid) -> Vec<Pid> {
+        Vec::new()
     }
 
     /// Returns all visible processes. The fallback knows none.

@@ -1,6 +1,7 @@
 //! A session of processes, as `setsid` creates it.
 //!
-//! Programs like `timeout`, and shells with job control, leave their process group. Only daemons leave their session.
+//! Programs like `timeout`, and shells with job control, leave their process group. Daemons leave their session, and so do
+//! the workers of launchers like `torchrun`, whose parent waits for them.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -15,6 +16,23 @@ use crate::system;
 #[derive(Clone, Copy, Debug)]
 pub struct ProcessSession {
     leader: Pid,
+}
+
+/// A session that a process of another session has started. It can be found again after that process has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct InnerSession {
+    leader: Pid,
+    /// The start time of the leader, if it was visible.
+    begun: Option<u64>,
+}
+
+impl InnerSession {
+    /// Returns the session, unless another process has got its id.
+    #[must_use]
+    pub fn session(self) -> Option<ProcessSession> {
+        let is_same = system().process(self.leader).is_none_or(|leader| Some(leader.begun) == self.begun);
+        is_same.then_some(ProcessSession::led_by(self.leader))
+    }
 }
 
 impl ProcessSession {
@@ -36,6 +54,19 @@ impl ProcessSession {
     #[must_use]
     pub fn members(self) -> Vec<Pid> {
         system().session_members(self.leader).unwrap_or_default()
+    }
+
+    /// Returns the id of the leader.
+    #[must_use]
+    pub fn leader(self) -> Pid {
+        self.leader
+    }
+
+    /// Returns the sessions that running processes of this one have started, directly or not.
+    #[must_use]
+    pub fn inner(self) -> Vec<InnerSession> {
+        let known = |leader| InnerSession { leader, begun: system().process(leader).map(|leader| leader.begun) };
+        system().inner_sessions(self.leader).into_iter().map(known).collect()
     }
 
     /// Returns true if a process may still run.

@@ -28,6 +28,22 @@ fn a_command_that_outgrows_its_memory_fails_once_and_its_neighbour_goes_on() {
 }
 
 #[test]
+fn a_child_in_its_own_session_counts_and_ends_with_a_command_that_has_resources() {
+    let cluster = node(&["--memory=1GiB", "--gpu-ids=0", "--slots=4"]);
+    let large = submit(&cluster, &["--memory=8MiB"], &format!("setsid -w sh -c '{HOLD_20_MIB}'; true"));
+    assert_out_of_memory(&cluster, &large, "8MiB");
+
+    let (runs, device) = (cluster.ledger("runs"), tempfile::NamedTempFile::new().expect("a temporary file"));
+    let lock = format!("flock --nonblock '{}'", device.path().display());
+    let holds = format!("{lock} setsid -w sh <<'END'\ntrap '' TERM; {}; sleep 600\nEND", runs.append("holds"));
+    let first = submit(&cluster, &["--gpus=1"], &holds);
+    cluster.until("the child holds the device", || runs.lines().len() == 1);
+    let next = submit(&cluster, &["--gpus=1", "--retries=0"], &format!("{lock} true"));
+    run(&cluster, &["task", "cancel", &first]);
+    assert_eq!(cluster.ended(&next).state, TaskState::Done);
+}
+
+#[test]
 fn the_program_of_a_worker_has_the_same_limit() {
     let cluster = node(&[]);
     let _worker = worker(&cluster, &["--memory=1GiB"], HOLD_20_MIB);

@@ -4,6 +4,7 @@
 //! share one recent list, the census. A process enters another's session only by its birth, and the kernel gives out ids
 //! in ascending order. So a member is either in the census, or has one of the ids that were given out since.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt as _;
@@ -24,6 +25,24 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
     // A hidden process counts as running, except for the leader, which its parent keeps after its end.
     ids.retain(|&id| getsid(Some(id)) == Ok(session) && proc::numbered(id).map_or(id != session, |it| !it.has_ended));
     ids
+}
+
+/// Returns a session and then its inner sessions, each with its [`members`]. A session is **inner** while one of its
+/// processes is the child of an earlier member.
+pub(super) fn with_inner(session: Pid) -> Vec<(Pid, Vec<Pid>)> {
+    let (mut found, mut seen, mut unread) = (Vec::new(), BTreeSet::from([session]), vec![session]);
+    while let Some(session) = unread.pop().filter(|_| found.len() < SESSIONS_MAX) {
+        let (members, mut threads) = (members(session), BTreeSet::new());
+        for &member in &members {
+            if !threads.contains(&member) {
+                threads.extend(proc::threads(member));
+            }
+        }
+        let sessions = threads.into_iter().flat_map(proc::children_of).filter_map(|child| getsid(Some(child)).ok());
+        unread.extend(sessions.filter(|inner| seen.insert(*inner)));
+        found.push((session, members));
+    }
+    found
 }
 
 /// Returns true for a child of this process that has ended and is not collected. This costs far less than `/proc`.
@@ -95,6 +114,9 @@ fn last_id() -> Option<i32> {
 
 /// Maximum age of a census. To go through all of 32,768 ids in this time, a machine must start 130,000 processes a second.
 const AGE_MAX: Duration = Duration::from_millis(250);
+
+/// Maximum number of sessions that one search follows.
+const SESSIONS_MAX: usize = 1024;
 
 /// Maximum number of newer ids that a search tries, with one system call each.
 const NEWER_MAX: i32 = 1024;

@@ -207,6 +207,10 @@ impl System for Linux {
         Some(census::members(leader))
     }
 
+    fn inner_sessions(&self, leader: Pid) -> Vec<Pid> {
+        census::with_inner(leader).into_iter().skip(1).map(|(session, _)| session).collect()
+    }
+
     fn processes(&self) -> Vec<Process> {
         proc::all().collect()
     }

@@ -18,8 +18,7 @@ pub(super) fn all() -> impl Iterator<Item = Process> {
 
 /// Returns the ids of all visible processes.
 pub(super) fn ids() -> impl Iterator<Item = Pid> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| pid(entry.file_name().to_str()?))
+    numbers_in("/proc".to_owned())
 }
 
 /// Returns the process with this id, if it is visible.
@@ -32,12 +31,22 @@ pub(super) fn children() -> Vec<Pid> {
     // The file `children` also lists hidden processes, if the kernel was built with it.
     let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let lists = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
-    let listed: Vec<Pid> = lists.flat_map(|list| list.split_whitespace().filter_map(pid).collect::<Vec<_>>()).collect();
+    let listed: Vec<Pid> = lists.flat_map(|list| pids(&list)).collect();
     if !listed.is_empty() {
         return listed;
     }
     let own = Pid::this();
     all().filter(|process| process.parent == own).map(|process| process.id).collect()
+}
+
+/// Returns the ids of the threads of a process.
+pub(super) fn threads(id: Pid) -> impl Iterator<Item = Pid> {
+    numbers_in(format!("/proc/{id}/task"))
+}
+
+/// Returns the children of one thread, or none if the kernel does not list them.
+pub(super) fn children_of(thread: Pid) -> Vec<Pid> {
+    pids(&super::read(&format!("/proc/{thread}/task/{thread}/children")))
 }
 
 /// Returns the inode behind a descriptor of a process if it is a pipe, with or without a name.
@@ -56,6 +65,14 @@ fn parse(id: Pid, stat: &str) -> Option<Process> {
     // The state is that of the first thread, which may end before the others.
     let has_ended = matches!(state, "Z" | "X" | "x") && matches!(threads, "0" | "1");
     Some(Process { id, parent: pid(parent)?, group: pid(group)?, begun, has_ended })
+}
+
+fn numbers_in(folder: String) -> impl Iterator<Item = Pid> {
+    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(|entry| pid(entry.file_name().to_str()?))
+}
+
+fn pids(list: &str) -> Vec<Pid> {
+    list.split_whitespace().filter_map(pid).collect()
 }
 
 fn pid(text: &str) -> Option<Pid> {

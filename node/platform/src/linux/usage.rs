@@ -10,10 +10,10 @@ use nix::unistd::Pid;
 use super::{census, field, kib, read};
 use crate::Sample;
 
-/// Measures a session by the counters of the kernel, which are cheap to read.
+/// Measures a session and its inner ones by the counters of the kernel, which are cheap to read.
 pub(super) fn sample(leader: Pid) -> Sample {
-    let members: BTreeMap<Pid, Member> =
-        census::members(leader).into_iter().filter_map(|id| Some((id, Member::numbered(id)?))).collect();
+    let ids = census::with_inner(leader).into_iter().flat_map(|(_, members)| members);
+    let members: BTreeMap<Pid, Member> = ids.filter_map(|id| Some((id, Member::numbered(id)?))).collect();
     let mut sample = Sample::default();
     for (id, member) in &members {
         sample.cpu_time += member.cpu_time;

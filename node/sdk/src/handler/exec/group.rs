@@ -43,11 +43,14 @@ impl Group {
     /// Waits until the child has ended, and kills or keeps the rest of its group. Its output goes to `log` as it comes.
     /// The report contains what it has printed, whatever ended it.
     pub(super) async fn work(
-        self,
+        mut self,
         (stdin, mut outputs): (pipe::Sender, Outputs),
         Io { input, mut written, log, mut meter }: Io,
         stop: impl Future<Output = Stop>,
     ) -> Result<End, TaskError> {
+        if meter.has_resources {
+            self.leader.include_inner_sessions();
+        }
         if meter.ignores_limit() {
             log.write_now(b"[tenure: the memory of this command is neither measured nor limited; that needs Linux]\n");
         }
@@ -90,7 +93,7 @@ impl Group {
     /// Measures the processes, and kills them if they exceed their memory. They get no grace, in which they would grow.
     async fn limit_memory(&self, meter: &mut Meter) -> Infallible {
         meter.watch(self.leader.id()).await;
-        self.leader.session().kill();
+        self.leader.kill();
         future::pending().await
     }
 
@@ -137,7 +140,7 @@ impl Group {
         // The look comes before the signal, because a killed process may be gone at once.
         let has_killed = !is_finished && self.has_leftovers();
         let cut = Cut { filter_killed: !is_finished && self.awaits_filter(), ..*open.borrow() };
-        if !self.keeps_background && self.leader.session().kill() {
+        if !self.keeps_background && self.leader.kill() {
             self.kill(open).await;
         }
         End { cut, has_killed, ..End::default() }
@@ -178,7 +181,7 @@ impl Group {
         let ended = async {
             self.leader.terminate();
             self.leader.ended().await;
-            while self.leader.session().runs() {
+            while self.leader.runs() {
                 sleep(LOOK).await;
             }
         };
@@ -188,7 +191,7 @@ impl Group {
     /// Kills all processes, and waits until they have ended and their output is read.
     async fn kill(&self, open: &Open) {
         let ended = async {
-            while self.leader.session().kill() {
+            while self.leader.kill() {
                 sleep(LOOK).await;
             }
             closed(open).await;

@@ -5,13 +5,15 @@
 //! * The session gets signals only while its leader is not collected. Until then, its number cannot belong to another one.
 //! * The janitor knows the session for the same time.
 //! * When a [`Leader`] is dropped, its session is killed, and the process is collected.
+//! * If the command holds resources, the inner sessions that it has at a signal get that signal and all later ones.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
-use platform::{Abort, Command, Launch, ProcessSession};
+use platform::{Abort, Command, InnerSession, Launch, ProcessSession};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::net::unix::pipe::{Receiver, Sender};
 
@@ -28,6 +30,8 @@ pub(super) struct Leader {
     /// The inode of the pipe that is its stdin.
     input_pipe: u64,
     is_collected: bool,
+    /// The inner sessions that have got a signal. `None` if they get none.
+    inner: Option<Mutex<BTreeSet<InnerSession>>>,
 }
 
 /// The node's ends of the pipes to which a child writes.
@@ -57,7 +61,8 @@ impl Leader {
         let id = platform::system().spawn(launch)?;
         match Process::numbered(id.as_raw()) {
             Ok(process) => {
-                Ok((Self { id, process: Arc::new(process), janitor, input_pipe, is_collected: false }, input, outputs))
+                let process = Arc::new(process);
+                Ok((Self { id, process, janitor, input_pipe, is_collected: false, inner: None }, input, outputs))
             }
             Err(error) => {
                 ProcessSession::led_by(id).kill();
@@ -96,7 +101,33 @@ impl Leader {
 
     /// Asks the processes of the command to end.
     pub(super) fn terminate(&self) {
-        self.session().terminate(self.id);
+        self.sessions().into_iter().for_each(|session| session.terminate(session.leader()));
+    }
+
+    /// Kills the processes of the command. Returns true if some of them may not have ended yet.
+    pub(super) fn kill(&self) -> bool {
+        self.sessions().into_iter().filter(|session| session.kill()).count() > 0
+    }
+
+    /// Returns true if a process may still run that [`Self::kill`] would end.
+    pub(super) fn runs(&self) -> bool {
+        self.sessions().into_iter().any(ProcessSession::runs)
+    }
+
+    /// Lets the inner sessions end with the command. They would otherwise keep using its resources.
+    pub(super) fn include_inner_sessions(&mut self) {
+        self.inner.get_or_insert_default();
+    }
+
+    /// Returns the sessions that get signals. It notes the inner ones, which cannot be found when their parents have ended.
+    fn sessions(&self) -> Vec<ProcessSession> {
+        let mut sessions = vec![self.session()];
+        if let Some(inner) = &self.inner {
+            let mut inner = inner.lock().unwrap_or_else(PoisonError::into_inner);
+            inner.extend(self.session().inner());
+            sessions.extend(inner.iter().filter_map(|inner| inner.session()));
+        }
+        sessions
     }
 
     /// Collects a child that has ended.
@@ -111,7 +142,7 @@ impl Drop for Leader {
         if self.is_collected {
             return;
         }
-        self.session().kill();
+        self.kill();
         let (id, process, janitor) = (self.id, self.process.clone(), self.janitor.take());
         tokio::spawn(async move {
             process.ended().await;

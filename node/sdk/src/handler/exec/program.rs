@@ -150,7 +150,7 @@ impl Program {
         };
         let command = self.handler.command(&order, Variables::outside(task), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
-        let meter = Meter::new(task.resources.get("memory").copied().unwrap_or_default());
+        let meter = Meter::new(&task.resources.iter().map(|(name, amount)| (name, *amount)).collect());
         let io = Io { input, written: Written::default(), log: log.clone(), meter };
         let end = self.handler.runner.execute(order, command, io, stop).await?;
         if end.cut.stdout_bytes > 0 || end.cut.filter_killed {
