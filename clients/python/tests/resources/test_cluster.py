@@ -47,6 +47,22 @@ class Resources(RealCluster):
         with tenure.testing.cluster(gibibytes) as client:
             assert client.submit(gibibytes, 0).result(60) == 1
 
+    def test_an_undo_task_asks_for_what_its_decorator_names(self) -> None:
+        held = []
+
+        @tenure.task(resources=ONE_GPU)
+        def reset() -> None:
+            held.extend(tenure.current().gpu_ids)
+
+        @tenure.task(resources=ONE_GPU)
+        def spoil() -> None:
+            tenure.current().undo(reset)
+            raise tenure.Fatal("half done")
+
+        self.stack.enter_context(_running(tenure.Worker([reset, spoil], resources={"cpus": 2}, gpu_ids=["a"])))
+        self.client.submit(spoil)
+        self.until(lambda: held == ["a"])
+
     def test_an_attempt_keeps_its_gpu_in_a_move(self) -> None:
         held, may_end = [], threading.Event()
 

@@ -572,6 +572,9 @@ pub struct NewUndo {
     /// Texts by name that each attempt of the task gets, such as a request id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
+    /// Amounts that each attempt of the task needs, as for a new task.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, u64>,
 }
 
 /// Output of an attempt while it runs.

@@ -1,6 +1,6 @@
 //! Undo tasks: an attempt records them before a side effect, and they run if it ends without a result.
 
-use protocol::state::TaskSpec;
+use protocol::state::{TaskDefinition, TaskSpec};
 use serde::Serialize;
 
 use crate::client::ClientInternals as _;
@@ -56,5 +56,20 @@ impl TaskCx {
     /// See [`TaskCx::undo`].
     pub async fn undo_with(&self, by: TaskSpec) -> Result<(), Error> {
         self.client().undo_attempt(self.task(), self.fence(), by.into()).await
+    }
+
+    /// Does the same as [`TaskCx::undo_with`] for an undo task that asks for amounts, such as `[("gpus", 1)]`.
+    ///
+    /// # Errors
+    ///
+    /// See [`TaskCx::undo`].
+    pub async fn undo_with_resources(
+        &self,
+        by: TaskSpec,
+        amounts: impl IntoIterator<Item = (impl AsRef<str>, u64)>,
+    ) -> Result<(), Error> {
+        let mut by = TaskDefinition::from(by);
+        by.options.resources = amounts.into_iter().collect();
+        self.client().undo_attempt(self.task(), self.fence(), by).await
     }
 }

@@ -226,7 +226,7 @@ async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<Attempt
 /// submit the task.
 async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo>) -> Answer<ChangedWorker> {
     let body = body::counted(body, &shapes::UNDO)?;
-    let NewUndo { fence, kind, payload, payload_encoding, headers: task_headers } =
+    let NewUndo { fence, kind, payload, payload_encoding, headers: task_headers, resources } =
         read(body, r#"{"fence": 7, "kind": "refund", "payload": "payment 42"}"#)?;
     state.node.http_workers().touch(&id, admission::token())?;
     let payload = given(payload, payload_encoding.as_ref()).map_err(invalid)?;
@@ -234,6 +234,7 @@ async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo
     let client = state.client(&headers);
     let mut by = TaskDefinition::from(TaskSpec::new(kind, payload));
     by.options.headers = task_headers;
+    by.options.resources = resources.into_iter().collect();
     state.answer(client.undo_attempt(held.cx.task(), Fence(fence), by)).await?;
     Ok(ChangedWorker { schema: Schema, worker: id })
 }

@@ -285,7 +285,7 @@ class Runner:
     def _undo(self, fence: int, kind: Any, args: Sequence[Any]) -> None:
         new = describe(call_of(kind, args, {}), way="undo")
         payload = "" if new["payload_text"] in ("null", f"null{MARK}") else new["payload_text"]
-        fields = {name: new[name] for name in ("kind", "headers") if name in new}
+        fields = {name: new[name] for name in ("kind", "headers", "resources") if name in new}
         # A text may be a member of an enum, which a message cannot carry.
         self._request(fence, "undo", {**json.loads(json.dumps(fields)), "payload": payload})
 

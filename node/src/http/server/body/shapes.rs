@@ -56,7 +56,7 @@ pub(crate) const HELD: Shape =
 
 pub(crate) const RESULTS: Shape = Object(&[("results", List(Count::new(TASKS_MAX, "results", TooLarge), &Plain))]);
 
-pub(crate) const UNDO: Shape = Object(&[("headers", HEADERS)]);
+pub(crate) const UNDO: Shape = Object(&[("headers", HEADERS), ("resources", RESOURCES)]);
 
 pub(crate) const JOB: Shape = Object(&[("settings", JOB_SETTINGS)]);
 
