@@ -19,7 +19,7 @@ use protocol::{ClusterTime, NodeId, SessionId, TaskId};
 pub use self::shortage::shortage;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::{details, held_tasks, outside};
+use crate::tasks::{details, held_tasks, outside, search};
 
 impl Client {
     /// Explains in words why a task is in its present state, and why it had more than one attempt. Without a master,
@@ -43,10 +43,12 @@ pub struct Facts {
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task waits, the outside workers follow.
     pub(crate) nodes: Vec<WorkerView>,
-    /// The resources that their attempts hold, if the task waits and asks for some.
+    /// The resources that their attempts hold, if the task waits, and asks for some or belongs to a job.
     pub(crate) used: BTreeMap<SessionId, Resources>,
-    /// The tasks that compete with it for these resources.
+    /// The tasks that compete with it for these resources, or for a place in its job.
     pub(crate) rivals: ResourceDemands,
+    /// True if a token hides the tasks of other teams.
+    pub(crate) has_prefix: bool,
     pub(crate) now: ClusterTime,
     /// The names of nodes, for display.
     pub names: BTreeMap<NodeId, String>,
@@ -76,8 +78,9 @@ impl Facts {
         } else {
             client.read(Query::Nodes).await?.try_into()?
         };
-        let has_resources = details.as_ref().is_some_and(|known| !known.definition.options.resources.is_empty());
-        let (used, rivals) = if is_pending && has_resources {
+        let options = details.as_ref().map(|known| &known.definition.options);
+        let may_have_rivals = options.is_some_and(|options| !options.resources.is_empty() || options.job.is_some());
+        let (used, rivals) = if is_pending && may_have_rivals {
             let rivals = client.read(Query::ResourceDemands { prefix: String::new() }).await?.try_into()?;
             (outside::used_resources(client).await?, rivals)
         } else {
@@ -85,7 +88,8 @@ impl Facts {
         };
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
-        Ok(Self { task: view, details, pauses, nodes, used, rivals, now, names, unled: None })
+        let has_prefix = search::has_prefix(client);
+        Ok(Self { task: view, details, pauses, nodes, used, rivals, has_prefix, now, names, unled: None })
     }
 
     /// Returns the explanation of the task.
@@ -329,8 +333,19 @@ impl Facts {
             );
             return reason(ReasonCode::NoSlot, text);
         }
-        if let Some((larger, size)) = self.larger_task(&free) {
+        if let Some((larger, size)) = self.larger_task(&free).filter(|_| !asked.is_empty()) {
             let text = format!("{asked} is free on {names}, but may be kept for {larger}, which waits for {size}");
+            return reason(ReasonCode::NoSlot, text);
+        }
+        // An idle worker keeps nothing: the larger task would have started there.
+        let is_in_use = |node: &&WorkerView| self.used.get(&node.session).is_some_and(|used| !used.is_empty());
+        if (self.has_prefix || self.rivals.is_cut) && !asked.is_empty() && free.iter().all(is_in_use) {
+            let whose = if self.has_prefix { " of another team" } else { "" };
+            let text = format!("{asked} is free on {names}, but may be kept for a larger task{whose}");
+            return reason(ReasonCode::NoSlot, text);
+        }
+        if let Some((larger, size)) = self.larger_member() {
+            let text = format!("its job may keep a place under its limit for {larger}, which waits for {size}");
             return reason(ReasonCode::NoSlot, text);
         }
         reason(ReasonCode::Soon, format!("there are free slots on {names}, so its next attempt starts soon"))
@@ -343,6 +358,12 @@ impl Facts {
             workers.iter().any(|node| need.is_met_by(&node.offer) && !self.free_at(node).covers(size))
         });
         waiting.map(|(demand, size)| (demand.example, size)).min()
+    }
+
+    /// Returns the oldest task for which the job of this one may keep its last place.
+    fn larger_member(&self) -> Option<(TaskId, &Resources)> {
+        self.details.as_ref()?.definition.options.job.as_ref()?;
+        self.larger_task(&Vec::from_iter(&self.nodes)).filter(|(larger, _)| *larger < self.task.id)
     }
 
     fn free_at(&self, node: &WorkerView) -> Resources {

@@ -46,6 +46,7 @@ fn facts(state: TaskState, nodes: Vec<WorkerView>, needs: &[(&str, &str)], histo
         nodes,
         used: BTreeMap::new(),
         rivals: ResourceDemands::default(),
+        has_prefix: false,
         now: NOW,
         names,
         unled: None,
@@ -325,6 +326,33 @@ fn the_missing_amount_is_named() {
         let reasons = facts.reasons();
         assert!(matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text)), "{reasons:?}");
     }
+}
+
+#[test]
+fn a_client_with_a_prefix_hears_of_a_hidden_larger_task() {
+    let cpus = |count| Resources::from_iter([("cpus", count)]);
+    let mut facts = Facts { has_prefix: true, ..facts(pending(), vec![node(1, 1, &[])], &[], Vec::new()) };
+    facts.nodes[0].offer.resources = cpus(4);
+    facts.details.as_mut().unwrap().definition.options.resources = cpus(1);
+    assert_eq!(facts.reasons()[0].code, ReasonCode::Soon);
+    facts.used.insert(SessionId(1), cpus(2));
+    check(&facts, &[("no-slot", "cpus=1 is free on n1, but may be kept for a larger task of another team")]);
+}
+
+#[test]
+fn a_member_names_the_larger_one_that_may_keep_its_place() {
+    let cpus = |count| Resources::from_iter([("cpus", count)]);
+    let mut facts = facts(pending(), vec![node(1, 1, &[])], &[], Vec::new());
+    facts.nodes[0].offer.resources = cpus(4);
+    facts.used.insert(SessionId(1), cpus(2));
+    let rival = serde_json::json!({ "kind": "resize", "labels": {}, "tasks": 1, "example": TaskId(7) });
+    facts.rivals.demands.push((serde_json::from_value(rival).unwrap(), cpus(4)));
+    facts.task.id = TaskId(8);
+    assert_eq!(facts.reasons()[0].code, ReasonCode::Soon);
+
+    let member = serde_json::json!({ "id": 1, "name": "night", "number": 2 });
+    facts.details.as_mut().unwrap().definition.options.job = Some(serde_json::from_value(member).unwrap());
+    check(&facts, &[("no-slot", "its job may keep a place under its limit for t7, which waits for cpus=4")]);
 }
 
 #[test]
