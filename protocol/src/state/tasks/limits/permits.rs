@@ -143,15 +143,15 @@ impl LimitedTask {
     }
 
     /// Takes the facts that the record of the task has.
-    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, resources, depth, tenant, job, .. }: Need) {
+    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, resources, tenant, job, .. }: Need) {
         self.job = job.filter(|_| !self.names.is_empty());
-        self.need = Arc::new(Need { kind, labels, resources, depth, ..Need::default() });
+        self.need = Arc::new(Need { kind, labels, resources, ..Need::default() });
         if !tenant.is_empty() {
             self.tenant = tenant.into();
         }
     }
 
-    /// Returns these facts. They lack [`Need::is_last_try`].
+    /// Returns these facts. They lack [`Need::is_last_try`] and [`Need::depth`], which can change.
     pub(in crate::state::tasks) fn need(&self) -> Need {
         Need { tenant: self.tenant.to_string(), job: self.job, ..Need::clone(&self.need) }
     }
