@@ -116,14 +116,17 @@ impl<'a> ReadyTasks<'a> {
 
     /// Returns the tasks with this priority.
     fn with(self, priority: i32) -> Ranks<'a> {
-        let first = Reverse(priority);
-        let ranks: Ranks<'a> = match self {
+        Box::new(self.starting_at(priority, TaskId(0)).take_while(move |rank| rank.0.0 == priority))
+    }
+
+    /// Returns the tasks from this place on, without a walk over those before it.
+    pub(super) fn starting_at(self, priority: i32, task: TaskId) -> Ranks<'a> {
+        match self {
             Self::Fresh(queue, taken) => {
-                Box::new(queue.range((first, TaskId(0))..).filter_map(|&place| free(place, taken)))
+                Box::new(queue.range((Reverse(priority), task)..).filter_map(|&place| free(place, taken)))
             }
-            Self::Returned(ranks) => Box::new(ranks.range(begin_of(first)..).copied()),
-        };
-        Box::new(ranks.take_while(move |rank| rank.0 == first))
+            Self::Returned(ranks) => Box::new(ranks.range((Reverse(priority), 0, task)..).copied()),
+        }
     }
 
     fn lowest_priority(self) -> Option<i32> {

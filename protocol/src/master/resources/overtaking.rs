@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::earmarks::{WaitingTask, spare_beside};
 use crate::master::candidates::{Candidates, Choice};
-use crate::master::order::{Next, ReadyTasks};
+use crate::master::order::Next;
 use crate::mutants::{Bug, is_on};
 use crate::state::Depth;
 use crate::types::{NodeId, TaskId};
@@ -89,9 +89,9 @@ impl Next<'_> {
 
     /// Returns this task, and those behind it that have a higher priority than `next`, with their priorities.
     fn ahead_of(self, next: Self) -> impl Iterator<Item = (i32, TaskId)> {
-        let queue = Some(self.queue).filter(|_| self.priority > next.priority).into_iter().flat_map(ReadyTasks::ranks);
-        let behind =
-            queue.map(|(priority, _, task)| (priority.0, task)).skip_while(move |it| it.1 != self.task).skip(1);
+        let queue = Some(self.queue).filter(|_| self.priority > next.priority);
+        let behind = queue.into_iter().flat_map(move |queue| queue.starting_at(self.priority, self.task).skip(1));
+        let behind = behind.map(|(priority, _, task)| (priority.0, task));
         std::iter::once((self.priority, self.task)).chain(behind.take_while(move |it| it.0 > next.priority))
     }
 }
