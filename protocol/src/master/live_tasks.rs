@@ -173,16 +173,19 @@ impl LiveTasks {
 
     /// Returns true if a task is still ready, and its kind is not paused.
     pub(super) fn is_ready(&self, task: &WaitingTask) -> bool {
-        self.may_earmark(task) && !self.fresh.is_blocked(task.id)
+        self.is_queued(task) && !self.fresh.is_blocked(task.id) && !self.pauses().is_paused(&task.need.kind)
     }
 
     /// Returns true if a task is ready, or lacks its permits only because no worker can run it now.
-    pub(super) fn may_earmark(&self, &WaitingTask { id, priority, ref need }: &WaitingTask) -> bool {
-        let is_queued = match self.items.get(&id) {
+    pub(super) fn may_earmark(&self, task: &WaitingTask) -> bool {
+        (self.is_queued(task) || self.fresh.is_blocked(task.id)) && !self.pauses().is_paused(&task.need.kind)
+    }
+
+    fn is_queued(&self, &WaitingTask { id, priority, ref need }: &WaitingTask) -> bool {
+        match self.items.get(&id) {
             Some(item) => matches!(item.stage, Stage::Ready(_)),
             None => self.fresh.queue(need).is_some_and(|queue| queue.contains(&(Reverse(priority), id))),
-        };
-        (is_queued || self.fresh.is_blocked(id)) && !self.pauses().is_paused(&need.kind)
+        }
     }
 
     /// Returns the first task of each need with resources that lacks its permits because no worker can run it now.

@@ -92,12 +92,14 @@ impl OfferIndex {
             }
             return;
         }
-        if let Some((offer, old)) = self.listed.remove(&node) {
-            self.groups.remove(node, &offer, &old, self.listed.values().next().map(|(other, _)| other));
+        let old = self.listed.remove(&node);
+        let other = self.listed.values().next().map(|(offer, _)| offer);
+        if let Some((offer, old)) = old {
+            self.groups.remove(node, &offer, &old, other);
             reorder_custom(&mut self.custom, node, Some(&old), None);
         }
         if let Some((offer, new)) = new {
-            self.groups.insert(node, offer, &new, self.listed.values().next().map(|(other, _)| other));
+            self.groups.insert(node, offer, &new, other);
             reorder_custom(&mut self.custom, node, None, Some(&new));
             self.listed.insert(node, (offer.clone(), new));
         }
