@@ -14,6 +14,8 @@ mod hooks;
 pub mod kind;
 pub mod limit;
 pub mod map;
+#[cfg(test)]
+mod mock_node;
 mod options;
 mod outputs;
 pub mod past_tasks;

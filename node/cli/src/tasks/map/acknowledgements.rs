@@ -84,7 +84,7 @@ const QUEUE_MAX: usize = 1_000_000;
 mod tests {
 
     use super::*;
-    use crate::tasks::map::mock_node::MockNode;
+    use crate::tasks::mock_node::MockNode;
 
     #[tokio::test]
     async fn a_refused_acknowledgement_is_sent_again() {

@@ -33,8 +33,6 @@ mod ends;
 mod input;
 pub mod job;
 mod lines;
-#[cfg(test)]
-mod mock_node;
 mod printer;
 mod progress;
 mod settings;

@@ -208,7 +208,7 @@ mod tests {
 
     use super::*;
     use crate::shell::output::{Color, Format, Output};
-    use crate::tasks::map::mock_node::MockNode;
+    use crate::tasks::mock_node::MockNode;
 
     fn submitter(node: &MockNode) -> Submitter {
         let cluster = Cluster::new([node.address()]);
