@@ -358,3 +358,35 @@ const MESSAGE_MAX: usize = 256;
 
 /// Time that a program has to end after it was told to. The node waits a little longer.
 const LAST_WORDS: Duration = Duration::from_millis(1_500);
+
+#[cfg(test)]
+mod tests {
+    use api::types::PolledTask;
+
+    use super::*;
+    use crate::shell::output::{Color, Format};
+    use crate::tasks::mock_node::MockNode;
+
+    #[tokio::test]
+    async fn an_unchanged_loan_is_reported_again_because_a_delayed_request_may_have_ended_it() {
+        let node = MockNode::bind();
+        let (cluster, output) = (Cluster::new([node.address()]), Output::new(Format::Table, Color::Never, true, true));
+        let (told, twice) = tokio::sync::oneshot::channel();
+        std::thread::spawn(move || {
+            node.receive("}").answer("201 Created", r#"{"schema":"tenure/v1","worker":"w","ttl_ms":300000}"#);
+            for _ in 0..2 {
+                node.receive(r#"{"max":0,"waiting":[7]}"#).answer("200 OK", r#"{"schema":"tenure/v1","tasks":[]}"#);
+            }
+            told.send(())
+        });
+        let link = Link::open(&cluster, &NewWorker::default(), &output).await.unwrap();
+        let running = Running::default();
+        let resources = [("cpus".to_owned(), 1)].into();
+        running.add(&PolledTask { fence: 7, resources, ..PolledTask::default() }, Duration::ZERO);
+        running.set_waiting(7, true);
+        tokio::select! {
+            never = link.report_loans(&running, Vec::new()) => match never {},
+            twice = timeout(Duration::from_secs(60), twice) => twice.expect("the report is repeated").unwrap(),
+        }
+    }
+}
