@@ -66,6 +66,12 @@ fn a_large_member_keeps_a_place_in_its_job_while_a_worker_is_large_enough() {
 #[test]
 fn the_place_of_a_large_member_is_filled_when_the_session_of_its_only_worker_ends() {
     let (mut bench, next) = behind_a_large_member();
+    // An attempt that ends with the session would cause a placement by itself. So B has none, and yet no room.
+    let task = TaskId(1);
+    let fence = bench.grant(task).1.fence;
+    bench.hear(B, ToMaster::HandBack { task, fence, never_started: true });
+    bench.settle();
+    assert_eq!([task, TaskId(2), next].map(|task| bench.worker(task)), [None; 3]);
     let session = bench.session(B);
     bench.hear(B, ToMaster::Goodbye { session, begun: Begun::default() });
     bench.settle();
