@@ -74,6 +74,15 @@ class InThreads(Mocked, cases.InThreads):
         self.check_order(flows.order, "outage")
         assert SEEN["outage"] == ["charge"]
 
+    def test_a_step_waits_for_an_upgrade(self) -> None:
+        old_node = (404, {"code": "not-found", "detail": "no such path: /v1/tasks/t1/steps/store"})
+        old_cluster = (400, {"code": "invalid", "detail": "this needs cluster version 8; the version rises"})
+        self.answer("/store", *[old_cluster, old_node] * 3)
+        with self.assertLogs("tenure", "WARNING") as logs:
+            task = self.client.submit(flows.three, 1)
+            assert (task.result(60), task.status()["attempts"]) == (4, 1)
+        assert sum("waits for an upgrade" in line for line in logs.output) == 1
+
     def test_a_stop_ends_the_repetitions(self) -> None:
         self.answer("/store", *[(503, {"code": "no-quorum"})] * 10_000)
         task = self.client.submit(flows.three, 1)

@@ -18,7 +18,7 @@ use protocol::state::{Query, WorkerView};
 use protocol::version::Version;
 use tokio::time::Instant;
 
-use super::{Client, polling};
+use super::{Client, ClientInternals as _, polling};
 use crate::error::Error;
 
 /// The highest cluster version that the clients of one backend have seen.
@@ -113,6 +113,25 @@ pub(super) async fn await_rise(client: &Client, version: Version) -> Result<(), 
     Ok(())
 }
 
+impl Client {
+    /// Waits until the cluster has this version, however long its upgrade takes. Calls `on_wait` once if it is older.
+    pub(crate) async fn await_upgrade(&self, version: Version, on_wait: impl Fn(Error) + Send) -> Result<(), Error> {
+        let (began, mut is_noted) = (Instant::now(), false);
+        loop {
+            match self.has_reached(version).await {
+                Ok(true) => return Ok(()),
+                Ok(false) if !is_noted => {
+                    is_noted = true;
+                    on_wait(too_early(version));
+                }
+                Err(error) if !error.is_retryable() => return Err(error),
+                _ => {}
+            }
+            polling::pause(began.elapsed(), RISE_POLL_MIN).await;
+        }
+    }
+}
+
 /// Notes the version in the log of this process. Returns false if it has no log.
 async fn read_own_log(client: &Client) -> bool {
     client.backend.version().await.inspect(|version| client.memo.version.note(*version)).is_some()
@@ -152,7 +171,7 @@ mod tests {
     use protocol::{ClusterTime, Incarnation, NodeId, Profile, SessionId, TaskId};
 
     use super::*;
-    use crate::client::{Backend, ClientInternals as _};
+    use crate::client::Backend;
 
     /// A cluster of one node, as a process without the log reaches it. It is unreachable until the node runs.
     #[derive(Default)]
@@ -263,6 +282,18 @@ mod tests {
         assert!(read.as_mut().now_or_never().is_none());
         remote.run(Version::NEWEST);
         read.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_wait_for_an_upgrade_outlasts_an_old_node_and_names_its_cause() {
+        let (remote, client) = connect();
+        remote.run(Version::V7);
+        let upgrade = |cause: Error| {
+            assert!(api::compat::is_too_early(&api::diagnostic::Diagnostic::from(cause)));
+            remote.run(Version::V8);
+        };
+        client.await_upgrade(Version::V8, upgrade).await.unwrap();
+        assert_eq!(client.seen_version(), Some(Version::V8));
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use protocol::text::abridged;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{ClientInternals as _, until_answered};
+use crate::client::until_answered;
 use crate::error::Error;
 use crate::handler::journal::Misuse;
 use crate::handler::task::{self, TaskHandler, unreadable};
@@ -190,9 +190,10 @@ pub(super) fn quoted(name: &str) -> String {
 
 /// Reads the stored steps, unless there certainly are none. Tries for as long as the attempt runs.
 async fn read_steps(cx: &TaskCx) -> Result<Vec<StepRecord>, Error> {
-    // A cluster that is too old for steps refuses this query, and so no code runs whose value could not be stored.
+    // A cluster that is too old for steps cannot pause a task either, and the retries would not outlast its upgrade.
     let needed = Query::Steps(StepQuery::new(cx.task())).since();
-    if !cx.has_steps() && cx.client().seen_version() >= Some(needed) {
+    cx.client().await_upgrade(needed, |cause| cx.log(format!("the step waits for an upgrade: {cause}"))).await?;
+    if !cx.has_steps() {
         return Ok(Vec::new());
     }
     loop {

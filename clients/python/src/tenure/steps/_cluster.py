@@ -6,6 +6,7 @@ supervisor nor its registration. The way through the supervisor would wake four 
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import Any
@@ -85,15 +86,22 @@ class ClusterStore:
         return record
 
     def _insist(self, method: str, path: str, body: dict[str, Any] | None) -> Any:
-        """Send a request until a node answers, or until the attempt must stop. The code of a step may have run."""
-        pause, refusals = PAUSE_MIN, 0
+        """Send a request until a node answers, or until the attempt must stop. The code of a step may have run.
+
+        A cluster that is too old for steps cannot pause a task either, and the retries would not outlast its upgrade.
+        """
+        pause, refusals, is_noted = PAUSE_MIN, 0, False
         while True:
             try:
                 return self._connect().send(method, path, body, repeatable=True, once=True).json()
             except TenureError as error:
-                refusals += not isinstance(error, Unavailable)
-                if not may_pass(error) or refusals > REFUSALS_MAX:
-                    raise
+                if not _needs_upgrade(error):
+                    refusals += not isinstance(error, Unavailable)
+                    if not may_pass(error) or refusals > REFUSALS_MAX:
+                        raise
+                elif not is_noted:
+                    is_noted = True
+                    logging.getLogger("tenure").warning("the step waits for an upgrade: %s", error)
             if self._attempt.stopped.wait(pause) or self._attempt._has_ended:
                 raise Stopped
             pause = min(2 * pause, PAUSE_MAX)
@@ -102,6 +110,11 @@ class ClusterStore:
 def describe_undo(undo: Call[Any]) -> dict[str, Any]:
     """Return the description of an undo task. It waits for nothing, so some options of its decorator do not apply."""
     return {name: value for name, value in describe(undo, way="undo").items() if not name.startswith(_NOT_FOR_UNDO)}
+
+
+def _needs_upgrade(error: TenureError) -> bool:
+    """Return true if the cluster or the node is too old for a request. Nodes tell that only by their text."""
+    return str(error).startswith(("this needs cluster version ", "no such path: "))
 
 
 def _ending(name: str, error: TenureError) -> BaseException:

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
-use api::compat::is_cluster_full;
+use api::compat::{is_cluster_full, is_too_early, is_unknown_path};
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::steps::{LIST, STORE, UNDO};
 use api::types::{NewStepUndo, NewTask, Step, StepKind, StepState, StepsQuery, StoreStep, millis};
@@ -72,7 +72,9 @@ impl<'a> Record<'a> {
                 ((whole.output, whole.output_encoding), whole.effects) = (shown(value), effects);
                 match self.ask(None, STORE.request(&self.scope.task, &whole)).await {
                     Ok(changed) => return Ok(changed.step),
-                    Err(error) if error.code.is_retryable() || is_cluster_full(&error) => return Err(unstored(error)),
+                    Err(error) if error.code.is_retryable() || awaited(&error).is_some() => {
+                        return Err(unstored(error));
+                    }
                     Err(error) if error.code == Code::Internal => return Err(unstored(error)),
                     Err(error) => format!("its outcome was refused: {}", error.message),
                 }
@@ -83,8 +85,8 @@ impl<'a> Record<'a> {
         failed.map(|changed| changed.step).map_err(unstored)
     }
 
-    /// Repeats a request while the cluster does not answer or is full. The worker stops this process when the attempt
-    /// may run no longer, so a request needs no limit of its own. `--timeout` sets one.
+    /// Repeats a request while the cluster does not answer, is full or is too old. The worker stops this process when
+    /// the attempt may run no longer, so a request needs no limit of its own. `--timeout` sets one.
     async fn ask<A: Clone + DeserializeOwned>(
         &self,
         limit: Option<Duration>,
@@ -93,15 +95,15 @@ impl<'a> Record<'a> {
         let Frame { output, timeout, .. } = self.frame;
         let (begin, mut is_noted) = (Instant::now(), false);
         loop {
-            match reconnecting(timeout.or(limit), output, || self.cluster.fetch(request.clone())).await {
-                Err(error) if is_cluster_full(&error) && timeout.is_none_or(|timeout| begin.elapsed() < timeout) => {
-                    if !std::mem::replace(&mut is_noted, true) {
-                        output.note(format!("step `{}` waits for room: {}", self.name, error.message));
-                    }
-                    tokio::time::sleep(FULL_PAUSE).await;
-                }
+            let error = match reconnecting(timeout.or(limit), output, || self.cluster.fetch(request.clone())).await {
+                Err(error) if timeout.is_none_or(|timeout| begin.elapsed() < timeout) => error,
                 answer => return answer,
+            };
+            let Some(remedy) = awaited(&error) else { return Err(error) };
+            if !std::mem::replace(&mut is_noted, true) {
+                output.note(format!("step `{}` waits for {remedy}: {}", self.name, error.message));
             }
+            tokio::time::sleep(REFUSED_PAUSE).await;
         }
     }
 }
@@ -110,6 +112,14 @@ impl<'a> Record<'a> {
 pub(super) fn used_twice(name: &str) -> Diagnostic {
     Diagnostic::new(Code::Usage, format!("this attempt has a step `{name}` already"))
         .hint("give each step its own name; in a loop, number them, as in `tenure step \"resize-$i\"`")
+}
+
+/// Returns the remedy that a step waits for, if the cause of this refusal is in the cluster.
+fn awaited(error: &Diagnostic) -> Option<&'static str> {
+    if is_cluster_full(error) {
+        return Some("room");
+    }
+    (is_too_early(error) || is_unknown_path(error)).then_some("an upgrade")
 }
 
 fn unstored(error: Diagnostic) -> Diagnostic {
@@ -126,5 +136,5 @@ fn with_token_hint(error: Diagnostic) -> Diagnostic {
 /// Time without an answer after which a step fails whose command has not run. Its process may be unable to reach a node.
 const BEFORE_COMMAND: Duration = Duration::from_secs(60);
 
-/// Pause before a request is sent again to a full cluster.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
+/// Pause before a request is sent again to a cluster that is full or too old.
+const REFUSED_PAUSE: Duration = Duration::from_secs(1);
