@@ -13,7 +13,7 @@ mod scope;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
@@ -73,11 +73,9 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         End::Failed(exit) => return Ok(exit),
     };
     let success = success(&printed, &files)?;
-    let stored = tokio::select! {
-        // The command may have seen a signal before this process has.
-        biased;
-        exit = interrupts.next() => return Ok(exit),
-        stored = record.store(success, begin.elapsed()) => stored?,
+    let stored = match with_grace(record.store(success, begin.elapsed()), interrupts.next()).await {
+        Ok(stored) => stored?,
+        Err(exit) => return Ok(exit),
     };
     files.finish();
     check_done(&stored)?;
@@ -100,6 +98,20 @@ impl Args {
         };
         Ok(Some(command_task(&order, &NewTask { needs, ..NewTask::default() })))
     }
+}
+
+/// Waits until a step is stored. After a signal, it waits at most for [`GRACE`], and returns the signal's exit code.
+async fn with_grace<T>(store: impl Future<Output = T>, interrupt: impl Future<Output = Exit>) -> Result<T, Exit> {
+    let (mut store, begin) = (Box::pin(store), Instant::now());
+    let exit = tokio::select! {
+        biased;
+        exit = interrupt => exit,
+        stored = &mut store => return Ok(stored),
+    };
+    if begin.elapsed() >= SIGNAL_LAG {
+        let _ = tokio::time::timeout(GRACE, store).await;
+    }
+    Err(exit)
 }
 
 /// Returns the value and the effects of a command that has succeeded.
@@ -127,4 +139,37 @@ fn check_done(step: &Step) -> Result<(), Diagnostic> {
     }
     let why = format!("step `{}` has failed for good: {}", step.name, step.error.as_deref().unwrap_or_default());
     Err(Diagnostic::new(Code::TaskFailed, why).hint("no attempt runs this step again; a replay of the task does"))
+}
+
+/// Time by which a command may see a signal before this process does. It may then exit with 0 and half of its value.
+const SIGNAL_LAG: Duration = Duration::from_millis(50);
+
+/// Time for storing a finished step after a signal. A node sends SIGKILL after 1.6 s.
+const GRACE: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    async fn late_signal(sent: oneshot::Sender<()>) -> Exit {
+        tokio::time::sleep(2 * SIGNAL_LAG).await;
+        let _ = sent.send(());
+        Exit::TERMINATED
+    }
+
+    #[tokio::test]
+    async fn a_finished_step_is_stored_after_a_signal_but_not_for_ever() {
+        let (sent, signalled) = oneshot::channel();
+        let mut is_stored = false;
+        let store = async {
+            is_stored = signalled.await.is_ok();
+        };
+        assert_eq!(with_grace(store, late_signal(sent)).await, Err(Exit::TERMINATED));
+        assert!(is_stored);
+        assert_eq!(with_grace(pending::<()>(), late_signal(oneshot::channel().0)).await, Err(Exit::TERMINATED));
+    }
 }
