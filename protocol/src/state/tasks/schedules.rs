@@ -8,7 +8,7 @@
 //! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick than
 //!   the expected one changes nothing.
 //! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`]. A run by hand
-//!   may begin between two attempts of another run, and so while that one sleeps.
+//!   may begin between two attempts of another run, but it waits for the end of the last task if that has steps.
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
 
 mod details;
@@ -410,7 +410,10 @@ impl Schedules {
             })?,
             ScheduleOperation::Run(name) => {
                 let mut record = self.record(name)?;
-                let submitted = to.submit(name, record.schedule.task(name, None, None))?;
+                // A task with steps returns its `one_per` key whenever it sleeps.
+                let is_serial = record.schedule.overlap != Overlap::Parallel;
+                let after = record.running(to.tasks).filter(|task| is_serial && to.tasks.workflows.has_steps(*task));
+                let submitted = to.submit(name, record.schedule.task(name, None, after))?;
                 // Later ticks take care of the task that still runs.
                 if record.running(to.tasks).is_none() {
                     record.last_task = Some(submitted.task);

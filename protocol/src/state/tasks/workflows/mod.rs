@@ -134,7 +134,7 @@ impl Workflows {
         steps as usize * STEP_BYTES + bytes
     }
 
-    fn has_steps(&self, task: TaskId) -> bool {
+    pub(super) fn has_steps(&self, task: TaskId) -> bool {
         self.sizes.contains_key(&task)
     }
 
