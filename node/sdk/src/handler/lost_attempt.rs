@@ -76,7 +76,7 @@ impl LostAttempt {
     /// none, or if it was suspended.
     fn before(present: u32, history: &[HistoryLine], has_steps: bool) -> Option<Self> {
         let earlier = || history.iter().rev().filter(|line| (1..present).contains(&line.attempt));
-        let Some(last) = earlier().find(|line| end_in(line).is_some() || is_suspended(line, history)) else {
+        let Some(last) = earlier().find(|line| end_in(line).is_some() || line.is_open_grant(history)) else {
             let is_complete = history.first().is_some_and(|line| line.attempt <= 1);
             return (!is_complete).then(|| Self::unknown(present - 1, has_steps));
         };
@@ -87,7 +87,7 @@ impl LostAttempt {
         });
         let before = earlier().filter(|line| line.attempt < number);
         // A task may pause before it has stored a step.
-        let skipped = if has_steps || earlier().any(|line| is_suspended(line, history)) {
+        let skipped = if has_steps || earlier().any(|line| line.is_open_grant(history)) {
             (number - 1).saturating_sub(before.filter_map(end_in).count() as u32)
         } else {
             before.filter(|line| line.what == HistoryEvent::Released(ReleaseCause::HandedBack)).count() as u32
@@ -109,12 +109,6 @@ fn end_in(line: &HistoryLine) -> Option<AttemptEnd> {
         HistoryEvent::Released(cause) => Some(AttemptEnd::TakenBack(*cause)),
         _ => None,
     }
-}
-
-/// Returns true if this line of an earlier attempt is its only one.
-fn is_suspended(line: &HistoryLine, history: &[HistoryLine]) -> bool {
-    matches!(line.what, HistoryEvent::Assigned(_))
-        && history.iter().filter(|other| other.attempt == line.attempt).count() == 1
 }
 
 impl From<&LostAttempt> for PreviousAttempt {

@@ -55,11 +55,10 @@ pub(crate) fn task(view: &TaskView, own: &dyn NodeAccess) -> Task {
     task
 }
 
-/// Returns true if an attempt has ended at a step. Its grant is then its last line, although it is not live.
+/// Returns true if an attempt has ended at a step.
 pub(super) fn was_suspended(view: &TaskView, attempt: u32) -> bool {
     let is_live = matches!(view.state, TaskState::Assigned { number, .. } if number == attempt);
-    let last = view.history.iter().rfind(|line| line.attempt == attempt);
-    !is_live && last.is_some_and(|line| matches!(line.what, HistoryEvent::Assigned(_)))
+    !is_live && view.history.iter().any(|line| line.attempt == attempt && line.is_open_grant(&view.history))
 }
 
 /// Returns an event of a task's history, with fields for programs and a sentence for users.

@@ -294,6 +294,17 @@ pub struct HistoryLine {
     pub what: HistoryEvent,
 }
 
+impl HistoryLine {
+    /// Returns true if this line grants an attempt whose end is not in the history. That attempt is live, or was
+    /// suspended at a step.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_open_grant(&self, history: &[Self]) -> bool {
+        let is_grant = |line: &Self| matches!(line.what, HistoryEvent::Assigned(_));
+        is_grant(self) && history.iter().all(|line| line.attempt != self.attempt || is_grant(line))
+    }
+}
+
 /// The kind of an event in the history of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HistoryEvent {

@@ -112,8 +112,7 @@ impl Facts {
     /// Returns the history of a pending task since its last suspension, newest first. No earlier failure delays it.
     pub(super) fn since_suspension(&self) -> impl Iterator<Item = &HistoryLine> {
         let history = &self.task.history;
-        let has_end = move |attempt: u32| history.iter().any(|line| line.attempt == attempt && !is_grant(line));
-        history.iter().rev().take_while(move |line| !is_grant(line) || has_end(line.attempt))
+        history.iter().rev().take_while(move |line| !line.is_open_grant(history))
     }
 
     fn remaining_work(&self, known: &TaskDetails) -> String {

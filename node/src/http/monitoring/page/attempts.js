@@ -32,16 +32,12 @@ const ENDS = ["done", "failed", "released", "cancelled"];
  * @returns {Attempt[]}
  */
 export const attemptsOf = (task) => task.history.filter(({ event }) => event === "assigned").map((begin) => {
-  const endFor = (/** @type {number} */ number) =>
-    task.history.find(({ event, attempt }) => ENDS.includes(event) && attempt === number);
-  const end = endFor(begin.attempt);
-  // A suspension leaves no event. The task has gone on without the attempt, or has ended between two attempts.
-  const isSuspended = !end && (begin.attempt < task.attempts || task.state === "pending" || Boolean(endFor(0)));
-  const state = isSuspended ? "suspended" : end?.event ?? (task.is_final ? task.state : "running");
+  const end = task.history.find(({ event, attempt }) => ENDS.includes(event) && attempt === begin.attempt);
+  const state = begin.is_suspended ? "suspended" : end?.event ?? (task.is_final ? task.state : "running");
   return {
     number: begin.attempt, node: begin.node ?? "",
     worker: [begin.worker_name, begin.label].filter(Boolean).join(" at "),
-    from: begin.at_ms, until: isSuspended ? begin.at_ms : end?.at_ms ?? task.ended_ms ?? null,
+    from: begin.at_ms, until: begin.is_suspended ? begin.at_ms : end?.at_ms ?? task.ended_ms ?? null,
     state: state === "released" ? "taken back" : state,
     why: end && ["failed", "released"].includes(state) ? end.text.replace(/^.*?: /, "") : "",
   };

@@ -24,6 +24,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  * }} Task
  * @typedef {{
  *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,
+ *   is_suspended?: boolean,
  * }} TaskEvent
  * @typedef {{
  *   delivery: string, retries: number, backoff_ms: number, timeout_ms: number, priority: number, keep_ms: number,
