@@ -55,7 +55,8 @@ impl StepRefusal {
     }
 
     /// Refuses a value that is too large. The cluster would refuse a much larger one without naming this limit.
-    pub(crate) fn check_value(value: &[u8]) -> Result<(), Self> {
+    #[doc(hidden)]
+    pub fn check_value(value: &[u8]) -> Result<(), Self> {
         if value.len() > MAX_STEP_VALUE { Err(Self::LargeValue(value.len() as u64)) } else { Ok(()) }
     }
 

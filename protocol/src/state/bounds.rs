@@ -17,7 +17,8 @@ pub use super::actors::bounds::{
     MAX_TIMER_DELAY, MAX_TIMERS, MAX_TRIES, MAX_TURN_BYTES, MAX_TURN_EFFECTS,
 };
 pub use super::tasks::workflows::bounds::{
-    MAX_CHILDREN, MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS, MAX_TREE_LEVELS, MAX_WAIT, STEP_PAUSE,
+    MAX_CHILDREN, MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS, MAX_TREE_LEVELS, MAX_WAIT,
+    SIGNAL_TIMEOUT, STEP_PAUSE,
 };
 use crate::numbered::Numbered as _;
 use crate::state::{

@@ -183,7 +183,7 @@ class InThreads(Base):
             "twice": "used twice; number",
             "nested": "`b` began during the step `a`",
             "name": "control characters",
-            "large": "more than the 262144 allowed",
+            "large": "at most 256 KiB",
             "object": "cannot be stored",
             "async": "step_async",
         }

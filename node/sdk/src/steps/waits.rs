@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
+use protocol::state::bounds::SIGNAL_TIMEOUT;
 use protocol::state::{StepAction, StepKind, StepOutcome, When};
 use serde::de::DeserializeOwned;
 
@@ -112,7 +113,7 @@ impl<'a, T: DeserializeOwned + Send + 'a> IntoFuture for Signal<'a, T> {
 
     fn into_future(self) -> Self::IntoFuture {
         let missing = TaskError::fatal(format!("the signal {} has not come", quoted(&self.name)));
-        let received = self.timeout(YEAR);
+        let received = self.timeout(SIGNAL_TIMEOUT);
         Box::pin(async move { received.await.and_then(|value| value.ok_or(missing)) })
     }
 }
@@ -149,6 +150,3 @@ async fn wait(
     let outcome = turn.outcome(record.outcome).await;
     Ok((turn, outcome))
 }
-
-/// The timeout of a signal that has none of its own.
-const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -322,8 +322,8 @@ def _output_of(step: RunningStep) -> str:
         raise Fatal(f"the value of the step `{step.name}` cannot be stored: {error}") from error
     if (size := len(output.encode())) > VALUE_MAX:
         raise Fatal(
-            f"the value of the step `{step.name}` has {size} bytes, more than the {VALUE_MAX} allowed; "
-            "store it elsewhere, and return its address"
+            f"the value of the step `{step.name}` has {size} bytes, and a step can have at most {VALUE_MAX >> 10} KiB; "
+            "store it elsewhere and pass a reference"
         )
     return output
 

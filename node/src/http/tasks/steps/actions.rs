@@ -7,9 +7,11 @@ use api::text::truncated;
 use api::types::{AwaitedEvent, Encoding, NewStepChildren, NewStepWait, NewTask, given};
 use bytes::Bytes;
 use protocol::Fence;
-use protocol::state::bounds::MAX_STEP_VALUE;
+use protocol::state::bounds::SIGNAL_TIMEOUT;
 use protocol::state::{NewChildren, StepAction, When};
+use sdk::error::Error;
 use sdk::handler::effects::Effects;
+use sdk::step_refusal::StepRefusal;
 use sdk::tasks::jobs::member_of;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -49,10 +51,7 @@ pub(super) fn store(report: Report) -> Result<StepAction, Diagnostic> {
 /// Decodes the value of a step or a signal. One that the log would refuse is not sent there.
 pub(super) fn value(text: String, encoding: Option<&Encoding>) -> Result<Bytes, Diagnostic> {
     let value = given(text, encoding).map_err(invalid)?;
-    if value.len() > MAX_STEP_VALUE {
-        let why = format!("the value has {} bytes, more than the {MAX_STEP_VALUE} allowed for a step", value.len());
-        return Err(Diagnostic::new(Code::TooLarge, why).hint("store it elsewhere and pass a reference"));
-    }
+    StepRefusal::check_value(&value).map_err(Error::Step)?;
     Ok(value)
 }
 
@@ -89,9 +88,6 @@ fn invalid(why: impl Into<String>) -> Diagnostic {
 
 /// The length of an error that is sent to the log, in bytes. The log keeps less.
 const ERROR_MAX: usize = 8 * 1024;
-
-/// The time for which a step waits for a signal, unless its request names one.
-const SIGNAL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 #[cfg(test)]
 mod tests {

@@ -66,7 +66,7 @@ async fn a_limit_is_named_and_the_stored_steps_come_in_pages() {
     let flow = Workflow::start().await;
     let value = |name: usize, bytes: usize| json!({ "name": name.to_string(), "output": "x".repeat(bytes) });
     let large = flow.step("store", value(0, MAX_STEP_VALUE + 1)).await.unwrap_err();
-    assert!(large.code == Code::TooLarge && large.message.contains("262144"), "{large:?}");
+    assert!(large.code == Code::TooLarge && large.message.contains("at most 256 KiB"), "{large:?}");
     let many = json!({ "name": "a", "total": MAX_CHILDREN + 1, "first": 1, "tasks": [] });
     assert_eq!(flow.step("children", many).await.unwrap_err().code, Code::TooLarge);
     let effects = json!({ "name": "a", "effects": vec![json!({ "add": "a" }); 129] });

@@ -16,5 +16,7 @@ pub const MAX_CHILDREN: u64 = 100_000;
 pub const MAX_TREE_LEVELS: usize = 16;
 /// The longest sleep, and the longest wait for a signal.
 pub const MAX_WAIT: Duration = Duration::from_secs(366 * 24 * 3600);
+/// The timeout of the wait for a signal that has none of its own.
+pub const SIGNAL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The time from a [pause](crate::state::Suspension::Pause) of a task to its next attempt.
 pub const STEP_PAUSE: Duration = Duration::from_secs(60);
