@@ -7,9 +7,10 @@ use super::{DAY, details, note, notes, until, unwind, with_one_slot};
 #[test]
 fn a_tree_of_tasks_needs_only_one_slot() {
     with_one_slot(
-        |node| node.task::<square>().task::<squares>().task::<nested>().task::<tree>(),
+        |node| node.task::<square>().task::<squares>().task::<nested>().task::<tree>().task::<interrupted>(),
         async |client| {
             a_parent_gets_each_outcome_in_order(client).await;
+            an_interrupted_upload_goes_on(client).await;
             a_cancelled_tree_is_undone_from_its_leaf(client).await;
         },
     );
@@ -53,6 +54,24 @@ async fn a_parent_gets_each_outcome_in_order(client: &Client) {
 
     let inner = client.steps(task.id()).await.unwrap().remove(2).children.expect("the third step has children");
     assert_eq!(client.job(inner.name).status().await.unwrap().owner, Some(task.id()));
+}
+
+/// Its first attempt panics at the last child. Such large inputs fill a part in pairs, so two parts are stored by then.
+#[task]
+async fn interrupted(cx: &TaskCx, count: usize) -> Result<Vec<u8>, TaskError> {
+    let inputs: Vec<String> = (0..count).map(|number| format!("{}{}", number + 4, " ".repeat(150_000))).collect();
+    let children = cx.map_raw("all", "square", inputs).options(move |child| {
+        assert_ne!(note("upload", "child"), count, "the upload is interrupted");
+        child
+    });
+    let outcomes = children.await?;
+    Ok(outcomes.into_iter().flatten().flatten().collect())
+}
+
+async fn an_interrupted_upload_goes_on(client: &Client) {
+    let task = client.submit::<interrupted>(5).await.unwrap();
+    assert_eq!(task.result().await.unwrap(), b"1625364964");
+    assert_eq!(notes("upload").len(), 10, "two attempts have named the children");
 }
 
 /// Has two steps with undo tasks, and then a child. The one at level 2 sleeps instead.
