@@ -140,7 +140,8 @@ impl<'a> ReadyTasks<'a> {
 impl<'a> Order<'a> {
     /// Creates the order for so many demands.
     pub(super) fn with_capacity(demands: usize) -> Self {
-        Self { demands: Vec::with_capacity(demands), heads: BinaryHeap::with_capacity(demands), ..Self::default() }
+        let (heads, closed) = (BinaryHeap::with_capacity(demands), Vec::with_capacity(demands));
+        Self { demands: Vec::with_capacity(demands), heads, closed, ..Self::default() }
     }
 
     /// Adds the tasks of a demand, with the number of their choice of workers.

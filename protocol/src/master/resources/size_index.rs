@@ -76,6 +76,7 @@ impl LargestGaps {
     }
 
     fn contain(&self, [gpus, cpus, memory]: [u64; 3]) -> bool {
-        self.0.iter().any(|gap| gap[0] >= gpus && gap[1] >= cpus && gap[2] >= memory)
+        // While the gaps are collected, the last one surpasses most of the next workers.
+        self.0.iter().rev().any(|gap| gap[0] >= gpus && gap[1] >= cpus && gap[2] >= memory)
     }
 }

@@ -430,8 +430,10 @@ impl WaitingTasks {
         tenant: &str,
     ) -> Vec<(&'a Need, &'a Queue)> {
         if self.queues.len() <= Need::VISITED_MAX {
-            let all = self.queues.iter().map(|(need, queue)| (&**need, queue));
-            return all.filter(|(need, _)| !self.pauses.is_paused(&need.kind)).collect();
+            let mut all = Vec::with_capacity(self.queues.len());
+            all.extend(self.queues.iter().map(|(need, queue)| (&**need, queue)));
+            all.retain(|(need, _)| !self.pauses.is_paused(&need.kind));
+            return all;
         }
         let beginnings = Need::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
         let queues =
