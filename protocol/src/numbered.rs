@@ -63,6 +63,10 @@ macro_rules! numbered {
             fn fields(&self) -> $crate::numbered::Fields {
                 self.unknown.clone()$(.with($number, &self.$field))*
             }
+
+            fn fields_size(&self) -> usize {
+                self.unknown.size() $(+ $crate::numbered::field_size(&self.$field))*
+            }
         }
 
         impl serde::Serialize for $name {
@@ -134,6 +138,11 @@ pub(crate) fn set_exactly<T: Serialize + DeserializeOwned + Default + PartialEq>
     is_exact
 }
 
+/// Returns the part of one field in [`Fields::size`].
+pub(crate) fn field_size<T: Serialize + Default + PartialEq>(value: &T) -> usize {
+    if *value == T::default() { 0 } else { FIELD_BYTES + wire::encoded_len(value) }
+}
+
 /// A record with numbered fields. The methods do not look into nested records.
 pub(crate) trait Numbered {
     /// Returns the cluster version that introduced a field, if this build knows it.
@@ -141,6 +150,9 @@ pub(crate) trait Numbered {
 
     /// Encodes the numbered fields that are set.
     fn fields(&self) -> Fields;
+
+    /// Returns the [size](Fields::size) of these fields. It allocates nothing, because each change of a task needs it.
+    fn fields_size(&self) -> usize;
 
     /// Returns the first cluster version that has all fields that are set.
     fn fields_since(&self) -> Version {

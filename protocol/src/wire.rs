@@ -59,6 +59,13 @@ pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>, limit: usize) -> 
     if len > limit { Err(WireError::TooLong { len, limit }) } else { Ok(len) }
 }
 
+/// Returns the length of the encoding of plain data.
+pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
+    let mut counter = bincode::enc::write::SizeWriter::default();
+    bincode::serde::encode_into_writer(value, &mut counter, bincode::config::standard()).expect("it is plain data");
+    1 + counter.bytes_written
+}
+
 /// Returns the encoding of an enum's variant that contains one value, from the encoding of this value. `place` is the
 /// number of the variant, from 0.
 pub(crate) fn encode_variant(place: u8, value: &[u8]) -> Vec<u8> {

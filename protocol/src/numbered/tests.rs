@@ -50,6 +50,14 @@ fn an_unknown_field_is_passed_on_but_never_accepted() {
 }
 
 #[test]
+fn the_counted_size_is_that_of_the_encoded_fields() {
+    for record in [Late::new(7), late(), Late { name: "a".repeat(300), memory: Some(u64::MAX), ..late() }] {
+        let early: Early = wire::decode(&bytes(&record), 1_000).unwrap();
+        assert_eq!([record.fields_size(), early.fields_size()], [record.fields().size(); 2]);
+    }
+}
+
+#[test]
 fn repeated_and_unordered_numbers_are_refused() {
     for numbers in [[8u16, 8], [9, 8]] {
         let fields = Vec::from(numbers.map(|number| (number, Bytes::new())));

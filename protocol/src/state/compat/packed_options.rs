@@ -142,7 +142,7 @@ impl PackedOptions {
         let content = |entry: &Entry| match entry {
             Entry::Tenant(text) | Entry::Trace(text) | Entry::TraceState(text) => text.len(),
             Entry::AttachedTo(_) | Entry::ReplayOf(_) => 0,
-            Entry::Numbered(options) => options.fields().size(),
+            Entry::Numbered(options) => options.fields_size(),
         };
         self.0.iter().map(|entry| ENTRY_BYTES + content(entry)).sum()
     }

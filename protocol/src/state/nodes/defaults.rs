@@ -67,7 +67,7 @@ impl Row for KindDefaults {
 
 /// Returns the size that defaults count for, in bytes. Their encoding is smaller.
 pub(in crate::state) fn defaults_size(defaults: &KindDefaults) -> usize {
-    defaults.iter().map(|(kind, choices)| KIND_BYTES + kind.len() + choices.fields().size()).sum()
+    defaults.iter().map(|(kind, choices)| KIND_BYTES + kind.len() + choices.fields_size()).sum()
 }
 
 /// The memory of the defaults of one kind in addition to their content, in bytes.

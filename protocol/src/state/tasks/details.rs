@@ -87,7 +87,7 @@ impl Tasks {
         now: ClusterTime,
     ) -> Vec<Option<TaskDetails>> {
         let all = tasks.iter().take(MAX_PAGE).map(|&task| self.details_of(task, part, now));
-        fitting_page(all, |found| found.as_ref().map_or(0, |it| it.definition.size() + it.fields().size())).collect()
+        fitting_page(all, |found| found.as_ref().map_or(0, |it| it.definition.size() + it.fields_size())).collect()
     }
 
     fn details_of(&self, task: TaskId, part: TaskPart, now: ClusterTime) -> Option<TaskDetails> {

@@ -337,7 +337,7 @@ impl Row for Notes {
     const TAG: Tag = Tag::Notes;
 
     fn weight(&self, _: &TaskId) -> u64 {
-        weight(self.fields().size())
+        weight(self.fields_size())
     }
 }
 

@@ -286,7 +286,7 @@ impl ScheduleOperation {
     pub(crate) fn size(&self) -> usize {
         let more = match self {
             Self::Set { schedule, .. } => ScheduleDefinition::verbatim(schedule).size(),
-            Self::Define { schedule, .. } => schedule.size() + schedule.fields().size() + schedule.task.plan.size(),
+            Self::Define { schedule, .. } => schedule.size() + schedule.fields_size() + schedule.task.plan.size(),
             Self::Tick { ticks, .. } => 10 * ticks.len(),
             Self::Remove(_) | Self::Pause(_) | Self::Resume { .. } | Self::Run(_) => 0,
         };

@@ -46,7 +46,7 @@ impl Tasks {
             cancelled_output: notes.output.filter(|_| with_output),
             ..MemberView::new(key.1, record.view())
         };
-        let mut bytes = record.shown_bytes() + member.fields().size();
+        let mut bytes = record.shown_bytes() + member.fields_size();
         if !with_output
             && let TaskState::Done { output, .. } | TaskState::Failed { output, .. } = &mut member.task.state
         {

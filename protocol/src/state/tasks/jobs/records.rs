@@ -191,7 +191,7 @@ impl Phase {
 impl Job {
     /// Returns the size that the job counts for without its members, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        JOB_BYTES + (2 * self.name.len() + self.fields().size()) as u64
+        JOB_BYTES + (2 * self.name.len() + self.fields_size()) as u64
     }
 }
 

@@ -174,10 +174,10 @@ impl JobAction {
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         20 + match self {
-            Self::Open(new) => new.fields().size(),
+            Self::Open(new) => new.fields_size(),
             Self::Configure(settings) => settings.iter().map(|it| 20 + it.hook().map_or(0, Hook::size)).sum(),
             Self::Add { tasks, .. } => tasks.iter().map(JobTask::size).sum(),
-            Self::Retry(retry) => retry.fields().size() + retry.kinds.iter().map(|kind| 5 + kind.len()).sum::<usize>(),
+            Self::Retry(retry) => retry.fields_size() + retry.kinds.iter().map(|kind| 5 + kind.len()).sum::<usize>(),
             Self::Close { .. } | Self::Cancel | Self::Remove => 0,
         }
     }
