@@ -6,7 +6,7 @@ import subprocess
 import time
 from argparse import ArgumentParser, Namespace
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -24,7 +24,7 @@ SIGNALLED = 20
 
 def add_options(parser: ArgumentParser) -> None:
     parser.add_argument("--sleepers", type=positive, default=100_000, help="number of tasks")
-    parser.add_argument("--rounds", type=positive, default=5, help="number of failovers without them, and with them")
+    parser.add_argument("--rounds", type=positive, default=15, help="number of failovers without them, and with them")
     parser.add_argument("--max-ratio", type=float, default=1.5, help="greatest ratio of the medians of these")
     parser.add_argument("--margin", type=float, default=2, help="length of the sleep, in multiples of the time needed")
     parser.add_argument("--profile", choices=["lan", "wan"], default="lan", help="the timers of the nodes")
@@ -32,21 +32,18 @@ def add_options(parser: ArgumentParser) -> None:
 
 def measure(options: Namespace) -> Iterator[dict[str, object]]:
     count = options.sleepers
-    with Workflows(options.binary, options.profile) as cluster:
+    with Workflows(options.binary, options.profile) as cluster, Workflows(options.binary, options.profile) as empty:
         began = time.monotonic()
-        without = failovers(cluster, options.rounds)
+        failover(empty)
         # The backup and the restore take about as long as two failovers with their restarts.
-        faults_s = (time.monotonic() - began) / options.rounds * (options.rounds + 2)
-        yield {"step": "failover", "sleepers": 0, **without}
+        faults_s = (time.monotonic() - began) * (2 * options.rounds + 2)
 
         began = time.monotonic()
         signalled, date = put_to_sleep(cluster, count, faults_s, options.margin)
         check_asleep(cluster, count, date)
         yield {"step": "sleep", "sleepers": count, "seconds": since(began), "resident_mib": cluster.resident_mib()}
 
-        beside = failovers(cluster, options.rounds)
-        ratio = max(beside[name] / without[name] for name in without)
-        yield {"step": "failover", "sleepers": count, **beside, "ratio": round(ratio, 2)}
+        ratio = yield from compare_failovers(empty, cluster, options.rounds)
 
         began = time.monotonic()
         backup = save_and_restore(cluster)
@@ -58,13 +55,22 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
             raise CheckError(f"the sleepers slow the failover by a factor of {ratio:.2f}")
 
 
-def failovers(cluster: Workflows, rounds: int) -> dict[str, float]:
-    """Return the median times from the kill of the master to the next write, and to the result of a new task."""
-    writes, tasks = zip(*(failover(cluster) for _ in range(rounds)), strict=True)
-    return {"write_ms": round(statistics.median(writes), 1), "task_ms": round(statistics.median(tasks), 1)}
+def compare_failovers(empty: Workflows, full: Workflows, rounds: int) -> Generator[dict[str, object], None, float]:
+    """Yield the times of both clusters, and return the greatest ratio of their medians.
+
+    The clusters take turns, so that a change in the speed of the machine hits them alike.
+    """
+    turns = [(failover(empty), failover(full)) for _ in range(rounds)]
+    ratios: list[float] = []
+    for index, end in enumerate(("write", "task")):
+        without, beside = ([round(times[index]) for times in side] for side in zip(*turns, strict=True))
+        ratios.append(statistics.median(beside) / statistics.median(without))
+        yield {"step": f"failover until a {end}", "empty_ms": without, "full_ms": beside, "ratio": round(ratios[-1], 2)}
+    return max(ratios)
 
 
 def failover(cluster: Workflows) -> tuple[float, float]:
+    """Return the milliseconds from the kill of the master to the next write, and to the result of a new task."""
     wait_until_level(cluster)
     master = cluster.master_index()
     client = Client(cluster.http_ports[(master + 1) % NODES])
@@ -76,6 +82,8 @@ def failover(cluster: Workflows) -> tuple[float, float]:
     expect("the state of a new task", client.get(f"/v1/tasks/{task}?wait=30s")["state"], "done")
     done = time.monotonic()
     cluster.crash(master)
+    # The restart must not slow the turn of the other cluster.
+    wait_until_level(cluster)
     return (written - began) * 1000, (done - began) * 1000
 
 
