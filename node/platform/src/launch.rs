@@ -50,6 +50,8 @@ pub struct Launch<'a> {
     /// A pipe that gets the id of the child as an `i32` in this machine's byte order. On Linux, it does so before the
     /// program runs. If the program cannot be started after that, the negative id follows.
     pub announce_to: Option<BorrowedFd<'a>>,
+    /// The mark of the child and its descendants. The fallback sets none.
+    pub mark: Option<Mark>,
     /// The handle that aborts this start.
     pub abort: Abort,
 }
@@ -58,7 +60,25 @@ impl Launch<'_> {
     /// Describes a child with the limits of this process, which is not announced.
     #[must_use]
     pub fn new(command: Command, stdio: [OwnedFd; 3]) -> Self {
-        Self { command, stdio, open_files: None, announce_to: None, abort: Abort::default() }
+        Self { command, stdio, open_files: None, announce_to: None, mark: None, abort: Abort::default() }
+    }
+}
+
+/// A number that all descendants of a child inherit. It identifies them in any session, also after their parents have ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Mark(pub(crate) u64);
+
+impl Mark {
+    /// Creates a mark from the lower 62 bits of a random number. As a limit, it is above any real one, and not infinite.
+    #[must_use]
+    pub fn new(number: u64) -> Self {
+        Self((number % (1 << 62)) | (1 << 62))
+    }
+
+    /// Returns a number from which [`Self::new`] creates the same mark.
+    #[must_use]
+    pub fn number(self) -> u64 {
+        self.0
     }
 }
 

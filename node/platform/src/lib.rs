@@ -21,6 +21,7 @@ mod portable;
 mod sample;
 mod session;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -38,7 +39,7 @@ use nix::unistd::{AccessFlags, Pid};
 use tokio::net::TcpStream;
 
 pub use self::abort::Abort;
-pub use self::launch::{Command, Launch};
+pub use self::launch::{Command, Launch, Mark};
 pub use self::linger::Linger;
 pub use self::sample::Sample;
 pub use self::session::{InnerSession, ProcessSession};
@@ -175,6 +176,12 @@ pub trait System: Sync {
     fn inner_sessions(&self, _leader: Pid) -> Vec<Pid> {
         Vec::new()
     }
+
+    /// Kills all visible processes that have one of these marks. The fallback knows none.
+    fn kill_marked(&self, _marks: &BTreeSet<Mark>) {}
+
+    /// Removes the mark that this process has inherited.
+    fn remove_own_mark(&self) {}
 
     /// Returns all visible processes. The fallback knows none.
     fn processes(&self) -> Vec<Process> {

@@ -123,7 +123,7 @@ impl System for Portable {
     fn trim_memory(&self) {}
 
     fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid> {
-        let Launch { command: wanted, stdio: [stdin, stdout, stderr], open_files, announce_to, abort } = launch;
+        let Launch { command: wanted, stdio: [stdin, stdout, stderr], open_files, announce_to, abort, .. } = launch;
         let mut command = Command::new(wanted.program);
         command.args(wanted.arguments).env_clear().envs(wanted.variables).stdin(stdin).stdout(stdout).stderr(stderr);
         let folder = wanted.folder.map(|folder| CString::new(folder.as_os_str().as_encoded_bytes())).transpose()?;

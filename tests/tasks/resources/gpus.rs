@@ -48,6 +48,44 @@ fn a_program_keeps_its_gpu_when_the_node_of_its_worker_is_killed() {
     assert_eq!(holders.lines().len(), 4, "{:?}", holders.lines());
 }
 
+#[test]
+fn a_killed_node_ends_other_sessions_only_of_running_commands_with_resources() {
+    let mut cluster = node(&["--gpu-ids=4"]);
+    let (spared, holders) = (cluster.ledger("spared"), cluster.ledger("holders"));
+    submit(&cluster, &[], &format!("{}wait", launch(&spared)));
+    cluster.until("the child without resources runs", || spared.lines().len() == 1);
+    let end = cluster.ledger("end");
+    let ended = submit(&cluster, &["--gpus=1"], &format!("{}{}", launch(&spared), end.until_open()));
+    cluster.until("the daemon runs", || spared.lines().len() == 2);
+    end.open();
+    assert_eq!(cluster.ended(&ended).state, TaskState::Done);
+    submit(&cluster, &["--gpus=1"], &format!("{}wait", launch(&holders)));
+    cluster.until("the GPU is held", || holders.lines().len() == 1);
+
+    cluster.processes.kill(0);
+    cluster.until_gone("the holder is killed", &holders.lines()[0]);
+    spared.open();
+    cluster.until("the others end by themselves", || spared.lines().len() == 4);
+}
+
+#[test]
+fn a_killed_worker_leaves_no_holder_in_another_session() {
+    let cluster = node(&[]);
+    let holders = cluster.ledger("holders");
+    let mut killed = worker(&cluster, &["--gpu-ids=4"], &format!("{}wait", launch(&holders)));
+    run(&cluster, &["submit", "job", "--queue", "--gpus=1"]);
+    cluster.until("the GPU is held", || holders.lines().len() == 1);
+    killed.0.kill().expect("the worker runs");
+    cluster.until_gone("the holder is killed", &holders.lines()[0]);
+}
+
+/// Returns lines that start a child in its own session, without the variables and pipes of the command. The child records
+/// its id, waits until the ledger is opened, and records its end.
+fn launch(ledger: &Ledger) -> String {
+    let [id, end] = ["$$", "end"].map(|line| ledger.append(line));
+    format!("setsid env -i sh >/dev/null 2>&1 <<'END' &\n{id}; {}; {end}\nEND\n", ledger.until_open())
+}
+
 /// Returns a script that records its GPU, and locks it until the ledger is opened. A second holder records a conflict.
 fn hold(holders: &Ledger) -> String {
     let lock = format!("exec 9>'{}'.$CUDA_VISIBLE_DEVICES; flock -n 9", holders.path().display());

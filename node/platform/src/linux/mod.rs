@@ -4,6 +4,7 @@ mod census;
 mod descriptors;
 mod gpus;
 mod machine;
+mod mark;
 mod oom;
 mod proc;
 mod sockets;
@@ -11,6 +12,7 @@ mod spawn;
 mod timer;
 mod usage;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{OwnedFd, RawFd};
@@ -34,7 +36,7 @@ use rustix::process::{PidfdFlags, pidfd_open};
 use tokio::net::TcpStream;
 
 use super::portable::Portable;
-use super::{Launch, Listener, Peer, Process, Sample, SignalReader, Stat, System, Timer};
+use super::{Launch, Listener, Mark, Peer, Process, Sample, SignalReader, Stat, System, Timer};
 
 /// The system with all calls of Linux.
 pub(super) struct Linux;
@@ -209,6 +211,14 @@ impl System for Linux {
 
     fn inner_sessions(&self, leader: Pid) -> Vec<Pid> {
         census::with_inner(leader).into_iter().skip(1).map(|(session, _)| session).collect()
+    }
+
+    fn kill_marked(&self, marks: &BTreeSet<Mark>) {
+        mark::kill_all(marks);
+    }
+
+    fn remove_own_mark(&self) {
+        mark::set_own(None);
     }
 
     fn processes(&self) -> Vec<Process> {

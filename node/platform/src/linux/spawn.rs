@@ -27,7 +27,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setsid};
 
-use super::{descriptors, oom};
+use super::{descriptors, mark, oom};
 use crate::{Command, Launch, lower_open_files};
 
 /// Starts the child, and returns when its program runs.
@@ -105,6 +105,9 @@ impl<'a> Child<'a> {
         // SAFETY: The child has its own table of descriptors, and uses none of them after this.
         unsafe { descriptors::close_except(self.inherited) };
         oom::raise_own();
+        if self.launch.mark.is_some() {
+            mark::set_own(self.launch.mark);
+        }
         self.launch.open_files.into_iter().for_each(lower_open_files);
         if let Some(folder) = &self.folder {
             // SAFETY: The pointer is that of a C string.

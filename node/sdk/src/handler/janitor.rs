@@ -7,13 +7,19 @@
 //! a group also leads a session, as a command does, the janitor kills the whole session.
 //! Without Linux, the janitor also ends the children themselves.
 //!
+//! A command with resources must also lose its processes in other sessions. The janitor cannot find them by their
+//! parents, because the kernel has already killed the command. So such a command has a [`Mark`], and the janitor kills all
+//! processes that have inherited it. These include the daemons of the command, which look the same by then.
+//!
 //! A message is the number of a group that runs, or the negative number of one that has ended: an `i32` in this machine's
-//! byte order. A pipe never mixes such short messages.
+//! byte order. Or it is a zero and then a mark as a `u64`, sent once before its command starts and once after its end.
+//! A pipe never mixes such short messages.
 //!
 //! # Invariants
 //!
 //! * The janitor knows a group only until the leader of the group is collected, so the group's number cannot belong
 //!   to another group.
+//! * The janitor is told a mark before any process has it. Each mark is random, and serves one command.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write as _};
@@ -21,11 +27,11 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::sys::signal::SigSet;
 use nix::unistd::Pid;
-use platform::ProcessSession;
+use platform::{Mark, ProcessSession, system};
 
 /// The hidden verb of the janitor.
 pub const VERB: &str = "janitor";
@@ -65,29 +71,70 @@ impl Janitor {
     }
 }
 
-/// Runs the janitor: waits for the end of the node, and kills the groups that are left.
+/// A mark that the janitor knows until this value is dropped.
+pub(crate) struct NotedMark {
+    pub(crate) mark: Mark,
+    janitor: Arc<Janitor>,
+}
+
+impl NotedMark {
+    /// Tells the janitor a new mark.
+    pub(crate) fn new(janitor: Arc<Janitor>) -> Self {
+        let noted = Self { mark: Mark::new(rand::random()), janitor };
+        noted.send();
+        noted
+    }
+
+    fn send(&self) {
+        // The janitor may have been killed.
+        let _ = (&self.janitor.pipe).write_all(&message_of(self.mark));
+    }
+}
+
+impl Drop for NotedMark {
+    fn drop(&mut self) {
+        self.send();
+    }
+}
+
+fn message_of(mark: Mark) -> Vec<u8> {
+    0_i32.to_ne_bytes().into_iter().chain(mark.number().to_ne_bytes()).collect()
+}
+
+/// Runs the janitor: waits for the end of the node, and kills the processes that are left.
 pub fn run() {
     // A program that stops a service may tell all of its processes to end. The janitor must be the last one, so it
     // blocks all signals.
     let _ = SigSet::all().thread_block();
     // The node may be a command itself, whose session is killed as a whole.
     ProcessSession::detach();
-    for group in left(io::stdin().lock()) {
+    system().remove_own_mark();
+    let (groups, marks) = left(io::stdin().lock());
+    for group in groups {
         ProcessSession::led_by(Pid::from_raw(group)).kill();
+    }
+    if !marks.is_empty() {
+        system().kill_marked(&marks);
     }
 }
 
-/// Returns the groups that still run when the pipe closes.
-fn left(mut pipe: impl Read) -> BTreeSet<i32> {
-    let mut groups = BTreeSet::new();
-    let mut message = [0; size_of::<i32>()];
+/// Returns the groups and the marks of the commands that still run when the pipe closes.
+fn left(mut pipe: impl Read) -> (BTreeSet<i32>, BTreeSet<Mark>) {
+    let (mut groups, mut marks) = (BTreeSet::new(), BTreeSet::new());
+    let (mut message, mut number) = ([0; size_of::<i32>()], [0; size_of::<u64>()]);
     while pipe.read_exact(&mut message).is_ok() {
         match i32::from_ne_bytes(message) {
-            group @ 1.. => groups.insert(group),
-            ended => groups.remove(&ended.wrapping_neg()),
-        };
+            0 if pipe.read_exact(&mut number).is_ok() => {
+                let mark = Mark::new(u64::from_ne_bytes(number));
+                if !marks.remove(&mark) {
+                    marks.insert(mark);
+                }
+            }
+            group @ 1.. => _ = groups.insert(group),
+            ended => _ = groups.remove(&ended.wrapping_neg()),
+        }
     }
-    groups
+    (groups, marks)
 }
 
 #[cfg(test)]
@@ -96,7 +143,9 @@ mod tests {
 
     #[test]
     fn what_has_ended_is_left_alone() {
-        let words = [7, 256, -7].map(i32::to_ne_bytes).concat();
-        assert_eq!(left(&words[..]), BTreeSet::from([256]));
+        let [ended, running] = [7, u64::MAX].map(Mark::new);
+        let mut words = [ended, running, ended].map(message_of).concat();
+        words.extend([7, 256, -7].map(i32::to_ne_bytes).concat());
+        assert_eq!(left(&words[..]), (BTreeSet::from([256]), BTreeSet::from([running])));
     }
 }

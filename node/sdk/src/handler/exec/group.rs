@@ -47,12 +47,9 @@ impl Group {
     pub(super) async fn work(
         mut self,
         (stdin, mut outputs): (pipe::Sender, Outputs),
-        Io { input, mut written, log, mut meter, has_resources }: Io,
+        Io { input, mut written, log, mut meter, .. }: Io,
         stop: impl Future<Output = Stop>,
     ) -> Result<End, TaskError> {
-        if has_resources {
-            self.leader.include_inner_sessions();
-        }
         if meter.ignores_limit() {
             log.write_now(b"[tenure: the memory of this command is neither measured nor limited; that needs Linux]\n");
         }
@@ -85,6 +82,7 @@ impl Group {
         let status = self.leader.status()?;
         end.printed = written.finish(status, meter.usage(self.leader.id()), &mut end.cut).await;
         if self.keeps_background && end.cause == Cause::Itself {
+            self.leader.release_mark();
             tokio::spawn(self.keep(outputs));
         } else {
             self.finish().await;

@@ -6,6 +6,7 @@
 //! * The janitor knows the session for the same time.
 //! * When a [`Leader`] is dropped, its session is killed, and the process is collected.
 //! * If the command holds resources, the inner sessions that it has at a signal get that signal and all later ones.
+//!   The janitor knows its mark until the attempt ends.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +18,7 @@ use platform::{Abort, Command, InnerSession, Launch, ProcessSession};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::net::unix::pipe::{Receiver, Sender};
 
-use crate::handler::janitor::Janitor;
+use crate::handler::janitor::{Janitor, NotedMark};
 use crate::os::open_files;
 use crate::os::process_watch::Process;
 
@@ -32,6 +33,8 @@ pub(super) struct Leader {
     is_collected: bool,
     /// The inner sessions that have got a signal. `None` if they get none.
     inner: Option<Mutex<BTreeSet<InnerSession>>>,
+    /// The mark of its processes, while they hold resources.
+    mark: Option<NotedMark>,
 }
 
 /// The node's ends of the pipes to which a child writes.
@@ -42,8 +45,10 @@ pub(super) struct Outputs {
 
 impl Leader {
     /// Starts a command, and returns it with its pipes. On Linux, it is killed when the calling thread ends.
+    /// If it has resources, its inner sessions end with it, because they would keep using them.
     pub(super) fn start(
         command: Command,
+        has_resources: bool,
         janitor: Option<Arc<Janitor>>,
         abort: Abort,
     ) -> io::Result<(Self, Sender, Outputs)> {
@@ -58,11 +63,13 @@ impl Leader {
         launch.open_files = open_files::before();
         launch.announce_to = janitor.as_deref().map(Janitor::pipe);
         launch.abort = abort;
+        let mark = janitor.clone().filter(|_| has_resources).map(NotedMark::new);
+        launch.mark = mark.as_ref().map(|noted| noted.mark);
         let id = platform::system().spawn(launch)?;
         match Process::numbered(id.as_raw()) {
             Ok(process) => {
-                let process = Arc::new(process);
-                Ok((Self { id, process, janitor, input_pipe, is_collected: false, inner: None }, input, outputs))
+                let (process, inner) = (Arc::new(process), has_resources.then(Mutex::default));
+                Ok((Self { id, process, janitor, input_pipe, is_collected: false, inner, mark }, input, outputs))
             }
             Err(error) => {
                 ProcessSession::led_by(id).kill();
@@ -114,9 +121,9 @@ impl Leader {
         self.sessions().into_iter().any(ProcessSession::runs)
     }
 
-    /// Lets the inner sessions end with the command. They would otherwise keep using its resources.
-    pub(super) fn include_inner_sessions(&mut self) {
-        self.inner.get_or_insert_default();
+    /// Lets the daemons of an ended command outlive the node.
+    pub(super) fn release_mark(&mut self) {
+        drop(self.mark.take());
     }
 
     /// Returns the sessions that get signals. It notes the inner ones, which cannot be found when their parents have ended.

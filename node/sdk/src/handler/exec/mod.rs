@@ -13,7 +13,7 @@
 //! * Only a process that has left the session, or was kept, outlives the attempt. If the task has resources, one that has
 //!   left is stopped, too, as long as its parent belongs to the command.
 //! * On Linux, a command is also killed when the process of its node is killed. In the binary, so are all processes in
-//!   its session (see `janitor`).
+//!   its session, and all its descendants if the task has resources (see `janitor`).
 //! * An output that may lack its beginning or its end has a [`Cut`].
 //! * The output of the task contains what the command has printed, even if the command failed or was stopped. Both
 //!   streams together have a limit. A stream that is too long loses its beginning, and its first line says so.

@@ -105,7 +105,7 @@ impl Runner {
         let mut stop = pin!(stop);
         let (group, pipes) = tokio::select! {
             biased;
-            started = self.start(order, command, io.log.clone()) => started?,
+            started = self.start(order, command, io.has_resources, io.log.clone()) => started?,
             (cause, _) = &mut stop => {
                 let stderr = b"[tenure: the command was still starting; its program or folder may be unreachable]\n".to_vec();
                 io.log.write_now(&stderr);
@@ -116,12 +116,18 @@ impl Runner {
     }
 
     /// Starts a command on another thread. If the future is dropped, the start is aborted.
-    async fn start(self: &Arc<Self>, order: Order, command: Command, log: AttemptLog) -> Result<Started, TaskError> {
+    async fn start(
+        self: &Arc<Self>,
+        order: Order,
+        command: Command,
+        has_resources: bool,
+        log: AttemptLog,
+    ) -> Result<Started, TaskError> {
         let permit = self.starts.acquire().await;
         let (runner, abort) = (self.clone(), Abort::default());
         let handle = abort.clone();
         let _abort = OnDrop(move || handle.abort());
-        let mut start = self.runtime.spawn_blocking(move || runner.launch(&order, command, &log, abort));
+        let mut start = self.runtime.spawn_blocking(move || runner.launch(&order, command, has_resources, &log, abort));
         if let Ok(started) = timeout(SLOW_START, &mut start).await {
             return started?;
         }
@@ -134,14 +140,15 @@ impl Runner {
         &self,
         order: &Order,
         mut command: Command,
+        has_resources: bool,
         log: &AttemptLog,
         abort: Abort,
     ) -> Result<Started, TaskError> {
         let place = self.grounds.get_or_init(|| Grounds::around(self.data.as_deref())).place(order)?;
         place.apply(&mut command);
         place.note.iter().for_each(|note| log.write_now(note.as_bytes()));
-        let (leader, input, outputs) =
-            Leader::start(command, self.janitor(), abort).map_err(|error| self.refusal(order, &error, log))?;
+        let (leader, input, outputs) = Leader::start(command, has_resources, self.janitor(), abort)
+            .map_err(|error| self.refusal(order, &error, log))?;
         Ok((Group { leader, keeps_background: order.keep_background, place }, (input, outputs)))
     }
 

@@ -1,0 +1,57 @@
+//! The mark of a process, stored as its soft limit of file locks.
+//!
+//! The kernel does not enforce that limit, but passes it on to all descendants. Unlike a variable or a descriptor, it
+//! survives a launcher that clears these, and a program that overwrites its environment with a title. Unlike a control
+//! group, it needs no privilege.
+
+use std::collections::BTreeSet;
+
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::signal::{self, Signal};
+use nix::unistd::Pid;
+use rustix::process::pidfd_send_signal;
+
+use super::{Linux, field, proc, read};
+use crate::{Mark, System as _};
+
+/// Sets or removes the mark of this process. Only makes system calls.
+pub(super) fn set_own(mark: Option<Mark>) {
+    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_LOCKS) {
+        // Under a finite hard limit, the process stays without a mark.
+        let _ = setrlimit(Resource::RLIMIT_LOCKS, mark.map_or(hard, Mark::number), hard);
+    }
+}
+
+/// Kills all visible processes that have one of these marks.
+pub(super) fn kill_all(marks: &BTreeSet<Mark>) {
+    let mut killed = BTreeSet::new();
+    // A process can start a child between the search and the signal.
+    for _ in 0..SEARCHES_MAX {
+        let known = killed.len();
+        killed.extend(proc::ids().filter(|&id| kill_if_marked(id, marks)));
+        if killed.len() == known {
+            break;
+        }
+    }
+}
+
+/// Returns true if the process has one of these marks, and was killed.
+fn kill_if_marked(id: Pid, marks: &BTreeSet<Mark>) -> bool {
+    // The descriptor is opened before the check, so the signal cannot reach a later process with the same id.
+    let Ok(descriptor) = Linux.process_descriptor(id) else { return false };
+    if mark_of(id).is_none_or(|mark| !marks.contains(&mark)) {
+        return false;
+    }
+    match descriptor {
+        Some(descriptor) => pidfd_send_signal(descriptor, rustix::process::Signal::KILL).is_ok(),
+        None => signal::kill(id, Signal::SIGKILL).is_ok(),
+    }
+}
+
+fn mark_of(id: Pid) -> Option<Mark> {
+    let limits = read(&format!("/proc/{id}/limits"));
+    field(&limits, "Max file locks")?.parse().ok().map(Mark)
+}
+
+/// Maximum number of searches for new processes during one kill.
+const SEARCHES_MAX: usize = 16;
