@@ -14,6 +14,7 @@ fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
     let cluster = TestCluster::of_any_size();
     a_script_that_is_killed_repeats_no_stored_step(&cluster);
     the_step_of_an_outside_worker_is_undone(&cluster);
+    an_undo_command_has_the_variables_of_its_task_and_fails_at_others(&cluster);
     a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(&cluster);
 }
 
@@ -75,6 +76,16 @@ fn the_step_of_an_outside_worker_is_undone(cluster: &TestCluster) {
     let key = ended.once_key.expect("the test has set one");
     assert_eq!(payments.lines(), [format!("pay {key}/pay"), format!("refund {key}/pay")]);
     assert!(out(&ask(cluster, &["task", "steps", &task])).contains("undo task t"));
+}
+
+fn an_undo_command_has_the_variables_of_its_task_and_fails_at_others(cluster: &TestCluster) {
+    let undone = cluster.ledger("undone");
+    let undo = format!("({}); {}", undone.append("/srv/$OF_SCRIPT"), undone.append("/srv/$OF_TASK"));
+    let script = r#"OF_SCRIPT=secret "$0" step create --undo "$1" -- true; exit 3"#;
+    let order = json!({ "command": ["sh", "-c", script, BINARY, undo], "env": { "OF_TASK": "staging" } });
+    cluster.submit(NewTask { retries: Some(0), ..NewTask::new("exec", &order) });
+    cluster.until("the step is undone", || !undone.lines().is_empty());
+    assert_eq!(undone.lines(), ["/srv/staging"]);
 }
 
 fn a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(cluster: &TestCluster) {

@@ -10,6 +10,7 @@
 mod child;
 mod record;
 mod scope;
+mod undo;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,8 +21,7 @@ use api::parse;
 use api::types::{NewTask, Step, StepState};
 use clap::builder::NonEmptyStringValueParser;
 use protocol::state::bounds::MAX_STEP_VALUE;
-use sdk::handler::exec::{Order, STEP_KEY, StepFiles};
-use sdk::handler::word::Word;
+use sdk::handler::exec::{STEP_KEY, StepFiles};
 
 use self::child::{End, Printed};
 use self::record::{Record, Success};
@@ -29,7 +29,7 @@ use self::scope::Scope;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::Interrupts;
-use crate::tasks::options::{command_task, folder};
+use crate::tasks::options::folder;
 
 /// `tenure step NAME -- CMD`
 #[derive(Debug, clap::Args)]
@@ -62,7 +62,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return Ok(printed.map_or_else(|error| output.unwritten(&error), |()| Exit::OK));
     }
     let key = scope.key(&args.name);
-    if let Some(undo) = args.undo_task(&key)? {
+    if let Some(undo) = args.undo_task(&key, &record).await? {
         record.add_undo(undo).await?;
     }
     let variables = [(STEP_KEY, OsString::from(key)), ("TENURE_EFFECTS", files.effects_path().into_os_string())];
@@ -84,19 +84,17 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 impl Args {
     /// Returns the task of the undo command, if the user has named one.
-    fn undo_task(&self, key: &str) -> Result<Option<NewTask>, Diagnostic> {
+    async fn undo_task(&self, key: &str, record: &Record<'_>) -> Result<Option<NewTask>, Diagnostic> {
         let Some(script) = &self.undo else { return Ok(None) };
         let needs: BTreeMap<_, _> = self.undo_needs.iter().cloned().collect();
         if let Some((label, _)) = self.undo_needs.iter().find(|(label, value)| needs[label] != *value) {
             return Err(Diagnostic::new(Code::Usage, format!("--undo-needs has two values for `{label}`")));
         }
-        let order = Order {
-            command: ["sh", "-c", script.as_str()].map(|word| Word(word.into())).into(),
-            env: BTreeMap::from([(STEP_KEY.to_owned(), Word(key.into()))]),
-            preferred_folder: Some(Word(folder(None)?.into())),
-            ..Order::default()
-        };
-        Ok(Some(command_task(&order, &NewTask { needs, ..NewTask::default() })))
+        let mut declared = record.declared().await.map_err(record::unrecorded)?;
+        if !needs.is_empty() {
+            declared.needs = needs;
+        }
+        Ok(Some(declared.undo_task(script, key, folder(None)?)))
     }
 }
 

@@ -6,11 +6,14 @@ use api::client::{Cluster, Request};
 use api::compat::{is_cluster_full, is_too_early, is_unknown_path};
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::steps::{LIST, STORE, UNDO};
-use api::types::{NewStepUndo, NewTask, Step, StepKind, StepState, StepsQuery, StoreStep, millis};
+use api::tasks::{description, task};
+use api::types::{NewStepUndo, NewTask, Step, StepKind, StepState, StepsQuery, StoreStep, TaskQuery, decoded, millis};
+use sdk::handler::exec::{KIND, Order};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::scope::Scope;
+use super::undo::Declared;
 use crate::shell::frame::Frame;
 use crate::shell::retry::reconnecting;
 use crate::shell::value::shown;
@@ -54,11 +57,25 @@ impl<'a> Record<'a> {
         }
     }
 
+    /// Reads the settings with which the task was submitted.
+    pub(super) async fn declared(&self) -> Result<Declared, Diagnostic> {
+        let id = self.scope.task.to_string();
+        let found = self.ask(Some(BEFORE_COMMAND), task::GET.request(&id, &TaskQuery::default())).await?;
+        let unreadable = || Diagnostic::new(Code::Internal, format!("cannot read the settings of {id}"));
+        let needs = found.options.ok_or_else(unreadable)?.needs;
+        if found.kind != KIND {
+            return Ok(Declared { order: Order::default(), needs });
+        }
+        let stored = self.ask(Some(BEFORE_COMMAND), description::INPUT.at(&id)).await?;
+        let payload = decoded(stored.input.as_deref(), stored.input_encoding.as_ref()).unwrap_or_default();
+        Ok(Declared { order: Order::of_task(KIND, &payload).ok_or_else(unreadable)?, needs })
+    }
+
     pub(super) async fn add_undo(&self, task: NewTask) -> Result<(), Diagnostic> {
         let mut undo = NewStepUndo::default();
         (undo.fence, undo.name, undo.task) = (self.scope.fence, self.name.to_owned(), task);
         let added = self.ask(Some(BEFORE_COMMAND), UNDO.request(&self.scope.task, &undo)).await;
-        added.map(drop).map_err(|error| error.cause("the undo command is not recorded, so the step has not run"))
+        added.map(drop).map_err(unrecorded)
     }
 
     /// Stores the step, and returns it. If the cluster refuses its value or its effects, it is stored as failed.
@@ -120,6 +137,10 @@ fn awaited(error: &Diagnostic) -> Option<&'static str> {
         return Some("room");
     }
     (is_too_early(error) || is_unknown_path(error)).then_some("an upgrade")
+}
+
+pub(super) fn unrecorded(error: Diagnostic) -> Diagnostic {
+    error.cause("the undo command is not recorded, so the step has not run")
 }
 
 fn unstored(error: Diagnostic) -> Diagnostic {

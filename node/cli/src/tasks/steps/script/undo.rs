@@ -1,0 +1,57 @@
+//! The task of an undo command.
+//!
+//! It inherits from the stored definition of its task. The environment of this process has the secrets of the node, so
+//! it is never copied.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use api::types::NewTask;
+use sdk::handler::exec::{Order, STEP_KEY};
+use sdk::handler::word::Word;
+
+use crate::tasks::options::command_task;
+
+/// The settings with which the task of a step was submitted.
+pub(super) struct Declared {
+    /// Empty unless it is an `exec` task.
+    pub(super) order: Order,
+    pub(super) needs: BTreeMap<String, String>,
+}
+
+impl Declared {
+    /// Returns the task that runs `script` for the step with this key, which runs in the folder `current`.
+    pub(super) fn undo_task(self, script: &str, key: &str, current: PathBuf) -> NewTask {
+        let Order { mut env, folder, home, .. } = self.order;
+        env.insert(STEP_KEY.to_owned(), Word(key.into()));
+        // Another folder may be a temporary one of the script, which the undo command must not require.
+        let folder = folder.filter(|folder| current == folder.0);
+        let preferred_folder = folder.is_none().then_some(Word(current.into()));
+        // Without `-u`, a variable that only the script had would turn `rm -rf /srv/$DB` into `rm -rf /srv/`.
+        let command = ["sh", "-uc", script].map(|word| Word(word.into())).into();
+        let order = Order { command, folder, env, preferred_folder, home, ..Order::default() };
+        command_task(&order, &NewTask { needs: self.needs, ..NewTask::default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn an_undo_command_inherits_the_variables_places_and_needs_of_its_task() {
+        let order = r#"{"command": ["a"], "stdin": "b", "env": {"DB": "c"}, "folder": "/srv/", "home": "/home"}"#;
+        let needs = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
+        for (current, field, folder) in [("/srv", "folder", "/srv/"), ("/other", "preferred_folder", "/other")] {
+            let declared = Declared { order: serde_json::from_str(order).unwrap(), needs: needs.clone() };
+            let task = declared.undo_task("d", "t4/pay", current.into());
+            let env = json!({ "DB": "c", "TENURE_STEP_KEY": "t4/pay" });
+            let mut expected = json!({ "command": ["sh", "-uc", "d"], "env": env, "home": "/home", "timeout_ms": 0 });
+            expected[field] = json!(folder);
+            assert_eq!(task.needs, needs);
+            assert_eq!(serde_json::from_str::<Value>(task.payload.unwrap().get()).unwrap(), expected);
+        }
+    }
+}
