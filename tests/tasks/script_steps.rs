@@ -15,6 +15,7 @@ fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
     a_script_that_is_killed_repeats_no_stored_step(&cluster);
     the_step_of_an_outside_worker_is_undone(&cluster);
     an_undo_command_has_the_variables_of_its_task_and_fails_at_others(&cluster);
+    the_command_of_a_step_gets_a_signal_once(&cluster);
     a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(&cluster);
 }
 
@@ -86,6 +87,26 @@ fn an_undo_command_has_the_variables_of_its_task_and_fails_at_others(cluster: &T
     cluster.submit(NewTask { retries: Some(0), ..NewTask::new("exec", &order) });
     cluster.until("the step is undone", || !undone.lines().is_empty());
     assert_eq!(undone.lines(), ["/srv/staging"]);
+}
+
+/// A command that sends SIGTERM to its group or its parent, and prints those that it gets. The parent is stopped
+/// meanwhile, so that two signals cannot merge. A full pipe blocks until the parent has begun to watch the command.
+const SIGNALLED: &str = r#"
+trap 'echo "$0" >&3; got=1' TERM
+head -c 200000 /dev/zero; sleep 0.5
+kill -s STOP $PPID
+if [ "$0" = group ]; then kill 0; else kill $PPID; fi
+kill -s CONT $PPID
+until [ "$got" ]; do sleep 0.05; done
+sleep 0.5
+"#;
+
+fn the_command_of_a_step_gets_a_signal_once(cluster: &TestCluster) {
+    let script =
+        r#"trap : TERM; for to in group parent; do "$0" step $to -- sh -c "$1" $to 3>&1 >/dev/null; done; true"#;
+    let order = json!({ "command": ["sh", "-c", script, BINARY, SIGNALLED] });
+    let task = cluster.submit(NewTask::new("exec", &order));
+    assert_eq!(out(&ask(cluster, &["task", "wait", &task])), "group\nparent");
 }
 
 fn a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(cluster: &TestCluster) {

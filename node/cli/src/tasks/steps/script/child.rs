@@ -9,11 +9,12 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpgid, getpgrp};
 use protocol::state::bounds::MAX_STEP_VALUE;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
+use super::probe::Probe;
 use crate::shell::exit::Exit;
 use crate::shell::output::Output;
 use crate::shell::signals::Interrupts;
@@ -93,25 +94,37 @@ fn start(
     Command::new(program).args(arguments).envs(variables.iter().cloned()).stdout(writer).spawn()
 }
 
-/// Waits for the end of the command, and passes on the signals of this process. Returns its exit code, and that of the
-/// last signal.
+/// Waits for the end of the command, and passes on the signals that it has not got itself. Returns its exit code, and
+/// that of the last signal.
 async fn wait(child: &mut Child, interrupts: &mut Interrupts) -> io::Result<(Exit, Option<Exit>)> {
     let mut last = None;
     loop {
+        // It starts after the command, so it gets no signal that the command has missed. Without it, all are passed on.
+        let probe = Probe::start();
         let interrupt = tokio::select! {
             biased;
-            interrupt = interrupts.next() => interrupt,
-            status = child.wait() => return Ok((exit_of(status?), last)),
+            interrupt = interrupts.next() => Some(interrupt),
+            _ = child.wait() => None,
         };
+        if interrupt.is_some() {
+            // `timeout` signals this process first, and then the group.
+            interrupts.skip_repeats().await;
+        }
+        let is_for_group = match probe {
+            Ok(probe) => probe.end().await,
+            Err(_) => false,
+        };
+        let Some(interrupt) = interrupt else { return Ok((exit_of(child.wait().await?), last)) };
         last = Some(interrupt);
         let signal = match interrupt {
             Exit::INTERRUPTED => Signal::SIGINT,
             Exit::HUNG_UP => Signal::SIGHUP,
             _ => Signal::SIGTERM,
         };
-        if let Some(id) = child.id().and_then(|id| i32::try_from(id).ok()) {
+        let id = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
+        if let Some(id) = id.filter(|id| !is_for_group || getpgid(Some(*id)) != Ok(getpgrp())) {
             // A command of another user refuses it.
-            let _ = kill(Pid::from_raw(id), signal);
+            let _ = kill(id, signal);
         }
     }
 }

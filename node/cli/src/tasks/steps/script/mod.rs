@@ -8,6 +8,7 @@
 //!   effects, the step is stored as failed. So it does not run again, and no attempt goes on with a part of its value.
 
 mod child;
+mod probe;
 mod record;
 mod scope;
 mod undo;
