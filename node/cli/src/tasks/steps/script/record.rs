@@ -159,3 +159,40 @@ const BEFORE_COMMAND: Duration = Duration::from_secs(60);
 
 /// Pause before a request is sent again to a cluster that is full or too old.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::shell::credentials::CredentialArgs;
+    use crate::shell::output::{Color, Format, Output};
+    use crate::tasks::mock_node::MockNode;
+
+    #[tokio::test]
+    async fn a_step_waits_for_an_upgrade_but_not_after_another_refusal() {
+        let node = MockNode::bind();
+        let cluster = Cluster::new([node.address()]);
+        std::thread::spawn(move || {
+            for (status, code, detail) in [
+                ("404 Not Found", "not-found", "no such path: /v1/tasks/t4/steps"),
+                ("400 Bad Request", "invalid", "this needs cluster version 8"),
+                ("400 Bad Request", "invalid", "another refusal"),
+            ] {
+                let refusal = json!({ "type": format!("about:blank#{code}"), "code": code, "detail": detail });
+                node.receive("\r\n\r\n").answer(status, &refusal.to_string());
+            }
+        });
+        let scope = Scope::read(|name| Some(if name == "TENURE_PARENT" { "t4:17" } else { "t4" }.to_owned())).unwrap();
+        let frame = Frame {
+            output: Output::new(Format::Table, Color::Never, true, true),
+            timeout: None,
+            nodes: Vec::new(),
+            is_stale: false,
+            is_last_literal: false,
+            credentials: CredentialArgs::default(),
+        };
+        let record = Record { cluster, scope: &scope, name: "pay", frame: &frame };
+        assert_eq!(record.finished().await.unwrap_err().message, "another refusal");
+    }
+}
