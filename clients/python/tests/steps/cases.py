@@ -200,6 +200,15 @@ class InThreads(Base):
         assert self.client.submit(flows.fan_out, 0).result(60) == 0
         assert self.client.submit(flows.fan_out, self.many).result(120) == sum(range(self.many))
 
+    def test_an_early_skip_or_signal_gives_way_to_another_kind_of_step(self) -> None:
+        for skipped, signalled in (("text", "child"), ("child", "text")):
+            task = self.client.submit(flows.late)
+            self.await_wait(task, "rest")
+            task.skip(skipped)
+            task.signal(signalled, "early")
+            task.skip("rest")
+            assert task.result(60) == ["r-1", 4]
+
     def check_pause(self, task: tenure.Task, step: str, text: str) -> None:
         pause = self.until(lambda: task.status().get("pause"))
         assert pause["step"] == step and text in pause["why"], pause

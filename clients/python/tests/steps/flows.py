@@ -250,6 +250,13 @@ def rebound(cart: str) -> None:
     tenure.current().sleep("rest", DAY)
 
 
+@tenure.task(retries=0)
+def late() -> Any:
+    run = tenure.current()
+    run.sleep("rest", DAY)
+    return [run.step("text", text), run.call("child", three.with_args(1))]
+
+
 @tenure.task
 def three(number: int) -> int:
     for name in "abc":

@@ -52,6 +52,9 @@ class MockSteps(MockCluster):
         task = self.tasks[parts[1]]
         if "fence" in body and (task["state"], task["fence"]) != ("assigned", body["fence"]):
             raise Refusal("fenced", "the attempt has ended")
+        early = self.steps.get(task["id"], {}).get(name)
+        if early and not early["is_reached"] and verb in ("undo", "store", "children"):
+            del self.steps[task["id"]][name]
         step = getattr(self, f"on_{verb}")(task, name, body)
         if "fence" in body:
             step["is_reached"] = task["has_steps"] = True

@@ -126,12 +126,6 @@ class InThreads(Mocked, cases.InThreads):
             release.set()
             self.assertRaises(tenure.TaskFailed, task.result, 60)
 
-    def test_a_signal_with_the_name_of_a_step_pauses_the_task(self) -> None:
-        with self.cluster.changed:
-            id = self.cluster.submit({"kind": "three", "payload_text": "1", "once_key": "named"})["id"]
-            self.cluster.on_signal(self.cluster.tasks[id], "b", {"value": "1"})
-        self.check_pause(self.client.task(id), "b", "stored as `signal`")
-
     def test_an_upload_goes_on_after_the_children_that_the_step_has(self) -> None:
         self.answer("/children", None, (409, {"code": "fenced"}))
         self.cluster.bodies.clear()

@@ -78,7 +78,7 @@ class ClusterStore:
             body = {"fence": self._attempt.fence, "name": name, **fields}
             record: Record = self._insist("POST", f"{self._path}/{verb}", body)["step"]
         except TenureError as error:
-            # A client may have sent a signal to this name since the steps were read.
+            # Another process of the attempt may have used this name since the steps were read.
             if isinstance(error, Conflict):
                 for known in self._get(name, with_query(self._path, {"name": name, "values": "false"}))["steps"]:
                     check_kind(known, kind)

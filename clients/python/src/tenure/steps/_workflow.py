@@ -234,7 +234,7 @@ class Workflow:
             raise StepAborted(message_of(ending)) from ending
 
     def _known(self, name: str, kind: str) -> Record | None:
-        """Return a step that existed when the attempt read its steps."""
+        """Return a step that an earlier attempt has reached."""
         record = self._read().get(name)
         if record is not None:
             check_kind(record, kind)
@@ -251,14 +251,14 @@ class Workflow:
 
     def _read(self) -> dict[str, Record]:
         if self._records is None:
-            self._records = {record["name"]: record for record in self._store.read()}
+            # Only the cluster can tell what becomes of an early signal or skip.
+            self._records = {record["name"]: record for record in self._store.read() if record["is_reached"]}
         return self._records
 
 
 def check_kind(record: Record, kind: str) -> None:
-    """Pause the task if a step is stored with another kind. A skip before the wait is stored as a sleep."""
-    is_skipped = kind == "signal" and record["kind"] == "sleep" and not record["is_reached"]
-    if record["kind"] != kind and not is_skipped:
+    """Pause the task if a step is stored with another kind. An early signal or skip gives way to any step."""
+    if record["is_reached"] and record["kind"] != kind:
         raise Suspended(
             record["name"],
             f"the step `{record['name']}` is stored as `{record['kind']}`, and the code uses it as `{kind}`; "
