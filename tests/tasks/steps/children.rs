@@ -2,7 +2,7 @@
 
 use tenure::prelude::*;
 
-use super::{DAY, details, note, notes, until, unwind, with_one_slot};
+use super::{DAY, details, note, notes, until, until_asleep, unwind, with_one_slot};
 
 #[test]
 fn a_tree_of_tasks_needs_only_one_slot() {
@@ -14,6 +14,26 @@ fn a_tree_of_tasks_needs_only_one_slot() {
             a_cancelled_tree_is_undone_from_its_leaf(client).await;
         },
     );
+}
+
+#[test]
+fn a_child_that_cannot_read_its_input_pauses() {
+    with_one_slot(
+        |node| node.task::<square>().task::<outdated>(),
+        async |client| {
+            let parent = client.submit::<outdated>("[4, 2]".to_owned()).await.unwrap().id();
+            until_asleep(client, parent).await;
+            let child = TaskId(parent.0 + 1);
+            until(async || details(client, child).await.pause.is_some()).await;
+            assert!(details(client, parent).await.awaited_step.is_some());
+        },
+    );
+}
+
+#[task]
+async fn outdated(cx: &TaskCx, input: String) -> Result<(), TaskError> {
+    cx.call_raw("child", "square", input).await?;
+    Ok(())
 }
 
 /// Fails for 3. Only the option of its parent prevents a retry.

@@ -125,6 +125,8 @@ class Attempt(StepMethods):
         self._collector: tuple[int, int] | None = process()
         #: True if the task had steps when the attempt began.
         self._has_steps = False
+        #: True if the task had steps then, or is the child of a step.
+        self._is_in_workflow = False
         #: The beginning of the keys of its steps, unless that is the once key.
         self._steps_key: str | None = None
         #: Its steps. A worker gives a function that makes them at the first use, so that other tasks pay nothing.
@@ -147,7 +149,7 @@ class Attempt(StepMethods):
     @property
     def number(self) -> int:
         """The number of the attempt within its task, from 1. With steps, it is one more than :attr:`repeats`."""
-        return self.repeats + 1 if self._has_steps else int(self.attempt.rpartition("#")[2])
+        return self.repeats + 1 if self._is_in_workflow else int(self.attempt.rpartition("#")[2])
 
     @property
     def repeats(self) -> int:

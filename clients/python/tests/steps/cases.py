@@ -229,7 +229,16 @@ class InThreads(Base):
             self.client._http.send("POST", f"/v1/tasks/{task.id}/signals/go", {"value": str(value).replace("'", '"')})
             self.check_pause(task, step, text)
 
-    def test_an_input_that_does_not_fit_pauses_only_a_task_with_steps(self) -> None:
+    def test_an_input_that_does_not_fit_pauses_a_child(self) -> None:
+        known = len(self.notes)
+        parent = self.client.submit(flows.outdated)
+        lines = self.until(lambda: [line for line in self.notes[known:] if "does not fit `note`" in line])
+        child = self.client.task(lines[0].partition("#")[0])
+        assert "pauses" in lines[0] and self.until(lambda: child.status().get("pause"))["step"] == ""
+        assert not parent.status()["is_final"] and not SEEN[parent.id]
+        parent.cancel()
+
+    def test_an_input_that_does_not_fit_pauses_a_task_with_steps_and_fails_a_plain_one(self) -> None:
         task = self.client.submit(flows.rebound, "cart")
         self.await_wait(task, "rest")
         with mock.patch.object(flows.rebound, "_parameters", Parameters(lambda cart, shop: None)):

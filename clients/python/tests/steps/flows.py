@@ -257,6 +257,13 @@ def late() -> Any:
     return [run.step("text", text), run.call("child", three.with_args(1))]
 
 
+@tenure.task(retries=0)
+def outdated() -> None:
+    """Call a child without an argument that it needs."""
+    run = tenure.current()
+    run.call("child", tenure.Call("note", ["cart"]), undo=note.with_args(run.task, "refund"))
+
+
 @tenure.task
 def three(number: int) -> int:
     for name in "abc":

@@ -174,4 +174,5 @@ class MockSteps(MockCluster):
         given = super().assign(task, id)
         if "previous" in given:
             given["previous"]["skipped"] = task.get("waits", 0)
+        given["is_child"] = "job" in task
         return {**given, "has_steps": task.get("has_steps", False), "step_key": task["once_key"]}

@@ -299,6 +299,9 @@ pub struct PolledTask {
     pub once_key: String,
     /// True if the task has stored steps. Otherwise the attempt need not read any.
     pub has_steps: bool,
+    /// True if a step of its parent has submitted the task, and waits for it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_child: bool,
     /// The beginning of the keys of its steps: the key of one is `STEP_KEY/NAME`, with `%25` for each `%` of the name
     /// and then `%2F` for each `/`. A replay keeps it if it takes the steps over.
     pub step_key: String,

@@ -172,7 +172,7 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
             let input = match decode::<H::Input>(&payload) {
-                Err(error) if !cx.has_steps() => {
+                Err(error) if !cx.has_steps() && !cx.is_child() => {
                     return Err(TaskError::fatal(format!("cannot decode the payload: {error}")));
                 }
                 decoded => decoded,
@@ -181,7 +181,7 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
             if let Some(previous) = cx.previous().await {
                 self.0.recover(cx, &previous).await?;
             }
-            // Earlier code has read this input. A failure would undo the steps because of a bad deployment.
+            // A failure would undo the steps of the task, or those of its parent, because of a bad deployment.
             let input = input.map_err(|error| unreadable("", "the input", &error))?;
             let output = self.0.run(cx, input).await?;
             let output = serde_json::to_vec(&output)

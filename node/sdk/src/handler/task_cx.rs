@@ -49,6 +49,7 @@ pub struct TaskCx {
     /// True if the task is a member of a job.
     pub(crate) is_member: bool,
     has_steps: bool,
+    is_child: bool,
     ending: Ending,
     shared: Arc<Shared>,
     client: Client,
@@ -112,6 +113,7 @@ impl TaskCx {
             allocation: Allocation::clone(&run.allocation),
             is_member: run.options.job.is_some(),
             has_steps: run.options.has_steps,
+            is_child: run.options.is_child,
             ending,
             shared,
             client,
@@ -345,6 +347,9 @@ pub trait TaskCxInternals {
     /// Returns true if the task had steps when this attempt was granted. Otherwise the attempt need not read any.
     fn has_steps(&self) -> bool;
 
+    /// Returns true if a step of its parent has submitted the task.
+    fn is_child(&self) -> bool;
+
     /// Returns the beginning of the once keys of the task's steps. A replay keeps it if it takes the steps over.
     fn step_key(&self) -> &str;
 
@@ -397,6 +402,10 @@ impl TaskCxInternals for TaskCx {
 
     fn has_steps(&self) -> bool {
         self.has_steps
+    }
+
+    fn is_child(&self) -> bool {
+        self.is_child
     }
 
     fn step_key(&self) -> &str {

@@ -422,6 +422,7 @@ fn polled(attempt: Outside) -> PolledTask {
         env: allocation::variables(cx.allocation()).into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         once_key: cx.once_key().to_owned(),
         has_steps: cx.has_steps(),
+        is_child: cx.is_child(),
         step_key: cx.step_key().to_owned(),
         at_most_once: delivery == Delivery::AtMostOnce,
         planned_at: cx.planned_at_text(),

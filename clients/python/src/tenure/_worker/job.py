@@ -106,7 +106,7 @@ class Job:
                 )
 
     def _bound(self) -> Callable[[], Any]:
-        """Return the function with its arguments. If they do not fit, a task with steps pauses."""
+        """Return the function with its arguments. If they do not fit, a task with steps or a child pauses."""
         try:
             return self._with_arguments()
         except (Fatal, LookupError) as error:

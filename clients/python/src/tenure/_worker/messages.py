@@ -58,6 +58,8 @@ class Start(NamedTuple):
     has_steps: bool = False
     #: The beginning of the keys of its steps.
     step_key: str | None = None
+    #: True if a step of its parent has submitted it.
+    is_child: bool = False
 
 
 class Lease(NamedTuple):

@@ -194,6 +194,7 @@ class Registration:
             gpu_ids=tuple(given.get("gpu_ids") or ()),
             env=given.get("env"),
             has_steps=given.get("has_steps", False),
+            is_child=given.get("is_child", False),
             step_key=given.get("step_key"),
         )
         run = self._held[start.fence] = Run(start, self._reports)

@@ -113,7 +113,7 @@ def _start(task: Any, envelope: Envelope) -> Any:
 
 def _call(result: Any) -> Any:
     context = [interface_of(result.task).Context(task_result=result)] if result.task.takes_context else []
-    if (attempt := current())._has_steps:
+    if (attempt := current())._is_in_workflow:
         try:
             Parameters(result.task.func)._bind([*context, *result.args], result.kwargs)
         except TypeError as error:

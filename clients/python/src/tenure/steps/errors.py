@@ -42,8 +42,8 @@ class StepAborted(BaseException):
 
 
 def pause_for_input(attempt: Attempt, error: Exception) -> None:
-    """Pause a task with steps whose input this code cannot take. A failure would undo them because of a deployment."""
-    if attempt._has_steps:
+    """Pause a task with steps, or a child, whose input this code cannot take. A failure would undo steps."""
+    if attempt._is_in_workflow:
         pause = Suspended("", f"{error}; deploy code that takes the input, or cancel the task")
         attempt._end_with(pause)
         raise pause from error
