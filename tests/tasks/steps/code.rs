@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure::prelude::*;
+use tenure::testing::Builder;
 use tenure::{StepOutcome, TaskStage};
 
 use super::{DAY, details, note, notes, until, until_asleep, unwind, with_one_slot};
@@ -182,4 +183,35 @@ async fn pause_after_deployment(client: &Client, task: TaskId, case: &str) -> (S
     assert_eq!((paused.stage, paused.failures), (TaskStage::Pending, 0));
     let pause = paused.pause.expect("it pauses for a minute");
     (pause.step.clone(), pause.why.clone())
+}
+
+/// The effect of its step needs more room than a cluster has that is full of keys.
+#[task]
+async fn bulky(cx: &TaskCx, case: String) -> Result<(), TaskError> {
+    cx.sleep("rest", DAY).await?;
+    cx.step("write", |step| async {
+        note(&case, "ran");
+        step.effects().put("bulky", "value")?;
+        Ok(())
+    })
+    .await
+}
+
+#[test]
+fn a_value_waits_for_room() {
+    with_one_slot(Builder::task::<bulky>, async |client| {
+        let task = client.submit::<bulky>("room".to_owned()).await.unwrap();
+        until_asleep(client, task.id()).await;
+        for key in 0..65_u32 {
+            client.kv().put(key.to_string(), vec![0_u8; 1 << 20]).await.unwrap();
+        }
+        client.set_quota(64 << 20).await.unwrap();
+        client.skip_wait(task.id(), "rest").await.unwrap();
+        until(async || !notes("room").is_empty()).await;
+        // This write gives the cluster the time to refuse the step.
+        assert!(matches!(client.kv().put("more".to_owned(), vec![0_u8; 1 << 20]).await, Err(Error::Quota(_))));
+        client.set_quota(128 << 20).await.unwrap();
+        task.result().await.unwrap();
+        assert_eq!(notes("room"), ["ran"]);
+    });
 }

@@ -16,6 +16,8 @@ from steps.flows import SEEN
 from steps.mock_steps import MockSteps
 from tenure._worker.runner import Runner
 
+FULL = (507, {"code": "quota", "detail": "the cluster is full"})
+
 #: The schema of the body of each route.
 BODIES = {
     "undo": "NewStepUndo",
@@ -90,9 +92,18 @@ class InThreads(Mocked, cases.InThreads):
         task.cancel()
         self.until(lambda: any(f"{task.id}#1 three: stopped: Stopped" in line for line in self.notes))
 
-    def test_a_full_cluster_pauses_the_task_and_a_limit_fails_it(self) -> None:
-        self.answer("/store", (507, {"code": "quota", "detail": "the cluster is full"}))
-        self.check_pause(self.client.submit(flows.three, 1), "a", "the cluster is full")
+    def test_a_value_waits_for_room(self) -> None:
+        self.answer("/store", FULL, FULL)
+        with self.assertLogs("tenure", "WARNING") as logs:
+            self.check_order(flows.order, "room")
+        assert SEEN["room"] == ["charge"]
+        assert sum("`charge` waits for room: the cluster is full" in line for line in logs.output) == 1
+
+    def test_a_parent_without_room_for_children_pauses(self) -> None:
+        self.answer("/children", FULL)
+        self.check_pause(self.client.submit(flows.fan_out, 2), "pack", "the cluster is full")
+
+    def test_a_limit_fails_the_task(self) -> None:
         self.answer("/store", (413, {"code": "too-large", "detail": "at most 1000 steps"}))
         task = self.client.submit(flows.three, 1)
         self.fails(task, "the step `a` was refused: at most 1000 steps")

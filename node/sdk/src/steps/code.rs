@@ -71,6 +71,7 @@ impl TaskCx {
     /// * Await one step at a time, in the handler itself: none inside another step, and none in a spawned task.
     /// * Code outside of steps runs again in each attempt. So clocks and random numbers belong inside steps.
     ///   [`TaskCx::effects`] count only in the attempt that returns the result; in a step, use [`StepCx::effects`].
+    /// * In a full cluster, the attempt holds the value of a step until there is room, and says so in its output.
     /// * A step that ends the attempt does not return. The future of the handler is dropped there, which the handler
     ///   cannot catch. A wait does this, and so does each case in the table.
     ///
@@ -78,7 +79,7 @@ impl TaskCx {
     /// |---|---|
     /// | the code returns a retryable error, or panics | the attempt fails, and the next one runs this step again |
     /// | a `select!` or a timeout drops the step | the same; put timeouts inside the code |
-    /// | a stored value cannot be decoded, or the cluster is full | the task pauses for a minute, uses no retry, and is shown as a problem |
+    /// | a stored value cannot be decoded, or the cluster is too full to begin a step | the task pauses for a minute, uses no retry, and is shown as a problem |
     /// | a limit is exceeded, a name is repeated, or two steps overlap | the task fails for good |
     ///
     /// # Errors

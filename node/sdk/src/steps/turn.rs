@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::future::{Pending, pending};
+use std::time::Duration;
 
 use protocol::client::Work;
 use protocol::state::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
@@ -64,10 +65,24 @@ impl<'a> Turn<'a> {
     }
 
     /// Changes the step, and returns its record. Repeats the request for as long as the attempt runs.
+    ///
+    /// The outcome of a step's code also waits for room in a full cluster. After a pause, the code would run again.
     pub(super) async fn send(&self, action: StepAction) -> StepRecord {
+        let has_run = matches!(action, StepAction::Store { .. } | StepAction::Fail { .. });
         let operation = Operation::Step { task: self.cx.task(), name: self.name.clone(), action };
-        let answer = until_answered(self.cx.client(), Work::Write(operation)).await;
-        self.accept(answer.and_then(record_in)).await
+        let mut pause = ROOM_PAUSE_MIN;
+        loop {
+            let answer = until_answered(self.cx.client(), Work::Write(operation.clone())).await;
+            let cause = match answer.and_then(record_in) {
+                Err(Error::Quota(cause)) if has_run => cause,
+                result => return self.accept(result).await,
+            };
+            if pause == ROOM_PAUSE_MIN {
+                self.cx.log(format!("the step {} waits for room: {cause}", quoted(&self.name)));
+            }
+            tokio::time::sleep(pause).await;
+            pause = ROOM_PAUSE_MAX.min(pause * 2);
+        }
     }
 
     /// Returns the outcome of the step. If it has none yet, the task sleeps until it has one.
@@ -207,3 +222,7 @@ async fn read_steps(cx: &TaskCx) -> Result<Vec<StepRecord>, Error> {
 fn record_in(answer: Answer) -> Result<StepRecord, Error> {
     Ok(StepRecord::try_from(answer)?)
 }
+
+/// The first and the longest pause before an outcome is sent again. A full cluster writes each refused one to its log.
+const ROOM_PAUSE_MIN: Duration = Duration::from_millis(250);
+const ROOM_PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain, islice
 from typing import Any
 
@@ -76,7 +77,8 @@ class ClusterStore:
     def _change(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
         try:
             body = {"fence": self._attempt.fence, "name": name, **fields}
-            record: Record = self._insist("POST", f"{self._path}/{verb}", body)["step"]
+            send = partial(self._insist, "POST", f"{self._path}/{verb}", body)
+            record: Record = (self._until_room(name, send) if verb == "store" else send())["step"]
         except TenureError as error:
             # Another process of the attempt may have used this name since the steps were read.
             if isinstance(error, Conflict):
@@ -84,6 +86,20 @@ class ClusterStore:
                     check_kind(known, kind)
             raise _ending(name, error) from None
         return record
+
+    def _until_room(self, name: str, send: Callable[[], Any]) -> Any:
+        """Hold the outcome of a step's code while the cluster is full. After a pause, the code would run again."""
+        pause = ROOM_PAUSE_MIN
+        while True:
+            try:
+                return send()
+            except TenureError as error:
+                if error.code != "quota":
+                    raise
+                if pause == ROOM_PAUSE_MIN:
+                    logging.getLogger("tenure").warning("the step `%s` waits for room: %s", name, error)
+            self._rest(pause)
+            pause = min(2 * pause, ROOM_PAUSE_MAX)
 
     def _insist(self, method: str, path: str, body: dict[str, Any] | None) -> Any:
         """Send a request until a node answers, or until the attempt must stop. The code of a step may have run.
@@ -102,9 +118,12 @@ class ClusterStore:
                 elif not is_noted:
                     is_noted = True
                     logging.getLogger("tenure").warning("the step waits for an upgrade: %s", error)
-            if self._attempt.stopped.wait(pause) or self._attempt._has_ended:
-                raise Stopped
+            self._rest(pause)
             pause = min(2 * pause, PAUSE_MAX)
+
+    def _rest(self, seconds: float) -> None:
+        if self._attempt.stopped.wait(seconds) or self._attempt._has_ended:
+            raise Stopped
 
 
 def describe_undo(undo: Call[Any]) -> dict[str, Any]:
@@ -135,6 +154,10 @@ _NOT_FOR_UNDO = ("start_", "deadline_", "limits", "one_per", "survive_outage")
 #: The first and the longest pause in seconds before a request is sent again.
 PAUSE_MIN = 0.02
 PAUSE_MAX = 0.5
+
+#: The same for a full cluster, which writes each refused value to its log.
+ROOM_PAUSE_MIN = 0.25
+ROOM_PAUSE_MAX = 5.0
 
 #: The number of repetitions of a request that has met an internal error.
 REFUSALS_MAX = 5
