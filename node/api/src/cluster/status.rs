@@ -386,6 +386,10 @@ pub struct Quota {
     pub backlog_bytes: u64,
     /// The largest part that these tasks may take. Further tasks are then refused.
     pub backlog_max_bytes: u64,
+    /// The part that is taken by the steps of tasks, until these tasks are removed.
+    pub steps_bytes: u64,
+    /// The largest size of these steps. It may exceed the quota, and is 0 before cluster version 8.
+    pub steps_max_bytes: u64,
 }
 
 /// The body of `PUT /v1/quota`.
@@ -455,6 +459,8 @@ impl From<Room> for Quota {
             taken_bytes: room.taken,
             backlog_bytes: room.backlog,
             backlog_max_bytes: room.backlog_limit,
+            steps_bytes: 0,
+            steps_max_bytes: 0,
         }
     }
 }

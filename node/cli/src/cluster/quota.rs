@@ -30,7 +30,11 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             let row = |data: &str, taken, limit| vec![data.to_owned(), mib(taken), mib(limit)];
             let all = row("all", quota.taken_bytes, quota.quota_bytes);
             let tasks = row("unfinished tasks", quota.backlog_bytes, quota.backlog_max_bytes);
-            output.table(&["DATA", "TAKEN", "LIMIT"], &[all, tasks]);
+            let mut rows = vec![all, tasks];
+            if quota.steps_bytes > 0 {
+                rows.push(row("steps of tasks", quota.steps_bytes, quota.steps_max_bytes));
+            }
+            output.table(&["DATA", "TAKEN", "LIMIT"], &rows);
         }
     }
     Ok(Exit::OK)

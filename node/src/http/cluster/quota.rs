@@ -5,6 +5,8 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Body;
 use api::types::{NewQuota, Quota};
 use axum::http::HeaderMap;
+use protocol::state::{Capacity, Query, Resource};
+use sdk::client::ClientInternals as _;
 
 use crate::http::HttpState;
 use crate::http::server::body;
@@ -16,8 +18,13 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Quota> {
-    let room = state.answer(state.client(&headers).quota()).await?;
-    Ok(Quota::from(room))
+    let client = state.client(&headers);
+    let mut quota = Quota::from(state.answer(client.quota()).await?);
+    let all = state.answer(client.read_if_known::<Vec<Capacity>>(Query::Capacities)).await?;
+    if let Some(steps) = all.iter().flatten().find(|capacity| capacity.resource == Resource::Steps) {
+        (quota.steps_bytes, quota.steps_max_bytes) = (steps.taken, steps.limit);
+    }
+    Ok(quota)
 }
 
 async fn set(state: HttpState, headers: HeaderMap, (): (), body: Body<NewQuota>) -> Answer<Quota> {

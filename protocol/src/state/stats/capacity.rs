@@ -41,6 +41,8 @@ pub enum Resource {
     Workers,
     /// The bytes of the kinds and labels of all outside workers.
     WorkerOffers,
+    /// The bytes of the steps of all tasks. They also count as [`Self::Tasks`].
+    Steps,
 }
 
 /// The bound of a resource, and its use.
@@ -64,7 +66,7 @@ impl Resource {
     fn of_one_request(self) -> u64 {
         match self {
             Self::Data | Self::Backlog | Self::Tasks => MAX_COMMAND as u64 + MAX_BATCH as u64 * QUEUED_BYTES,
-            Self::Keys => MAX_COMMAND as u64,
+            Self::Keys | Self::Steps => MAX_COMMAND as u64,
             Self::Messages => MAX_ACTOR_VALUE as u64 + NAMES_BYTES,
             Self::OnceKeys | Self::NodeOffers | Self::WorkerOffers => NAMES_BYTES,
             Self::Replies | Self::Sessions | Self::HostedSessions | Self::Nodes | Self::Workers => 1,
@@ -102,6 +104,7 @@ impl State {
             Resource::Keys.at(self.charged_bytes(), self.quota.0),
             self.share_of_marks().capacity(Resource::OnceKeys),
             self.capacity_for_messages(),
+            self.capacity_for_steps(),
             Resource::Replies.at(self.clients.bytes(), MAX_REPLY_BYTES),
             Resource::Sessions.at(self.clients.sessions().len() as u64, MAX_SESSIONS as u64),
             Resource::HostedSessions.at(hosted.max().unwrap_or(0) as u64, MAX_HOSTED as u64),

@@ -24,8 +24,9 @@ pub(super) async fn room(client: &Client, report: &Report) -> Result<(), Error> 
         Resource::Keys => capacity.is_exhausted(),
         _ => capacity.taken > 0,
     };
+    let steps_bytes = all.iter().find(|one| one.resource == Resource::Steps).map_or(0, |steps| steps.taken);
     let tight = all.iter().filter(|capacity| severity(capacity).is_some());
-    tight.filter(is_news).for_each(|capacity| report.add(problem(capacity)));
+    tight.filter(is_news).for_each(|capacity| report.add(problem(capacity, steps_bytes)));
     Ok(())
 }
 
@@ -37,7 +38,7 @@ fn severity(capacity: &Capacity) -> Option<Severity> {
     (capacity.percent() >= from).then_some(Severity::Warning)
 }
 
-fn problem(capacity: &Capacity) -> ClusterProblem {
+fn problem(capacity: &Capacity, steps_bytes: u64) -> ClusterProblem {
     let (used, limit, mib) = (capacity.percent(), capacity.limit, capacity.limit.div_ceil(1 << 20));
     let share = |what| (ProblemCode::Quota, format!("{what} take {used} % of their {mib} MiB of the quota"));
     let size = |what| (ProblemCode::Capacity, format!("{what} take {used} % of their limit of {mib} MiB"));
@@ -53,6 +54,14 @@ fn problem(capacity: &Capacity) -> ClusterProblem {
             "tasks",
             "add workers, remove waiting tasks with `tenure task purge`",
         ),
+        Resource::Steps => (
+            (ProblemCode::Quota, format!("the steps of tasks take {used} % of the {mib} MiB that are left for them")),
+            "steps",
+            REMOVE_STEPS,
+        ),
+        Resource::Tasks if steps_bytes > capacity.taken / 2 => {
+            (share("tasks, mostly with their steps,"), "tasks", REMOVE_STEPS)
+        }
         Resource::Tasks => (
             share("the records of tasks"),
             "tasks",
@@ -85,6 +94,9 @@ fn problem(capacity: &Capacity) -> ClusterProblem {
     critical_if(capacity.is_exhausted(), warning(code, "", message, format!("{remedy}{raise}")))
 }
 
+const REMOVE_STEPS: &str = "steps stay as long as the record of their task: let such tasks end or cancel them, and \
+                            then remove them with `tenure task purge --ended`";
+
 const CLOSE_SESSIONS: &str = "`tenure session ls` shows the clients; stop those that hang or leak sessions";
 
 /// The used part of a capacity from which on it needs attention.
@@ -92,3 +104,15 @@ const WARNING_PERCENT: u64 = 90;
 
 /// The same for the backlog, which grows faster.
 const BACKLOG_PERCENT: u64 = 80;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_are_named_if_they_take_most_of_the_room_of_tasks() {
+        let tasks: Capacity = serde_json::from_str(r#"{"resource": "Tasks", "taken": 100, "limit": 100}"#).unwrap();
+        assert!(problem(&tasks, 90).message.contains("steps"));
+        assert!(!problem(&tasks, 10).message.contains("steps"));
+    }
+}

@@ -99,6 +99,7 @@ async fn the_first_outcome_of_a_step_stays_and_its_effects_count_once() {
         assert_eq!(fields(&stored, &["state", "output", "number", "took_ms"]), json!(["done", "paid", 1, 1]));
     }
     assert_eq!(flow.fixture.get("/v1/counters/paid").await["value"], 1);
+    assert!(flow.fixture.get("/v1/quota").await["steps_bytes"].as_u64() > Some(0));
     flow.step("store", json!({ "name": "ask", "error": "no answer" })).await.unwrap();
     flow.step("store", json!({ "name": "bytes", "output": "/wA=", "output_encoding": "base64" })).await.unwrap();
 

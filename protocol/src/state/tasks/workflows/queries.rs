@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::records::{Standing, StoredStep};
 use super::{StepOutcome, StepPause, StepQuery, StepRecord};
-use crate::state::bounds::{MAX_PAGE, fitting_page};
+use crate::state::bounds::{MAX_PAGE, Quota, fitting_page};
 use crate::state::tasks::Tasks;
 use crate::state::tasks::survey::VISITED_MAX;
-use crate::state::{Refused, TaskDetails};
+use crate::state::{Capacity, Refused, Resource, State, TaskDetails};
 use crate::types::TaskId;
 
 /// Some steps of a task, in the order of their names.
@@ -34,6 +34,15 @@ pub struct PausedTasks {
     pub example: TaskId,
     /// Its obstacle.
     pub pause: StepPause,
+}
+
+impl State {
+    /// Returns the size of all steps, and the room that the other data of tasks leaves them.
+    pub(in crate::state) fn capacity_for_steps(&self) -> Capacity {
+        let steps = self.tasks.workflows.bytes();
+        let limit = Quota(self.quota.with_results()).for_backlog();
+        Resource::Steps.at(steps, limit.saturating_sub(self.tasks.bytes() - steps))
+    }
 }
 
 impl Tasks {

@@ -289,7 +289,10 @@ fn accepted_work_goes_on_in_a_full_cluster_up_to_twice_the_quota() {
     fill(&mut world, 25);
     assert!(matches!(world.try_step(id, "b", children(fence, part(1, 1, 1))), Answer::Refused(Refused::Quota(_))));
     world.store((id, fence), "b");
+    let steps = world.state.capacity_for_steps();
+    assert!((1..10_000).contains(&steps.taken) && !steps.is_exhausted(), "{steps:?}");
 
     fill(&mut world, 25);
+    assert!(world.state.capacity_for_steps().is_exhausted());
     assert!(matches!(world.try_step(id, "c", storing(fence, "")), Answer::Refused(Refused::Quota(_))));
 }
