@@ -349,6 +349,8 @@ deliberate_bugs! {
     SparesChildren,
     /// Undoes the steps of a parent while its children may run (W8).
     UndoesBesideChildren,
+    /// Gives the key of a closing task to the next task (W11).
+    ClosesWithoutKey,
     /// Lets a replay take over steps that were undone (W9).
     ReplaysUndoneSteps,
 }

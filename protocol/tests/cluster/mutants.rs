@@ -142,6 +142,7 @@ const OF_STEPS: &[(Bug, &str, &str)] = &[
     (Bug::UndoesStepsForwards, "W7", include_str!("scripts/steps/w7_steps_are_undone_backwards.txt")),
     (Bug::SparesChildren, "W8", include_str!("scripts/steps/w8_an_end_reaches_the_tree.txt")),
     (Bug::UndoesBesideChildren, "W8", include_str!("scripts/steps/w8_an_end_reaches_the_tree.txt")),
+    (Bug::ClosesWithoutKey, "W11", include_str!("scripts/steps/w11_a_closing_task_keeps_its_key.txt")),
     (Bug::ReplaysUndoneSteps, "W9", include_str!("scripts/steps/w9_a_replay_takes_steps_over.txt")),
 ];
 

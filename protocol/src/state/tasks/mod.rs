@@ -529,6 +529,11 @@ impl Tasks {
 
     /// Frees what a task has held, after it has ended and stopped. Its record expires at `end`, or with its job.
     fn close(&mut self, id: TaskId, end: ClusterTime, is_dead: bool) {
+        if self.workflows.is_closing(id) {
+            // The children of its undo tasks may need the permits. `end_closing` frees the rest.
+            self.permits.reserve_key(id, true);
+            return self.permits.on_end(id, true);
+        }
         self.expire_at(end, id);
         self.plans.on_end(id);
         self.pins.on_end(id);

@@ -473,9 +473,9 @@ impl Tasks {
         self.records.get(&id).map(|stored| stored.stage())
     }
 
-    /// Returns true if a task has ended, and no attempt of it is stopping.
+    /// Returns true if a task has ended, and is neither stopping nor closing.
     pub(super) fn is_over(&self, id: TaskId) -> bool {
-        self.stage(id).is_none_or(TaskStage::is_final) && !self.stopping.has(id)
+        self.stage(id).is_none_or(TaskStage::is_final) && !self.stopping.has(id) && !self.workflows.is_closing(id)
     }
 
     /// Tells one of the tasks that wait for an ended task.

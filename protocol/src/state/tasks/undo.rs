@@ -11,7 +11,8 @@
 //!   to one that waits for the stop of its children.
 //! * Each task has at most one undo task at a time. So the end of an attempt submits one task, however many records the
 //!   attempt has.
-//! * A record counts for at least as many bytes as the task that it becomes. So undo tasks are never refused.
+//! * A record counts for at least as many bytes as the task that it becomes, apart from the key that it gets from a
+//!   closing task. So undo tasks are never refused.
 //! * An undo task has neither undo records nor a once key. So no task waits for itself.
 
 use std::sync::Arc;
@@ -28,8 +29,8 @@ use crate::state::compat::{is_same_undo, undo_digest, undo_item};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::{
-    Answer, ClusterChange, Need, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskPlan, TaskStage, TaskState,
-    When,
+    Answer, ClusterChange, Need, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskLimits, TaskPlan, TaskStage,
+    TaskState, When,
 };
 use crate::types::{ClusterTime, Fence, TaskId};
 
@@ -215,6 +216,11 @@ impl Tasks {
         let plan = (!pause.is_zero()).then(|| TaskPlan { start: Some(When::In(pause)), ..TaskPlan::default() });
         let by = self.record(&undo.spec, plan.as_ref(), Some(&undo.options.clone().into()), step).task;
         self.undo.begin(id, Undoing { by, not_before });
+        if self.workflows.is_closing(id) {
+            // Another task may have taken the key while this one slept.
+            let key = TaskLimits { one_per: self.permits.named_by(id).one_per, ..TaskLimits::default() };
+            self.add_limits(by, &key, undo.spec.priority);
+        }
         if self.doubts.has(Doubt::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce {
             self.add_doubt(by, Doubt::Start);
         }
@@ -276,8 +282,7 @@ impl Tasks {
     /// Adds the undo task of a task from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(in crate::state) fn restore_undoing(&mut self, id: TaskId, undoing: Undoing) -> bool {
         let is_new = !self.undo.running.contains_key(&id) && !self.undo.tasks.contains_key(&undoing.by);
-        let is_sound =
-            is_new && id < undoing.by && (!self.is_over(undoing.by) || self.workflows.is_closing(undoing.by));
+        let is_sound = is_new && id < undoing.by && !self.is_over(undoing.by);
         if is_sound {
             self.undo.begin(id, undoing);
         }

@@ -179,6 +179,7 @@ fn submission(words: &Words) -> Operation {
     task.spec.retries = words.number("retries", 2) as u32;
     task.plan.deadline = words.named.get("deadline").map(|text| When::In(time(text)));
     task.plan.limits.names.extend(words.plain.contains(&"limited").then(|| LIMIT.to_owned()));
+    task.plan.limits.one_per = words.named.get("one-per").map(|key| (*key).to_owned());
     Operation::submit(vec![task])
 }
 

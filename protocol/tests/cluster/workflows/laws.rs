@@ -1,4 +1,4 @@
-//! The laws of workflows (W1 to W10). They follow the log, and compare the state with `model` after each command.
+//! The laws of workflows (W1 to W11). They follow the log, and compare the state with `model` after each command.
 //!
 //! The work of a task is **over** when it has ended and stopped, its steps are undone, and the work of its children is
 //! over.
@@ -25,6 +25,8 @@ pub struct Laws {
     tasks: BTreeMap<TaskId, Task>,
     /// The tasks whose work is not over.
     pub open: BTreeSet<TaskId>,
+    /// The tasks that have ended during an attempt, and so with their keys.
+    ended_with_key: BTreeSet<TaskId>,
     /// The names of the jobs of steps.
     jobs: BTreeSet<String>,
     /// The number of the effects of all stored steps.
@@ -104,6 +106,11 @@ impl Laws {
             ClusterChange::Ended { task, .. } | ClusterChange::Stopped { task, .. } => *task,
             _ => return Ok(false),
         };
+        match change {
+            ClusterChange::Assigned(_) => self.key_is_not_reserved(id)?,
+            ClusterChange::Ended { fence: Some(_), .. } => _ = self.ended_with_key.insert(id),
+            _ => {}
+        }
         let is_orphan = self.is_orphan(id);
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(false) };
         match change {
@@ -313,6 +320,16 @@ impl Laws {
         };
         let holders = self.open.iter().filter(may_hold).count() as u64;
         require(taken <= holders, || format!("W4 {taken} permits are taken, and {holders} tasks may have one"))
+    }
+
+    /// Checks that only undo tasks and their descendants start with the key of a closing task (W11).
+    fn key_is_not_reserved(&self, id: TaskId) -> Verdict {
+        let Some(key) = self.tasks.get(&id).and_then(|task| task.limits.one_per.as_ref()) else { return Ok(()) };
+        let root = std::iter::successors(Some(id), |task| self.tasks[task].parent).last();
+        let is_undoing = self.tasks.values().any(|task| task.undone_by == root);
+        let mut closing = self.open.intersection(&self.ended_with_key).filter(|other| !self.is_over(**other));
+        let holder = closing.find(|other| self.tasks[*other].limits.one_per.as_ref() == Some(key));
+        require(is_undoing || holder.is_none(), || format!("W11 {id} starts with the key of the closing {holder:?}"))
     }
 
     fn is_over(&self, id: TaskId) -> bool {

@@ -120,18 +120,22 @@ impl Tasks {
                 Stage::Later(_) | Stage::InLine | Stage::Admitted | Stage::Paused | Stage::Parked,
             ) => !is_planned,
             (Some(TaskStage::Assigned), Stage::Running) => true,
-            (_, Stage::Dead) => self.is_repeatable(id),
+            (_, Stage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
             _ => false,
         };
         let is_sound = fits && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
         if is_sound {
             self.add_limited(id, task, seat);
+            if self.workflows.is_closing(id) && !self.stopping.has(id) {
+                self.permits.reserve_key(id, true);
+            }
         }
         is_sound
     }
 
     fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<PermitSeat>) {
         task.seat = seat;
+        task.is_undoing = task.one_per.is_some() && task.stage != Stage::Dead && self.is_undoing(id);
         if let Some(stored) = self.records.get(&id) {
             let need = stored.record().need();
             // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.

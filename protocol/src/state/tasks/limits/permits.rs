@@ -10,6 +10,8 @@
 //! Of the tasks with the same key ([`TaskLimits::one_per`]), one runs at a time. Only the first of them stands in the
 //! lines of the limits, and none while one of them runs. So a busy key holds no other tasks up.
 //!
+//! A closing task reserves its key: only undo tasks and their descendants get it, and they come first (W11).
+//!
 //! `recall` takes permits back from tasks that still wait for a worker. `gates` keeps them from members of a full job.
 //!
 //! # Invariants
@@ -43,14 +45,14 @@ use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{LIMIT_BYTES, page_len};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::tasks::waiting::{Need, Place};
+use crate::state::tasks::waiting::Need;
 use crate::types::{ClusterTime, JobId, TaskId};
 
 /// A task that names limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::state) struct LimitedTask {
     pub(in crate::state::tasks) names: Vec<Arc<str>>,
-    one_per: Option<Arc<str>>,
+    pub(in crate::state::tasks) one_per: Option<Arc<str>>,
     priority: i32,
     pub(in crate::state::tasks) stage: Stage,
     /// Stored beside this record in a snapshot image.
@@ -65,7 +67,13 @@ pub(in crate::state) struct LimitedTask {
     /// The job of the task, from its record. A task that has only a key needs no gate, and has none here.
     #[serde(skip)]
     job: Option<JobId>,
+    /// True if it has a key, is not dead, and is an undo task or a descendant of one.
+    #[serde(skip)]
+    pub(in crate::state::tasks) is_undoing: bool,
 }
+
+/// The place of a task among those with its key: undoing tasks first, then by priority, then by age.
+type Place = (Reverse<(bool, i32)>, TaskId);
 
 /// The stage of a task that names limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -80,7 +88,7 @@ pub(in crate::state) enum Stage {
     Admitted,
     /// A worker has it, or its attempt is stopping.
     Running,
-    /// It is dead, or an ended member of a job. Its limits are kept for a replay or a retry.
+    /// It is dead, closing, or an ended member of a job. Its limits are kept for a replay, its undo tasks or a retry.
     Dead,
     /// It would have its permits, but its need is blocked. It is in no line.
     Paused,
@@ -120,6 +128,8 @@ pub(in crate::state::tasks) struct Permits {
     keyed: OrdSet<(Arc<str>, Place)>,
     /// The keys of the tasks that have their permits.
     busy: OrdMap<Arc<str>, TaskId>,
+    /// The keys of the closing tasks whose attempts have stopped.
+    reserved: OrdSet<(Arc<str>, TaskId)>,
     ready: OrdSet<Position>,
     /// The tasks that wait for the time of their next attempt.
     later: OrdSet<(ClusterTime, TaskId)>,
@@ -139,7 +149,17 @@ impl LimitedTask {
     pub(in crate::state::tasks) fn new(limits: &TaskLimits, priority: i32) -> Self {
         let names = limits.names.iter().map(|name| name.as_str().into()).collect();
         let (one_per, stage) = (limits.one_per.as_deref().map(Into::into), Stage::Planned);
-        Self { names, one_per, priority, stage, seat: None, need: Arc::default(), tenant: Arc::default(), job: None }
+        Self {
+            names,
+            one_per,
+            priority,
+            stage,
+            seat: None,
+            need: Arc::default(),
+            tenant: Arc::default(),
+            job: None,
+            is_undoing: false,
+        }
     }
 
     /// Takes the facts that the record of the task has.
@@ -158,7 +178,7 @@ impl LimitedTask {
 
     /// Returns its place among the tasks with its key.
     fn place(&self, id: TaskId) -> Place {
-        (Reverse(self.priority), id)
+        (Reverse((self.is_undoing, self.priority)), id)
     }
 
     fn weight(&self) -> u64 {
@@ -377,6 +397,15 @@ impl Permits {
         self.others += task.weight();
         if !is_repeatable {
             self.forget(id);
+        } else if task.is_undoing {
+            self.edit(id, |task| task.is_undoing = false);
+        }
+    }
+
+    /// Begins or ends the reservation of the key of a closing task, if it has one.
+    pub(in crate::state::tasks) fn reserve_key(&mut self, id: TaskId, is_reserved: bool) {
+        if let Some(key) = self.tasks.get(&id).and_then(|task| task.one_per.clone()) {
+            self.change_key(&key, |permits| recall::set(&mut permits.reserved, &(key.clone(), id), is_reserved));
         }
     }
 
@@ -435,7 +464,7 @@ impl Permits {
         Some(LimitWait {
             limits: task.names.iter().filter_map(|name| self.view(name, now)).collect(),
             one_per: task.one_per.as_deref().map(str::to_owned),
-            running: task.one_per.as_ref().and_then(|key| self.busy.get(key).copied()),
+            running: task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserver(task))),
         })
     }
 
@@ -544,7 +573,13 @@ impl Permits {
             return None;
         }
         let (_, id) = first_of_key(&self.keyed, key)?;
-        self.tasks.get(&id).map(|task| task.position(id))
+        self.tasks.get(&id).filter(|task| self.reserver(task).is_none()).map(|task| task.position(id))
+    }
+
+    /// Returns a closing task that keeps this one from its key.
+    fn reserver(&self, task: &LimitedTask) -> Option<TaskId> {
+        let key = task.one_per.as_ref().filter(|_| !task.is_undoing && !is_on(Bug::ClosesWithoutKey))?;
+        self.reserved.get_next(&(key.clone(), TaskId(0))).filter(|(found, _)| found == key).map(|(_, id)| *id)
     }
 
     fn join_lines(&mut self, place: Position) {
@@ -619,6 +654,6 @@ fn first<L: Clone + Ord>(lines: &OrdSet<(L, Position)>, line: &L) -> Option<Posi
 
 /// Returns the first of the tasks in line with a key.
 fn first_of_key(keyed: &OrdSet<(Arc<str>, Place)>, key: &Arc<str>) -> Option<Place> {
-    let begin = (key.clone(), (Reverse(i32::MAX), TaskId(0)));
+    let begin = (key.clone(), (Reverse((true, i32::MAX)), TaskId(0)));
     keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, place)| *place)
 }

@@ -1,12 +1,13 @@
 //! The end of a workflow: its children are cancelled, its steps are undone, and at last its rows are removed (W7, W8).
 //!
 //! A child that is closing counts as stopping in its job. So the undo tasks of a tree run from its leaves to its root.
+//! The followers of a closing task wait, and so do other tasks with its key (W11).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Workflows;
-use super::bounds::MAX_STEP_VALUES;
+use super::bounds::{MAX_STEP_VALUES, MAX_TREE_LEVELS};
 use super::records::{Standing, StepUndo};
 use crate::mutants::{Bug, is_on};
 use crate::state::Step;
@@ -47,10 +48,35 @@ impl Tasks {
         if has_children || self.undo_next(id, ClusterTime::NEVER, Duration::ZERO, step) || self.undo_step(id, step) {
             return;
         }
+        self.end_closing(id);
+        self.follow_undo(id, step);
+    }
+
+    /// Frees the record, the followers and the key of a task whose closing is over.
+    fn end_closing(&mut self, id: TaskId) {
         self.workflows.take_standing(id);
         self.follow_member(id);
         self.expire_at(self.expiry_of(id).expect("a closing task has ended"), id);
-        self.follow_undo(id, step);
+        self.plans.on_end(id);
+        self.pins.on_end(id);
+        self.permits.reserve_key(id, false);
+        if !self.is_repeatable(id) {
+            self.permits.forget(id);
+        }
+    }
+
+    /// Returns true if a task is an undo task, or a descendant of one.
+    pub(in crate::state::tasks) fn is_undoing(&self, id: TaskId) -> bool {
+        self.path_to_root(id).any(|task| self.undo.undone_by(task).is_some())
+    }
+
+    /// Returns a task and its ancestors. It reads their records, because a new child is in no job yet.
+    fn path_to_root(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
+        let parent = |task: &TaskId| {
+            let record = self.records.get(task)?.record();
+            record.options.is_child().then(|| record.options.unpack())?.parent.map(|parent| parent.task)
+        };
+        std::iter::successors(Some(id), parent).take(MAX_TREE_LEVELS)
     }
 
     /// Submits the undo task of the last step that has one. Returns false if there is none.

@@ -165,8 +165,9 @@ impl Permits {
     /// Does the same for the tasks with this key.
     pub(super) fn compare_key(&mut self, key: &Arc<str>) {
         let holder = self.busy.get(key).and_then(|id| self.tasks.get(id)).filter(|task| task.stage == Stage::Admitted);
-        let is_overtaken = holder
-            .is_some_and(|holder| first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse(holder.priority)));
+        let is_overtaken = holder.is_some_and(|holder| {
+            first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.is_undoing, holder.priority)))
+        });
         set(&mut self.recalls.overtaken_keys, key, is_overtaken);
     }
 

@@ -132,3 +132,74 @@ fn a_purge_passes_over_the_undo_task_of_a_step_and_the_step_shows_its_failure() 
     }
     assert_eq!(world.steps(id).iter().map(|step| step.has_failed_undo).collect::<Vec<_>>(), [false, true]);
 }
+
+#[test]
+fn a_closing_task_holds_up_its_key_and_its_followers_but_not_the_children_of_its_undo_task() {
+    let mut world = limited();
+    let mut plan = under(&["one"]);
+    plan.limits.one_per = keyed().limits.one_per;
+    let (id, fence) = world.begin(plan.clone());
+    let following = || TaskPlan { after: [id].into(), any_end: true, ..TaskPlan::default() };
+    let next = world.submit_with(TaskSpec { priority: i32::MAX, ..task() }, keyed());
+    let early = world.submit_with(task(), following());
+    world.step(id, "charge", undoing(fence, task()));
+    world.cancel(id);
+    world.master(MasterCommand::Stopped { task: id, fence });
+    let by = world.submitted()[0];
+    let late = world.submit_with(task(), following());
+    let check = |world: &mut World, is_free: bool| {
+        world.reload();
+        world.pass(Duration::ZERO);
+        assert_eq!([next, early, late].map(|task| world.state.is_queued(task)), [is_free; 3]);
+    };
+    check(&mut world, false);
+
+    let live = world.grant_next(by);
+    let tasks = vec![JobTask::new(TaskDefinition::new(task(), plan), "")];
+    world.step(by, "pack", children(live.1, NewChildren::new(1, 1, tasks)));
+    let child = world.submitted()[0];
+    world.suspend(live, "pack");
+    for task in [child, by] {
+        check(&mut world, false);
+        let (_, fence) = world.grant_next(task);
+        world.finish(task, fence, done(""));
+    }
+    check(&mut world, true);
+}
+
+#[test]
+fn the_undo_task_of_a_sleeper_waits_for_the_holder_of_its_key() {
+    let mut world = limited();
+    let (id, fence) = world.begin(keyed());
+    world.step(id, "charge", undoing(fence, task()));
+    world.sleep((id, fence), When::In(60 * SECOND));
+    let (holder, fence) = world.begin(keyed());
+    let next = world.submit_with(task(), keyed());
+    world.cancel(id);
+    let by = world.submitted()[0];
+    world.reload();
+    assert!(!world.state.is_queued(by));
+    world.finish(holder, fence, done(""));
+    assert_eq!([by, next].map(|task| world.state.is_queued(task)), [true, false]);
+}
+
+#[test]
+fn the_next_run_of_a_schedule_waits_for_a_closing_one() {
+    let mut world = limited();
+    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(60 * SECOND), task().into()));
+    world.client(Operation::Schedule(ScheduleOperation::Define {
+        name: "s".into(),
+        schedule,
+        next: UnixTime(DATE + 60_000),
+    }));
+    world.client(Operation::Schedule(ScheduleOperation::Run("s".into())));
+    let (id, fence) = world.grant_next(world.submitted()[0]);
+    world.step(id, "charge", undoing(fence, task()));
+    world.finish(id, fence, failed("no", false));
+    let (by, fence) = world.grant_next(world.submitted()[0]);
+    world.client(Operation::Schedule(ScheduleOperation::Run("s".into())));
+    let next = world.submitted()[0];
+    assert!(!world.state.is_queued(next));
+    world.finish(by, fence, done(""));
+    assert!(world.state.is_queued(next));
+}
