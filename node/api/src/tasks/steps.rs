@@ -129,7 +129,7 @@ pub struct Step {
     /// The id of that undo task, such as `t42`, once it is submitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undone_by: Option<String>,
-    /// True if that undo task has ended without a result. A replay of it does not change this.
+    /// True if that undo task has ended without a result, until a replay of it is done.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_failed_undo: bool,
     /// Its children.

@@ -29,8 +29,8 @@ use crate::state::compat::{is_same_undo, undo_digest, undo_item};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::{
-    Answer, ClusterChange, Need, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskLimits, TaskPlan, TaskStage,
-    TaskState, When,
+    Answer, ClusterChange, Need, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
+    TaskStage, TaskState, When,
 };
 use crate::types::{ClusterTime, Fence, TaskId};
 
@@ -214,7 +214,8 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> TaskId {
         let plan = (!pause.is_zero()).then(|| TaskPlan { start: Some(When::In(pause)), ..TaskPlan::default() });
-        let by = self.record(&undo.spec, plan.as_ref(), Some(&undo.options.clone().into()), step).task;
+        let spec = TaskSpec { keep: undo.spec.keep.max(self.keep_of_closing(id)), ..undo.spec.clone() };
+        let by = self.record(&spec, plan.as_ref(), Some(&undo.options.clone().into()), step).task;
         self.undo.begin(id, Undoing { by, not_before });
         if self.workflows.is_closing(id) {
             // Another task may have taken the key while this one slept.

@@ -22,6 +22,9 @@ impl Tasks {
             // It ends like any pending task that has had an attempt.
             self.returned.insert(id);
         }
+        if has_result && !self.workflows.failed_undos.is_empty() {
+            self.clear_failed_undo(id);
+        }
         if !self.workflows.has_steps(id) && self.jobs.parent_of(id).is_none() {
             return;
         }
@@ -70,6 +73,12 @@ impl Tasks {
         self.path_to_root(id).any(|task| self.undo.undone_by(task).is_some())
     }
 
+    /// Returns the longest `keep` time of a closing task and its ancestors, or zero for another task.
+    pub(in crate::state::tasks) fn keep_of_closing(&self, id: TaskId) -> Duration {
+        let path = self.path_to_root(id).take_while(|_| self.workflows.is_closing(id));
+        path.filter_map(|task| Some(self.records.get(&task)?.record().spec().keep)).max().unwrap_or_default()
+    }
+
     /// Returns a task and its ancestors. It reads their records, because a new child is in no job yet.
     fn path_to_root(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
         let parent = |task: &TaskId| {
@@ -92,6 +101,19 @@ impl Tasks {
         let undone = self.workflows.steps_after(id, "").find(|stored| stored.record.undone_by == Some(by)).cloned();
         if let Some(stored) = undone {
             self.workflows.edit(id, &stored.record.name, |stored| stored.record.has_failed_undo = true);
+        }
+    }
+
+    /// Withdraws that record for a task with a result, if it replays the undo task or one of its replays.
+    fn clear_failed_undo(&mut self, done: TaskId) {
+        let origin = |task: &TaskId| {
+            let replay = self.records.get(task)?.record();
+            let dead = replay.options().replay_of?;
+            self.records.get(&dead)?.record().has_work_of(replay.spec()).then_some(dead)
+        };
+        let mut origins = std::iter::successors(origin(&done), origin).take(REPLAYS_MAX);
+        if let Some((task, name)) = origins.find_map(|by| self.workflows.failed_undos.get(&by).cloned()) {
+            self.workflows.edit(task, &name, |stored| stored.record.has_failed_undo = false);
         }
     }
 
@@ -120,3 +142,6 @@ impl Workflows {
         self.undos.remove(&key)
     }
 }
+
+/// The number of replays that one result follows back. Each record has to be decoded.
+const REPLAYS_MAX: usize = 64;

@@ -55,6 +55,8 @@ pub(super) struct Workflows {
     timers: OrdSet<(Moment, StepKey)>,
     /// The names of the steps whose jobs have not ended.
     open_jobs: OrdMap<(TaskId, JobId), Arc<str>>,
+    /// The steps whose undo has failed, by their undo tasks.
+    failed_undos: OrdMap<TaskId, StepKey>,
     paused: OrdSet<TaskId>,
     /// The number of tasks that sleep.
     asleep: u64,
@@ -173,6 +175,7 @@ impl Workflows {
         (size.steps, size.bytes) = (size.steps + 1, size.bytes + step.record.outcome_bytes());
         self.timers.extend(step.timer().map(|moment| (moment, key.clone())));
         self.open_jobs.extend(step.open_job().map(|job| ((task, job), key.1.clone())));
+        self.failed_undos.extend(step.failed_undo().map(|by| (by, key.clone())));
         self.steps.insert(&key, Arc::new(step));
     }
 
@@ -186,6 +189,9 @@ impl Workflows {
         };
         if let Some(moment) = step.timer() {
             self.timers.remove(&(moment, key.clone()));
+        }
+        if let Some(by) = step.failed_undo() {
+            self.failed_undos.remove(&by);
         }
         if let Some(job) = step.open_job() {
             self.open_jobs.remove(&(key.0, job));

@@ -46,7 +46,7 @@ numbered! {
         9, V8 => pub value_bytes: u64,
         /// The numbers of its children. Only in answers.
         10, V8 => pub counts: Option<JobCounts>,
-        /// True if its undo task has ended without a result.
+        /// True if its undo task has ended without a result, until a replay of it is done.
         11, V8 => pub has_failed_undo: bool,
     }
 }
@@ -154,6 +154,11 @@ impl StepRecord {
 }
 
 impl StoredStep {
+    /// Returns its undo task, if that has failed.
+    pub(super) fn failed_undo(&self) -> Option<TaskId> {
+        self.record.undone_by.filter(|_| self.record.has_failed_undo)
+    }
+
     /// Returns the end of its wait, unless the step has ended.
     pub(super) fn timer(&self) -> Option<Moment> {
         self.until.filter(|_| self.record.outcome.is_none())

@@ -203,3 +203,25 @@ fn the_next_run_of_a_schedule_waits_for_a_closing_one() {
     world.finish(by, fence, done(""));
     assert!(world.state.is_queued(next));
 }
+
+#[test]
+fn a_failed_undo_task_lasts_as_long_as_its_task_and_is_reported_until_a_replay_is_done() {
+    let mut world = limited();
+    let keep = 100_000 * SECOND;
+    let id = world.submit_with(TaskSpec { keep, ..task() }, TaskPlan::default());
+    let (_, fence) = world.grant_next(id);
+    world.step(id, "charge", undoing(fence, task()));
+    world.finish(id, fence, failed("no", false));
+    for _ in 0..2 {
+        let (by, fence) = world.grant_next(world.submitted()[0]);
+        world.finish(by, fence, failed("no", false));
+        world.reload();
+        let found = world.state.tasks.details(&[by], TaskPart::Input, world.state.time).remove(0).unwrap();
+        assert_eq!(found.definition.spec.keep, keep);
+        world.client(Operation::submit(vec![found.definition.into_replay(by)]));
+        assert!(world.steps(id)[0].has_failed_undo);
+    }
+    let (replay, fence) = world.grant_next(world.submitted()[0]);
+    world.finish(replay, fence, done(""));
+    assert!(!world.steps(id)[0].has_failed_undo);
+}
