@@ -161,7 +161,8 @@ async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
         }
     }
     if let Some(count) = dropped.in_jobs {
-        output.note(format!("tasks that stay with their jobs: {count}; `tenure job rm NAME` removes a job"));
+        let hint = "`tenure job rm NAME` removes a job, but a child goes only with its parent";
+        output.note(format!("tasks that stay with their jobs: {count}; {hint}"));
     }
     match output.format() {
         Format::Json | Format::Jsonl => output.json(dropped),

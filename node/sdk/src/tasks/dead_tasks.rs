@@ -4,6 +4,7 @@
 //!
 //! * A dead task is replayed once, however often a client asks for it, because the once key of the replay names it.
 //! * A replayed task is no longer listed. It is not listed again when its replay is removed, because both go together.
+//! * The child of a step is not listed. Its parent handles the failure, or is dead itself.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -43,7 +44,8 @@ pub struct DeadTasks {
 }
 
 impl Client {
-    /// Lists tasks that failed for good and were not replayed, oldest first, at most `limit`.
+    /// Lists tasks that failed for good and were not replayed, oldest first, at most `limit`. The children of steps
+    /// are left out.
     ///
     /// # Errors
     ///
@@ -137,11 +139,13 @@ pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Dura
     }
 }
 
-/// Returns those of these tasks that were not replayed.
+/// Returns those of these tasks that were not replayed, without the children of steps.
 pub async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<TaskView>, Error> {
     let ids: Vec<TaskId> = tasks.iter().map(|task| task.id).collect();
     let known = client.describe(&ids).await?;
-    let is_left = |known: Option<TaskDetails>| known.is_some_and(|known| known.replay.is_none());
+    let is_left = |known: Option<TaskDetails>| {
+        known.is_some_and(|known| known.replay.is_none() && !known.definition.options.is_child)
+    };
     Ok(tasks.into_iter().zip(known).filter_map(|(task, known)| is_left(known).then_some(task)).collect())
 }
 

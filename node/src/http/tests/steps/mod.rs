@@ -208,6 +208,7 @@ async fn children_come_in_parts_and_their_job_has_their_outcomes() {
     assert!(refused.message.contains("replay the parent"), "REPLAYED_CHILD: {refused:?}");
     flow.report("fail", json!({ "message": "a bug", "retry": false })).await.unwrap();
     let parent = flow.task.to_string();
+    assert_eq!(column(&flow.fixture.get("/v1/tasks?dead=true").await["tasks"], "id"), json!([parent]));
     let both = flow.replay(json!({ "tasks": [child, parent] })).await.unwrap();
     assert_eq!(both["left_out"], json!([{ "id": child, "needs": parent, "is_child": true }]));
     assert_eq!(column(&both["tasks"], "id"), json!([parent]));

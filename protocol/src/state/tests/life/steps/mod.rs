@@ -1,4 +1,4 @@
-//! Tests of the steps of tasks (W1 to W10). Golden scripts show the rules, and these tests have their edges.
+//! Tests of the steps of tasks (W1 to W11). Golden scripts show the rules, and these tests have their edges.
 
 mod crowds;
 mod ends;
