@@ -189,6 +189,8 @@ pub(super) enum Tag {
     WorkflowStanding,
     /// The number of suspended attempts.
     Suspensions,
+    /// The place of a child, and its round.
+    ChildKey,
 }
 
 /// Returns the hash of the canonical encoding of a value.

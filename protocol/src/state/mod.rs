@@ -101,8 +101,8 @@ pub use tasks::schedules::{
 pub use tasks::survey::deadlocks::{Deadlock, DeadlockCause};
 pub use tasks::survey::{Demand, Survey};
 pub use tasks::workflows::{
-    NewChildren, PausedTasks, Resumed, StepAction, StepChildren, StepKind, StepOutcome, StepPage, StepPause, StepQuery,
-    StepRecord, Suspension,
+    ChildKey, NewChildren, PausedTasks, Resumed, StepAction, StepChildren, StepKind, StepOutcome, StepPage, StepPause,
+    StepQuery, StepRecord, Suspension,
 };
 pub use tokens::{NewToken, TokenOperation, TokenView};
 pub use tree::{

@@ -7,10 +7,18 @@ use super::{DAY, details, note, notes, until, until_asleep, unwind, with_one_slo
 #[test]
 fn a_tree_of_tasks_needs_only_one_slot() {
     with_one_slot(
-        |node| node.task::<square>().task::<squares>().task::<nested>().task::<tree>().task::<interrupted>(),
+        |node| {
+            node.task::<square>()
+                .task::<squares>()
+                .task::<nested>()
+                .task::<tree>()
+                .task::<interrupted>()
+                .task::<keyed>()
+        },
         async |client| {
             a_parent_gets_each_outcome_in_order(client).await;
             an_interrupted_upload_goes_on(client).await;
+            a_child_has_a_key_of_its_place(client).await;
             a_cancelled_tree_is_undone_from_its_leaf(client).await;
         },
     );
@@ -74,6 +82,22 @@ async fn a_parent_gets_each_outcome_in_order(client: &Client) {
 
     let inner = client.steps(task.id()).await.unwrap().remove(2).children.expect("the third step has children");
     assert_eq!(client.job(inner.name).status().await.unwrap().owner, Some(task.id()));
+}
+
+/// Returns the key of a step of its descendant so many levels below.
+#[task]
+async fn keyed(cx: &TaskCx, levels: u8) -> Result<String, TaskError> {
+    if levels == 0 {
+        assert_eq!(cx.once_key_of("charge"), format!("{}/charge", cx.once_key()));
+        return Ok(cx.once_key_of("charge"));
+    }
+    cx.call::<keyed>("next", levels - 1).await
+}
+
+async fn a_child_has_a_key_of_its_place(client: &Client) {
+    let task = client.submit::<keyed>(2_u8).key("order").await.unwrap();
+    let key = task.result().await.unwrap();
+    assert_eq!(key.strip_suffix("-0/charge").map(str::len), Some(32), "{key}");
 }
 
 /// Its first attempt panics at the last child. Such large inputs fill a part in pairs, so two parts are stored by then.

@@ -98,7 +98,8 @@ impl TaskCx {
     pub fn new(run: &Run, cluster: &str, ending: impl Into<Ending>, client: Client) -> Self {
         let grant = &run.grant;
         let key = |given: Option<&str>, task: TaskId| given.map_or_else(|| format!("{cluster}/{task}"), str::to_owned);
-        let once_key = key(grant.once_key.as_deref(), grant.attempt.task);
+        let child_key = run.options.child_key.as_ref().map(|child| child.text(cluster));
+        let once_key = child_key.unwrap_or_else(|| key(grant.once_key.as_deref(), grant.attempt.task));
         let resumed_key = run.options.resumes.as_ref().map(|first| key(first.once_key.as_deref(), first.task));
         let (ending, shared) = (ending.into(), Arc::new(Shared { resumed_key, ..Shared::default() }));
         let (reports, runtime) = (Reports::default(), Handle::try_current().ok());
@@ -169,6 +170,9 @@ impl TaskCx {
 
     /// Returns a key that is the same in all attempts of this task. It is the submitter's key, or else the cluster's
     /// name with the task's id. It suits the header `Idempotency-Key` of a payment, for example.
+    ///
+    /// The key of a child follows from its parent's step, its position and its input. It stays the same in a replay of
+    /// the parent, unless steps of the child or of an ancestor were undone.
     #[must_use]
     pub fn once_key(&self) -> &str {
         &self.once_key

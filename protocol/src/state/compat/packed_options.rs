@@ -13,7 +13,7 @@ use super::labels::{attached_to, replayed_task, schedule_of};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
 use crate::state::tasks::definition::policy::PolicyChoices;
-use crate::state::{Depth, JobMembership, Options, Parent, Refused, Resources, Resumed};
+use crate::state::{ChildKey, Depth, JobMembership, Options, Parent, Refused, Resources, Resumed};
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 
@@ -118,6 +118,11 @@ impl PackedOptions {
     /// Returns [`Options::is_child`] without unpacking the list.
     pub(crate) fn is_child(&self) -> bool {
         self.numbered().is_some_and(|options| options.is_child)
+    }
+
+    /// Returns [`Options::child_key`] without unpacking the list.
+    pub(crate) fn child_key(&self) -> Option<ChildKey> {
+        self.numbered()?.child_key.as_deref().copied()
     }
 
     /// Returns [`Options::survive_outage`] without unpacking the list.

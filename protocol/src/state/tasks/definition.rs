@@ -24,7 +24,8 @@ use crate::state::bounds::{
 };
 use crate::state::compat::PackedOptions;
 use crate::state::{
-    Delivery, JobMembership, Refusal, RefusalCode, Refused, Resumed, TaskLimits, TaskPlan, TaskSpec, replay_key,
+    ChildKey, Delivery, JobMembership, Refusal, RefusalCode, Refused, Resumed, TaskLimits, TaskPlan, TaskSpec,
+    replay_key,
 };
 use crate::types::{SessionId, TaskId, UnixTime};
 
@@ -85,6 +86,8 @@ numbered! {
         24, V8 => pub resumes: Option<Box<Resumed>>,
         /// True if a step of its parent owns its job. The state sets it.
         25, V8 => pub is_child: bool,
+        /// The once key of its attempts, if it is a child. The state sets it.
+        26, V8 => pub child_key: Option<Box<ChildKey>>,
     }
 }
 
@@ -112,6 +115,7 @@ impl TaskDefinition {
             has_steps: false,
             resumes: None,
             is_child: false,
+            child_key: None,
             ..self.options
         };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
@@ -201,7 +205,8 @@ pub(super) fn check_survival(outage: Duration, spec: &TaskSpec, plan: Option<&Ta
 /// Refuses a task of a client that claims to be a member of a job, or to have steps.
 pub(super) fn check_no_claims(options: &PackedOptions) -> Result<(), Refused> {
     require(options.job().is_none(), RefusalCode::JOB_TASK, 0)?;
-    require(!options.has_steps() && !options.is_child() && options.resumes().is_none(), RefusalCode::CLAIMED_STEPS, 0)
+    let has_keys = options.resumes().is_some() || options.child_key().is_some();
+    require(!options.has_steps() && !options.is_child() && !has_keys, RefusalCode::CLAIMED_STEPS, 0)
 }
 
 /// The longest outage that a task may ask to survive.

@@ -589,12 +589,14 @@ impl Tasks {
         self.runners.forget(id);
         self.reports.forget(id);
         self.workflows.forget(id);
+        self.leave_line(&record);
         self.counts.change(record.state(), |count| *count -= 1);
         self.digest.remove(record.digest());
     }
 
     /// Adds a restored record to the indexes.
     fn index(&mut self, id: TaskId, record: &Record) {
+        self.join_line(record);
         match (record.grant(), record.end()) {
             (Some(grant), _) => {
                 self.held.entry(grant.session).or_default().insert(id);

@@ -39,6 +39,10 @@ impl Player for BareWorkflows {
         match words.plain[0] {
             "advance" => self.advance(time(words.plain[1])),
             "show" => self.show(task_in(&words)),
+            "key" => {
+                let child = definition(&self.state, task_in(&words)).expect("the task has a record");
+                self.told.extend(child.options.child_key.map(|key| key.text("tenure")));
+            }
             "effects" => {
                 let counted: Counted = content(self.state.query(&Query::Counter(COUNTER.into())));
                 self.told.push(counted.value.to_string());

@@ -15,7 +15,7 @@ use crate::state::bounds::{
     MAX_BATCH, MAX_KEEP, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut,
 };
 use crate::state::tasks::Tasks;
-use crate::state::{Need, Pauses, Refusal, RefusalCode, Refused, Step, TaskDefinition};
+use crate::state::{ChildKey, Need, Pauses, Refusal, RefusalCode, Refused, Step, TaskDefinition};
 use crate::types::{JobId, TaskId};
 
 /// The facts outside of the tasks that decide what a job may add.
@@ -129,7 +129,8 @@ impl Tasks {
         require(!status.is_cancelled(), RefusalCode::JOB_CANCELLED, 0)?;
 
         fresh.iter().filter_map(|task| task.source.as_ref()).try_for_each(SourceLine::check)?;
-        let members = job.accept((id, total + 1), fresh)?;
+        let mut members = job.accept((id, total + 1), fresh)?;
+        self.give_child_keys((id, total + 1), &mut members);
         self.check_drains(&members, allowance.pauses)?;
         let charge = job.charge(count, fresh.iter().map(JobTask::weight).sum()) + self.bytes_of_queues(&members);
         self.jobs.check_room(charge.saturating_sub(status.reserve), allowance)?;
@@ -209,8 +210,9 @@ impl Job {
 
     /// Returns the quota that so many members need, if their [weights](JobTask::weight) have this sum.
     pub(super) fn charge(&self, members: u64, weights: u64) -> u64 {
+        let key = if self.owner.is_some() { ChildKey::BYTES } else { 0 };
         // Each record has the name twice: as its job and as its tenant.
-        members.saturating_mul(MEMBER_CHARGE + 2 * self.name.len() as u64).saturating_add(weights)
+        members.saturating_mul(MEMBER_CHARGE + key + 2 * self.name.len() as u64).saturating_add(weights)
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! This file has the tables and their indexes, `records` their rows, and `requests` what clients send. `steps` stores
 //! values, `waits` has sleeps, signals and suspensions, `children` the jobs of steps, `closing` the end of a task,
-//! `replays` the steps that a new task takes over, and `queries` the answers.
+//! `replays` the steps that a new task takes over, `child_keys` the once keys of children, and `queries` the answers.
 //!
 //! # Invariants
 //!
@@ -16,6 +16,7 @@
 //! * Sizes and indexes follow from the rows and the tasks, so a snapshot does not store them.
 
 pub(in crate::state) mod bounds;
+mod child_keys;
 mod children;
 mod closing;
 mod queries;
@@ -30,6 +31,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+pub use self::child_keys::ChildKey;
+use self::child_keys::Lines;
 pub use self::queries::{PausedTasks, StepPage};
 pub(in crate::state) use self::records::WorkflowItem;
 use self::records::{STEP_BYTES, Standing, StepKey, StepUndo, StoredStep};
@@ -64,6 +67,7 @@ pub(super) struct Workflows {
     suspensions: u64,
     /// The tasks that have steps and no record.
     discarded: OrdSet<TaskId>,
+    lines: Lines,
 }
 
 /// The number of the steps of one task, and the size of their outcomes in bytes.
@@ -76,13 +80,13 @@ struct Size {
 impl Workflows {
     /// Returns the size of all rows, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.steps.bytes() + self.undos.bytes() + self.standings.bytes()
+        self.steps.bytes() + self.undos.bytes() + self.standings.bytes() + self.lines.rounds.bytes()
     }
 
     /// Returns the hash of all rows. It is zero if there are none, as in builds without steps.
     pub(super) fn digest(&self) -> u64 {
         let suspensions = if self.suspensions == 0 { 0 } else { fingerprint(Tag::Suspensions, &self.suspensions) };
-        [self.steps.digest(), self.undos.digest(), self.standings.digest()]
+        [self.steps.digest(), self.undos.digest(), self.standings.digest(), self.lines.rounds.digest()]
             .into_iter()
             .fold(suspensions, u64::wrapping_add)
     }
@@ -93,7 +97,9 @@ impl Workflows {
         let undos = self.undos.into_rows().map(|((task, _), undo)| WorkflowItem::Undo(task, undo));
         let standings = self.standings.into_rows().map(|(task, standing)| WorkflowItem::Standing(task, standing));
         let suspensions = (self.suspensions > 0).then_some(WorkflowItem::Suspensions(self.suspensions));
-        steps.chain(undos).chain(standings).chain(suspensions).map(Item::Workflow)
+        let rounds =
+            self.lines.rounds.into_rows().map(|((line, place), next)| WorkflowItem::Round(line, place, next.0));
+        steps.chain(undos).chain(standings).chain(suspensions).chain(rounds).map(Item::Workflow)
     }
 
     pub(super) fn is_asleep(&self, task: TaskId) -> bool {
@@ -240,6 +246,7 @@ impl Tasks {
                 number.is_some_and(|number| self.workflows.undos.insert(&(task, number), undo).is_none())
             }
             WorkflowItem::Standing(task, standing) => self.restore_standing(task, standing),
+            WorkflowItem::Round(line, place, round) => line <= self.last_id && self.put_round(line, place, round),
             WorkflowItem::Suspensions(count) => {
                 let is_first = std::mem::replace(&mut self.workflows.suspensions, count) == 0;
                 is_first && count <= self.counts.attempts

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::StepPause;
+use super::child_keys::Place;
 use crate::numbered::numbered;
 use crate::state::bounds::PLAN_BYTES;
 use crate::state::digest::Tag;
@@ -130,6 +131,7 @@ pub(in crate::state) enum WorkflowItem {
     Undo(TaskId, StepUndo),
     Standing(TaskId, Standing),
     Suspensions(u64),
+    Round(TaskId, Place, u32),
 }
 
 impl StepRecord {

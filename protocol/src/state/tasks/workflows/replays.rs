@@ -63,6 +63,7 @@ impl Tasks {
         }
         let own = || Box::new(Resumed { task: from, once_key: record.spec().once_key.clone() });
         let resumes = Some(record.options.resumes().map_or_else(own, |first| Box::new(first.clone())));
+        self.workflows.lines.replays.extend(resumes.as_ref().map(|first| (first.task, to)));
         steps.retain(|stored| self.is_successful(&stored.record, from));
         steps.sort_by_key(|stored| stored.record.number);
         let has_steps = !steps.is_empty();

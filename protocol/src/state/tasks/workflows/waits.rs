@@ -121,9 +121,9 @@ impl Tasks {
         }
     }
 
-    /// Returns the time at which an `Expire` has a wait to end, or steps to remove.
+    /// Returns the time at which an `Expire` has a wait to end, or rows to remove.
     pub(in crate::state::tasks) fn next_time_of_steps(&self) -> Option<ClusterTime> {
-        if self.workflows.discarded.is_empty() {
+        if self.workflows.discarded.is_empty() && self.workflows.lines.discarded.is_empty() {
             self.first_timer().map(|(time, _)| time)
         } else {
             Some(ClusterTime(0))

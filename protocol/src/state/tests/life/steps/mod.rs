@@ -1,5 +1,6 @@
-//! Tests of the steps of tasks (W1 to W11). Golden scripts show the rules, and these tests have their edges.
+//! Tests of the steps of tasks (W1 to W12). Golden scripts show the rules, and these tests have their edges.
 
+mod child_keys;
 mod crowds;
 mod ends;
 mod limits;

@@ -9,7 +9,7 @@ impl World {
         self.client(Operation::submit(vec![found.definition.into_replay(dead)]))
     }
 
-    fn replay(&mut self, dead: TaskId) -> TaskId {
+    pub(super) fn replay(&mut self, dead: TaskId) -> TaskId {
         Vec::<Submitted>::try_from(self.try_replay(dead)).unwrap()[0].task
     }
 
