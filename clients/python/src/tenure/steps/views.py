@@ -53,7 +53,7 @@ class Step:
     has_undo: bool
     #: The id of its undo task, once that is submitted.
     undone_by: str | None
-    #: True if that undo task has ended without a result. A replay of it does not change this.
+    #: True if that undo task has ended without a result, until a replay of it is done.
     has_failed_undo: bool
     children: StepChildren | None
 
