@@ -56,7 +56,7 @@ pub(super) struct Candidates<'a> {
     met: BTreeMap<NodeId, Candidate<'a>>,
     /// The number of workers with room.
     free: usize,
-    /// The largest gaps in the groups for which they were needed since the last task was placed.
+    /// The largest gaps in the groups for which they were needed since the last grant or earmark.
     gaps: Vec<(&'a Group, LargestGaps)>,
     /// True if workers with shares get nothing.
     pub(super) skips_shared: bool,
@@ -121,6 +121,7 @@ impl<'a> Candidates<'a> {
 
     /// Keeps resources of a worker for a task that has asked for these.
     pub(super) fn earmark(&mut self, node: NodeId, asked: &'a Resources) {
+        self.gaps.clear();
         let candidate = self.meet(node);
         if candidate.offer.needs_parents_to_end(asked) {
             candidate.behind_parents.push(asked);

@@ -402,15 +402,16 @@ impl LiveTasks {
     /// included, from `tenant` on.
     pub(super) fn ready<'a>(
         &'a self,
-        offers: impl Iterator<Item = &'a WorkerOffer> + Clone,
+        offers: &[&'a WorkerOffer],
         tenant: &str,
-    ) -> Vec<(Wish<'a>, ReadyTasks<'a>)> {
+    ) -> impl Iterator<Item = (Wish<'a>, ReadyTasks<'a>)> + use<'a> {
+        let offers = offers.iter().copied();
         let fresh = self.fresh.for_workers(offers.clone(), tenant).into_iter().map(|(need, queue)| {
             let wish = Wish { need, avoids: &[], is_choosy: false, is_isolated: false };
             (wish, ReadyTasks::Fresh(queue, &self.taken))
         });
         let others = self.ready_again(offers, tenant).into_iter();
-        fresh.chain(others.map(|(demand, ranks)| (demand.wish(), ReadyTasks::Returned(ranks)))).collect()
+        fresh.chain(others.map(|(demand, ranks)| (demand.wish(), ReadyTasks::Returned(ranks))))
     }
 
     /// Returns a need for each beginning that [`LiveTasks::ready`] finds only with an offer.
@@ -606,7 +607,7 @@ mod tests {
             labels,
             ..WorkerOffer::default()
         };
-        let ready = live_tasks.ready([&offer].into_iter(), "").into_iter().flat_map(|(_, tasks)| tasks.ranks());
+        let ready = live_tasks.ready(&[&offer], "").flat_map(|(_, tasks)| tasks.ranks());
         assert_eq!(ready.map(|(.., task)| task).collect::<Vec<_>>(), [TaskId(1_000)]);
     }
 
@@ -631,7 +632,7 @@ mod tests {
             );
         }
         let offer = WorkerOffer { slots: 1, kinds: ["a".to_owned()].into(), ..WorkerOffer::default() };
-        let ready = live_tasks.ready([&offer].into_iter(), "").into_iter().flat_map(|(_, tasks)| tasks.ranks());
+        let ready = live_tasks.ready(&[&offer], "").flat_map(|(_, tasks)| tasks.ranks());
         assert_eq!(ready.count(), 200);
     }
 }

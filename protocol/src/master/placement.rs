@@ -88,7 +88,6 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Plan
     }
     while placements.len() < limit
         && candidates.has_room()
-        && choices.may_have_room(&mut candidates)
         && let Some(next) = order.next(turns)
     {
         if overtaking.is_job_taken(next, &candidates) {
@@ -99,6 +98,7 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Plan
         let mut choice = choices.get(next.choice, &mut candidates);
         let mut pick = |candidates: &mut Candidates<'_>| pick(choice.as_mut()?, next.task, candidates);
         let mut picked = pick(&mut candidates);
+        let had_room = picked.is_some();
         while picked.is_some_and(|node| overtaking.prevent(next, node, &mut candidates)) {
             // The earmark is the turn of the old task.
             if order.has_choice() && turns.is_for_the_oldest() {
@@ -119,6 +119,10 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Plan
             choices.close(next.choice);
             overtaking.pass(next);
         }
+        // Only a grant or an earmark takes room away.
+        if had_room && !choices.may_have_room(&mut candidates) {
+            break;
+        }
     }
     Plan { placements, earmarks: overtaking.earmarks }
 }
@@ -136,8 +140,9 @@ fn pick(choice: &mut Choice<'_>, task: TaskId, candidates: &mut Candidates<'_>) 
 
 /// Returns the queues that this placement visits, and their choices of workers.
 fn ready_queues<'a>(candidates: &mut Candidates<'a>, turns: &mut Turns) -> (Vec<Queue<'a>>, Choices<'a>) {
-    let ready = candidates.ground().live_tasks.ready(candidates.sample_offers().into_iter(), turns.begin());
-    let (mut queues, mut choices, mut number) = (Vec::with_capacity(ready.len()), Choices::new(ready.len()), 0);
+    let ready = candidates.ground().live_tasks.ready(&candidates.sample_offers(), turns.begin());
+    let (count, _) = ready.size_hint();
+    let (mut queues, mut choices, mut number) = (Vec::with_capacity(count), Choices::new(count), 0);
     // The last demand, and the number of tenants in a row whose demands differ in nothing else.
     let (mut last, mut tenants): (Option<Wish<'_>>, usize) = (None, 0);
     let (mut ends, mut had_attempts) = (Vec::new(), false);

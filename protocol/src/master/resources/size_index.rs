@@ -41,7 +41,7 @@ impl SizeIndex {
 
     /// Returns the largest gaps. `current` returns the spare resources of a worker if they have shrunk since.
     pub(in crate::master) fn largest_gaps<'a>(&self, current: impl Fn(NodeId) -> Option<&'a Resources>) -> LargestGaps {
-        let mut gaps = LargestGaps(Vec::new());
+        let mut gaps = LargestGaps(Vec::with_capacity(USUAL_GAPS));
         for (&(gpus, cpus), alike) in self.0.iter().rev() {
             if gaps.contain([gpus, cpus, alike.most_memory]) {
                 continue;
@@ -80,3 +80,6 @@ impl LargestGaps {
         self.0.iter().rev().any(|gap| gap[0] >= gpus && gap[1] >= cpus && gap[2] >= memory)
     }
 }
+
+/// The number of largest gaps that a full cluster rarely exceeds.
+const USUAL_GAPS: usize = 32;
