@@ -107,6 +107,7 @@ impl Facts {
             unled: None,
         };
         facts.read_steps(client).await?;
+        facts.read_closing_ahead(client).await?;
         if is_pending && has_resources {
             facts.read_rivals(client).await?;
         }
@@ -221,7 +222,7 @@ impl Facts {
             let text = format!("it waits until attempt {} has stopped on {}", attempt.number, self.name(node));
             reasons.push(Reason { attempt: Some(attempt.number), ..reason(ReasonCode::Later, text) });
         }
-        reasons.extend(planned);
+        reasons.extend(planned.into_iter().chain(self.behind_closing()));
         let place = self.place();
         // A free slot matters only when the task may start.
         if may_start || [ReasonCode::NoHandler, ReasonCode::NoLabel].contains(&place.code) {
@@ -260,10 +261,8 @@ impl Facts {
         };
         let key = one_per.as_ref().zip(*running).map(|(key, running)| {
             let key = key.escape_debug();
-            reason(
-                ReasonCode::Limit,
-                format!("{running} runs for `{key}`, and only one task per key may run at a time"),
-            )
+            let has = if self.steps.closing_ahead.contains(&running) { "keeps" } else { "runs for" };
+            reason(ReasonCode::Limit, format!("{running} {has} `{key}`, and only one task per key may run at a time"))
         });
         let mut reasons: Vec<Reason> = key.into_iter().collect();
         for LimitView { name, limit, taken, started, renewed, .. } in limits {

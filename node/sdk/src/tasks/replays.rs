@@ -135,7 +135,7 @@ async fn successors(client: &Client, mut tasks: Vec<TaskId>) -> Result<(BTreeSet
 }
 
 /// Returns the descriptions of these tasks. Those of other teams count as missing.
-async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
+pub(super) async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
     match client.describe(tasks).await {
         Err(Error::Denied(_)) => {}
         all => return all,

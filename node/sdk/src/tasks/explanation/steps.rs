@@ -1,6 +1,6 @@
 //! The reasons that come from the steps of a task: it sleeps, it pauses, or it has ended and is still closing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::parse::duration_text;
@@ -11,10 +11,11 @@ use protocol::state::{
 };
 use protocol::{ClusterTime, TaskId};
 
-use super::{Facts, reason};
+use super::{Facts, NAMED_MAX, reason};
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::jobs::calls::JobCalls;
+use crate::tasks::replays::describe_own;
 
 /// The facts about steps that the details of a task lack.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +26,8 @@ pub(super) struct StepFacts {
     pub(super) failed_undos: BTreeMap<TaskId, String>,
     /// The first of the awaited children that has not ended.
     pub(super) unfinished_child: Option<TaskId>,
+    /// The closing tasks among those that it follows, or that have its key.
+    pub(super) closing_ahead: BTreeSet<TaskId>,
 }
 
 impl Facts {
@@ -49,6 +52,25 @@ impl Facts {
             view => view?.first_unfinished,
         };
         Ok(())
+    }
+
+    /// Finds the closing tasks among those that the reasons name.
+    pub(super) async fn read_closing_ahead(&mut self, client: &Client) -> Result<(), Error> {
+        let Some(known) = &self.details else { return Ok(()) };
+        let earlier = known.plan.iter().flat_map(|plan| &plan.after).copied().take(NAMED_MAX);
+        let ahead: Vec<TaskId> = earlier.chain(known.limit_wait.as_ref().and_then(|wait| wait.running)).collect();
+        if !ahead.is_empty() {
+            let found = describe_own(client, &ahead).await?.into_iter().zip(ahead);
+            self.steps.closing_ahead = found.filter_map(|(known, id)| known?.is_closing.then_some(id)).collect();
+        }
+        Ok(())
+    }
+
+    /// Returns a reason for each closing task that holds this one up.
+    pub(super) fn behind_closing(&self) -> impl Iterator<Item = Reason> {
+        self.steps.closing_ahead.iter().map(|id| {
+            reason(ReasonCode::After, format!("{id} has ended, but is still closing; see `tenure explain {id}`"))
+        })
     }
 
     /// Returns the reason why the task sleeps, if it does.

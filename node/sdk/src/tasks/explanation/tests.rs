@@ -195,6 +195,16 @@ fn a_task_waits_for_its_limits() {
 }
 
 #[test]
+fn a_task_names_the_closing_one_that_keeps_its_key() {
+    let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], Vec::new());
+    let wait = LimitWait { one_per: Some("db".into()), running: Some(TaskId(5)), ..LimitWait::default() };
+    facts.details.as_mut().unwrap().limit_wait = Some(wait);
+    facts.steps.closing_ahead.insert(TaskId(5));
+    let key = "t5 keeps `db`, and only one task per key may run at a time";
+    check(&facts, &[("limit", key), ("after", "t5 has ended, but is still closing; see `tenure explain t5`")]);
+}
+
+#[test]
 fn a_deadline_between_two_attempts_is_no_failure_of_an_attempt() {
     let message = || "its deadline has passed".to_owned();
     let history = vec![
