@@ -113,6 +113,9 @@ pub struct DroppedTasks {
     /// The number of tasks that stay because they belong to jobs, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_jobs: Option<u64>,
+    /// The number of tasks that stay because they are still closing, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closing: Option<u64>,
     /// The value of `after` for the next request, if there may be more tasks to drop.
     pub next: Option<String>,
 }

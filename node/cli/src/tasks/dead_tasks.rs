@@ -156,6 +156,9 @@ async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
             if let Some(more) = part.in_jobs {
                 *dropped.in_jobs.get_or_insert(0) += more;
             }
+            if let Some(more) = part.closing {
+                *dropped.closing.get_or_insert(0) += more;
+            }
             let Some(next) = part.next else { break };
             request.after = Some(next);
         }
@@ -163,6 +166,9 @@ async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
     if let Some(count) = dropped.in_jobs {
         let hint = "`tenure job rm NAME` removes a job, but a child goes only with its parent";
         output.note(format!("tasks that stay with their jobs: {count}; {hint}"));
+    }
+    if let Some(count) = dropped.closing {
+        output.note(format!("tasks that stay while they are closing: {count}; `tenure explain` says what is left"));
     }
     match output.format() {
         Format::Json | Format::Jsonl => output.json(dropped),

@@ -66,7 +66,9 @@ async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDea
     let dropped = state.answer(client.drop_tasks(&tasks)).await?;
     let left = state.answer(client.describe(&tasks)).await.map_err(|why| why.maybe_applied(true))?;
     let in_jobs = left.iter().flatten().filter(|task| task.definition.options.job.is_some()).count() as u64;
-    Ok(DroppedTasks { schema: Schema, dropped, in_jobs: (in_jobs > 0).then_some(in_jobs), next })
+    let closing = left.iter().flatten().filter(|task| task.is_closing).count() as u64;
+    let [in_jobs, closing] = [in_jobs, closing].map(|count| (count > 0).then_some(count));
+    Ok(DroppedTasks { schema: Schema, dropped, in_jobs, closing, next })
 }
 
 /// The tasks that one request is about.

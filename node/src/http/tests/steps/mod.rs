@@ -237,6 +237,8 @@ async fn the_undo_task_of_a_step_outlasts_a_retry_and_runs_at_the_end() {
     assert!(early.message.contains("cannot be replayed until"), "REPLAYED_EARLY: {early:?}");
     let all = flow.replay(json!({ "all": true })).await.unwrap();
     assert_eq!(all["left_out"], json!([{ "id": id, "needs": id, "is_closing": true }]));
+    let dropped = flow.fixture.post("/v1/tasks:drop", json!({ "tasks": [id] })).await.unwrap();
+    assert_eq!(fields(&dropped, &["dropped", "closing"]), json!([0, 1]));
 
     flow.fixture.post(&format!("/v1/tasks/{by}/cancel"), json!({})).await.unwrap();
     assert_eq!(flow.get("/steps").await["steps"][0]["has_failed_undo"], true);
