@@ -64,6 +64,13 @@ class Threads(RealCluster):
         self.registration.link.is_settled.clear()
         self.check_licence_after_move()
 
+    def test_after_a_stop_of_which_the_next_node_does_not_know(self) -> None:
+        holder = self.hold(resources=LICENCE)
+        self.registration._stop(self.registration._running())
+        self.registration.link.is_settled.clear()
+        self.check_licence_after_move()
+        assert holder.result(60) == 2, "the result of the stopped attempt may be partial"
+
     def test_after_an_outage_that_only_another_task_survives(self) -> None:
         holder, survivor = self.hold(resources=LICENCE), self.hold(survive_outage=600)
 

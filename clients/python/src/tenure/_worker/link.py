@@ -16,6 +16,10 @@ from .._http import Reply, Transport
 from ..errors import NotFound, TenureError, Unavailable
 
 
+class Moved(Exception):
+    """The worker has left the node for which a request was meant."""
+
+
 class Link:
     """A registration at any node. Threads can share it."""
 
@@ -76,17 +80,29 @@ class Link:
         path = f"/v1/workers/{self._worker}/{verb}"
         return self._http.send("POST", path, body, repeatable=True, node=self.node, **options).json()
 
-    def insist(self, verb: str, body: dict[str, Any], timeout: float | None = None, outage: float = 0.0) -> Any:
+    def insist(
+        self,
+        verb: str,
+        body: dict[str, Any],
+        timeout: float | None = None,
+        outage: float = 0.0,
+        moves: int | None = None,
+    ) -> Any:
         """Send a request that must arrive. It follows a move, and is repeated a few times if a proxy refuses it.
 
-        While the registration lasts, it waits for the time ``outage`` beyond its timeout.
+        While the registration lasts, it waits for the time ``outage`` beyond its timeout. With ``moves``, it follows no
+        move beyond that number, and raises :class:`Moved`.
         """
         end = now() + (self._http.timeout if timeout is None else timeout)
         pauses = list(PROXY_PAUSES)
+        is_bound = moves is not None and self.can_move
         while True:
+            if is_bound and self.moves != moves:
+                raise Moved
             left = max(0.1, end + (outage if self.can_move else 0.0) - now())
             try:
-                return self.ask(verb, body, timeout=min(left, max(1.0, self.ttl / 2)) if self.can_move else left)
+                limit = min(left, max(1.0, self.ttl / 2)) if self.can_move else left
+                return self.ask(verb, body, timeout=limit, once=is_bound)
             except TenureError as error:
                 is_moving = self.can_move and isinstance(error, (NotFound, Unavailable))
                 if is_moving and now() < end + outage:

@@ -339,6 +339,8 @@ class Registration:
 
     def _stop(self, runs: list[Run]) -> None:
         with self._changed:
+            for run in runs:
+                run.moves_at_stop = self.link.moves
             self._pool.stop(runs, min(GRACE, self._ttl / 2))
         # The node answers at once as long as a heartbeat names such an attempt.
         self._is_lost.wait(min(0.1, self._ttl / 20))

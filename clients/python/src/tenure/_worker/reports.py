@@ -18,7 +18,7 @@ from .._forms.fields import encoded
 from .._forms.text import sendable
 from ..errors import Lost, NotFound, TenureError, Unavailable
 from .batches import Batches
-from .link import Link
+from .link import Link, Moved
 from .messages import PLACE, Answer, Done, Failed, Outcome, Request, Suspension
 from .pool import Run
 
@@ -226,9 +226,12 @@ class Reports:
     def _deliver(self, run: Run, verb: str, report: dict[str, Any]) -> None:
         """Send a report. If it does not get through, the attempt fails with the reason."""
         try:
-            self._link.insist(verb, report, timeout=2 * self._link.ttl, outage=run.start.survives)
+            self._link.insist(verb, report, 2 * self._link.ttl, run.start.survives, run.moves_at_stop)
         except Lost:
             raise
+        except Moved:
+            release = {"fence": run.start.fence, "message": "the worker's previous node has stopped it"}
+            self._link.insist("release", release, 2 * self._link.ttl, run.start.survives)
         except TenureError as error:
             if verb == "suspend":
                 # A failure could undo the steps. The next attempt comes to the same wait.

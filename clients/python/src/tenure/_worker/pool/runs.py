@@ -46,6 +46,8 @@ class Run:
     is_suspended: bool = False
     #: The reason why the worker has stopped it, if it is to be handed back.
     recalled: str | None = None
+    #: The number of the worker's moves when a node ordered its stop. A later node does not know of that order.
+    moves_at_stop: int | None = None
     #: True if it was stopped for the lack of a lease. Its outcome is not reported.
     is_given_up: bool = False
     #: True if a move has named it after that, because its function still had resources. Its end must free them.
