@@ -2,7 +2,9 @@
 
 import atexit
 import fcntl
+import multiprocessing
 import os
+import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +16,14 @@ VISIBLE, THREADS = os.environ.get("CUDA_VISIBLE_DEVICES", ""), os.environ.get("O
 for device in filter(None, VISIBLE.split(",") if "TENURE_TASK_CPUS" in os.environ else []):
     fcntl.flock(os.open(f"gpu-{device}", os.O_CREAT | os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB)
     atexit.register(time.sleep, 0.5)
+
+
+def daemon():
+    """Start a program without a parent and variables, in a session of its own, and return its id."""
+    return int(subprocess.check_output("sleep 90 >&- 2>&- & echo $!", shell=True, env={}, start_new_session=True))
+
+
+SHARED = daemon() if VISIBLE == "shared" else None
 
 
 @tenure.task(retries=0)
@@ -29,3 +39,18 @@ def hold(name):
         with suppress(tenure.Stopped):
             time.sleep(0.05)
     return look()
+
+
+@tenure.task(retries=0)
+def leave():
+    Path("daemon").write_text(f"{os.getpid()} {daemon()}")
+    Path("begun").touch()
+    while not Path("open").exists() and not tenure.current().stopped.wait(0.05):
+        pass
+
+
+@tenure.task(retries=0)
+def share():
+    with multiprocessing.get_context("forkserver").Pool(1) as pool:
+        pool.apply(os.getpid)
+    return os.getpid(), SHARED

@@ -1,7 +1,12 @@
 """A GPU has one holder, even with a node that gives it away too early."""
 
+import os
+import signal
+import subprocess
+import sys
 import tempfile
 import threading
+import unittest
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -11,6 +16,8 @@ from real_cluster import TESTS, RealCluster, is_alive
 
 import tenure
 from tenure.testing import _environment, _running
+
+on_linux = unittest.skipUnless(sys.platform == "linux", "only Linux has marks")
 
 
 class Holders(RealCluster):
@@ -31,8 +38,57 @@ class Holders(RealCluster):
             self.cluster.changed.notify_all()
         return task
 
-    def start_processes(self) -> None:
-        self.python("-m", "tenure", "worker", str(TESTS / "resources/devices.py"), "--processes=2", "--gpu-ids=a,b")
+    def start_processes(self) -> subprocess.Popen[bytes]:
+        application = str(TESTS / "resources/devices.py")
+        return self.python("-m", "tenure", "worker", application, "--processes=2", "--gpu-ids=a,b")
+
+    def left(self) -> tuple[int, int]:
+        """Wait until ``leave`` has begun, and return the ids of its child and its daemon."""
+        self.until((self.folder / "begun").exists)
+        child, daemon = map(int, (self.folder / "daemon").read_text().split())
+        self.stack.callback(lambda: is_alive(daemon) and os.kill(daemon, signal.SIGKILL))
+        assert is_alive(daemon)
+        return child, daemon
+
+    @on_linux
+    def test_a_daemon_ends_before_the_result(self) -> None:
+        self.start_processes()
+        task, (child, daemon) = self.give("a", "leave"), self.left()
+        self.open_gate()
+        task.result(60)
+        assert not is_alive(daemon) and self.give("a", "look").result(60)["pid"] != child
+
+    @on_linux
+    def test_a_daemon_ends_with_a_cancelled_attempt(self) -> None:
+        self.start_processes()
+        task, (_, daemon) = self.give("a", "leave"), self.left()
+        task.cancel()
+        self.give("a", "look").result(60)
+        assert not is_alive(daemon)
+
+    @on_linux
+    def test_a_daemon_ends_before_the_report_of_a_crash(self) -> None:
+        self.start_processes()
+        task, (child, daemon) = self.give("a", "leave"), self.left()
+        os.kill(child, signal.SIGKILL)
+        self.assertRaises(tenure.TaskFailed, task.result, 60)
+        assert not is_alive(daemon)
+
+    @on_linux
+    def test_a_daemon_ends_with_a_killed_supervisor(self) -> None:
+        worker = self.start_processes()
+        self.give("a", "leave")
+        _, daemon = self.left()
+        worker.kill()
+        self.until(lambda: not is_alive(daemon))
+
+    @on_linux
+    def test_shared_programs_last_as_long_as_their_child(self) -> None:
+        self.start_processes()
+        first, second = (self.give("shared", "share").result(60) for _ in range(2))
+        assert first == second and is_alive(first[1])
+        self.give("shared,a", "look").result(60)
+        assert not is_alive(first[1])
 
     def test_a_process_is_used_again_until_another_one_needs_its_gpu(self) -> None:
         self.start_processes()

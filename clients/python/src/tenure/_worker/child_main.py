@@ -13,10 +13,11 @@ import traceback
 from types import ModuleType
 
 from .._clock import now
+from .._marks import kill_marked, set_mark
 from ..attempts import CURRENT, Stopped
 from . import capture, modules, programs, signals
 from .job import Job
-from .messages import Broken, Channel, Interrupt, Lease, Memory, Message, Outcome, Setup
+from .messages import Broken, Channel, Interrupt, Lease, Memory, Message, Outcome, Retire, Setup, Start
 from .runner import Runner
 from .work import Work, raise_stopped
 
@@ -56,6 +57,7 @@ class _ProcessRunner(Runner):
         #: The messages that have come with the setup.
         self._orders = orders
         self._lease = float("inf")
+        self._has_gpus = False
         self._selector = selectors.DefaultSelector()
         self._selector.register(channel.socket, selectors.EVENT_READ)
 
@@ -91,11 +93,18 @@ class _ProcessRunner(Runner):
     def handle(self, message: Message) -> None:
         if isinstance(message, Lease):
             self._lease = message.until
+        if self._setup.mark and isinstance(message, Start) and message.gpu_ids:
+            self._has_gpus = True  # Such an attempt is alone in its process.
+            set_mark(os.getpid(), self._setup.mark + 1)
         if isinstance(message, Interrupt) and (job := self.jobs.get(message.fence)):
             threading.Thread(target=self._interrupt, args=(job,), name="tenure-interrupt", daemon=True).start()
         super().handle(message)
 
     def end(self, outcome: Outcome) -> None:
+        if self._has_gpus and (mark := self._setup.mark):
+            set_mark(os.getpid(), mark)
+            if kill_marked({mark + 1}, programs.helpers()):
+                self.channel.send(Retire())  # A cached pool or model may depend on these programs.
         self.channel.send(*([Memory(_resident_memory())] if self._setup.measures_memory else []), outcome)
 
     def _interrupt(self, job: Job) -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from .._lifeline import Tied
+from .._marks import Janitor, give_mark
 from ..tasks import TaskFunction
 from .messages import READ_MAX, Channel, Exit, Message, Output, Setup, frames
 from .runner import Runner
@@ -146,8 +147,16 @@ class ChildProcess(Child):
             except OSError:
                 ours.close()
                 raise
+        mark = give_mark(self._tied.process.pid) if env else None
+        try:
+            self._janitor = Janitor(self._tied.process.pid, mark) if mark else None
+        except OSError:
+            with ours, self._tied.process:
+                self._tied.kill()
+                self._tied.wait()
+            raise
         super().__init__(ours, listener)
-        self.send(setup)
+        self.send(setup._replace(mark=mark))
 
     def kill(self) -> None:
         self._tied.kill()
@@ -187,6 +196,8 @@ class ChildProcess(Child):
 
     def _wait(self) -> None:
         self._tied.wait()
+        if self._janitor is not None:
+            self._janitor.finish()
         self._stop_reading()
 
 

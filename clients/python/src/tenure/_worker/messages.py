@@ -28,6 +28,8 @@ class Setup(NamedTuple):
     takes_all: bool
     #: True if the process is meant for one function at a time.
     is_alone: bool = False
+    #: The mark by which its descendants are found, if it has one.
+    mark: int | None = None
 
 
 class Start(NamedTuple):
@@ -186,6 +188,10 @@ class Suspension(NamedTuple):
     pause: str | None
 
 
+class Retire(NamedTuple):
+    """The child must get no more attempts."""
+
+
 class Memory(NamedTuple):
     """The resident memory of the process in bytes, when a function has ended."""
 
@@ -218,6 +224,7 @@ Message = Union[
     Failed,
     Suspension,
     Memory,
+    Retire,
 ]
 _TYPES: tuple[Any, ...] = Message.__args__  # type: ignore[attr-defined]
 _NUMBERS = {cls: number for number, cls in enumerate(_TYPES)}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
+import sys
 from concurrent.futures import ProcessPoolExecutor
 from itertools import count, takewhile
 from multiprocessing.process import BaseProcess
@@ -21,6 +22,13 @@ def follow() -> None:
     wrap(Popen, "__init__", _open)
     wrap(BaseProcess, "start", _start)
     wrap(ProcessPoolExecutor, "submit", _submit)
+
+
+def helpers() -> set[int]:
+    """Return the ids of the processes that ``multiprocessing`` starts once for all attempts. They run no task."""
+    tracker = getattr(sys.modules.get("multiprocessing.resource_tracker"), "_resource_tracker", None)
+    server = getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
+    return {pid for pid in (getattr(tracker, "_pid", None), getattr(server, "_forkserver_pid", None)) if pid}
 
 
 def _open(attempt: Attempt, open: Method, program: Popen[Any], /, *args: Any, **kwargs: Any) -> None:

@@ -34,6 +34,7 @@ from ..messages import (
     Progress,
     Ready,
     Request,
+    Retire,
     Start,
     Stop,
     Suspended,
@@ -246,7 +247,9 @@ class Pool:
             self._processes.note_ready(state)
         elif isinstance(message, Broken):
             self._processes.note_broken(state, message)
-        elif isinstance(message, Memory) and message.size > (self._plan.max_memory or message.size):
+        elif isinstance(message, Retire) or (
+            isinstance(message, Memory) and message.size > (self._plan.max_memory or message.size)
+        ):
             self._retire(child, state)
         elif isinstance(message, Progress) and message.fence in state.runs:
             state.runs[message.fence].progress = message

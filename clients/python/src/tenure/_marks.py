@@ -1,0 +1,108 @@
+"""Finds and kills the descendants of a process on Linux, also those that have left its session.
+
+Their mark is a number in the soft limit of file locks, which the kernel passes on but does not enforce. A process with
+the mark N has N + 1 during an attempt with GPUs. That tells the attempt's programs from those of imports and hooks.
+
+This file is also the program of the janitor, so it imports nothing from the package.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+
+
+class Janitor:
+    """A process that kills the descendants of a marked process after its end, even if this one is dead or frozen."""
+
+    def __init__(self, pid: int, mark: int) -> None:
+        self._mark = mark
+        command = [sys.executable, "-I", "-S", __file__, str(pid), str(mark)]
+        self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
+        set_mark(self._process.pid, UNLIMITED)  # The worker may be a command that a node kills by its mark.
+
+    def finish(self) -> None:
+        """Kill the descendants, wait for their ends, and end the janitor."""
+        kill_marked({self._mark, self._mark + 1})
+        self._process.kill()
+        self._process.wait()
+
+
+def give_mark(pid: int) -> int | None:
+    """Give a process a new mark, and return it. Returns ``None`` if the system has no marks."""
+    mark = 1 << 62 | int.from_bytes(os.urandom(7), "big") << 1
+    is_visible = os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
+    set_mark(pid, mark)
+    return mark if is_visible and _runs_with(pid, {mark}) else None
+
+
+def set_mark(pid: int, mark: int) -> None:
+    """Set the mark of a process, unless its hard limit is finite."""
+    if sys.platform == "linux":
+        import resource
+
+        with suppress(OSError, ValueError, OverflowError):
+            resource.prlimit(pid, RLIMIT_LOCKS, (mark, resource.prlimit(pid, RLIMIT_LOCKS)[1]))
+
+
+def kill_marked(marks: Collection[int], spared: Collection[int] = ()) -> bool:
+    """Kill the processes with these marks, and wait for their ends. Returns true if there were any."""
+    has_killed = False
+    while sum(_kill(pid) for pid in _process_ids() if pid not in spared and _runs_with(pid, marks)):
+        has_killed = True
+        time.sleep(PAUSE)
+    return has_killed
+
+
+def _process_ids() -> Iterator[int]:
+    """Yield all ids, and then the new ones. A process can fork and exit before the caller looks at it."""
+    seen: set[str] = set()
+    for _ in range(SEARCHES_MAX):
+        if not (new := set(filter(str.isdecimal, os.listdir("/proc"))) - seen):
+            return
+        seen |= new
+        yield from map(int, new)
+
+
+def _runs_with(pid: int, marks: Collection[int]) -> bool:
+    with suppress(OSError, ValueError, IndexError), open(f"/proc/{pid}/limits", "rb") as limits:
+        if int(limits.read().partition(b"Max file locks")[2].split()[0]) in marks:
+            with open(f"/proc/{pid}/status", "rb") as file:
+                status = file.read()
+            # A zombie keeps its devices until its last thread has ended.
+            return b"\nState:\tZ" not in status or b"\nThreads:\t1\n" not in status
+    return False
+
+
+def _kill(pid: int) -> bool:
+    with suppress(ProcessLookupError, PermissionError):
+        os.kill(pid, signal.SIGKILL)
+        return True
+    return False
+
+
+def _watch(pid: int, mark: int) -> None:
+    for kind in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(kind, signal.SIG_IGN)
+    while _runs_with(pid, {mark, mark + 1}):
+        time.sleep(PAUSE)
+    kill_marked({mark, mark + 1})
+
+
+#: The number of the limit, which the module ``resource`` lacks, and its value without a mark.
+RLIMIT_LOCKS = 10
+UNLIMITED = -1
+
+#: Maximum number of listings in one search for processes.
+SEARCHES_MAX = 16
+
+#: Time in seconds between two checks for the end of a process.
+PAUSE = 0.05
+
+if __name__ == "__main__":
+    _watch(int(sys.argv[1]), int(sys.argv[2]))
