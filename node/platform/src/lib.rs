@@ -171,9 +171,9 @@ pub trait System: Sync {
         None
     }
 
-    /// Returns the ids of the sessions that the children of a session's processes are in, and so on. The fallback knows
-    /// none.
-    fn inner_sessions(&self, _leader: Pid) -> Vec<Pid> {
+    /// Returns the ids of the other sessions that have a process with this mark, or a child of a session's process, and
+    /// so on. The fallback knows none.
+    fn inner_sessions(&self, _leader: Pid, _mark: Option<Mark>) -> Vec<Pid> {
         Vec::new()
     }
 
@@ -202,8 +202,8 @@ pub trait System: Sync {
     /// Returns the bytes of a process that are in RAM.
     fn resident_bytes(&self, id: Pid) -> Option<u64>;
 
-    /// Measures the session that has this leader. This blocks while one of its processes hangs in the kernel.
-    fn sample(&self, _leader: Pid) -> Option<Sample> {
+    /// Measures a session and its inner ones. This blocks while one of their processes hangs in the kernel.
+    fn sample(&self, _leader: Pid, _mark: Option<Mark>) -> Option<Sample> {
         None
     }
 

@@ -1,6 +1,7 @@
 //! Tests that no GPU has two holders.
 
 use api::types::{TaskState, Workers};
+use serde_json::json;
 
 use super::{node, run, submit, worker};
 use crate::support::{Ledger, TestCluster};
@@ -49,23 +50,53 @@ fn a_program_keeps_its_gpu_when_the_node_of_its_worker_is_killed() {
 }
 
 #[test]
-fn a_killed_node_ends_other_sessions_only_of_running_commands_with_resources() {
+fn an_orphan_in_another_session_ends_before_its_gpu_passes_on() {
+    let cluster = node(&["--gpu-ids=4"]);
+    let holders = cluster.ledger("holders");
+    for (count, ending) in (1..).zip(["kill -9 $$", "exit 0", "sleep 600"]) {
+        let end = cluster.ledger(&format!("end-{count}"));
+        let script = format!("{}{}; {ending}", orphan(&holders), end.until_open());
+        let task = submit(&cluster, &["--gpus=1", "--retries=0"], &script);
+        cluster.until("the orphan holds the GPU", || holders.lines().len() >= count);
+        if ending == "sleep 600" {
+            run(&cluster, &["task", "cancel", &task]);
+        }
+        end.open();
+    }
+    submit(&cluster, &["--gpus=1"], &hold(&holders));
+    cluster.until("the last command runs", || holders.lines().len() >= 4);
+    assert_eq!(holders.lines(), ["4"; 4]);
+    holders.open();
+}
+
+#[test]
+fn a_task_keeps_its_gpu_for_the_programs_that_it_keeps_in_the_background() {
+    let cluster = node(&["--gpu-ids=4"]);
+    let holders = cluster.ledger("holders");
+    let order = json!({ "command": ["sh", "-c", orphan(&holders)], "keep_background": true }).to_string();
+    let [cancelled, next] = [(); 2].map(|()| run(&cluster, &["submit", "exec", "--gpus=1", &order]));
+    cluster.until("the orphan holds the GPU", || holders.lines().len() == 1);
+    cluster.until("the task says so", || run(&cluster, &["task", "logs", &cancelled]).contains("keeps its resources"));
+    run(&cluster, &["task", "cancel", &cancelled]);
+    cluster.until("the next orphan runs", || holders.lines().len() >= 2);
+    assert_eq!(holders.lines(), ["4", "4"]);
+    holders.open();
+    assert_eq!(cluster.ended(&next).state, TaskState::Done);
+}
+
+#[test]
+fn a_killed_node_ends_other_sessions_only_of_commands_with_resources() {
     let mut cluster = node(&["--gpu-ids=4"]);
     let (spared, holders) = (cluster.ledger("spared"), cluster.ledger("holders"));
     submit(&cluster, &[], &format!("{}wait", launch(&spared)));
     cluster.until("the child without resources runs", || spared.lines().len() == 1);
-    let end = cluster.ledger("end");
-    let ended = submit(&cluster, &["--gpus=1"], &format!("{}{}", launch(&spared), end.until_open()));
-    cluster.until("the daemon runs", || spared.lines().len() == 2);
-    end.open();
-    assert_eq!(cluster.ended(&ended).state, TaskState::Done);
     submit(&cluster, &["--gpus=1"], &format!("{}wait", launch(&holders)));
     cluster.until("the GPU is held", || holders.lines().len() == 1);
 
     cluster.processes.kill(0);
     cluster.until_gone("the holder is killed", &holders.lines()[0]);
     spared.open();
-    cluster.until("the others end by themselves", || spared.lines().len() == 4);
+    cluster.until("the other ends by itself", || spared.lines().len() == 2);
 }
 
 #[test]
@@ -84,6 +115,11 @@ fn a_killed_worker_leaves_no_holder_in_another_session() {
 fn launch(ledger: &Ledger) -> String {
     let [id, end] = ["$$", "end"].map(|line| ledger.append(line));
     format!("setsid env -i sh >/dev/null 2>&1 <<'END' &\n{id}; {}; {end}\nEND\n", ledger.until_open())
+}
+
+/// Returns lines that run [`hold`] in a session of its own, without a parent and without the pipes of the command.
+fn orphan(holders: &Ledger) -> String {
+    format!("setsid --fork sh >/dev/null 2>&1 <<'END'\n{}\nEND\n", hold(holders))
 }
 
 /// Returns a script that records its GPU, and locks it until the ledger is opened. A second holder records a conflict.

@@ -30,8 +30,10 @@ fn a_command_that_outgrows_its_memory_fails_once_and_its_neighbour_goes_on() {
 #[test]
 fn a_child_in_its_own_session_counts_and_ends_with_a_command_that_has_resources() {
     let cluster = node(&["--memory=1GiB", "--gpu-ids=0"]);
-    let large = submit(&cluster, &["--memory=8MiB"], &format!("setsid -w sh -c '{HOLD_20_MIB}'; true"));
-    assert_out_of_memory(&cluster, &large, "8MiB");
+    for flag in ["--wait", "--fork"] {
+        let large = submit(&cluster, &["--memory=8MiB"], &format!("setsid {flag} sh -c '{HOLD_20_MIB}'; sleep 600"));
+        assert_out_of_memory(&cluster, &large, "8MiB");
+    }
 
     let (runs, device) = (cluster.ledger("runs"), tempfile::NamedTempFile::new().expect("a temporary file"));
     let lock = format!("flock --nonblock '{}'", device.path().display());

@@ -1,8 +1,8 @@
-//! The search for the processes of a session.
+//! The search for the processes of a session, or with a mark.
 //!
 //! Linux has no call for that, and a list of thousands of processes takes longer than a short command. So all searches
-//! share one recent list, the census. A process enters another's session only by its birth, and the kernel gives out ids
-//! in ascending order. So a member is either in the census, or has one of the ids that were given out since.
+//! share one recent list, the census. A process gets another's session or mark only by its birth, and the kernel gives
+//! out ids in ascending order. So it is either in the census, or has one of the ids that were given out since.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -14,11 +14,13 @@ use std::time::{Duration, Instant};
 use nix::unistd::{Pid, getsid};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 
+use super::mark::mark_of;
 use super::proc;
+use crate::Mark;
 
 /// Returns the running processes of a session. The list may also have the ids of their threads.
 pub(super) fn members(session: Pid) -> Vec<Pid> {
-    let mut ids = candidates(session);
+    let mut ids = with_census(|census, last| census.candidates(session, last));
     ids.sort_unstable();
     ids.dedup();
     ids.retain(|&id| id != session || !is_ended_child(id));
@@ -28,9 +30,11 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
 }
 
 /// Returns a session and then its inner sessions, each with its [`members`]. A session is **inner** while one of its
-/// processes is the child of an earlier member.
-pub(super) fn with_inner(session: Pid) -> Vec<(Pid, Vec<Pid>)> {
-    let (mut found, mut seen, mut unread) = (Vec::new(), BTreeSet::from([session]), vec![session]);
+/// processes has the mark, or is the child of an earlier member. Parents count, too, because a program can lose its mark.
+pub(super) fn with_inner(session: Pid, mark: Option<Mark>) -> Vec<(Pid, Vec<Pid>)> {
+    let (mut found, mut seen) = (Vec::new(), BTreeSet::from([session]));
+    let marked = mark.into_iter().flat_map(marked_sessions);
+    let mut unread: Vec<Pid> = marked.filter(|inner| seen.insert(*inner)).chain([session]).collect();
     while let Some(session) = unread.pop().filter(|_| found.len() < SESSIONS_MAX) {
         let (members, mut threads) = (members(session), BTreeSet::new());
         for &member in &members {
@@ -45,6 +49,12 @@ pub(super) fn with_inner(session: Pid) -> Vec<(Pid, Vec<Pid>)> {
     found
 }
 
+/// Returns the session of each process that has this mark.
+fn marked_sessions(mark: Mark) -> impl Iterator<Item = Pid> {
+    let ids = with_census(|census, last| census.marked_candidates(mark, last));
+    ids.into_iter().filter_map(move |id| getsid(Some(id)).ok().filter(|_| mark_of(id) == Some(mark)))
+}
+
 /// Returns true for a child of this process that has ended and is not collected. This costs far less than `/proc`.
 fn is_ended_child(id: Pid) -> bool {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
@@ -52,8 +62,8 @@ fn is_ended_child(id: Pid) -> bool {
         .is_some_and(|id| matches!(waitid(WaitId::Pid(id), options), Ok(Some(_))))
 }
 
-/// Returns ids among which are those of all members of a session.
-fn candidates(session: Pid) -> Vec<Pid> {
+/// Runs a search with a recent census and the last id that was given out.
+fn with_census(search: impl FnOnce(&mut Census, Option<i32>) -> Vec<Pid>) -> Vec<Pid> {
     static CENSUS: Mutex<Option<Census>> = Mutex::new(None);
     let mut shared = CENSUS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut last = last_id();
@@ -63,7 +73,7 @@ fn candidates(session: Pid) -> Vec<Pid> {
         last = last_id();
         census
     });
-    census.candidates(session, last)
+    search(census, last)
 }
 
 /// The processes of this machine at one time.
@@ -73,12 +83,14 @@ struct Census {
     last: Option<i32>,
     /// Each process with its session.
     sessions: Vec<(Pid, Pid)>,
+    /// The processes that have a mark. `None` until a search needs them, because each process costs a file.
+    marks: Option<Vec<(Pid, Mark)>>,
 }
 
 impl Census {
     fn take(last: Option<i32>) -> Self {
         let sessions = proc::ids().filter_map(|id| Some((id, getsid(Some(id)).ok()?)));
-        Self { taken: Instant::now(), last, sessions: sessions.collect() }
+        Self { taken: Instant::now(), last, sessions: sessions.collect(), marks: None }
     }
 
     /// Returns the listed members of a session, and the newer ids that its members may have.
@@ -92,6 +104,15 @@ impl Census {
         }
         ids.push(session);
         ids
+    }
+
+    /// Returns the listed processes with this mark, and all newer ids.
+    fn marked_candidates(&mut self, mark: Mark, last: Option<i32>) -> Vec<Pid> {
+        let newer = self.newer(last).into_iter().flatten().map(Pid::from_raw);
+        // Most processes of a large machine belong to the kernel, and have no session.
+        let listed = self.sessions.iter().filter(|(_, session)| session.as_raw() != 0);
+        let marks = self.marks.get_or_insert_with(|| listed.filter_map(|&(id, _)| Some((id, mark_of(id)?))).collect());
+        marks.iter().filter(|(_, its)| *its == mark).map(|(id, _)| *id).chain(newer).collect()
     }
 
     /// Returns the ids that the list may lack. Returns `None` if they are unknown or many, or have wrapped around.
@@ -131,7 +152,7 @@ mod tests {
     #[test]
     fn only_a_session_that_is_newer_than_the_census_has_no_ids_below_its_leader() {
         let [old, new, lower] = [1_005, 1_006, 1_002].map(Pid::from_raw);
-        let census = Census { taken: Instant::now(), last: Some(1_000), sessions: vec![(old, old)] };
+        let census = Census { taken: Instant::now(), last: Some(1_000), sessions: vec![(old, old)], marks: None };
         assert!(census.candidates(old, Some(1_007)).contains(&lower));
         assert_eq!(census.candidates(new, Some(1_007)), [new, Pid::from_raw(1_007), new]);
     }

@@ -48,7 +48,7 @@ fn kill_if_marked(id: Pid, marks: &BTreeSet<Mark>) -> bool {
     }
 }
 
-fn mark_of(id: Pid) -> Option<Mark> {
+pub(super) fn mark_of(id: Pid) -> Option<Mark> {
     let limits = read(&format!("/proc/{id}/limits"));
     field(&limits, "Max file locks")?.parse().ok().map(Mark)
 }

@@ -209,8 +209,8 @@ impl System for Linux {
         Some(census::members(leader))
     }
 
-    fn inner_sessions(&self, leader: Pid) -> Vec<Pid> {
-        census::with_inner(leader).into_iter().skip(1).map(|(session, _)| session).collect()
+    fn inner_sessions(&self, leader: Pid, mark: Option<Mark>) -> Vec<Pid> {
+        census::with_inner(leader, mark).into_iter().skip(1).map(|(session, _)| session).collect()
     }
 
     fn kill_marked(&self, marks: &BTreeSet<Mark>) {
@@ -241,8 +241,8 @@ impl System for Linux {
         kib(&read(&format!("/proc/{id}/status")), "VmRSS:")
     }
 
-    fn sample(&self, leader: Pid) -> Option<Sample> {
-        Some(usage::sample(leader))
+    fn sample(&self, leader: Pid, mark: Option<Mark>) -> Option<Sample> {
+        Some(usage::sample(leader, mark))
     }
 
     fn joint_memory(&self, processes: &[Pid]) -> Option<u64> {

@@ -8,14 +8,14 @@ use nix::libc;
 use nix::unistd::Pid;
 
 use super::{census, field, kib, read};
-use crate::Sample;
+use crate::{Mark, Sample};
 
 /// Measures a session and its inner ones by the counters of the kernel, which are cheap to read.
 ///
 /// The search for inner sessions reads one file for each thread. A command without a limit needs it, too: users choose
 /// the limit by its peak, so both must cover the same processes.
-pub(super) fn sample(leader: Pid) -> Sample {
-    let ids = census::with_inner(leader).into_iter().flat_map(|(_, members)| members);
+pub(super) fn sample(leader: Pid, mark: Option<Mark>) -> Sample {
+    let ids = census::with_inner(leader, mark).into_iter().flat_map(|(_, members)| members);
     let members: BTreeMap<Pid, Member> = ids.filter_map(|id| Some((id, Member::numbered(id)?))).collect();
     let mut sample = Sample::default();
     for (id, member) in &members {
@@ -121,7 +121,7 @@ mod tests {
         let launch = Launch::new(Command::new("sh", ["-c", &script]), [null(), writer.into(), null()]);
         let id = crate::linux::spawn::spawn(&launch).unwrap();
         output.read_exact(&mut [0; 7]).unwrap();
-        let (sample, early) = (sample(id), final_processor_time(id));
+        let (sample, early) = (sample(id, None), final_processor_time(id));
         let joint = joint_memory(&sample.processes);
         ProcessSession::led_by(id).kill();
         assert!(sample.memory_min >= SIZE && (SIZE..sample.memory_max / 3).contains(&joint), "{joint} {sample:?}");

@@ -9,7 +9,7 @@
 //!
 //! A command with resources must also lose its processes in other sessions. The janitor cannot find them by their
 //! parents, because the kernel has already killed the command. So such a command has a [`Mark`], and the janitor kills all
-//! processes that have inherited it. These include the daemons of the command, which look the same by then.
+//! processes that have inherited it.
 //!
 //! A message is the number of a group that runs, or the negative number of one that has ended: an `i32` in this machine's
 //! byte order. Or it is a zero and then a mark as a `u64`, sent once before its command starts and once after its end.
@@ -71,23 +71,25 @@ impl Janitor {
     }
 }
 
-/// A mark that the janitor knows until this value is dropped.
+/// A mark that the janitor, if there is one, knows until this value is dropped.
 pub(crate) struct NotedMark {
     pub(crate) mark: Mark,
-    janitor: Arc<Janitor>,
+    janitor: Option<Arc<Janitor>>,
 }
 
 impl NotedMark {
     /// Tells the janitor a new mark.
-    pub(crate) fn new(janitor: Arc<Janitor>) -> Self {
+    pub(crate) fn new(janitor: Option<Arc<Janitor>>) -> Self {
         let noted = Self { mark: Mark::new(rand::random()), janitor };
         noted.send();
         noted
     }
 
     fn send(&self) {
-        // The janitor may have been killed.
-        let _ = (&self.janitor.pipe).write_all(&message_of(self.mark));
+        if let Some(janitor) = &self.janitor {
+            // The janitor may have been killed.
+            let _ = (&janitor.pipe).write_all(&message_of(self.mark));
+        }
     }
 }
 

@@ -25,10 +25,20 @@ use crate::handler::task_logs::AttemptLog;
 /// A child and all processes that it started.
 pub(super) struct Group {
     pub(super) leader: Leader,
-    /// True if the rest of the group is to go on after the child has ended by itself.
-    pub(super) keeps_background: bool,
+    pub(super) background: Background,
     /// Its temporary folder lasts as long as the group.
     pub(super) place: Place,
+}
+
+/// The treatment of the other processes when the child has ended by itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Background {
+    /// They get a short time to finish, and are killed.
+    Killed,
+    /// They outlive the attempt.
+    Kept,
+    /// The attempt lasts until they have ended, because they use its resources.
+    Awaited,
 }
 
 /// The input of a command, and the receivers of its output and its usage.
@@ -45,7 +55,7 @@ impl Group {
     /// Waits until the child has ended, and kills or keeps the rest of its group. Its output goes to `log` as it comes.
     /// The report contains what it has printed, whatever ended it.
     pub(super) async fn work(
-        mut self,
+        self,
         (stdin, mut outputs): (pipe::Sender, Outputs),
         Io { input, mut written, log, mut meter, .. }: Io,
         stop: impl Future<Output = Stop>,
@@ -67,7 +77,7 @@ impl Group {
         );
         let mut end = tokio::select! {
             Err(error) = read => return Err(error.into()),
-            end = self.supervise(stdin, &input, &open, stop) => end,
+            end = self.supervise(stdin, &input, &open, &log, stop) => end,
             never = self.limit_memory(&mut meter) => match never {},
         };
         if let (Cause::Itself, Some(excess)) = (end.cause, meter.excess()) {
@@ -79,10 +89,10 @@ impl Group {
         } else if end.has_killed {
             log.write(b"[tenure: the command has left programs in the background, and they were killed]\n").await;
         }
+        self.await_holders(&log).await;
         let status = self.leader.status()?;
         end.printed = written.finish(status, meter.usage(self.leader.id()), &mut end.cut).await;
-        if self.keeps_background && end.cause == Cause::Itself {
-            self.leader.release_mark();
+        if self.background == Background::Kept && end.cause == Cause::Itself {
             tokio::spawn(self.keep(outputs));
         } else {
             self.finish().await;
@@ -92,7 +102,7 @@ impl Group {
 
     /// Measures the processes, and kills them if they exceed their memory. They get no grace, in which they would grow.
     async fn limit_memory(&self, meter: &mut Meter) -> Infallible {
-        meter.watch(self.leader.id()).await;
+        meter.watch(self.leader.id(), self.leader.mark()).await;
         self.leader.kill();
         future::pending().await
     }
@@ -104,6 +114,7 @@ impl Group {
         mut stdin: pipe::Sender,
         input: &[u8],
         open: &Open,
+        log: &AttemptLog,
         stop: impl Future<Output = Stop>,
     ) -> End {
         let mut stop = pin!(stop);
@@ -116,7 +127,7 @@ impl Group {
         let end = async {
             tokio::select! {
                 biased;
-                () = self.leader.ended() => self.linger(open, stop).await,
+                () = self.ended(log) => self.linger(open, stop).await,
                 (cause, grace) = &mut stop => {
                     self.terminate(grace).await;
                     self.kill(open).await;
@@ -130,6 +141,17 @@ impl Group {
         }
     }
 
+    /// Waits until the child has ended, and the other processes if they are awaited.
+    async fn ended(&self, log: &AttemptLog) {
+        self.leader.ended().await;
+        if self.background == Background::Awaited && self.leader.runs() {
+            log.write_now(b"[tenure: the task keeps its resources until the programs in the background have ended]\n");
+            while self.leader.runs() {
+                sleep(LOOK_AT_HOLDERS).await;
+            }
+        }
+    }
+
     /// Gives the rest of an ended child's processes time to finish their output. Then kills all, unless they are kept.
     async fn linger(&self, open: &Open, stop: impl Future<Output = Stop>) -> End {
         let is_finished = tokio::select! {
@@ -140,7 +162,7 @@ impl Group {
         // The look comes before the signal, because a killed process may be gone at once.
         let has_killed = !is_finished && self.has_leftovers();
         let cut = Cut { filter_killed: !is_finished && self.awaits_filter(), ..*open.borrow() };
-        if !self.keeps_background && self.leader.kill() {
+        if self.background != Background::Kept && self.leader.kill() {
             self.kill(open).await;
         }
         End { cut, has_killed, ..End::default() }
@@ -168,12 +190,12 @@ impl Group {
 
     /// Returns true if a process is known to run that would be killed with the command.
     fn has_leftovers(&self) -> bool {
-        !self.keeps_background && !self.leader.session().members().is_empty()
+        self.background != Background::Kept && self.leader.has_members()
     }
 
     /// Returns true if a filter runs that would be killed with the command.
     fn awaits_filter(&self) -> bool {
-        !self.keeps_background && self.leader.has_filter()
+        self.background != Background::Kept && self.leader.has_filter()
     }
 
     /// Asks all processes to end, and waits until they have ended or the grace has passed.
@@ -201,6 +223,19 @@ impl Group {
         self.leader.ended().await;
     }
 
+    /// Waits for killed processes that still hold resources. The kernel can take long to free a GPU or much memory,
+    /// and a process of another user cannot be killed.
+    async fn await_holders(&self, log: &AttemptLog) {
+        if self.leader.mark().is_some() && self.leader.has_members() {
+            log.write_now(
+                b"[tenure: some programs have not ended at SIGKILL; the task keeps its resources for them]\n",
+            );
+            while self.leader.kill() || self.leader.has_members() {
+                sleep(LOOK_AT_HOLDERS).await;
+            }
+        }
+    }
+
     /// Waits until the rest of the group has ended. Its output is read and dropped, because a write to a closed pipe
     /// would end it.
     async fn keep(self, Outputs { mut stdout, mut stderr }: Outputs) {
@@ -211,7 +246,7 @@ impl Group {
             std::future::pending().await
         };
         let ended = async {
-            while self.leader.session().runs() {
+            while self.leader.runs() {
                 tokio::time::sleep(LOOK_AT_KEPT).await;
             }
         };
@@ -277,6 +312,9 @@ const LOOK: Duration = Duration::from_millis(10);
 
 /// Pause between two checks of a group that goes on after its command.
 const LOOK_AT_KEPT: Duration = Duration::from_secs(5);
+
+/// Pause between two checks of the processes for which an attempt keeps its resources.
+const LOOK_AT_HOLDERS: Duration = Duration::from_millis(500);
 
 /// Time limit for killed processes to end, and for the rest of their output to be read.
 const KILL_MAX: Duration = Duration::from_secs(1);

@@ -5,8 +5,7 @@
 //! * The session gets signals only while its leader is not collected. Until then, its number cannot belong to another one.
 //! * The janitor knows the session for the same time.
 //! * When a [`Leader`] is dropped, its session is killed, and the process is collected.
-//! * If the command holds resources, the inner sessions that it has at a signal get that signal and all later ones.
-//!   The janitor knows its mark until the attempt ends.
+//! * If the command holds resources, it has a mark, and its inner sessions get all signals, too.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
-use platform::{Abort, Command, InnerSession, Launch, ProcessSession};
+use platform::{Abort, Command, InnerSession, Launch, Mark, ProcessSession};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::net::unix::pipe::{Receiver, Sender};
 
@@ -31,9 +30,9 @@ pub(super) struct Leader {
     /// The inode of the pipe that is its stdin.
     input_pipe: u64,
     is_collected: bool,
-    /// The inner sessions that have got a signal. `None` if they get none.
-    inner: Option<Mutex<BTreeSet<InnerSession>>>,
-    /// The mark of its processes, while they hold resources.
+    /// The inner sessions that were found so far.
+    inner: Mutex<BTreeSet<InnerSession>>,
+    /// The mark of its processes, if they hold resources.
     mark: Option<NotedMark>,
 }
 
@@ -63,12 +62,12 @@ impl Leader {
         launch.open_files = open_files::before();
         launch.announce_to = janitor.as_deref().map(Janitor::pipe);
         launch.abort = abort;
-        let mark = janitor.clone().filter(|_| has_resources).map(NotedMark::new);
+        let mark = has_resources.then(|| NotedMark::new(janitor.clone()));
         launch.mark = mark.as_ref().map(|noted| noted.mark);
         let id = platform::system().spawn(launch)?;
         match Process::numbered(id.as_raw()) {
             Ok(process) => {
-                let (process, inner) = (Arc::new(process), has_resources.then(Mutex::default));
+                let (process, inner) = (Arc::new(process), Mutex::default());
                 Ok((Self { id, process, janitor, input_pipe, is_collected: false, inner, mark }, input, outputs))
             }
             Err(error) => {
@@ -81,6 +80,11 @@ impl Leader {
 
     pub(super) fn id(&self) -> Pid {
         self.id
+    }
+
+    /// Returns the mark of its processes, if they hold resources.
+    pub(super) fn mark(&self) -> Option<Mark> {
+        self.mark.as_ref().map(|noted| noted.mark)
     }
 
     /// Waits until the child has ended. Cancellation safe.
@@ -96,7 +100,7 @@ impl Leader {
     }
 
     /// Returns the session, which has all processes of the command except for daemons.
-    pub(super) fn session(&self) -> ProcessSession {
+    fn session(&self) -> ProcessSession {
         ProcessSession::led_by(self.id)
     }
 
@@ -121,18 +125,22 @@ impl Leader {
         self.sessions().into_iter().any(ProcessSession::runs)
     }
 
-    /// Lets the daemons of an ended command outlive the node.
-    pub(super) fn release_mark(&mut self) {
-        drop(self.mark.take());
+    /// Returns true if such a process is known to run.
+    pub(super) fn has_members(&self) -> bool {
+        self.sessions().into_iter().any(|session| !session.members().is_empty())
     }
 
-    /// Returns the sessions that get signals. It notes the inner ones, which cannot be found when their parents have ended.
+    /// Returns the sessions that get signals. It notes the inner ones, since an orphan that has lost its mark cannot
+    /// be found again.
     fn sessions(&self) -> Vec<ProcessSession> {
         let mut sessions = vec![self.session()];
-        if let Some(inner) = &self.inner {
-            let mut inner = inner.lock().unwrap_or_else(PoisonError::into_inner);
-            inner.extend(self.session().inner());
+        if let Some(mark) = self.mark() {
+            let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+            // The number of an empty session can be given out again.
+            inner.retain(|inner| inner.session().is_some_and(ProcessSession::runs));
+            inner.extend(self.session().inner(mark));
             sessions.extend(inner.iter().filter_map(|inner| inner.session()));
+            sessions.dedup_by_key(|session| session.leader());
         }
         sessions
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use platform::system;
+use platform::{Mark, system};
 use protocol::state::Resources;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -40,7 +40,7 @@ impl Meter {
     }
 
     /// Samples a session until it exceeds the limit. Cancellation safe.
-    pub(super) async fn watch(&mut self, leader: Pid) {
+    pub(super) async fn watch(&mut self, leader: Pid, mark: Option<Mark>) {
         if platform::is_portable() {
             return std::future::pending().await;
         }
@@ -49,7 +49,7 @@ impl Meter {
         while self.excess().is_none() {
             sleep(pause).await;
             let before = *self;
-            let Some((after, cost)) = pacer.run(move || before.sampled(leader)).await else { continue };
+            let Some((after, cost)) = pacer.run(move || before.sampled(leader, mark)).await else { continue };
             *self = after;
             pause = (pause * 3 / 2).min(pacer.interval).max(cost * pacer.rest);
         }
@@ -69,11 +69,11 @@ impl Meter {
     }
 
     /// Returns the meter after one more sample. This may block.
-    fn sampled(mut self, leader: Pid) -> Self {
+    fn sampled(mut self, leader: Pid, mark: Option<Mark>) -> Self {
         if self.cpu_time.is_none() {
             system().raise_oom_scores(leader);
         }
-        let Some(sample) = system().sample(leader) else { return self };
+        let Some(sample) = system().sample(leader, mark) else { return self };
         self.cpu_time = self.cpu_time.max(Some(sample.cpu_time));
         self.peak_memory = self.peak_memory.max(sample.memory_min);
         // The exact amount is expensive. It matters only if it may exceed the limit, or be clearly above the peak.

@@ -10,8 +10,8 @@
 //!   handler is dropped for any other reason, the session is killed at once.
 //! * A session that is seen with more memory than its task has asked for is killed at once, and the task fails.
 //! * The filters that a script has started for its own output get no SIGTERM.
-//! * Only a process that has left the session, or was kept, outlives the attempt. If the task has resources, one that has
-//!   left is stopped, too, as long as its parent belongs to the command.
+//! * Only a process that has left the session, or was kept, outlives the attempt. If the task has resources, none does on
+//!   Linux: all descendants count as part of the session, and the attempt waits for those that are kept.
 //! * On Linux, a command is also killed when the process of its node is killed. In the binary, so are all processes in
 //!   its session, and all its descendants if the task has resources (see `janitor`).
 //! * An output that may lack its beginning or its end has a [`Cut`].

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
-use super::group::{self, Cause, End, FOREVER, Group, Io, Stop};
+use super::group::{self, Background, Cause, End, FOREVER, Group, Io, Stop};
 use super::leader::{Leader, Outputs};
 use super::place::{Grounds, obstacle};
 use super::{Order, Report};
@@ -149,7 +149,12 @@ impl Runner {
         place.note.iter().for_each(|note| log.write_now(note.as_bytes()));
         let (leader, input, outputs) = Leader::start(command, has_resources, self.janitor(), abort)
             .map_err(|error| self.refusal(order, &error, log))?;
-        Ok((Group { leader, keeps_background: order.keep_background, place }, (input, outputs)))
+        let background = match (order.keep_background, has_resources) {
+            (false, _) => Background::Killed,
+            (true, false) => Background::Kept,
+            (true, true) => Background::Awaited,
+        };
+        Ok((Group { leader, background, place }, (input, outputs)))
     }
 
     /// Returns the failure of a command that could not be started.
