@@ -70,6 +70,25 @@ fn an_orphan_in_another_session_ends_before_its_gpu_passes_on() {
 }
 
 #[test]
+fn the_marks_of_a_nested_worker_are_followed_but_an_ordinary_limit_is_not() {
+    let cluster = node(&["--gpu-ids=4"]);
+    let (spared, holders) = (cluster.ledger("spared"), cluster.ledger("holders"));
+    let limited = |limit: u64, lines| format!("bash <<'ALL' &\nulimit -Sx {limit}\n{lines}sleep 600\nALL\n");
+    submit(&cluster, &[], &format!("{}{}", limited(1024, launch(&spared)), spared.until_open()));
+    let mark = (1 << 62) + u64::from(std::process::id());
+    let script = format!("{}{}wait", limited(1024, String::new()), limited(mark, orphan(&holders)));
+    let cancelled = submit(&cluster, &["--gpus=1"], &script);
+    cluster.until("both daemons run", || spared.lines().len() == 1 && holders.lines().len() == 1);
+    submit(&cluster, &["--gpus=1"], &hold(&holders));
+    run(&cluster, &["task", "cancel", &cancelled]);
+    cluster.until("the next command runs", || holders.lines().len() >= 2);
+    assert_eq!(holders.lines(), ["4", "4"]);
+    holders.open();
+    spared.open();
+    cluster.until("the other daemon ends by itself", || spared.lines().len() == 2);
+}
+
+#[test]
 fn a_task_keeps_its_gpu_for_the_programs_that_it_keeps_in_the_background() {
     let cluster = node(&["--gpu-ids=4"]);
     let holders = cluster.ledger("holders");

@@ -31,8 +31,10 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
 
 /// Returns a session and then its inner sessions, each with its [`members`]. A session is **inner** while one of its
 /// processes has the mark, or is the child of an earlier member. Parents count, too, because a program can lose its mark.
+/// A member may be a worker that gives its own commands other marks, and these count like the first.
 pub(super) fn with_inner(session: Pid, mark: Option<Mark>) -> Vec<(Pid, Vec<Pid>)> {
     let (mut found, mut seen) = (Vec::new(), BTreeSet::from([session]));
+    let mut marks = BTreeSet::from_iter(mark);
     let marked = mark.into_iter().flat_map(marked_sessions);
     let mut unread: Vec<Pid> = marked.filter(|inner| seen.insert(*inner)).chain([session]).collect();
     while let Some(session) = unread.pop().filter(|_| found.len() < SESSIONS_MAX) {
@@ -43,7 +45,9 @@ pub(super) fn with_inner(session: Pid, mark: Option<Mark>) -> Vec<(Pid, Vec<Pid>
             }
         }
         let sessions = threads.into_iter().flat_map(proc::children_of).filter_map(|child| getsid(Some(child)).ok());
-        unread.extend(sessions.filter(|inner| seen.insert(*inner)));
+        let others = members.iter().filter(|_| mark.is_some()).filter_map(|&member| mark_of(member));
+        let marked = others.filter(|other| marks.insert(*other)).flat_map(marked_sessions);
+        unread.extend(sessions.chain(marked).filter(|inner| seen.insert(*inner)));
         found.push((session, members));
     }
     found

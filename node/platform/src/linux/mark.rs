@@ -48,9 +48,10 @@ fn kill_if_marked(id: Pid, marks: &BTreeSet<Mark>) -> bool {
     }
 }
 
+/// Returns `None` for an ordinary limit, which unrelated processes can share.
 pub(super) fn mark_of(id: Pid) -> Option<Mark> {
     let limits = read(&format!("/proc/{id}/limits"));
-    field(&limits, "Max file locks")?.parse().ok().map(Mark)
+    field(&limits, "Max file locks")?.parse().ok().map(Mark).filter(|mark| *mark == Mark::new(mark.number()))
 }
 
 /// Maximum number of searches for new processes during one kill.
