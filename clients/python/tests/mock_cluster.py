@@ -169,6 +169,7 @@ class MockCluster:
         task.update(state="assigned", worker=id, fence=self.fence, attempts=task["attempts"] + 1)
         fields = ("id", "fence", "kind", "once_key", "checkpoint", "resources", "gpu_ids", "env")
         given: dict[str, Any] = {name: task[name] for name in fields if name in task}
+        given.update(task.get("given", {}))
         attempt = f"{task['id']}#{task['attempts']}"
         if task.get("message"):
             given["previous"] = {"number": task["attempts"] - 1, "end": "failed", "message": task["message"]}

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -49,11 +49,16 @@ class Tied:
         if self.process.returncode is None:
             self._kill_group()
 
-    def wait(self) -> int:
-        """Wait for the end of the process, end the rest of its group, and return the exit code. Call this once."""
+    def wait(self, on_end: Callable[[], None] | None = None) -> int:
+        """Wait for the end of the process, end the rest of its group, and return the exit code. Call this once.
+
+        ``on_end`` is called before the group is ended.
+        """
         self._reap_group()
         code = self.process.wait()
         _TIED.discard(self.process.pid)
+        if on_end is not None:
+            on_end()
         self._kill_group()
         self._reap_group()
         _close(self._ours)

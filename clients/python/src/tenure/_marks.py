@@ -28,7 +28,7 @@ class Janitor:
 
     def finish(self) -> None:
         """Kill the descendants, wait for their ends, and end the janitor."""
-        kill_marked({self._mark, self._mark + 1})
+        _sweep(self._mark)
         self._process.kill()
         self._process.wait()
 
@@ -50,13 +50,25 @@ def set_mark(pid: int, mark: int) -> None:
             resource.prlimit(pid, RLIMIT_LOCKS, (mark, resource.prlimit(pid, RLIMIT_LOCKS)[1]))
 
 
-def kill_marked(marks: Collection[int], spared: Collection[int] = ()) -> bool:
-    """Kill the processes with these marks, and wait for their ends. Returns true if there were any."""
-    has_killed = False
-    while sum(_kill(pid) for pid in _process_ids() if pid not in spared and _runs_with(pid, marks)):
-        has_killed = True
+def marked(*marks: int) -> Iterator[int]:
+    """Yield the ids of the running processes with these marks."""
+    return (pid for pid in _process_ids() if _runs_with(pid, marks))
+
+
+def _sweep(mark: int) -> None:
+    """Kill the descendants of an ended process, and wait for their ends. Trackers get time to end by themselves."""
+    while sum(_kill(pid) for pid in marked(mark, mark + 1) if not _is_tracker(pid)):
         time.sleep(PAUSE)
-    return has_killed
+    end = time.monotonic() + TRACKER_TIME
+    while sum((time.monotonic() < end and _is_tracker(pid)) or _kill(pid) for pid in marked(mark, mark + 1)):
+        time.sleep(PAUSE)
+
+
+def _is_tracker(pid: int) -> bool:
+    """Return true for the process of ``multiprocessing`` that removes shared memory after its users have ended."""
+    with suppress(OSError), open(f"/proc/{pid}/cmdline", "rb") as command:
+        return b".resource_tracker import main" in command.read()
+    return False
 
 
 def _process_ids() -> Iterator[int]:
@@ -91,7 +103,7 @@ def _watch(pid: int, mark: int) -> None:
         signal.signal(kind, signal.SIG_IGN)
     while _runs_with(pid, {mark, mark + 1}):
         time.sleep(PAUSE)
-    kill_marked({mark, mark + 1})
+    _sweep(mark)
 
 
 #: The number of the limit, which the module ``resource`` lacks, and its value without a mark.
@@ -100,6 +112,9 @@ UNLIMITED = -1
 
 #: Maximum number of listings in one search for processes.
 SEARCHES_MAX = 16
+
+#: Time in seconds in which a tracker must clean up.
+TRACKER_TIME = 1.0
 
 #: Time in seconds between two checks for the end of a process.
 PAUSE = 0.05

@@ -7,6 +7,7 @@ import os
 import subprocess
 import time
 from contextlib import suppress
+from multiprocessing import forkserver, shared_memory
 from pathlib import Path
 
 import tenure
@@ -24,6 +25,10 @@ def daemon():
 
 
 SHARED = daemon() if VISIBLE == "shared" else None
+KEPT = []
+
+if VISIBLE == "served":
+    forkserver.ensure_running()
 
 
 @tenure.task(retries=0)
@@ -54,3 +59,18 @@ def share():
     with multiprocessing.get_context("forkserver").Pool(1) as pool:
         pool.apply(os.getpid)
     return os.getpid(), SHARED
+
+
+@tenure.task(retries=0)
+def keep_pool(method):
+    KEPT.append(multiprocessing.get_context(method).Pool(1))
+    atexit.register(Path(method).touch)
+    return os.getpid(), KEPT[-1].apply(os.getpid)
+
+
+@tenure.task(retries=0)
+def keep_process():
+    KEPT.append(shared_memory.SharedMemory(create=True, size=1))
+    process = multiprocessing.get_context("forkserver").Process(target=time.sleep, args=(90,))
+    process.start()
+    return process.pid, KEPT[-1].name

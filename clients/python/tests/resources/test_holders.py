@@ -29,12 +29,14 @@ class Holders(RealCluster):
         self.client = self.stack.enter_context(tenure.Client(self.cluster.nodes))
         self.stack.enter_context(_environment({"TENURE_NODES": self.cluster.nodes[0]}))
 
-    def give(self, gpus: str, kind: str, *args: Any) -> tenure.Task[Any]:
+    def give(self, gpus: str, kind: str, *args: Any, **given: Any) -> tenure.Task[Any]:
         """Submit a task whose attempts get these GPUs."""
         task, ids = self.client.submit("not yet", *args, retries=0), gpus.split(",")
         env = {"CUDA_VISIBLE_DEVICES": gpus, "TENURE_TASK_CPUS": "1"}
         with self.cluster.changed:
-            self.cluster.tasks[task.id].update(kind=kind, resources={"gpus": len(ids)}, gpu_ids=ids, env=env)
+            self.cluster.tasks[task.id].update(
+                kind=kind, resources={"gpus": len(ids)}, gpu_ids=ids, env=env, given=given
+            )
             self.cluster.changed.notify_all()
         return task
 
@@ -89,6 +91,35 @@ class Holders(RealCluster):
         assert first == second and is_alive(first[1])
         self.give("shared,a", "look").result(60)
         assert not is_alive(first[1])
+
+    @on_linux
+    def test_a_child_with_a_pool_exits_before_the_result(self) -> None:
+        self.start_processes()
+        for method in ("fork", "spawn", "forkserver"):
+            assert not any(map(is_alive, self.give("a", "keep_pool", method).result(20)))
+            assert (self.folder / method).exists()
+
+    @on_linux
+    def test_a_replaced_child_leaves_no_shared_memory(self) -> None:
+        self.start_processes()
+        memory = Path("/dev/shm", self.give("a", "keep_process").result(60)[1])
+        self.stack.callback(memory.unlink, missing_ok=True)
+        self.give("a", "look").result(60)
+        assert not memory.exists()
+
+    @on_linux
+    def test_a_process_from_an_earlier_fork_server_ends_before_the_result(self) -> None:
+        self.start_processes()
+        pid, name = self.give("served", "keep_process").result(60)
+        self.stack.callback(Path("/dev/shm", name).unlink, missing_ok=True)
+        assert not is_alive(pid)
+
+    def test_an_attempt_with_a_time_limit_does_not_await_the_exit_of_a_holder(self) -> None:
+        self.start_processes()
+        self.give("a", "look").result(60)
+        task = self.give("a,b", "look", timeout_ms=400_000, at_most_once=False)
+        self.until(lambda: self.cluster.tasks[task.id]["results"])
+        assert self.cluster.tasks[task.id].get("message") == "no process of the worker is ready for it"
 
     def test_a_process_is_used_again_until_another_one_needs_its_gpu(self) -> None:
         self.start_processes()

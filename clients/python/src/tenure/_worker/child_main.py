@@ -9,15 +9,16 @@ import signal
 import socket
 import sys
 import threading
+import time
 import traceback
 from types import ModuleType
 
 from .._clock import now
-from .._marks import kill_marked, set_mark
+from .._marks import marked, set_mark
 from ..attempts import CURRENT, Stopped
 from . import capture, modules, programs, signals
 from .job import Job
-from .messages import Broken, Channel, Interrupt, Lease, Memory, Message, Outcome, Retire, Setup, Start
+from .messages import Broken, Channel, Interrupt, Lease, Leftovers, Memory, Message, Outcome, Setup, Start
 from .runner import Runner
 from .work import Work, raise_stopped
 
@@ -95,17 +96,27 @@ class _ProcessRunner(Runner):
             self._lease = message.until
         if self._setup.mark and isinstance(message, Start) and message.gpu_ids:
             self._has_gpus = True  # Such an attempt is alone in its process.
-            set_mark(os.getpid(), self._setup.mark + 1)
+            _mark_new_programs(self._setup.mark + 1)
         if isinstance(message, Interrupt) and (job := self.jobs.get(message.fence)):
             threading.Thread(target=self._interrupt, args=(job,), name="tenure-interrupt", daemon=True).start()
         super().handle(message)
 
     def end(self, outcome: Outcome) -> None:
         if self._has_gpus and (mark := self._setup.mark):
-            set_mark(os.getpid(), mark)
-            if kill_marked({mark + 1}, programs.helpers()):
-                self.channel.send(Retire())  # A cached pool or model may depend on these programs.
+            _mark_new_programs(mark)
+            if any(marked(mark + 1)):
+                threading.Thread(target=self._leave, args=(outcome,), name="tenure-leave", daemon=True).start()
+                return
         self.channel.send(*([Memory(_resident_memory())] if self._setup.measures_memory else []), outcome)
+
+    def _leave(self, outcome: Outcome) -> None:
+        """Send the last outcome, and limit the exit that the supervisor then orders, which may wait for the programs.
+
+        They are killed only after this process. A pool would replace its workers, or wait for their locks.
+        """
+        self.channel.send(Leftovers(), outcome)
+        time.sleep(LEAVE_TIME)
+        os.kill(os.getpid(), signal.SIGKILL)
 
     def _interrupt(self, job: Job) -> None:
         """Interrupt a function and its work. If that hits other code, the supervisor ends the process."""
@@ -129,6 +140,12 @@ class _ProcessRunner(Runner):
             raise Stopped
 
 
+def _mark_new_programs(mark: int) -> None:
+    """Set the mark that programs inherit from this process or its fork server."""
+    for pid in (os.getpid(), *programs.helpers()):
+        set_mark(pid, mark)
+
+
 def _end_group() -> None:
     os.killpg(0, signal.SIGKILL)
 
@@ -143,6 +160,9 @@ def _resident_memory() -> int:
         # Other systems tell only the peak.
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
 
+
+#: Time in seconds for the exit after an attempt that has left programs. Its report waits for that.
+LEAVE_TIME = 1.0
 
 #: Time in seconds between two looks at the lease. A wait does not count a suspend of the machine.
 LOOK = 0.25

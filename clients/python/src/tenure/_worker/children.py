@@ -195,9 +195,7 @@ class ChildProcess(Child):
         return messages is not None
 
     def _wait(self) -> None:
-        self._tied.wait()
-        if self._janitor is not None:
-            self._janitor.finish()
+        self._tied.wait(self._janitor.finish if self._janitor else None)
         self._stop_reading()
 
 

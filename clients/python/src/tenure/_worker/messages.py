@@ -188,8 +188,8 @@ class Suspension(NamedTuple):
     pause: str | None
 
 
-class Retire(NamedTuple):
-    """The child must get no more attempts."""
+class Leftovers(NamedTuple):
+    """The attempt whose outcome follows has left programs. It lasts until they have ended with the child."""
 
 
 class Memory(NamedTuple):
@@ -224,7 +224,7 @@ Message = Union[
     Failed,
     Suspension,
     Memory,
-    Retire,
+    Leftovers,
 ]
 _TYPES: tuple[Any, ...] = Message.__args__  # type: ignore[attr-defined]
 _NUMBERS = {cls: number for number, cls in enumerate(_TYPES)}

@@ -28,13 +28,13 @@ from ..messages import (
     Failed,
     Interrupt,
     Lease,
+    Leftovers,
     Memory,
     Message,
     Output,
     Progress,
     Ready,
     Request,
-    Retire,
     Start,
     Stop,
     Suspended,
@@ -125,7 +125,7 @@ class Pool:
         if child is None:
             return False
         state = self._children[child]
-        if not state.is_ready and not self._may_await_process(run.start):
+        if not state.is_ready and not self._may_await_process(run.start, child):
             state.expected = run.start.task
             return False
         child.stage(*([] if state.runs else [Lease(self._lease)]), run.start)
@@ -141,11 +141,12 @@ class Pool:
         child = self._processes.apart() if is_suspect else None
         return child or self._processes.least_busy(lambda state: state.takes_plain) or self._processes.launch()
 
-    def _may_await_process(self, start: Start) -> bool:
+    def _may_await_process(self, start: Start, child: Child) -> bool:
         # Each attempt may get other GPUs, and so need another process. Its task must not be handed back for ever.
         if start.env and (start.previous or {}).get("end") == "not-held":
             return True
-        return not (start.may_repeat and 0 < start.timeout * NEGLIGIBLE < self._processes.start_time)
+        wait = self._processes.start_time + (0.0 if child.is_admitted else EXIT_TIME)
+        return not (start.may_repeat and 0 < start.timeout * NEGLIGIBLE < wait)
 
     def renew(self, until: float) -> None:
         """Let functions run until this time."""
@@ -168,7 +169,7 @@ class Pool:
     def recall(self, runs: list[Run], why: str, grace: float) -> None:
         """Stop functions, and hand their attempts back when they have ended."""
         for run in runs:
-            if not run.is_stopped:
+            if not run.is_stopped and not run.withheld:
                 run.recalled = why
         self.stop(runs, grace)
 
@@ -179,6 +180,10 @@ class Pool:
         for message in messages:
             if isinstance(message, Output):
                 self._on_output(state, message)
+            elif isinstance(message, (Done, Failed, Suspension)) and state.has_leftovers:
+                with self.changed:
+                    state.runs[message.fence].withheld = message
+                    self._retire(child, state)
             elif isinstance(message, (Done, Failed, Suspension)):
                 with self.changed:
                     run = self._remove(child, state, message.fence)
@@ -208,12 +213,14 @@ class Pool:
                     self._suspects.note(state.expected, False)
             for run in runs:
                 self._stopping.pop(run, None)
-                if len(runs) > 1 or self._plan.slots > 1 or not state.is_ready:
+                if not run.withheld and (len(runs) > 1 or self._plan.slots > 1 or not state.is_ready):
                     self._suspects.note(run.start.task, state.is_ready)
             self._timers.set()
             self.changed.notify_all()
         for run in runs:
-            if run.is_stopped:
+            if run.withheld:
+                run.end(run.withheld)
+            elif run.is_stopped:
                 run.end(Failed(run.start.fence, "it did not stop, so its process was ended"))
             elif state.env and cannot_start:  # The variables may be the cause, so each attempt might end like this.
                 cause = (state.broken or f"it {end}").strip().rpartition("\n")[2]
@@ -247,9 +254,9 @@ class Pool:
             self._processes.note_ready(state)
         elif isinstance(message, Broken):
             self._processes.note_broken(state, message)
-        elif isinstance(message, Retire) or (
-            isinstance(message, Memory) and message.size > (self._plan.max_memory or message.size)
-        ):
+        elif isinstance(message, Leftovers):
+            state.has_leftovers = True
+        elif isinstance(message, Memory) and message.size > (self._plan.max_memory or message.size):
             self._retire(child, state)
         elif isinstance(message, Progress) and message.fence in state.runs:
             state.runs[message.fence].progress = message

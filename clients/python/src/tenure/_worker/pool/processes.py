@@ -50,6 +50,8 @@ class State:
     #: True if it gets no more attempts.
     is_retiring: bool = False
     is_killed: bool = False
+    #: True if its attempt with GPUs has left programs.
+    has_leftovers: bool = False
     #: The time by which it must have ended, after it was told to.
     exit_at: float | None = None
     #: The last task that was handed back to await its start.
@@ -142,7 +144,7 @@ class Processes:
         self.replenish()
 
     def _dismiss_if_done(self, child: Child, state: State) -> None:
-        if not state.runs and state.exit_at is None:
+        if state.exit_at is None and all(run.withheld for run in state.runs.values()):
             child.send(Exit())
             state.is_retiring = True
             state.exit_at = now() + (EXIT_TIME if state.is_ready else 0.0)

@@ -58,6 +58,8 @@ class Run:
     has_outcome: bool = False
     #: The time in seconds until then.
     duration: float = 0.0
+    #: The outcome that waits for the end of its child and of the programs that it has left.
+    withheld: Outcome | None = None
     #: The oldest task that it waited for at the last heartbeat.
     awaited: str | None = None
     #: The times of the next steps against a function that must stop.
