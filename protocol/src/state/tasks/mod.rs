@@ -534,10 +534,14 @@ impl Tasks {
             self.permits.reserve_key(id, true);
             return self.permits.on_end(id, true);
         }
+        self.free_record_and_followers(id, end);
+        self.permits.on_end(id, is_dead || self.jobs.has(id));
+    }
+
+    fn free_record_and_followers(&mut self, id: TaskId, end: ClusterTime) {
         self.expire_at(end, id);
         self.plans.on_end(id);
         self.pins.on_end(id);
-        self.permits.on_end(id, is_dead || self.jobs.has(id));
     }
 
     /// Lets the record of an ended task expire at `end`, unless it is kept.

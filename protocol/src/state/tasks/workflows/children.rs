@@ -63,7 +63,7 @@ impl Tasks {
     ) -> Result<JobId, Refused> {
         require(part.first == 1, RefusalCode::JOB_GAP, 1)?;
         require(part.total <= MAX_CHILDREN, RefusalCode::MANY_CHILDREN, part.total)?;
-        require(self.ancestors(target.task).count() + 1 < MAX_TREE_LEVELS, RefusalCode::DEEP_TREE, 0)?;
+        require(self.path_to_root(target.task).count() < MAX_TREE_LEVELS, RefusalCode::DEEP_TREE, 0)?;
         part.undo.iter().try_for_each(|by| self.check_step_undo(target, by))?;
         self.workflows.admit(target, &stored.record)?;
         let job = self.jobs.create_owned(target.task, &name, part, target.allowance, step)?;
@@ -94,7 +94,7 @@ impl Tasks {
 
     /// Returns true if the undo task of a step would wait for the stop of this task.
     pub(in crate::state::tasks) fn precedes_undo(&self, id: TaskId) -> bool {
-        std::iter::once(id).chain(self.ancestors(id)).any(|task| self.workflows.has_undos(task))
+        self.path_to_root(id).any(|task| self.workflows.has_undos(task))
     }
 
     /// Returns a child for whose end a task sleeps.
@@ -102,8 +102,13 @@ impl Tasks {
         self.jobs.first_unfinished((self.workflows.awaited_by(id)?.open_job()?, 1))
     }
 
-    fn ancestors(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
-        std::iter::successors(self.jobs.parent_of(id), |task| self.jobs.parent_of(*task)).take(MAX_TREE_LEVELS)
+    /// Returns a task and its ancestors. It reads their records, because a new child is in no job yet.
+    pub(super) fn path_to_root(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
+        let parent = |task: &TaskId| {
+            let record = self.records.get(task)?.record();
+            record.options.is_child().then(|| record.options.unpack())?.parent.map(|parent| parent.task)
+        };
+        std::iter::successors(Some(id), parent).take(MAX_TREE_LEVELS)
     }
 }
 

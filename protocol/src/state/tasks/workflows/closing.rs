@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Workflows;
-use super::bounds::{MAX_STEP_VALUES, MAX_TREE_LEVELS};
+use super::bounds::MAX_STEP_VALUES;
 use super::records::{Standing, StepUndo};
 use crate::mutants::{Bug, is_on};
 use crate::state::Step;
@@ -59,9 +59,7 @@ impl Tasks {
     fn end_closing(&mut self, id: TaskId) {
         self.workflows.take_standing(id);
         self.follow_member(id);
-        self.expire_at(self.expiry_of(id).expect("a closing task has ended"), id);
-        self.plans.on_end(id);
-        self.pins.on_end(id);
+        self.free_record_and_followers(id, self.expiry_of(id).expect("a closing task has ended"));
         self.permits.reserve_key(id, false);
         if !self.is_repeatable(id) {
             self.permits.forget(id);
@@ -77,15 +75,6 @@ impl Tasks {
     pub(in crate::state::tasks) fn keep_of_closing(&self, id: TaskId) -> Duration {
         let path = self.path_to_root(id).take_while(|_| self.workflows.is_closing(id));
         path.filter_map(|task| Some(self.records.get(&task)?.record().spec().keep)).max().unwrap_or_default()
-    }
-
-    /// Returns a task and its ancestors. It reads their records, because a new child is in no job yet.
-    fn path_to_root(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
-        let parent = |task: &TaskId| {
-            let record = self.records.get(task)?.record();
-            record.options.is_child().then(|| record.options.unpack())?.parent.map(|parent| parent.task)
-        };
-        std::iter::successors(Some(id), parent).take(MAX_TREE_LEVELS)
     }
 
     /// Submits the undo task of the last step that has one. Returns false if there is none.
