@@ -353,4 +353,8 @@ deliberate_bugs! {
     ClosesWithoutKey,
     /// Lets a replay take over steps that were undone (W9).
     ReplaysUndoneSteps,
+    /// Gives a child of a replay the once key of one whose steps were undone (W12).
+    ReusesUndoneKeys,
+    /// Gives all children of a replay new once keys (W12).
+    RenewsChildKeys,
 }

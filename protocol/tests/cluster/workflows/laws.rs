@@ -1,4 +1,4 @@
-//! The laws of workflows (W1 to W11). They follow the log, and compare the state with `model` after each command.
+//! The laws of workflows (W1 to W12). They follow the log, and compare the state with `model` after each command.
 //!
 //! The work of a task is **over** when it has ended and stopped, its steps are undone, and the work of its children is
 //! over.
@@ -27,6 +27,8 @@ pub struct Laws {
     pub open: BTreeSet<TaskId>,
     /// The tasks that have ended during an attempt, and so with their keys.
     ended_with_key: BTreeSet<TaskId>,
+    /// The children at each place, oldest first.
+    places: BTreeMap<Place, Vec<TaskId>>,
     /// The names of the jobs of steps.
     jobs: BTreeSet<String>,
     /// The number of the effects of all stored steps.
@@ -35,6 +37,16 @@ pub struct Laws {
     pub woken: u64,
     /// The number of steps that were undone.
     pub undone: u64,
+}
+
+/// The facts that a child shares with its repetitions in the replays of its root.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    first_root: TaskId,
+    parent_key: Option<String>,
+    step: String,
+    number: usize,
+    input: Vec<u8>,
 }
 
 impl Laws {
@@ -52,6 +64,7 @@ impl Laws {
             Command::Client { operation: Operation::Step { task, name, action }, .. } => {
                 self.follow_step((*task, name), action, answer, state)?;
                 self.follow_children((*task, name), action, answer, changes)?;
+                self.children_have_their_keys((*task, name), changes, state)?;
             }
             Command::Expire { before } => {
                 self.end_waits(state.time().min(*before), state);
@@ -146,7 +159,8 @@ impl Laws {
         let resumes = options.resumes.as_ref().map(|first| first.task);
         require(resumes == task.resumes, || format!("W9 {id} has the keys of {resumes:?}, not {:?}", task.resumes))?;
         let parent = options.parent.filter(|_| options.is_child).map(|parent| parent.task);
-        self.tasks.insert(id, Task { parent, limits: found.plan.limits.clone(), ..task });
+        let key = options.child_key.as_ref().map(|key| key.text(""));
+        self.tasks.insert(id, Task { parent, key, limits: found.plan.limits.clone(), ..task });
         self.open.insert(id);
         if dead.is_some() {
             self.compare_steps(id, state).map_err(|why| format!("W9 a replay has other steps: {why}"))?;
@@ -215,6 +229,34 @@ impl Laws {
             }
         }
         require(step.children.len() == expected, || format!("W6 {id} has {step:?} after {part:?}"))
+    }
+
+    /// Checks that a new child has the key of an earlier one at its place, unless that key was undone (W12).
+    fn children_have_their_keys(
+        &mut self,
+        (id, name): (TaskId, &str),
+        changes: &[ClusterChange],
+        state: &State,
+    ) -> Verdict {
+        let Some(step) = self.tasks.get(&id).and_then(|task| task.steps.get(name)) else { return Ok(()) };
+        let root = self.root_of(id);
+        let first_root = self.tasks[&root].resumes.unwrap_or(root);
+        let is_new =
+            |child: TaskId| changes.iter().any(|it| matches!(it, ClusterChange::Submitted(new) if *new == child));
+        for (number, &child) in step.children.iter().enumerate().filter(|it| is_new(*it.1)) {
+            let input = definition(state, child).ok_or("I4 a new task has no record")?.spec.payload.to_vec();
+            let place =
+                Place { first_root, parent_key: self.tasks[&id].key.clone(), step: name.to_owned(), number, input };
+            let (key, earlier) = (&self.tasks[&child].key, self.places.entry(place).or_default());
+            let undone = earlier.iter().find(|it| self.tasks[*it].is_undone() && self.tasks[*it].key == *key);
+            require(undone.is_none(), || format!("W12 {child} has the key of the undone {undone:?}"))?;
+            let kept = earlier.last().filter(|it| !self.tasks[*it].is_undone());
+            require(kept.is_none_or(|it| self.tasks[it].key == *key), || {
+                format!("W12 {child} lacks the key of {kept:?}")
+            })?;
+            earlier.push(child);
+        }
+        Ok(())
     }
 
     /// Ends the waits whose time has come. The same command may end their task before or after them.
@@ -325,11 +367,15 @@ impl Laws {
     /// Checks that only undo tasks and their descendants start with the key of a closing task (W11).
     fn key_is_not_reserved(&self, id: TaskId) -> Verdict {
         let Some(key) = self.tasks.get(&id).and_then(|task| task.limits.one_per.as_ref()) else { return Ok(()) };
-        let root = std::iter::successors(Some(id), |task| self.tasks[task].parent).last();
-        let is_undoing = self.tasks.values().any(|task| task.undone_by == root);
+        let root = self.root_of(id);
+        let is_undoing = self.tasks.values().any(|task| task.undone_by == Some(root));
         let mut closing = self.open.intersection(&self.ended_with_key).filter(|other| !self.is_over(**other));
         let holder = closing.find(|other| self.tasks[*other].limits.one_per.as_ref() == Some(key));
         require(is_undoing || holder.is_none(), || format!("W11 {id} starts with the key of the closing {holder:?}"))
+    }
+
+    fn root_of(&self, id: TaskId) -> TaskId {
+        self.tasks[&id].parent.map_or(id, |parent| self.root_of(parent))
     }
 
     fn is_over(&self, id: TaskId) -> bool {

@@ -30,6 +30,8 @@ pub struct Task {
     /// The task whose keys its steps have, if that is another one.
     pub resumes: Option<TaskId>,
     pub limits: TaskLimits,
+    /// Its once key, if it is a child.
+    pub key: Option<String>,
 }
 
 /// One step.
@@ -121,6 +123,11 @@ impl Task {
     /// Returns true if it has ended, and no attempt of it may run.
     pub fn has_stopped(&self) -> bool {
         self.end.is_some() && self.stopping.is_none()
+    }
+
+    /// Returns true if it has ended, and steps of it are or will be undone.
+    pub fn is_undone(&self) -> bool {
+        self.end.is_some() && (self.undone_by.is_some() || !self.undos.is_empty())
     }
 
     pub fn children(&self) -> impl Iterator<Item = TaskId> {

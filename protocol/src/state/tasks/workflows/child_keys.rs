@@ -15,6 +15,7 @@
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
+use crate::mutants::{Bug, is_on};
 use crate::state::TaskDefinition;
 use crate::state::bounds::{MAX_EXPIRED_AT_ONCE, PLAN_BYTES};
 use crate::state::digest::{Tag, fingerprint};
@@ -77,7 +78,7 @@ impl Tasks {
 
     /// Begins the next round at the place of a task that ends, if it is a child whose steps are about to be undone.
     pub(in crate::state::tasks) fn retire_child_key(&mut self, id: TaskId) {
-        if self.workflows.has_undos(id) {
+        if self.workflows.has_undos(id) && !is_on(Bug::ReusesUndoneKeys) {
             let key = self.records[&id].record().options.child_key();
             if let Some(ChildKey { line, place, round, .. }) = key {
                 self.put_round(line, place, round.saturating_add(1));
@@ -150,7 +151,8 @@ impl Row for Round {
 fn key_of_parent(record: &Record) -> ChildKey {
     record.options.child_key().unwrap_or_else(|| {
         let own = (record.id(), &record.spec().once_key);
-        let (line, given) = record.options.resumes().map_or(own, |first| (first.task, &first.once_key));
+        let first = record.options.resumes().filter(|_| !is_on(Bug::RenewsChildKeys));
+        let (line, given) = first.map_or(own, |first| (first.task, &first.once_key));
         let is_local = given.is_none();
         ChildKey { line, is_local, place: place_of(&(given, is_local.then_some(line))), round: 0 }
     })
