@@ -357,4 +357,6 @@ deliberate_bugs! {
     ReusesUndoneKeys,
     /// Gives all children of a replay new once keys (W12).
     RenewsChildKeys,
+    /// Lets the next run of a schedule begin while one sleeps (W13).
+    RunsBesideSleepingRun,
 }

@@ -146,6 +146,7 @@ const OF_STEPS: &[(Bug, &str, &str)] = &[
     (Bug::ReplaysUndoneSteps, "W9", include_str!("scripts/steps/w9_a_replay_takes_steps_over.txt")),
     (Bug::ReusesUndoneKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
     (Bug::RenewsChildKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
+    (Bug::RunsBesideSleepingRun, "W13", include_str!("scripts/steps/w13_a_run_keeps_the_key_of_its_schedule.txt")),
 ];
 
 /// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans

@@ -7,8 +7,8 @@
 //!
 //! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick than
 //!   the expected one changes nothing.
-//! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`]. A run by hand
-//!   may begin between two attempts of another run, but it waits for the end of the last task if that has steps.
+//! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`]. A run may begin
+//!   between two attempts of another one, unless that one has reserved the key of the schedule with a step (W13).
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
 
 mod details;
@@ -410,10 +410,7 @@ impl Schedules {
             })?,
             ScheduleOperation::Run(name) => {
                 let mut record = self.record(name)?;
-                // A task with steps returns its `one_per` key whenever it sleeps.
-                let is_serial = record.schedule.overlap != Overlap::Parallel;
-                let after = record.running(to.tasks).filter(|task| is_serial && to.tasks.workflows.has_steps(*task));
-                let submitted = to.submit(name, record.schedule.task(name, None, after))?;
+                let submitted = to.submit(name, record.schedule.task(name, None, None))?;
                 // Later ticks take care of the task that still runs.
                 if record.running(to.tasks).is_none() {
                     record.last_task = Some(submitted.task);

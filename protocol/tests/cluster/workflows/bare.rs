@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use protocol::state::{
     Answer, ClusterChange, Command, Counted, JobTask, MasterCommand, NewChildren, Operation, Outcome, Query,
-    RefusalCode, Refused, ReleaseCause, Stalls, State, StepAction, StepOutcome, StepRecord, Suspension, When,
+    RefusalCode, Refused, ReleaseCause, ScheduleDefinition, ScheduleOperation, Stalls, State, StepAction, StepOutcome,
+    StepRecord, Suspension, Timing, When,
 };
-use protocol::{Attempt, ClusterTime, Epoch, Fence, Seq, SessionId, TaskId};
+use protocol::{Attempt, ClusterTime, Epoch, Fence, Seq, SessionId, TaskId, UnixTime};
 
 use super::laws::{Laws, records};
 use super::programs::{COUNTER, KIND, LIMIT, failure, set_limit, store, store_error, undo_task, undone_step, workflow};
@@ -127,6 +128,15 @@ impl BareWorkflows {
     fn request(&mut self, words: &Words) -> Command {
         let operation = match words.plain[0] {
             "submit" => submission(words),
+            "schedule" => {
+                let schedule = Box::new(ScheduleDefinition::new(Timing::Every(time("3600s")), workflow("root")));
+                Operation::Schedule(ScheduleOperation::Define {
+                    name: words.plain[1].to_owned(),
+                    schedule,
+                    next: UnixTime(0),
+                })
+            }
+            "run" => Operation::Schedule(ScheduleOperation::Run(words.plain[1].to_owned())),
             "cancel" => Operation::Cancel { task: task_in(words), reason: String::new() },
             "replay" => {
                 let dead = definition(&self.state, task_in(words)).expect("the task has a record");

@@ -1,4 +1,4 @@
-//! The laws of workflows (W1 to W12). They follow the log, and compare the state with `model` after each command.
+//! The laws of workflows (W1 to W13). They follow the log, and compare the state with `model` after each command.
 //!
 //! The work of a task is **over** when it has ended and stopped, its steps are undone, and the work of its children is
 //! over.
@@ -160,7 +160,8 @@ impl Laws {
         require(resumes == task.resumes, || format!("W9 {id} has the keys of {resumes:?}, not {:?}", task.resumes))?;
         let parent = options.parent.filter(|_| options.is_child).map(|parent| parent.task);
         let key = options.child_key.as_ref().map(|key| key.text(""));
-        self.tasks.insert(id, Task { parent, key, limits: found.plan.limits.clone(), ..task });
+        let schedule = options.schedule.clone();
+        self.tasks.insert(id, Task { parent, key, schedule, limits: found.plan.limits.clone(), ..task });
         self.open.insert(id);
         if dead.is_some() {
             self.compare_steps(id, state).map_err(|why| format!("W9 a replay has other steps: {why}"))?;
@@ -364,14 +365,19 @@ impl Laws {
         require(taken <= holders, || format!("W4 {taken} permits are taken, and {holders} tasks may have one"))
     }
 
-    /// Checks that only undo tasks and their descendants start with the key of a closing task (W11).
+    /// Checks that only undo tasks and their descendants start with the key of a closing task (W11), or with that of
+    /// another run that has begun (W13).
     fn key_is_not_reserved(&self, id: TaskId) -> Verdict {
         let Some(key) = self.tasks.get(&id).and_then(|task| task.limits.one_per.as_ref()) else { return Ok(()) };
         let root = self.root_of(id);
         let is_undoing = self.tasks.values().any(|task| task.undone_by == Some(root));
         let mut closing = self.open.intersection(&self.ended_with_key).filter(|other| !self.is_over(**other));
         let holder = closing.find(|other| self.tasks[*other].limits.one_per.as_ref() == Some(key));
-        require(is_undoing || holder.is_none(), || format!("W11 {id} starts with the key of the closing {holder:?}"))
+        require(is_undoing || holder.is_none(), || format!("W11 {id} starts with the key of the closing {holder:?}"))?;
+        let mut runs =
+            self.open.iter().filter(|run| **run != root && self.tasks[*run].is_begun_run() && !self.is_over(**run));
+        let run = runs.find(|run| self.tasks[*run].limits.one_per.as_ref() == Some(key));
+        require(is_undoing || run.is_none(), || format!("W13 {id} starts between the steps of {run:?}"))
     }
 
     fn root_of(&self, id: TaskId) -> TaskId {

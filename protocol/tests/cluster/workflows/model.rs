@@ -26,6 +26,7 @@ pub struct Task {
     /// The step at which its last attempt was suspended.
     pub awaits: Option<String>,
     pub is_paused: bool,
+    pub schedule: Option<String>,
     pub parent: Option<TaskId>,
     /// The task whose keys its steps have, if that is another one.
     pub resumes: Option<TaskId>,
@@ -128,6 +129,13 @@ impl Task {
     /// Returns true if it has ended, and steps of it are or will be undone.
     pub fn is_undone(&self) -> bool {
         self.end.is_some() && (self.undone_by.is_some() || !self.undos.is_empty())
+    }
+
+    /// Returns true if it has the key of its schedule, and an attempt has reached a step.
+    pub fn is_begun_run(&self) -> bool {
+        let has_key =
+            self.schedule.as_ref().is_some_and(|name| self.limits.one_per == Some(format!("{name}/schedule")));
+        has_key && self.steps.values().any(|step| step.has_begun)
     }
 
     pub fn children(&self) -> impl Iterator<Item = TaskId> {

@@ -4,7 +4,7 @@
 //! only then, so it takes no slot before. Permits that become free are given away in the same log entry, as far as
 //! its share of the work reaches. `Expire` does the rest.
 
-use super::permits::{LimitedTask, PermitSeat, Stage, Window};
+use super::permits::{LimitedTask, PermitSeat, Rank, Stage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
 use crate::state::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::state::tasks::Tasks;
@@ -135,7 +135,12 @@ impl Tasks {
 
     fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<PermitSeat>) {
         task.seat = seat;
-        task.is_undoing = task.one_per.is_some() && task.stage != Stage::Dead && self.is_undoing(id);
+        let key = task.one_per.as_deref().filter(|_| task.stage != Stage::Dead);
+        task.rank = match key {
+            Some(_) if self.is_undoing(id) => Rank::Undoing,
+            Some(key) if self.belongs_to_begun_run(id, key) => Rank::Begun,
+            _ => Rank::Plain,
+        };
         if let Some(stored) = self.records.get(&id) {
             let need = stored.record().need();
             // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.

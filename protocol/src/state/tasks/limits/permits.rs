@@ -10,7 +10,8 @@
 //! Of the tasks with the same key ([`TaskLimits::one_per`]), one runs at a time. Only the first of them stands in the
 //! lines of the limits, and none while one of them runs. So a busy key holds no other tasks up.
 //!
-//! A closing task reserves its key: only undo tasks and their descendants get it, and they come first (W11).
+//! A task may reserve its key for the tasks of a [`Rank`] and above: a closing task for undo tasks (W11), and the run of
+//! a schedule for itself (W13). Higher ranks come first, so a task that a reservation keeps out blocks none that it admits.
 //!
 //! `recall` takes permits back from tasks that still wait for a worker. `gates` keeps them from members of a full job.
 //!
@@ -67,13 +68,25 @@ pub(in crate::state) struct LimitedTask {
     /// The job of the task, from its record. A task that has only a key needs no gate, and has none here.
     #[serde(skip)]
     job: Option<JobId>,
-    /// True if it has a key, is not dead, and is an undo task or a descendant of one.
+    /// Its rank, from its record, its steps and its ancestors.
     #[serde(skip)]
-    pub(in crate::state::tasks) is_undoing: bool,
+    pub(in crate::state::tasks) rank: Rank,
 }
 
-/// The place of a task among those with its key: undoing tasks first, then by priority, then by age.
-type Place = (Reverse<(bool, i32)>, TaskId);
+/// The precedence of a task among those with its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(in crate::state::tasks) enum Rank {
+    /// Any other task, and each one that is dead or has no key.
+    #[default]
+    Plain,
+    /// The run of a schedule that has reached a step, or a descendant of it. It reserves the key of that schedule.
+    Begun,
+    /// An undo task, or a descendant of one.
+    Undoing,
+}
+
+/// The place of a task among those with its key: by rank, then by priority, then by age.
+type Place = (Reverse<(Rank, i32)>, TaskId);
 
 /// The stage of a task that names limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -128,8 +141,8 @@ pub(in crate::state::tasks) struct Permits {
     keyed: OrdSet<(Arc<str>, Place)>,
     /// The keys of the tasks that have their permits.
     busy: OrdMap<Arc<str>, TaskId>,
-    /// The keys of the closing tasks whose attempts have stopped.
-    reserved: OrdSet<(Arc<str>, TaskId)>,
+    /// The reserved keys, each with the lowest rank that gets it and the task that reserves it.
+    reserved: OrdSet<(Arc<str>, Reverse<Rank>, TaskId)>,
     ready: OrdSet<Position>,
     /// The tasks that wait for the time of their next attempt.
     later: OrdSet<(ClusterTime, TaskId)>,
@@ -158,7 +171,7 @@ impl LimitedTask {
             need: Arc::default(),
             tenant: Arc::default(),
             job: None,
-            is_undoing: false,
+            rank: Rank::Plain,
         }
     }
 
@@ -178,7 +191,7 @@ impl LimitedTask {
 
     /// Returns its place among the tasks with its key.
     fn place(&self, id: TaskId) -> Place {
-        (Reverse((self.is_undoing, self.priority)), id)
+        (Reverse((self.rank, self.priority)), id)
     }
 
     fn weight(&self) -> u64 {
@@ -317,6 +330,9 @@ impl Permits {
             return;
         }
         self.backlog += task.weight();
+        if task.rank == Rank::Begun {
+            self.reserve(id, Rank::Begun, true);
+        }
         self.index(id, &task, task.stage, true);
         task.names.iter().for_each(|name| self.change(name, |account| account.named += 1));
         match task.stage {
@@ -392,20 +408,39 @@ impl Permits {
         let Some((before, task)) = self.set_stage(id, Stage::Dead) else { return };
         self.leave(id, &task, before);
         task.names.iter().for_each(|name| self.change(name, |account| account.named -= 1));
+        if task.rank == Rank::Begun {
+            self.reserve(id, Rank::Begun, false);
+        }
         self.needs.remove(&task.need);
         self.backlog -= task.weight();
         self.others += task.weight();
         if !is_repeatable {
             self.forget(id);
-        } else if task.is_undoing {
-            self.edit(id, |task| task.is_undoing = false);
+        } else if task.rank != Rank::Plain {
+            self.edit(id, |task| task.rank = Rank::Plain);
         }
     }
 
     /// Begins or ends the reservation of the key of a closing task, if it has one.
     pub(in crate::state::tasks) fn reserve_key(&mut self, id: TaskId, is_reserved: bool) {
+        self.reserve(id, Rank::Undoing, is_reserved && !is_on(Bug::ClosesWithoutKey));
+    }
+
+    /// Returns the key of a task of the lowest rank.
+    pub(in crate::state::tasks) fn plain_key(&self, id: TaskId) -> Option<&str> {
+        self.tasks.get(&id).filter(|task| task.rank == Rank::Plain)?.one_per.as_deref()
+    }
+
+    /// Lets a running task reserve its key until its end. It is in no line, so its place may change.
+    pub(in crate::state::tasks) fn keep_key(&mut self, id: TaskId) {
+        self.edit(id, |task| task.rank = Rank::Begun);
+        self.reserve(id, Rank::Begun, true);
+    }
+
+    fn reserve(&mut self, id: TaskId, rank: Rank, is_reserved: bool) {
         if let Some(key) = self.tasks.get(&id).and_then(|task| task.one_per.clone()) {
-            self.change_key(&key, |permits| recall::set(&mut permits.reserved, &(key.clone(), id), is_reserved));
+            let entry = (key.clone(), Reverse(rank), id);
+            self.change_key(&key, |permits| recall::set(&mut permits.reserved, &entry, is_reserved));
         }
     }
 
@@ -576,10 +611,11 @@ impl Permits {
         self.tasks.get(&id).filter(|task| self.reserver(task).is_none()).map(|task| task.position(id))
     }
 
-    /// Returns a closing task that keeps this one from its key.
+    /// Returns a task whose reservation keeps this one from its key.
     fn reserver(&self, task: &LimitedTask) -> Option<TaskId> {
-        let key = task.one_per.as_ref().filter(|_| !task.is_undoing && !is_on(Bug::ClosesWithoutKey))?;
-        self.reserved.get_next(&(key.clone(), TaskId(0))).filter(|(found, _)| found == key).map(|(_, id)| *id)
+        let key = task.one_per.as_ref()?;
+        let (found, Reverse(rank), id) = self.reserved.get_next(&(key.clone(), Reverse(Rank::Undoing), TaskId(0)))?;
+        (found == key && task.rank < *rank).then_some(*id)
     }
 
     fn join_lines(&mut self, place: Position) {
@@ -654,6 +690,6 @@ fn first<L: Clone + Ord>(lines: &OrdSet<(L, Position)>, line: &L) -> Option<Posi
 
 /// Returns the first of the tasks in line with a key.
 fn first_of_key(keyed: &OrdSet<(Arc<str>, Place)>, key: &Arc<str>) -> Option<Place> {
-    let begin = (key.clone(), (Reverse((true, i32::MAX)), TaskId(0)));
+    let begin = (key.clone(), (Reverse((Rank::Undoing, i32::MAX)), TaskId(0)));
     keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, place)| *place)
 }

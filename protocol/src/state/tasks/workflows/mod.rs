@@ -23,6 +23,7 @@ mod queries;
 mod records;
 mod replays;
 mod requests;
+mod serial_runs;
 mod steps;
 mod waits;
 

@@ -143,6 +143,7 @@ impl Tasks {
     ///
     /// The task also ceases to end with the session of its submitter, which it may outlast by a year.
     pub(super) fn note_steps(&mut self, id: TaskId, is_progress: bool) {
+        self.keep_key_of_schedule(id);
         let record = self.records[&id].record();
         let resets = is_progress && (record.failures, record.deaths) != (0, 0) && !is_on(Bug::StepsKeepFailures);
         if record.options.has_steps() && !resets {

@@ -1,6 +1,6 @@
 //! The rule of the lines as edges of a wait-for graph, for `deadlocks`.
 
-use super::{Permits, first, first_of_key};
+use super::{Permits, Rank, first, first_of_key};
 use crate::state::tasks::survey::deadlocks::Vertex;
 use crate::types::TaskId;
 
@@ -21,7 +21,11 @@ impl Permits {
 
     /// Returns the task that has a key, or else the one that gets it next.
     pub(in crate::state::tasks) fn turn_of_key(&self, key: &str) -> Option<TaskId> {
-        self.busy.get(key).copied().or_else(|| Some(first_of_key(&self.keyed, &key.into())?.1))
+        self.busy.get(key).copied().or_else(|| {
+            let (_, next) = first_of_key(&self.keyed, &key.into())?;
+            let run = self.reserver(&self.tasks[&next]).filter(|id| self.tasks[id].rank == Rank::Begun);
+            Some(run.unwrap_or(next))
+        })
     }
 
     /// Returns the names of the limits of a task.

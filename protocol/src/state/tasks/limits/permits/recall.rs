@@ -166,7 +166,7 @@ impl Permits {
     pub(super) fn compare_key(&mut self, key: &Arc<str>) {
         let holder = self.busy.get(key).and_then(|id| self.tasks.get(id)).filter(|task| task.stage == Stage::Admitted);
         let is_overtaken = holder.is_some_and(|holder| {
-            first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.is_undoing, holder.priority)))
+            first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.rank, holder.priority)))
         });
         set(&mut self.recalls.overtaken_keys, key, is_overtaken);
     }

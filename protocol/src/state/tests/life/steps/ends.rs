@@ -184,27 +184,6 @@ fn the_undo_task_of_a_sleeper_waits_for_the_holder_of_its_key() {
 }
 
 #[test]
-fn the_next_run_of_a_schedule_waits_for_a_closing_one() {
-    let mut world = limited();
-    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(60 * SECOND), task().into()));
-    world.client(Operation::Schedule(ScheduleOperation::Define {
-        name: "s".into(),
-        schedule,
-        next: UnixTime(DATE + 60_000),
-    }));
-    world.client(Operation::Schedule(ScheduleOperation::Run("s".into())));
-    let (id, fence) = world.grant_next(world.submitted()[0]);
-    world.step(id, "charge", undoing(fence, task()));
-    world.finish(id, fence, failed("no", false));
-    let (by, fence) = world.grant_next(world.submitted()[0]);
-    world.client(Operation::Schedule(ScheduleOperation::Run("s".into())));
-    let next = world.submitted()[0];
-    assert!(!world.state.is_queued(next));
-    world.finish(by, fence, done(""));
-    assert!(world.state.is_queued(next));
-}
-
-#[test]
 fn a_failed_undo_task_lasts_as_long_as_its_task_and_is_reported_until_a_replay_is_done() {
     let mut world = limited();
     let keep = 100_000 * SECOND;

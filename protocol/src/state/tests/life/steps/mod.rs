@@ -1,4 +1,4 @@
-//! Tests of the steps of tasks (W1 to W12). Golden scripts show the rules, and these tests have their edges.
+//! Tests of the steps of tasks (W1 to W13). Golden scripts show the rules, and these tests have their edges.
 
 mod child_keys;
 mod crowds;
@@ -6,6 +6,7 @@ mod ends;
 mod limits;
 mod random;
 mod replays;
+mod serial_runs;
 mod waits;
 
 use super::deadlocks::{limited, under};

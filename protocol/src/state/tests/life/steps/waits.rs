@@ -153,30 +153,3 @@ fn the_first_step_detaches_a_task_from_its_submitter() {
     let Options { attached_to, is_detached, has_steps, .. } = world.details(live.0).definition.options;
     assert_eq!((attached_to, is_detached, has_steps), (None, true, true));
 }
-
-#[test]
-fn a_run_by_hand_waits_for_a_sleeping_run_unless_they_may_overlap() {
-    for overlap in [Overlap::Skip, Overlap::Queue, Overlap::Parallel] {
-        let mut world = limited();
-        let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(60 * SECOND), task().into()));
-        schedule.overlap = overlap;
-        world.client(Operation::Schedule(ScheduleOperation::Define {
-            name: "s".into(),
-            schedule,
-            next: UnixTime(DATE + 60_000),
-        }));
-        let run = |world: &mut World| {
-            world.client(Operation::Schedule(ScheduleOperation::Run("s".into())));
-            world.submitted()[0]
-        };
-        let first = run(&mut world);
-        let live = world.grant_next(first);
-        world.sleep(live, When::In(60 * SECOND));
-        let second = run(&mut world);
-        world.reload();
-        assert_eq!(world.state.is_queued(second), overlap == Overlap::Parallel, "{overlap:?}");
-        world.cancel(first);
-        world.pass(SECOND);
-        assert!(world.state.is_queued(second), "{overlap:?}");
-    }
-}
