@@ -570,14 +570,16 @@ impl State {
         if self.tasks.next_to_give_way(self.quota, self.bytes_beside_tasks()).is_some() {
             return Some(ClusterTime(0));
         }
-        let sessions = [self.clients.sessions().next_expiry(), self.nodes.sessions().next_expiry()];
-        let records = [self.tasks.next_expiry(), self.keys.next_expiry(), self.counters.next_expiry()];
-        sessions
-            .into_iter()
-            .chain(records)
-            .chain([self.joins.next_expiry(), self.schedules.next_retry(), self.actors.next_expiry()])
-            .flatten()
-            .min()
+        super::earliest([
+            self.clients.sessions().next_expiry(),
+            self.nodes.sessions().next_expiry(),
+            self.tasks.next_expiry(),
+            self.keys.next_expiry(),
+            self.counters.next_expiry(),
+            self.joins.next_expiry(),
+            self.schedules.next_retry(),
+            self.actors.next_expiry(),
+        ])
     }
 }
 

@@ -541,3 +541,8 @@ impl Step<'_> {
         *self.revision
     }
 }
+
+/// Returns the earliest of these times. Each command needs it, and a chain of iterators is much slower.
+fn earliest<const N: usize>(times: [Option<ClusterTime>; N]) -> Option<ClusterTime> {
+    times.iter().flatten().copied().min()
+}

@@ -110,7 +110,11 @@ pub(in crate::state) fn recorded<'a>(
     if version < Version::V4 {
         return (Cow::Borrowed(task), PackedOptions::default());
     }
-    let options = given.cloned().unwrap_or_default().or(options_in(task).into());
+    let given = given.cloned().unwrap_or_default();
+    if task.once_key.is_none() && !task.has_encoded_labels() {
+        return (Cow::Borrowed(task), given);
+    }
+    let options = given.or(options_in(task).into());
     if task.has_encoded_labels() {
         return (Cow::Owned(TaskDefinition::from(task.clone()).spec), options);
     }

@@ -79,10 +79,13 @@ impl Tasks {
             self.check_resources(&asked, session, offer)?;
         }
         let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
-        if record.options.defaults() != defaults {
+        let has_other_defaults = record.options.defaults() != defaults;
+        let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
+        if has_other_defaults {
+            self.open_record(attempt.task, unpacked.take())?;
             self.adopt_defaults(attempt.task, defaults)?;
         }
-        let record = self.live_record_mut(attempt.task)?;
+        let record = self.open_record(attempt.task, unpacked)?;
         let (number, fence, since) = (attempt.number, Fence::from(step.grant()), step.time);
         record.attempts = number;
         record.remember(number, fence);

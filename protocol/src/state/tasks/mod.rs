@@ -99,11 +99,11 @@ pub(super) use self::unmet::Unmet;
 use self::unmet::UnmetNeeds;
 pub use self::waiting::{Need, Place, Queue, WaitingTasks};
 use self::workflows::Workflows;
-use super::Step;
 use super::bounds::{MAX_KEY, Share, check_batch, fitting_page, full, page_len};
 use super::compat::{self, PackedOptions};
 use super::digest::Sum;
 use super::image::{Entry, Item};
+use super::{Step, earliest};
 use crate::mutants::{Bug, is_on};
 use crate::state::{ClusterChange, LiveTask, Refused, Resources, Summary};
 use crate::types::{ClusterTime, SessionId, TaskId};
@@ -374,16 +374,15 @@ impl Tasks {
 
     /// Returns the time at which the first record expires, or the first plan or limit has something to do.
     pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
-        let expiry = self.ended.get_min().map(|&(end, _)| end);
-        expiry
-            .into_iter()
-            .chain(self.plans.next_time())
-            .chain(self.pins.next_time())
-            .chain(self.permits.next_time())
-            .chain(self.jobs.next_time())
-            .chain(self.next_time_of_steps())
-            .chain(self.acknowledged.next_time())
-            .min()
+        earliest([
+            self.ended.get_min().map(|&(end, _)| end),
+            self.plans.next_time(),
+            self.pins.next_time(),
+            self.permits.next_time(),
+            self.jobs.next_time(),
+            self.next_time_of_steps(),
+            self.acknowledged.next_time(),
+        ])
     }
 
     /// Writes the counts of tasks into a summary.
@@ -425,7 +424,8 @@ impl Tasks {
         self.inherit_depth(&spec.kind, &mut options);
         let replayed_member = self.inherit_member(&spec, &mut options);
         self.inherit_steps(id, &spec, &mut options);
-        let is_in_doubt = options.unpack().replay_of.is_some_and(|dead| self.doubts.has(Doubt::Replay, dead));
+        let is_in_doubt =
+            !options.is_empty() && options.unpack().replay_of.is_some_and(|dead| self.doubts.has(Doubt::Replay, dead));
         let mut record = Record::new(id, &spec, options, step.grant(), step.time);
         record.seal(&mut self.digest);
         step.changes.push(ClusterChange::Submitted(id));
@@ -452,9 +452,14 @@ impl Tasks {
     /// Returns the record of a task that has not ended, unpacked for a change. The change must end with
     /// [`Tasks::transit`], which packs the record again if possible.
     fn live_record_mut(&mut self, id: TaskId) -> Result<&mut Record, Refused> {
+        self.open_record(id, None)
+    }
+
+    /// Like [`Tasks::live_record_mut`], but reuses a record that was unpacked for reading.
+    fn open_record(&mut self, id: TaskId, unpacked: Option<Record>) -> Result<&mut Record, Refused> {
         let stored = self.records.get_mut(&id).ok_or(Refused::NotFound)?;
         let before = stored.weight(self.weights);
-        if stored.open() {
+        if stored.open(unpacked) {
             let after = stored.weight(self.weights);
             self.bytes = self.bytes - before + after;
             self.backlog = self.backlog - before + after;

@@ -69,11 +69,12 @@ impl StoredTask {
         }
     }
 
-    /// Unpacks the record if the task has not ended. Returns true if the form has changed.
-    pub(super) fn open(&mut self) -> bool {
+    /// Unpacks the record if the task has not ended. Returns true if the form has changed. `unpacked` is the result
+    /// of [`Self::record`], if the caller still has it.
+    pub(super) fn open(&mut self, unpacked: Option<Record>) -> bool {
         let Self::Packed(task) = self else { return false };
         let Head { stage: TaskStage::Pending, .. } = task.head() else { return false };
-        let mut record = task.unpack();
+        let mut record = unpacked.unwrap_or_else(|| task.unpack());
         record.reopen();
         *self = Self::Whole(Arc::new(record));
         true

@@ -32,14 +32,17 @@ impl Tasks {
 
     /// Returns the size that a submission counts for, without the tasks that are recorded already, in bytes.
     pub(in crate::state::tasks) fn weight_of(&self, Submission { tasks, plans, options }: Submission<'_>) -> u64 {
+        let bare = self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + self.bytes_to_inherit(tasks) as u64;
+        if options.is_empty() {
+            return bare;
+        }
         let is_fresh = |place: u32| tasks.get(place as usize).is_some_and(|spec| self.is_fresh(spec));
         let fresh = || options.iter().filter(|(place, _)| is_fresh(**place)).map(|(_, options)| options);
         // Each tenant and each size may need a queue of its own.
         let queues = fresh().filter_map(PackedOptions::tenant).collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
         let sizes: BTreeSet<_> = fresh().filter_map(PackedOptions::resources).collect();
         let queues = queues + sizes.iter().map(|size| QUEUE_BYTES + size.bytes()).sum::<u64>();
-        let options = queues + fresh().map(PackedOptions::size).sum::<usize>() as u64;
-        self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + options + self.bytes_to_inherit(tasks) as u64
+        bare + queues + fresh().map(PackedOptions::size).sum::<usize>() as u64
     }
 
     /// Returns the size that these tasks count for, without those that are recorded already, in bytes.
