@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .errors import TenureError
+from .errors import _UNKNOWN_PATH, TenureError
 
 
 def is_cluster_full(error: TenureError) -> bool:
@@ -13,6 +13,11 @@ def is_cluster_full(error: TenureError) -> bool:
 def is_unknown_field(error: TenureError) -> bool:
     """Return true if a node does not know a field of the request."""
     return "unknown field" in error.message
+
+
+def needs_upgrade(error: TenureError) -> bool:
+    """Return true if the cluster or the node is too old for a request."""
+    return error.message.startswith(("this needs cluster version ", _UNKNOWN_PATH))
 
 
 def is_crash(message: object) -> bool:

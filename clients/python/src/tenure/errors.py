@@ -114,6 +114,9 @@ _CLASSES: Mapping[str, type[TenureError]] = {
     "no-session": Lost,
 }
 
+#: The beginning of the message of a node that lacks a route.
+_UNKNOWN_PATH = "no such path: "
+
 
 def of_problem(status: int, problem: Mapping[str, Any]) -> TenureError:
     """Return the error for a problem document (RFC 9457)."""
@@ -121,7 +124,7 @@ def of_problem(status: int, problem: Mapping[str, Any]) -> TenureError:
     message = str(problem.get("detail") or f"the node answered {status}")
     hint = problem.get("hint")
     is_unknown = message.startswith(("invalid request: unknown field", "unknown parameter"))
-    if is_unknown or (not hint and message.startswith("no such path: ")):
+    if is_unknown or (not hint and message.startswith(_UNKNOWN_PATH)):
         hint = "the node may be older than this package; upgrade it"
     return _CLASSES.get(code, TenureError)(
         message, code=code, hint=hint, maybe_applied=bool(problem.get("maybe_applied"))

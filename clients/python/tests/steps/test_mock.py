@@ -93,7 +93,8 @@ class InThreads(Mocked, cases.InThreads):
         self.until(lambda: any(f"{task.id}#1 three: stopped: Stopped" in line for line in self.notes))
 
     def test_a_value_waits_for_room(self) -> None:
-        self.answer("/store", FULL, FULL)
+        errors = [(500, {"code": "internal"})] * 3
+        self.answer("/store", *errors, FULL, *errors, FULL)
         with self.assertLogs("tenure", "WARNING") as logs:
             self.check_order(flows.order, "room")
         assert SEEN["room"] == ["charge"]

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
 from itertools import chain, islice
 from typing import Any
 
 from .._calls.describe import describe
+from .._compat import needs_upgrade
 from .._http import Transport, escape, may_pass, with_query
 from ..attempts import Attempt, Fatal, Stopped
 from ..batch.jobs import PAGE
@@ -77,8 +77,8 @@ class ClusterStore:
     def _change(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
         try:
             body = {"fence": self._attempt.fence, "name": name, **fields}
-            send = partial(self._insist, "POST", f"{self._path}/{verb}", body)
-            record: Record = (self._until_room(name, send) if verb == "store" else send())["step"]
+            held = name if verb == "store" else None
+            record: Record = self._insist("POST", f"{self._path}/{verb}", body, held=held)["step"]
         except TenureError as error:
             # Another process of the attempt may have used this name since the steps were read.
             if isinstance(error, Conflict):
@@ -87,53 +87,39 @@ class ClusterStore:
             raise _ending(name, error) from None
         return record
 
-    def _until_room(self, name: str, send: Callable[[], Any]) -> Any:
-        """Hold the outcome of a step's code while the cluster is full. After a pause, the code would run again."""
-        pause = ROOM_PAUSE_MIN
-        while True:
-            try:
-                return send()
-            except TenureError as error:
-                if error.code != "quota":
-                    raise
-                if pause == ROOM_PAUSE_MIN:
-                    logging.getLogger("tenure").warning("the step `%s` waits for room: %s", name, error)
-            self._rest(pause)
-            pause = min(2 * pause, ROOM_PAUSE_MAX)
-
-    def _insist(self, method: str, path: str, body: dict[str, Any] | None) -> Any:
+    def _insist(self, method: str, path: str, body: dict[str, Any] | None, *, held: str | None = None) -> Any:
         """Send a request until a node answers, or until the attempt must stop. The code of a step may have run.
 
         A cluster that is too old for steps cannot pause a task either, and the retries would not outlast its upgrade.
+        The outcome of the step ``held`` also waits while the cluster is full. After a pause, its code would run again.
         """
-        pause, refusals, is_noted = PAUSE_MIN, 0, False
+        pause, refusals = 0.0, 0
+        noted: set[str] = set()
         while True:
             try:
                 return self._connect().send(method, path, body, repeatable=True, once=True).json()
             except TenureError as error:
-                if not _needs_upgrade(error):
+                note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
+                if needs_upgrade(error):
+                    note = "the step waits for an upgrade"
+                elif held is not None and error.code == "quota":
+                    note, shortest, longest = f"the step `{held}` waits for room", ROOM_PAUSE_MIN, ROOM_PAUSE_MAX
+                    refusals = 0
+                else:
                     refusals += not isinstance(error, Unavailable)
                     if not may_pass(error) or refusals > REFUSALS_MAX:
                         raise
-                elif not is_noted:
-                    is_noted = True
-                    logging.getLogger("tenure").warning("the step waits for an upgrade: %s", error)
-            self._rest(pause)
-            pause = min(2 * pause, PAUSE_MAX)
-
-    def _rest(self, seconds: float) -> None:
-        if self._attempt.stopped.wait(seconds) or self._attempt._has_ended:
-            raise Stopped
+                if note and note not in noted:
+                    noted.add(note)
+                    logging.getLogger("tenure").warning("%s: %s", note, error)
+            pause = min(max(2 * pause, shortest), longest)
+            if self._attempt.stopped.wait(pause) or self._attempt._has_ended:
+                raise Stopped
 
 
 def describe_undo(undo: Call[Any]) -> dict[str, Any]:
     """Return the description of an undo task. It waits for nothing, so some options of its decorator do not apply."""
     return {name: value for name, value in describe(undo, way="undo").items() if not name.startswith(_NOT_FOR_UNDO)}
-
-
-def _needs_upgrade(error: TenureError) -> bool:
-    """Return true if the cluster or the node is too old for a request. Nodes tell that only by their text."""
-    return str(error).startswith(("this needs cluster version ", "no such path: "))
 
 
 def _ending(name: str, error: TenureError) -> BaseException:
