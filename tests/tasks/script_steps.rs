@@ -16,6 +16,7 @@ fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
     the_step_of_an_outside_worker_is_undone(&cluster);
     an_undo_command_has_the_variables_of_its_task_and_fails_at_others(&cluster);
     the_command_of_a_step_gets_a_signal_once(&cluster);
+    a_command_in_its_own_group_gets_the_signal_of_a_stop_once(&cluster);
     a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(&cluster);
 }
 
@@ -107,6 +108,28 @@ fn the_command_of_a_step_gets_a_signal_once(cluster: &TestCluster) {
     let order = json!({ "command": ["sh", "-c", script, BINARY, SIGNALLED] });
     let task = cluster.submit(NewTask::new("exec", &order));
     assert_eq!(out(&ask(cluster, &["task", "wait", &task])), "group\nparent");
+}
+
+/// A command that runs its three arguments: when its parent watches it, at each SIGTERM, and at its end.
+const STOPPED: &str = r#"
+trap 'eval "$1"; got=1' TERM
+head -c 200000 /dev/zero; sleep 0.5
+eval "$0"
+until [ "$got" ]; do sleep 0.05; done
+sleep 0.5
+eval "$2"
+"#;
+
+fn a_command_in_its_own_group_gets_the_signal_of_a_stop_once(cluster: &TestCluster) {
+    let events = cluster.ledger("stopped");
+    let [ready, signal, end] = ["ready", "signal", "end"].map(|event| events.append(event));
+    let script = r#"exec "$0" step apart -- perl -e 'setpgrp; exec @ARGV' sh -c "$@" >/dev/null"#;
+    let order = json!({ "command": ["sh", "-c", script, BINARY, STOPPED, ready, signal, end] });
+    let task = cluster.submit(NewTask::new("exec", &order));
+    cluster.until("the command runs", || !events.lines().is_empty());
+    ask(cluster, &["task", "cancel", &task]);
+    cluster.until("the command has ended", || events.lines().len() >= 3);
+    assert_eq!(events.lines(), ["ready", "signal", "end"]);
 }
 
 fn a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(cluster: &TestCluster) {

@@ -9,12 +9,12 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getpgid, getpgrp};
+use nix::unistd::Pid;
 use protocol::state::bounds::MAX_STEP_VALUE;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-use super::probe::Probe;
+use super::probe::Probes;
 use crate::shell::exit::Exit;
 use crate::shell::output::Output;
 use crate::shell::signals::Interrupts;
@@ -99,8 +99,8 @@ fn start(
 async fn wait(child: &mut Child, interrupts: &mut Interrupts) -> io::Result<(Exit, Option<Exit>)> {
     let mut last = None;
     loop {
-        // It starts after the command, so it gets no signal that the command has missed. Without it, all are passed on.
-        let probe = Probe::start();
+        // They start after the command, so they get no signal that the command has missed.
+        let probes = Probes::start();
         let interrupt = tokio::select! {
             biased;
             interrupt = interrupts.next() => Some(interrupt),
@@ -110,10 +110,8 @@ async fn wait(child: &mut Child, interrupts: &mut Interrupts) -> io::Result<(Exi
             // `timeout` signals this process first, and then the group.
             interrupts.skip_repeats().await;
         }
-        let is_for_group = match probe {
-            Ok(probe) => probe.end().await,
-            Err(_) => false,
-        };
+        let id = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
+        let is_delivered = probes.end(id).await;
         let Some(interrupt) = interrupt else { return Ok((exit_of(child.wait().await?), last)) };
         last = Some(interrupt);
         let signal = match interrupt {
@@ -121,8 +119,7 @@ async fn wait(child: &mut Child, interrupts: &mut Interrupts) -> io::Result<(Exi
             Exit::HUNG_UP => Signal::SIGHUP,
             _ => Signal::SIGTERM,
         };
-        let id = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
-        if let Some(id) = id.filter(|id| !is_for_group || getpgid(Some(*id)) != Ok(getpgrp())) {
+        if let Some(id) = id.filter(|_| !is_delivered) {
             // A command of another user refuses it.
             let _ = kill(id, signal);
         }

@@ -1,4 +1,4 @@
-//! A process that shows whether a signal was sent to the whole process group.
+//! Processes that show whether a signal was sent to the whole process group, or to the whole session.
 //!
 //! A node and `timeout` signal the group, which includes the command of the step. `kill $!` signals only `tenure step`.
 //! The signal itself does not tell these cases apart, and a second one would abort the cleanup of the command. A group of
@@ -10,27 +10,51 @@ use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 use std::time::Duration;
 
+use nix::unistd::{Pid, getpgid, getpgrp, getsid};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// An idle `cat` in the group of this process. It ends by a signal, or with its input.
-pub(super) struct Probe {
+/// A probe in the group of this process, and one in a group of its own. A probe that could not start shows no signal.
+pub(super) struct Probes {
+    group: Option<Probe>,
+    session: Option<Probe>,
+}
+
+impl Probes {
+    pub(super) fn start() -> Self {
+        Self {
+            group: Probe::start(&mut Command::new("cat")).ok(),
+            session: Probe::start(Command::new("cat").process_group(0)).ok(),
+        }
+    }
+
+    /// Ends the probes. Returns true if a signal went to a group or session that includes this command.
+    pub(super) async fn end(self, command: Option<Pid>) -> bool {
+        let is_for_group = if let Some(probe) = self.group { probe.end().await } else { false };
+        let is_for_session = if let Some(probe) = self.session { probe.end().await } else { false };
+        command.is_some_and(|id| {
+            (is_for_group && getpgid(Some(id)) == Ok(getpgrp())) || (is_for_session && getsid(Some(id)) == getsid(None))
+        })
+    }
+}
+
+/// An idle `cat`. It ends by a signal, or with its input.
+struct Probe {
     child: Child,
     /// A socket, because a node takes the reader of a pipe for a filter, and waits for it.
     input: UnixStream,
 }
 
 impl Probe {
-    pub(super) fn start() -> io::Result<Self> {
+    fn start(command: &mut Command) -> io::Result<Self> {
         let (input, stdin) = UnixStream::pair()?;
-        let mut command = Command::new("cat");
         command.kill_on_drop(true);
         let child = command.stdin(OwnedFd::from(stdin)).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         Ok(Self { child, input })
     }
 
     /// Ends the probe. Returns true if it has got a signal.
-    pub(super) async fn end(self) -> bool {
+    async fn end(self) -> bool {
         let Self { mut child, input } = self;
         drop(input);
         matches!(timeout(END_MAX, child.wait()).await, Ok(Ok(status)) if !status.success())
