@@ -44,6 +44,26 @@ async fn outdated(cx: &TaskCx, input: String) -> Result<(), TaskError> {
     Ok(())
 }
 
+#[test]
+fn the_undo_task_of_a_step_that_cannot_read_its_input_pauses() {
+    with_one_slot(
+        |node| node.task::<square>().task::<outdated_undo>(),
+        async |client| {
+            let task = client.submit::<outdated_undo>("[4, 2]".to_owned()).await.unwrap().id();
+            until(async || details(client, task).await.is_closing).await;
+            let undo = TaskId(task.0 + 1);
+            until(async || details(client, undo).await.pause.is_some()).await;
+            assert!(details(client, task).await.is_closing);
+        },
+    );
+}
+
+#[task]
+async fn outdated_undo(cx: &TaskCx, input: String) -> Result<(), TaskError> {
+    cx.step("charge", |_| async { Ok(()) }).undo_with(cx.client().submit_raw("square", input)).await?;
+    Err(TaskError::fatal("declined"))
+}
+
 /// Fails for 3. Only the option of its parent prevents a retry.
 #[task]
 async fn square(number: u64) -> Result<u64, TaskError> {

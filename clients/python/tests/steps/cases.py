@@ -238,6 +238,14 @@ class InThreads(Base):
         assert not parent.status()["is_final"] and not SEEN[parent.id]
         parent.cancel()
 
+    def test_an_input_that_does_not_fit_pauses_the_undo_task_of_a_step(self) -> None:
+        known = len(self.notes)
+        self.client.submit(flows.outdated_undo)
+        lines = self.until(lambda: [line for line in self.notes[known:] if "does not fit `note`" in line])
+        undo = self.client.task(lines[0].partition("#")[0])
+        assert "pauses" in lines[0] and self.until(lambda: undo.status().get("pause"))["step"] == ""
+        undo.cancel()
+
     def test_an_input_that_does_not_fit_pauses_a_task_with_steps_and_fails_a_plain_one(self) -> None:
         task = self.client.submit(flows.rebound, "cart")
         self.await_wait(task, "rest")

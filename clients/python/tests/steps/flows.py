@@ -265,6 +265,13 @@ def outdated() -> None:
 
 
 @tenure.task
+def outdated_undo() -> None:
+    """Fail after a step whose undo task lacks an argument."""
+    tenure.current().step("charge", text, undo=tenure.Call("note", ["cart"]))
+    raise tenure.Fatal("declined")
+
+
+@tenure.task
 def three(number: int) -> int:
     for name in "abc":
         number = tenure.current().step(name, int.__add__, number, 1)

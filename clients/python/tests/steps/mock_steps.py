@@ -141,6 +141,7 @@ class MockSteps(MockCluster):
             is_undoing = "undoing" in task and not self.view(task["undoing"])["is_final"]
             if task["state"] in ("failed", "cancelled") and task.get("undos") and not is_undoing:
                 task["undoing"] = self.submit({**task["undos"].pop(), "once_key": f"undo {len(self.tasks)}"})["id"]
+                self.tasks[task["undoing"]]["has_steps"] = True
         return has_woken
 
     def join(self, step: Document, children: Document) -> None:

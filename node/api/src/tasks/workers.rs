@@ -297,7 +297,7 @@ pub struct PolledTask {
     pub env: BTreeMap<String, String>,
     /// A key that is the same in all attempts of this task.
     pub once_key: String,
-    /// True if the task has stored steps. Otherwise the attempt need not read any.
+    /// True if the task has stored steps, or undoes a step. Otherwise the attempt need not read any.
     pub has_steps: bool,
     /// True if a step of its parent has submitted the task, and waits for it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

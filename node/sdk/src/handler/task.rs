@@ -181,7 +181,7 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
             if let Some(previous) = cx.previous().await {
                 self.0.recover(cx, &previous).await?;
             }
-            // A failure would undo the steps of the task, or those of its parent, because of a bad deployment.
+            // A bad deployment must neither undo the steps of the task or its parent, nor skip the undo of a step.
             let input = input.map_err(|error| unreadable("", "the input", &error))?;
             let output = self.0.run(cx, input).await?;
             let output = serde_json::to_vec(&output)

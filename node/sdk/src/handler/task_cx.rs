@@ -348,7 +348,8 @@ pub trait TaskCxInternals {
     /// Returns the time for which the attempt goes on without a master.
     fn survive_outage(&self) -> Duration;
 
-    /// Returns true if the task had steps when this attempt was granted. Otherwise the attempt need not read any.
+    /// Returns true if the task had steps when this attempt was granted, or undoes a step. Otherwise the attempt need
+    /// not read any.
     fn has_steps(&self) -> bool;
 
     /// Returns true if a step of its parent has submitted the task.
