@@ -79,8 +79,8 @@ numbered! {
         21, V8 => pub depth: Depth,
         /// The amounts that each attempt takes of its worker, beside its slot.
         22, V8 => pub resources: Resources,
-        /// True if an attempt has changed a step of it, or if it has taken steps over. Otherwise an attempt need not read
-        /// any. The state sets it.
+        /// True if an attempt has changed a step of it, if it has taken steps over, or if it undoes a step. Otherwise an
+        /// attempt need not read any. The state sets it.
         23, V8 => pub has_steps: bool,
         /// The task whose keys its steps have, if it is a replay that goes on where that one stopped. The state sets it.
         24, V8 => pub resumes: Option<Box<Resumed>>,

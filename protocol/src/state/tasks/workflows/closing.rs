@@ -80,7 +80,10 @@ impl Tasks {
     /// Submits the undo task of the last step that has one. Returns false if there is none.
     fn undo_step(&mut self, id: TaskId, step: &mut Step<'_>) -> bool {
         let Some(StepUndo { step: name, by }) = self.workflows.pop_undo(id) else { return false };
-        let by = self.submit_undo(id, &by, (ClusterTime::NEVER, Duration::ZERO), step);
+        let mut undo = Arc::unwrap_or_clone(by);
+        // Its worker then pauses it at an unreadable input. A failure would leave the work of the step in place (W10).
+        undo.options.has_steps = true;
+        let by = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), step);
         self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(by));
         true
     }
