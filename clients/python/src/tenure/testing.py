@@ -31,7 +31,7 @@ from unittest import mock
 from ._forms.resources import Resources, amounts_of
 from ._forms.values import dumps
 from ._http import Transport
-from ._lifeline import Tied
+from ._processes.lifeline import Tied
 from ._worker.modules import functions_of
 from .client import Client
 from .errors import TenureError

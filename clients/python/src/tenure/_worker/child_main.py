@@ -14,7 +14,7 @@ import traceback
 from types import ModuleType
 
 from .._clock import now
-from .._marks import marked, set_mark
+from .._processes.marks import marked, set_mark
 from ..attempts import CURRENT, Stopped
 from . import capture, modules, programs, signals
 from .job import Job

@@ -14,8 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Protocol
 
-from .._lifeline import Tied
-from .._marks import Janitor, give_mark
+from .._processes.lifeline import Tied
+from .._processes.marks import Janitor, give_mark
 from ..tasks import TaskFunction
 from .messages import READ_MAX, Channel, Exit, Message, Output, Setup, frames
 from .runner import Runner

@@ -13,7 +13,7 @@ from typing import Any
 from .._forms.resources import memory_of
 from .._forms.text import printable
 from .._http import Transport
-from .._lifeline import reap_orphans
+from .._processes.lifeline import reap_orphans
 from ..client import Client
 from ..errors import TenureError
 from .cores import cores

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from ._fork import PerProcess
+from .._fork import PerProcess
 
 
 class Tied:

@@ -1,0 +1,1 @@
+"""Child processes and their descendants, which must not outlive this process."""
