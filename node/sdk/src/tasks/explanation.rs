@@ -107,7 +107,7 @@ impl Facts {
             unled: None,
         };
         facts.read_steps(client).await?;
-        facts.read_closing_ahead(client).await?;
+        facts.read_tasks_ahead(client).await?;
         if is_pending && has_resources {
             facts.read_rivals(client).await?;
         }
@@ -261,7 +261,8 @@ impl Facts {
         };
         let key = one_per.as_ref().zip(*running).map(|(key, running)| {
             let key = key.escape_debug();
-            let has = if self.steps.closing_ahead.contains(&running) { "keeps" } else { "runs for" };
+            let is_reserved = self.steps.is_behind_sleeper || self.steps.closing_ahead.contains(&running);
+            let has = if is_reserved { "keeps" } else { "runs for" };
             reason(ReasonCode::Limit, format!("{running} {has} `{key}`, and only one task per key may run at a time"))
         });
         let mut reasons: Vec<Reason> = key.into_iter().collect();

@@ -28,6 +28,8 @@ pub(super) struct StepFacts {
     pub(super) unfinished_child: Option<TaskId>,
     /// The closing tasks among those that it follows, or that have its key.
     pub(super) closing_ahead: BTreeSet<TaskId>,
+    /// True if the task that has its key sleeps or pauses, as the run of a schedule can.
+    pub(super) is_behind_sleeper: bool,
 }
 
 impl Facts {
@@ -54,14 +56,20 @@ impl Facts {
         Ok(())
     }
 
-    /// Finds the closing tasks among those that the reasons name.
-    pub(super) async fn read_closing_ahead(&mut self, client: &Client) -> Result<(), Error> {
+    /// Finds the closing and the sleeping tasks among those that the reasons name.
+    pub(super) async fn read_tasks_ahead(&mut self, client: &Client) -> Result<(), Error> {
         let Some(known) = &self.details else { return Ok(()) };
         let earlier = known.plan.iter().flat_map(|plan| &plan.after).copied().take(NAMED_MAX);
-        let ahead: Vec<TaskId> = earlier.chain(known.limit_wait.as_ref().and_then(|wait| wait.running)).collect();
-        if !ahead.is_empty() {
-            let found = describe_own(client, &ahead).await?.into_iter().zip(ahead);
-            self.steps.closing_ahead = found.filter_map(|(known, id)| known?.is_closing.then_some(id)).collect();
+        let holder = known.limit_wait.as_ref().and_then(|wait| wait.running);
+        let ahead: Vec<TaskId> = earlier.chain(holder).collect();
+        if ahead.is_empty() {
+            return Ok(());
+        }
+        for (known, id) in describe_own(client, &ahead).await?.into_iter().zip(ahead) {
+            let Some(known) = known else { continue };
+            self.steps.closing_ahead.extend(known.is_closing.then_some(id));
+            self.steps.is_behind_sleeper |=
+                holder == Some(id) && (known.awaited_step.is_some() || known.pause.is_some());
         }
         Ok(())
     }
@@ -102,9 +110,12 @@ impl Facts {
         let is_ahead = not_before > self.now && not_before != ClusterTime::NEVER;
         let next = if is_ahead { format!(", next in {}", self.time_until(not_before)) } else { String::new() };
         let cause = format!("it is paused at {}: {}", obstacle(&pause.step), pause.why);
+        // A paused undo task has no steps, and its cancellation undoes nothing.
+        let has_steps = self.details.as_ref().is_some_and(|known| known.steps > 0);
+        let result = if has_steps { "undoes its steps" } else { "skips its work" };
         let remedy = format!(
             "no step is undone, and no retry is used: it tries again each minute{next}; remove the cause, or give up \
-             with `tenure task cancel {}`, which undoes its steps",
+             with `tenure task cancel {}`, which {result}",
             self.task.id
         );
         vec![reason(ReasonCode::Paused, cause), reason(ReasonCode::Paused, remedy)]

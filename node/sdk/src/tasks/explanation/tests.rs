@@ -463,6 +463,7 @@ fn a_pause_has_its_cause_and_its_remedy() {
     let mut facts = facts(later, vec![node(1, 0, &[])], &[], vec![assigned(1, 1)]);
     let remedy = "no step is undone, and no retry is used: it tries again each minute, next in 42s; remove the cause, \
                   or give up with `tenure task cancel t42`, which undoes its steps";
+    facts.details.as_mut().unwrap().steps = 1;
     for (step, cause) in
         [("pay", "it is paused at the step `pay`: no number"), ("", "it is paused at its input: no number")]
     {
@@ -470,6 +471,8 @@ fn a_pause_has_its_cause_and_its_remedy() {
         facts.details.as_mut().unwrap().pause = Some(Box::new(pause));
         check(&facts, &[("paused", cause), ("paused", remedy)]);
     }
+    facts.details.as_mut().unwrap().steps = 0;
+    assert!(facts.reasons()[1].text.ends_with("which skips its work"));
     facts.task.state = pending();
     let reasons = facts.reasons();
     assert!(!reasons[1].text.contains("next in") && reasons[2].code == ReasonCode::Soon, "{reasons:?}");
