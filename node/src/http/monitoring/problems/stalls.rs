@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::escaping;
 use api::parse::duration_text;
 use api::text::{counted, truncated};
 use api::types::{ClusterProblem, ProblemCode};
@@ -63,7 +64,7 @@ fn paused(PausedTasks { kind, tasks, example, pause, .. }: &PausedTasks) -> Clus
     let message = format!(
         "{tasks} of the kind `{name}` cannot go on; {example} is paused at {}: {}",
         obstacle(&pause.step),
-        why.escape_debug()
+        escaping::line(&why)
     );
     let hint = format!(
         "deploy code that reads the stored data, or make room if the cluster is full; no step is undone, and each task \
@@ -97,8 +98,8 @@ mod tests {
 
     #[test]
     fn paused_tasks_are_reported_with_an_example_and_its_cause() {
-        let found = problem("pay", "no\nnumber");
-        let message = r"3 tasks of the kind `order` cannot go on; t7 is paused at the step `pay`: no\nnumber";
+        let found = problem("pay", "no\n'number'");
+        let message = r"3 tasks of the kind `order` cannot go on; t7 is paused at the step `pay`: no\n'number'";
         assert_eq!((found.code.as_str(), found.message.as_str()), ("paused-tasks", message));
         assert_eq!((found.subject.as_str(), found.task.as_deref()), ("order", Some("t7")));
         assert!(found.hint.ends_with("`tenure explain t7`"), "{}", found.hint);
