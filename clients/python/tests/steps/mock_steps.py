@@ -141,7 +141,7 @@ class MockSteps(MockCluster):
             is_undoing = "undoing" in task and not self.view(task["undoing"])["is_final"]
             if task["state"] in ("failed", "cancelled") and task.get("undos") and not is_undoing:
                 task["undoing"] = self.submit({**task["undos"].pop(), "once_key": f"undo {len(self.tasks)}"})["id"]
-                self.tasks[task["undoing"]]["has_steps"] = True
+                self.tasks[task["undoing"]]["undoes_step"] = True
         return has_woken
 
     def join(self, step: Document, children: Document) -> None:
@@ -175,5 +175,5 @@ class MockSteps(MockCluster):
         given = super().assign(task, id)
         if "previous" in given:
             given["previous"]["skipped"] = task.get("waits", 0)
-        given["is_child"] = "job" in task
+        given["is_child"], given["undoes_step"] = "job" in task, task.get("undoes_step", False)
         return {**given, "has_steps": task.get("has_steps", False), "step_key": task["once_key"]}

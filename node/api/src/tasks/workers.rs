@@ -297,11 +297,14 @@ pub struct PolledTask {
     pub env: BTreeMap<String, String>,
     /// A key that is the same in all attempts of this task.
     pub once_key: String,
-    /// True if the task has stored steps, or undoes a step. Otherwise the attempt need not read any.
+    /// True if the task has stored steps. Otherwise the attempt need not read any.
     pub has_steps: bool,
     /// True if a step of its parent has submitted the task, and waits for it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_child: bool,
+    /// True if the task is the undo task of a step.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub undoes_step: bool,
     /// The beginning of the keys of its steps: the key of one is `STEP_KEY/NAME`, with `%25` for each `%` of the name
     /// and then `%2F` for each `/`. A replay keeps it if it takes the steps over.
     pub step_key: String,

@@ -172,7 +172,7 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
             let input = match decode::<H::Input>(&payload) {
-                Err(error) if !cx.has_steps() && !cx.is_child() => {
+                Err(error) if !cx.has_steps() && !cx.is_child() && !cx.undoes_step() => {
                     return Err(TaskError::fatal(format!("cannot decode the payload: {error}")));
                 }
                 decoded => decoded,

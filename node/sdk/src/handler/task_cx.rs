@@ -50,6 +50,7 @@ pub struct TaskCx {
     pub(crate) is_member: bool,
     has_steps: bool,
     is_child: bool,
+    undoes_step: bool,
     ending: Ending,
     shared: Arc<Shared>,
     client: Client,
@@ -115,6 +116,7 @@ impl TaskCx {
             is_member: run.options.job.is_some(),
             has_steps: run.options.has_steps,
             is_child: run.options.is_child,
+            undoes_step: run.options.undoes_step,
             ending,
             shared,
             client,
@@ -348,12 +350,14 @@ pub trait TaskCxInternals {
     /// Returns the time for which the attempt goes on without a master.
     fn survive_outage(&self) -> Duration;
 
-    /// Returns true if the task had steps when this attempt was granted, or undoes a step. Otherwise the attempt need
-    /// not read any.
+    /// Returns true if the task had steps when this attempt was granted. Otherwise the attempt need not read any.
     fn has_steps(&self) -> bool;
 
     /// Returns true if a step of its parent has submitted the task.
     fn is_child(&self) -> bool;
+
+    /// Returns true if the task is the undo task of a step.
+    fn undoes_step(&self) -> bool;
 
     /// Returns the beginning of the once keys of the task's steps. A replay keeps it if it takes the steps over.
     fn step_key(&self) -> &str;
@@ -411,6 +415,10 @@ impl TaskCxInternals for TaskCx {
 
     fn is_child(&self) -> bool {
         self.is_child
+    }
+
+    fn undoes_step(&self) -> bool {
+        self.undoes_step
     }
 
     fn step_key(&self) -> &str {

@@ -423,6 +423,7 @@ fn polled(attempt: Outside) -> PolledTask {
         once_key: cx.once_key().to_owned(),
         has_steps: cx.has_steps(),
         is_child: cx.is_child(),
+        undoes_step: cx.undoes_step(),
         step_key: cx.step_key().to_owned(),
         at_most_once: delivery == Delivery::AtMostOnce,
         planned_at: cx.planned_at_text(),

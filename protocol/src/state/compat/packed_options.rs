@@ -125,6 +125,14 @@ impl PackedOptions {
         self.numbered()?.child_key.as_deref().copied()
     }
 
+    /// Returns true if it has one of the options that the state sets for workflows.
+    pub(crate) fn has_workflow_facts(&self) -> bool {
+        self.numbered().is_some_and(|options| {
+            let has_keys = options.resumes.is_some() || options.child_key.is_some();
+            has_keys || options.has_steps || options.is_child || options.undoes_step
+        })
+    }
+
     /// Returns [`Options::survive_outage`] without unpacking the list.
     pub(crate) fn survive_outage(&self) -> Duration {
         self.numbered().map_or(Duration::ZERO, |options| options.survive_outage)

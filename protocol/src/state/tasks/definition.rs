@@ -79,8 +79,8 @@ numbered! {
         21, V8 => pub depth: Depth,
         /// The amounts that each attempt takes of its worker, beside its slot.
         22, V8 => pub resources: Resources,
-        /// True if an attempt has changed a step of it, if it has taken steps over, or if it undoes a step. Otherwise an
-        /// attempt need not read any. The state sets it.
+        /// True if an attempt has changed a step of it, or if it has taken steps over. Otherwise an attempt need not
+        /// read any. The state sets it.
         23, V8 => pub has_steps: bool,
         /// The task whose keys its steps have, if it is a replay that goes on where that one stopped. The state sets it.
         24, V8 => pub resumes: Option<Box<Resumed>>,
@@ -88,6 +88,8 @@ numbered! {
         25, V8 => pub is_child: bool,
         /// The once key of its attempts, if it is a child. The state sets it.
         26, V8 => pub child_key: Option<Box<ChildKey>>,
+        /// True if it is the undo task of a step. The state sets it.
+        27, V8 => pub undoes_step: bool,
     }
 }
 
@@ -116,6 +118,7 @@ impl TaskDefinition {
             resumes: None,
             is_child: false,
             child_key: None,
+            undoes_step: false,
             ..self.options
         };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
@@ -205,8 +208,7 @@ pub(super) fn check_survival(outage: Duration, spec: &TaskSpec, plan: Option<&Ta
 /// Refuses a task of a client that claims to be a member of a job, or to have steps.
 pub(super) fn check_no_claims(options: &PackedOptions) -> Result<(), Refused> {
     require(options.job().is_none(), RefusalCode::JOB_TASK, 0)?;
-    let has_keys = options.resumes().is_some() || options.child_key().is_some();
-    require(!options.has_steps() && !options.is_child() && !has_keys, RefusalCode::CLAIMED_STEPS, 0)
+    require(!options.has_workflow_facts(), RefusalCode::CLAIMED_STEPS, 0)
 }
 
 /// The longest outage that a task may ask to survive.

@@ -62,6 +62,7 @@ class Start(NamedTuple):
     step_key: str | None = None
     #: True if a step of its parent has submitted it.
     is_child: bool = False
+    undoes_step: bool = False
 
 
 class Lease(NamedTuple):

@@ -195,6 +195,7 @@ class Registration:
             env=given.get("env"),
             has_steps=given.get("has_steps", False),
             is_child=given.get("is_child", False),
+            undoes_step=given.get("undoes_step", False),
             step_key=given.get("step_key"),
         )
         run = self._held[start.fence] = Run(start, self._reports)

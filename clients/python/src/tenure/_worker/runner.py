@@ -292,7 +292,7 @@ class Runner:
         )
         attempt._on_wait = partial(self._lend, fence)
         attempt._has_steps, attempt._steps_key, attempt._open_steps = start.has_steps, start.step_key, self._workflow
-        attempt._is_in_workflow = start.has_steps or start.is_child
+        attempt._is_in_workflow = start.has_steps or start.is_child or start.undoes_step
         return attempt
 
     def _workflow(self, attempt: Attempt) -> Workflow:

@@ -82,7 +82,7 @@ impl Tasks {
         let Some(StepUndo { step: name, by }) = self.workflows.pop_undo(id) else { return false };
         let mut undo = Arc::unwrap_or_clone(by);
         // Its worker then pauses it at an unreadable input. A failure would leave the work of the step in place (W10).
-        undo.options.has_steps = true;
+        undo.options.undoes_step = true;
         let by = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), step);
         self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(by));
         true

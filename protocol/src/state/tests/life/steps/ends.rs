@@ -34,14 +34,15 @@ fn a_closing_task_survives_snapshots_and_no_client_removes_it() {
 }
 
 #[test]
-fn the_undo_task_of_a_step_counts_as_a_task_with_steps() {
+fn the_undo_task_of_a_step_is_known_as_one_and_has_no_steps() {
     let mut world = limited();
     let (id, fence) = world.start();
     world.step(id, "charge", undoing(fence, task()));
     world.finish(id, fence, failed("no", false));
     let by = world.steps(id)[0].undone_by.unwrap();
     world.reload();
-    assert!(world.details(by).definition.options.has_steps);
+    let options = world.details(by).definition.options;
+    assert!(options.undoes_step && !options.has_steps);
 }
 
 #[test]

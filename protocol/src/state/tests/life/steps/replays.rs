@@ -125,9 +125,12 @@ fn no_client_gives_a_task_the_keys_or_the_steps_of_another() {
     let mut world = limited();
     let resumes = Some(Box::new(Resumed { task: TaskId(1), once_key: None }));
     let plain = Options::new;
-    for options in
-        [Options { resumes, ..plain() }, Options { has_steps: true, ..plain() }, Options { is_child: true, ..plain() }]
-    {
+    for options in [
+        Options { resumes, ..plain() },
+        Options { has_steps: true, ..plain() },
+        Options { is_child: true, ..plain() },
+        Options { undoes_step: true, ..plain() },
+    ] {
         let forged = TaskDefinition { options, ..task().into() };
         assert_eq!(code_of(world.client(Operation::submit(vec![forged]))), RefusalCode::CLAIMED_STEPS);
     }
