@@ -154,7 +154,7 @@ impl Access {
             task.options.tenant.take_if(|tenant| *tenant == job.name);
             self.hide(&mut job.name);
         }
-        task.options.schedule.iter_mut().for_each(|name| self.hide(name));
+        task.options.schedule.iter_mut().chain(&mut task.options.replayed_schedule).for_each(|name| self.hide(name));
         if let Some(notice) = task.options.hook_for.as_deref_mut() {
             notice.schedule.iter_mut().chain(&mut notice.job).for_each(|name| self.hide(name));
         }

@@ -128,7 +128,8 @@ impl PackedOptions {
     /// Returns true if it has one of the options that the state sets for workflows.
     pub(crate) fn has_workflow_facts(&self) -> bool {
         self.numbered().is_some_and(|options| {
-            let has_keys = options.resumes.is_some() || options.child_key.is_some();
+            let has_keys =
+                options.resumes.is_some() || options.child_key.is_some() || options.replayed_schedule.is_some();
             has_keys || options.has_steps || options.is_child || options.undoes_step
         })
     }

@@ -90,6 +90,8 @@ numbered! {
         26, V8 => pub child_key: Option<Box<ChildKey>>,
         /// True if it is the undo task of a step. The state sets it.
         27, V8 => pub undoes_step: bool,
+        /// The schedule whose run it replays, directly or through other replays. The state sets it.
+        28, V8 => pub replayed_schedule: Option<String>,
     }
 }
 
@@ -119,6 +121,7 @@ impl TaskDefinition {
             is_child: false,
             child_key: None,
             undoes_step: false,
+            replayed_schedule: None,
             ..self.options
         };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
@@ -174,7 +177,7 @@ impl Options {
         if self.survive_outage > MAX_OUTAGE {
             return Err(Refusal::new(RefusalCode::LONG_OUTAGE).into());
         }
-        check_size(self.schedule.as_ref().map_or(0, String::len), MAX_KIND)
+        self.schedule.iter().chain(&self.replayed_schedule).try_for_each(|name| check_size(name.len(), MAX_KIND))
     }
 }
 

@@ -160,7 +160,7 @@ impl Laws {
         require(resumes == task.resumes, || format!("W9 {id} has the keys of {resumes:?}, not {:?}", task.resumes))?;
         let parent = options.parent.filter(|_| options.is_child).map(|parent| parent.task);
         let key = options.child_key.as_ref().map(|key| key.text(""));
-        let schedule = options.schedule.clone();
+        let schedule = options.schedule.clone().or_else(|| self.tasks.get(&dead?)?.schedule.clone());
         self.tasks.insert(id, Task { parent, key, schedule, limits: found.plan.limits.clone(), ..task });
         self.open.insert(id);
         if dead.is_some() {

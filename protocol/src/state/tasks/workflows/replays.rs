@@ -23,10 +23,11 @@ pub struct Resumed {
 }
 
 impl Tasks {
-    /// Lets a new task take over the steps of the one that it replays, if it is a replay.
+    /// Lets a new task take over the steps and the schedule of the one that it replays, if it is a replay.
     pub(in crate::state::tasks) fn inherit_steps(&mut self, id: TaskId, spec: &TaskSpec, options: &mut PackedOptions) {
         if let Some(dead) = self.replayed_by(spec) {
-            *options = self.pass_steps(dead, id, options.unpack()).into();
+            let replay = Options { replayed_schedule: self.schedule_of_run(dead), ..options.unpack() };
+            *options = self.pass_steps(dead, id, replay).into();
         }
     }
 

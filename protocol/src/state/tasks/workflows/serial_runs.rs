@@ -25,13 +25,16 @@ impl Tasks {
         schedule.is_some_and(|name| self.path_to_root(id).last().is_some_and(|root| self.is_begun_run(root, name)))
     }
 
+    /// Returns the schedule of a run, or of the replay of one.
+    pub(super) fn schedule_of_run(&self, id: TaskId) -> Option<String> {
+        let options = self.records.get(&id)?.record().options();
+        options.schedule.or(options.replayed_schedule)
+    }
+
     fn is_begun_run(&self, id: TaskId, schedule: &str) -> bool {
-        let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
-        let options = record.options();
-        // A replay has the key of its schedule, but not the name.
-        let is_run = options.schedule.as_deref() == Some(schedule) || options.replay_of.is_some();
         // Other runs never sleep, and must not stop their schedule while a restore holds them.
-        let may_wait = record.spec().delivery != Delivery::AtMostOnce;
-        is_run && may_wait && self.workflows.steps_after(id, "").any(|stored| stored.record.attempt > 0)
+        let may_wait = || self.records[&id].record().spec().delivery != Delivery::AtMostOnce;
+        let has_begun = self.workflows.steps_after(id, "").any(|stored| stored.record.attempt > 0);
+        has_begun && self.schedule_of_run(id).as_deref() == Some(schedule) && may_wait()
     }
 }

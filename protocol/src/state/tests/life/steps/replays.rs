@@ -130,6 +130,7 @@ fn no_client_gives_a_task_the_keys_or_the_steps_of_another() {
         Options { has_steps: true, ..plain() },
         Options { is_child: true, ..plain() },
         Options { undoes_step: true, ..plain() },
+        Options { replayed_schedule: Some("s".into()), ..plain() },
     ] {
         let forged = TaskDefinition { options, ..task().into() };
         assert_eq!(code_of(world.client(Operation::submit(vec![forged]))), RefusalCode::CLAIMED_STEPS);

@@ -103,6 +103,22 @@ fn a_replay_with_steps_waits_for_a_sleeping_run_and_then_keeps_the_key() {
     assert_eq!(world.key_holder(next), Some(replay));
 }
 
+#[test]
+fn the_last_of_several_replays_keeps_only_the_key_of_its_schedule() {
+    for (key, is_kept) in [(None, true), (Some("doctor/schedule"), false)] {
+        let mut world = limited();
+        let mut id = world.run_schedule(with_key(key), Overlap::Skip);
+        for _ in 0..2 {
+            let (_, fence) = world.grant_next(id);
+            world.finish(id, fence, failed("no", false));
+            id = world.replay(id);
+        }
+        world.grant_and_sleep(id);
+        let next = world.run_schedule(with_key(key), Overlap::Skip);
+        assert_eq!(world.key_holder(next), is_kept.then_some(id), "{key:?}");
+    }
+}
+
 fn with_key(key: Option<&str>) -> TaskDefinition {
     let limits = TaskLimits { one_per: key.map(str::to_owned), ..TaskLimits::default() };
     TaskDefinition::new(task(), TaskPlan { limits, ..TaskPlan::default() })
