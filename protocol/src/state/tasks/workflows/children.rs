@@ -94,7 +94,9 @@ impl Tasks {
 
     /// Returns true if the undo task of a step would wait for the stop of this task.
     pub(in crate::state::tasks) fn precedes_undo(&self, id: TaskId) -> bool {
-        self.path_to_root(id).any(|task| self.workflows.has_undos(task))
+        // Each stop asks this, so it decodes no record.
+        let path = std::iter::successors(Some(id), |task| self.jobs.parent_of(*task));
+        path.take(MAX_TREE_LEVELS).any(|task| self.workflows.has_undos(task))
     }
 
     /// Returns a child for whose end a task sleeps.
@@ -106,7 +108,7 @@ impl Tasks {
     pub(super) fn path_to_root(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
         let parent = |task: &TaskId| {
             let record = self.records.get(task)?.record();
-            record.options.is_child().then(|| record.options.unpack())?.parent.map(|parent| parent.task)
+            record.options.parent().filter(|_| record.options.is_child()).map(|parent| parent.task)
         };
         std::iter::successors(Some(id), parent).take(MAX_TREE_LEVELS)
     }
