@@ -173,7 +173,7 @@ pub trait System: Sync {
 
     /// Returns the ids of the other sessions that have a process with this mark, or a child of a session's process, and
     /// so on. The fallback knows none.
-    fn inner_sessions(&self, _leader: Pid, _mark: Option<Mark>) -> Vec<Pid> {
+    fn inner_sessions(&self, _leader: Pid, _mark: Mark) -> Vec<Pid> {
         Vec::new()
     }
 

@@ -66,7 +66,7 @@ impl ProcessSession {
     #[must_use]
     pub fn inner(self, mark: Mark) -> Vec<InnerSession> {
         let known = |leader| InnerSession { leader, begun: system().process(leader).map(|leader| leader.begun) };
-        system().inner_sessions(self.leader, Some(mark)).into_iter().map(known).collect()
+        system().inner_sessions(self.leader, mark).into_iter().map(known).collect()
     }
 
     /// Returns true if a process may still run.

@@ -209,8 +209,8 @@ impl System for Linux {
         Some(census::members(leader))
     }
 
-    fn inner_sessions(&self, leader: Pid, mark: Option<Mark>) -> Vec<Pid> {
-        census::with_inner(leader, mark).into_iter().skip(1).map(|(session, _)| session).collect()
+    fn inner_sessions(&self, leader: Pid, mark: Mark) -> Vec<Pid> {
+        census::with_inner(leader, Some(mark)).into_iter().skip(1).map(|(session, _)| session).collect()
     }
 
     fn kill_marked(&self, marks: &BTreeSet<Mark>) {

@@ -13,7 +13,7 @@ use crate::{Mark, Sample};
 /// Measures a session and its inner ones by the counters of the kernel, which are cheap to read.
 ///
 /// The search for inner sessions reads one file for each thread. A command without a limit needs it, too: users choose
-/// the limit by its peak, so both must cover the same processes.
+/// the limit by its peak. Orphans in other sessions are found only by a mark, which a command with resources has.
 pub(super) fn sample(leader: Pid, mark: Option<Mark>) -> Sample {
     let ids = census::with_inner(leader, mark).into_iter().flat_map(|(_, members)| members);
     let members: BTreeMap<Pid, Member> = ids.filter_map(|id| Some((id, Member::numbered(id)?))).collect();
