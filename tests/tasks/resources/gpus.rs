@@ -1,10 +1,12 @@
 //! Tests that no GPU has two holders.
 
 use api::types::{TaskState, Workers};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, getuid};
 use serde_json::json;
 
-use super::{node, run, submit, worker};
-use crate::support::{Ledger, TestCluster};
+use super::{node, run, submit, worker, worker_below};
+use crate::support::{Ledger, TestCluster, skipped};
 
 #[test]
 fn a_cancelled_command_keeps_its_gpu_until_it_has_stopped() {
@@ -101,6 +103,30 @@ fn a_task_keeps_its_gpu_for_the_programs_that_it_keeps_in_the_background() {
     assert_eq!(holders.lines(), ["4", "4"]);
     holders.open();
     assert_eq!(cluster.ended(&next).state, TaskState::Done);
+}
+
+#[test]
+fn a_task_keeps_its_gpu_for_a_process_that_its_worker_may_not_kill() {
+    if !getuid().is_root() {
+        return skipped("only root can start processes of other users");
+    }
+    let cluster = node(&[]);
+    let holders = cluster.ledger("holders");
+    let start = "setpriv --reuid=65534 sleep 200 >/dev/null 2>&1 &";
+    let script = format!("{start} until grep -q sleep /proc/$!/comm; do sleep 0.01; done; {}", holders.append("$!"));
+    let powerless = ["setpriv", "--bounding-set=-kill", "--inh-caps=-kill"];
+    let _worker = worker_below(&powerless, &cluster, &["--gpu-ids=4", "--slots=2"], &script);
+    let tasks = [(); 2].map(|()| run(&cluster, &["submit", "job", "--queue", "--gpus=1"]));
+    for (index, task) in tasks.iter().enumerate() {
+        cluster.until("the process runs", || holders.lines().len() > index);
+        let pid = holders.lines().remove(index);
+        let note = format!("process {pid} has not ended");
+        cluster.until("the task names it", || run(&cluster, &["task", "logs", task]).contains(&note));
+        assert_eq!(holders.lines().len(), index + 1);
+        assert!(run(&cluster, &["explain", task]).contains("has been running"));
+        kill(Pid::from_raw(pid.parse().expect("a number")), Signal::SIGKILL).expect("it still runs");
+        assert_eq!(cluster.ended(task).state, TaskState::Done);
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ mod usage;
 use std::process::Stdio;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{Running, TestCluster, command};
+use crate::support::{BINARY, Running, TestCluster, command_of};
 
 /// Starts one node with four slots and these flags.
 fn node(flags: &[&str]) -> TestCluster {
@@ -20,8 +20,13 @@ fn node(flags: &[&str]) -> TestCluster {
 
 /// Starts `tenure worker exec job` with these flags and this script.
 fn worker(cluster: &TestCluster, flags: &[&str], script: &str) -> Running {
-    let args = [&["worker", "exec", "job"], flags, &["--", "sh", "-c", script]].concat();
-    let mut worker = command(&args, cluster.processes.folder());
+    worker_below(&[], cluster, flags, script)
+}
+
+/// Starts such a worker through a command like `nice`.
+fn worker_below(wrapper: &[&str], cluster: &TestCluster, flags: &[&str], script: &str) -> Running {
+    let words = [wrapper, &[BINARY, "worker", "exec", "job"], flags, &["--", "sh", "-c", script]].concat();
+    let mut worker = command_of(words[0].as_ref(), &words[1..], cluster.processes.folder());
     worker.env("TENURE_NODES", cluster.processes.https().join(",")).stdin(Stdio::null());
     Running(worker.spawn().expect("the binary is there"))
 }

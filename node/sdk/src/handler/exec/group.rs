@@ -190,7 +190,7 @@ impl Group {
 
     /// Returns true if a process is known to run that would be killed with the command.
     fn has_leftovers(&self) -> bool {
-        self.background != Background::Kept && self.leader.has_members()
+        self.background != Background::Kept && self.leader.member().is_some()
     }
 
     /// Returns true if a filter runs that would be killed with the command.
@@ -224,15 +224,14 @@ impl Group {
     }
 
     /// Waits for killed processes that still hold resources. The kernel can take long to free a GPU or much memory,
-    /// and a process of another user cannot be killed.
+    /// and a process of another user cannot be killed. With a time limit, a GPU could get a second holder.
     async fn await_holders(&self, log: &AttemptLog) {
-        if self.leader.mark().is_some() && self.leader.has_members() {
-            log.write_now(
-                b"[tenure: some programs have not ended at SIGKILL; the task keeps its resources for them]\n",
-            );
-            while self.leader.kill() || self.leader.has_members() {
-                sleep(LOOK_AT_HOLDERS).await;
-            }
+        let Some(pid) = self.leader.mark().and_then(|_| self.leader.member()) else { return };
+        let text = format!("process {pid} has not ended at SIGKILL; its task keeps its resources until it ends");
+        tracing::warn!("{text}");
+        log.write_now(format!("[tenure: {text}]\n").as_bytes());
+        while self.leader.kill() || self.leader.member().is_some() {
+            sleep(LOOK_AT_HOLDERS).await;
         }
     }
 

@@ -125,9 +125,9 @@ impl Leader {
         self.sessions().into_iter().any(ProcessSession::runs)
     }
 
-    /// Returns true if such a process is known to run.
-    pub(super) fn has_members(&self) -> bool {
-        self.sessions().into_iter().any(|session| !session.members().is_empty())
+    /// Returns such a process, if one is known to run.
+    pub(super) fn member(&self) -> Option<Pid> {
+        self.sessions().into_iter().find_map(|session| session.members().into_iter().min())
     }
 
     /// Returns the sessions that get signals. It notes the inner ones, since an orphan that has lost its mark cannot
