@@ -109,7 +109,7 @@ def closing(browser: Browser, order: Workflow) -> None:
     assert browser.text(".attempts:not(.steps)").count("suspended") == 4, browser.text()
     post(order.node, f"/v1/tasks/{browser.text('#steps [data-key=charge] a')}/cancel")
     browser.wait("!document.querySelector('main').textContent.includes('closing')")
-    browser.expect("its undo has failed: see t", within="#steps")
+    browser.expect("its undo has failed or was cancelled: see t", within="#steps")
 
 
 def many(browser: Browser, order: Workflow) -> None:

@@ -111,7 +111,7 @@ fn detail(step: &Step, text_max: usize) -> String {
     let value = step.output.as_deref().map(|text| text.trim_end_matches('\n')).filter(|text| !text.is_empty());
     let value = value.map(|text| cell(Some(truncated(text, text_max).as_str()), step.output_encoding.as_ref()));
     let has_timed_out = step.kind == StepKind::Signal && step.state == StepState::Elapsed;
-    let failure = if step.has_failed_undo { " has failed" } else { "" };
+    let failure = if step.has_failed_undo { " has failed or was cancelled" } else { "" };
     let undo = step.undone_by.as_ref().map(|task| format!("undo task {task}{failure}"));
     let parts = [
         value,
@@ -156,7 +156,7 @@ mod tests {
             (json!({ "output": "a\nb\n", "has_undo": true }), r"a\nb; with undo"),
             (json!({ "output": "/w==", "output_encoding": "base64" }), "base64:/w=="),
             (json!({ "output": "" }), "-"),
-            (json!({ "undone_by": "t9", "has_failed_undo": true }), "undo task t9 has failed"),
+            (json!({ "undone_by": "t9", "has_failed_undo": true }), "undo task t9 has failed or was cancelled"),
             (json!({ "error": "no such card", "has_undo": true, "undone_by": "t9" }), "no such ...; undo task t9"),
             (json!({ "kind": "sleep", "state": "pending", "until": "DATE" }), "until DATE"),
             (json!({ "kind": "signal", "state": "elapsed", "until": "DATE" }), "timed out"),

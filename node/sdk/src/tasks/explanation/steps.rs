@@ -7,7 +7,8 @@ use api::parse::duration_text;
 use api::text::{counted, quoted};
 use api::types::{Reason, ReasonCode};
 use protocol::state::{
-    HistoryEvent, HistoryLine, JobCounts, Query, StepKind, StepPage, StepQuery, StepRecord, TaskDetails, TaskState,
+    HistoryEvent, HistoryLine, JobCounts, Query, StepKind, StepPage, StepQuery, StepRecord, TaskDetails, TaskStage,
+    TaskState,
 };
 use protocol::{ClusterTime, TaskId};
 
@@ -24,6 +25,8 @@ pub(super) struct StepFacts {
     pub(super) closing: Vec<StepRecord>,
     /// The undo tasks that have ended without a result, with the names of their steps.
     pub(super) failed_undos: BTreeMap<TaskId, String>,
+    /// The details of the first of those, as far as the client may see them.
+    undo_details: Vec<TaskDetails>,
     /// The first of the awaited children that has not ended.
     pub(super) unfinished_child: Option<TaskId>,
     /// The closing tasks among those that it follows, or that have its key.
@@ -41,6 +44,10 @@ impl Facts {
             let steps = without_values(client, self.task.id).await?;
             let failed = steps.iter().filter(|step| step.has_failed_undo);
             self.steps.failed_undos = failed.filter_map(|step| Some((step.undone_by?, step.name.clone()))).collect();
+            let named: Vec<TaskId> = self.steps.failed_undos.keys().copied().take(NAMED_MAX).collect();
+            if !named.is_empty() {
+                self.steps.undo_details = describe_own(client, &named).await?.into_iter().flatten().collect();
+            }
             if is_closing {
                 self.steps.closing = steps;
             }
@@ -130,9 +137,14 @@ impl Facts {
     /// Returns a reason for each step whose undo task has ended without a result.
     pub(super) fn failed_undos(&self) -> impl Iterator<Item = Reason> {
         self.steps.failed_undos.iter().map(|(by, name)| {
-            let name = name.escape_debug();
-            let text = format!("the undo of step `{name}` has failed: see {by}, and replay it if it is dead");
-            reason(ReasonCode::Failed, text)
+            let known = self.steps.undo_details.iter().find(|known| known.task == *by);
+            let fate = match known.map(|known| (known.stage, known.replay)) {
+                Some((_, Some(replay))) => format!("has failed: see {by}, and its replay {replay}"),
+                Some((TaskStage::Cancelled, _)) => format!("was cancelled: see {by}"),
+                Some(_) => format!("has failed: see {by}, and run it again with `tenure task replay {by}`"),
+                None => format!("has ended without a result: see {by}"),
+            };
+            reason(ReasonCode::Failed, format!("the undo of step `{}` {fate}", name.escape_debug()))
         })
     }
 

@@ -137,7 +137,9 @@ function bar(step, task, interval, { place, isCut }) {
 
 /** @param {Step} step @param {Task} task */
 function notes({ kind, state, until, attempt, is_reached: isReached, children, error, ...step }, task) {
-  const undone = step.has_failed_undo ? h("span", { class: "odd" }, "⚠ its undo has failed: see ") : "undone by ";
+  const undone = step.has_failed_undo
+    ? h("span", { class: "odd" }, "⚠ its undo has failed or was cancelled: see ")
+    : "undone by ";
   const all = [
     children && childrenOf(children),
     until && state === "pending" && !task.is_final && [kind === "signal" ? "times out " : "ends ", relative(until)],

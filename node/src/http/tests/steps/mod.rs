@@ -244,7 +244,25 @@ async fn the_undo_task_of_a_step_outlasts_a_retry_and_runs_at_the_end() {
     assert_eq!(flow.get("/steps").await["steps"][0]["has_failed_undo"], true);
     let reasons = flow.get("/explain").await["reasons"].clone();
     assert_eq!(column(&reasons, "code"), json!(["failed", "failed"]));
-    assert!(reasons[1]["text"].as_str().unwrap().contains(&format!("`charge` has failed: see {by}")), "{reasons}");
+    assert!(reasons[1]["text"].as_str().unwrap().contains(&format!("`charge` was cancelled: see {by}")), "{reasons}");
+}
+
+#[tokio::test]
+async fn a_failed_undo_is_explained_with_the_way_to_its_replay() {
+    let mut flow = Workflow::start().await;
+    let (task, by) = (flow.task, flow.task.next());
+    flow.step("undo", json!({ "name": "charge", "task": { "kind": flow.polled["kind"] } })).await.unwrap();
+    flow.report("fail", json!({ "message": "no stock", "retry": false })).await.unwrap();
+    flow.task = by;
+    flow.wake().await;
+    assert_eq!(fields(&flow.polled, &["undoes_step", "has_steps"]), json!([true, false]));
+    flow.report("fail", json!({ "message": "no bank", "retry": false })).await.unwrap();
+
+    flow.task = task;
+    let advice = async || flow.get("/explain").await["reasons"][1]["text"].as_str().unwrap().to_owned();
+    assert!(advice().await.ends_with(&format!("`tenure task replay {by}`")));
+    flow.replay(json!({ "tasks": [by.to_string()] })).await.unwrap();
+    assert!(advice().await.ends_with(&format!("its replay {}", by.next())));
 }
 
 #[tokio::test]
