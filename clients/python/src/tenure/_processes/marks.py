@@ -36,9 +36,8 @@ class Janitor:
 def give_mark(pid: int) -> int | None:
     """Give a process a new mark, and return it. Returns ``None`` if the system has no marks."""
     mark = 1 << 62 | int.from_bytes(os.urandom(7), "big") << 1
-    is_visible = os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
     set_mark(pid, mark)
-    return mark if is_visible and _runs_with(pid, {mark}) else None
+    return mark if has_proc() and _runs_with(pid, {mark}) else None
 
 
 def set_mark(pid: int, mark: int) -> None:
@@ -52,7 +51,22 @@ def set_mark(pid: int, mark: int) -> None:
 
 def marked(*marks: int) -> Iterator[int]:
     """Yield the ids of the running processes with these marks."""
-    return (pid for pid in _process_ids() if _runs_with(pid, marks))
+    return (pid for pid in process_ids() if _runs_with(pid, marks))
+
+
+def has_proc() -> bool:
+    """Return true if ``/proc`` exists, and shows the ids of this process's namespace."""
+    return os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
+
+
+def process_ids() -> Iterator[int]:
+    """Yield all ids, and then the new ones. A process can fork and exit before the caller looks at it."""
+    seen: set[str] = set()
+    for _ in range(SEARCHES_MAX):
+        if not (new := set(filter(str.isdecimal, os.listdir("/proc"))) - seen):
+            return
+        seen |= new
+        yield from map(int, new)
 
 
 def _sweep(mark: int) -> None:
@@ -69,16 +83,6 @@ def _is_tracker(pid: int) -> bool:
     with suppress(OSError), open(f"/proc/{pid}/cmdline", "rb") as command:
         return b".resource_tracker import main" in command.read()
     return False
-
-
-def _process_ids() -> Iterator[int]:
-    """Yield all ids, and then the new ones. A process can fork and exit before the caller looks at it."""
-    seen: set[str] = set()
-    for _ in range(SEARCHES_MAX):
-        if not (new := set(filter(str.isdecimal, os.listdir("/proc"))) - seen):
-            return
-        seen |= new
-        yield from map(int, new)
 
 
 def _runs_with(pid: int, marks: Collection[int]) -> bool:

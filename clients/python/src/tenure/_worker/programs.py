@@ -11,6 +11,7 @@ from multiprocessing.process import BaseProcess
 from subprocess import Popen
 from typing import Any
 
+from .._processes.marks import has_proc
 from ..attempts import STARTED_BY, Attempt
 from .threads import Method, wrap
 from .work import IS_POOLED, Work
@@ -36,7 +37,7 @@ def _open(attempt: Attempt, open: Method, program: Popen[Any], /, *args: Any, **
     given = call.arguments.get("env")
     variables = _inherited() if given is None else given
     # An environment that the application has put together gets no further variable.
-    if STARTED_BY in list(variables) and os.path.realpath("/proc/self") == f"/proc/{os.getpid()}":
+    if STARTED_BY in list(variables) and has_proc():
         call.arguments["env"] = {**variables, **work.mark_program()}
         open(*call.args, **call.kwargs)
     else:

@@ -18,6 +18,7 @@ from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
 from .._fork import PerProcess
+from .._processes.marks import process_ids
 from ..attempts import STARTED_BY, Attempt, Stopped
 
 
@@ -84,10 +85,10 @@ class Work:
         if not self._has_programs:
             return set()
         found, entry = set(), f"{STARTED_BY}={self._mark}\0".encode()
-        for pid in filter(str.isdecimal, os.listdir("/proc")):
+        for pid in process_ids():
             with suppress(OSError):
-                if entry in Path("/proc", pid, "environ").read_bytes():
-                    found.add(int(pid))
+                if entry in Path(f"/proc/{pid}/environ").read_bytes():
+                    found.add(pid)
         return found
 
     def interrupt(self) -> None:
