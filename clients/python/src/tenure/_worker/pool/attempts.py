@@ -145,6 +145,7 @@ class Pool:
         # Each attempt may get other GPUs, and so need another process. Its task must not be handed back for ever.
         if start.env and (start.previous or {}).get("end") == "not-held":
             return True
+        # The last holder of its GPU may spend that time in the exit handlers of the application.
         wait = self._processes.start_time + (0.0 if child.is_admitted else EXIT_TIME)
         return not (start.may_repeat and 0 < start.timeout * NEGLIGIBLE < wait)
 
