@@ -25,10 +25,11 @@ class RealCluster(unittest.TestCase):
         self.folder = Path(self.stack.enter_context(tempfile.TemporaryDirectory()))
         self.client = self.stack.enter_context(tenure.testing.cluster())
 
-    def python(self, *words: str, **options: Any) -> subprocess.Popen[bytes]:
+    def python(self, *words: str, wrapper: tuple[str, ...] = (), **options: Any) -> subprocess.Popen[bytes]:
         """Start Python in the folder of the test."""
         with open(self.folder / "said", "ab") as said:
-            process = subprocess.Popen([sys.executable, *words], cwd=self.folder, stdout=said, stderr=said, **options)
+            command = [*wrapper, sys.executable, *words]
+            process = subprocess.Popen(command, cwd=self.folder, stdout=said, stderr=said, **options)
         self.stack.callback(process.wait)
         self.stack.callback(process.kill)
         return process

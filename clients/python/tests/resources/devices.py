@@ -19,9 +19,10 @@ for device in filter(None, VISIBLE.split(",") if "TENURE_TASK_CPUS" in os.enviro
     atexit.register(time.sleep, 0.5)
 
 
-def daemon():
+def daemon(**options):
     """Start a program without a parent and variables, in a session of its own, and return its id."""
-    return int(subprocess.check_output("sleep 90 >&- 2>&- & echo $!", shell=True, env={}, start_new_session=True))
+    script = "sleep 90 >&- 2>&- & echo $!"
+    return int(subprocess.check_output(script, shell=True, env={}, start_new_session=True, **options))
 
 
 SHARED = daemon() if VISIBLE == "shared" else None
@@ -47,8 +48,8 @@ def hold(name):
 
 
 @tenure.task(retries=0)
-def leave():
-    Path("daemon").write_text(f"{os.getpid()} {daemon()}")
+def leave(user=None):
+    Path("daemon").write_text(f"{os.getpid()} {daemon(user=user)}")
     Path("begun").touch()
     while not Path("open").exists() and not tenure.current().stopped.wait(0.05):
         pass

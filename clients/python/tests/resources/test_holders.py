@@ -18,6 +18,10 @@ import tenure
 from tenure.testing import _environment, _running
 
 on_linux = unittest.skipUnless(sys.platform == "linux", "only Linux has marks")
+as_root = unittest.skipUnless(os.geteuid() == 0, "only root can start processes of other users")
+
+#: Runs a command that may not kill the processes of other users.
+POWERLESS = ("setpriv", "--bounding-set=-kill", "--inh-caps=-kill")
 
 
 class Holders(RealCluster):
@@ -40,9 +44,9 @@ class Holders(RealCluster):
             self.cluster.changed.notify_all()
         return task
 
-    def start_processes(self) -> subprocess.Popen[bytes]:
+    def start_processes(self, *wrapper: str) -> subprocess.Popen[bytes]:
         application = str(TESTS / "resources/devices.py")
-        return self.python("-m", "tenure", "worker", application, "--processes=2", "--gpu-ids=a,b")
+        return self.python("-m", "tenure", "worker", application, "--processes=2", "--gpu-ids=a,b", wrapper=wrapper)
 
     def left(self) -> tuple[int, int]:
         """Wait until ``leave`` has begun, and return the ids of its child and its daemon."""
@@ -83,6 +87,29 @@ class Holders(RealCluster):
         _, daemon = self.left()
         worker.kill()
         self.until(lambda: not is_alive(daemon))
+
+    @on_linux
+    @as_root
+    def test_the_result_waits_for_a_daemon_that_the_worker_may_not_kill(self) -> None:
+        self.start_processes(*POWERLESS)
+        task, (_, daemon) = self.give("a", "leave", 65534), self.left()
+        self.open_gate()
+        known = self.cluster.tasks[task.id]
+        self.until(lambda: f"process {daemon} has not ended" in str(known.get("log")))
+        assert not known["results"]
+        os.kill(daemon, signal.SIGKILL)
+        task.result(60)
+
+    @on_linux
+    @as_root
+    def test_a_second_signal_ends_a_worker_that_waits_for_such_a_daemon(self) -> None:
+        worker = self.start_processes(*POWERLESS)
+        self.give("a", "leave", 65534)
+        _, daemon = self.left()
+        self.open_gate()
+        self.until(lambda: f"process {daemon} has not ended" in self.said())
+        self.until(lambda: worker.terminate() or worker.poll() is not None)
+        assert is_alive(daemon)
 
     @on_linux
     def test_shared_programs_last_as_long_as_their_child(self) -> None:

@@ -32,6 +32,10 @@ class Janitor:
         self._process.kill()
         self._process.wait()
 
+    def survivor(self) -> int | None:
+        """Return a descendant that still runs. After :meth:`finish`, it is one that this user may not kill."""
+        return next(marked(self._mark, self._mark + 1), None)
+
 
 def give_mark(pid: int) -> int | None:
     """Give a process a new mark, and return it. Returns ``None`` if the system has no marks."""

@@ -36,6 +36,8 @@ class Child:
     def __init__(self, end: socket.socket, listener: Listener) -> None:
         #: False until :meth:`admit`. The child gets no message before, so a process imports no application.
         self.is_admitted = False
+        #: Set when no other child will get its resources, so its end need not wait for programs of other users.
+        self.is_last = threading.Event()
         self._channel = Channel(end)
         self._listener = listener
         self._sending = threading.Lock()
@@ -195,8 +197,29 @@ class ChildProcess(Child):
         return messages is not None
 
     def _wait(self) -> None:
-        self._tied.wait(self._janitor.finish if self._janitor else None)
+        if self._janitor:
+            self._wait_with_descendants(self._janitor)
+        else:
+            self._tied.wait()
         self._stop_reading()
+
+    def _wait_with_descendants(self, janitor: Janitor) -> None:
+        notice = threading.Timer(SURVIVOR_TIME, self._name_survivor, [janitor])
+
+        def kill() -> None:
+            notice.start()
+            janitor.finish()
+
+        self._tied.wait(kill)
+        while janitor.survivor() and not self.is_last.is_set():
+            self.is_last.wait(SURVIVOR_PAUSE)
+        notice.cancel()
+        notice.join()
+
+    def _name_survivor(self, janitor: Janitor) -> None:
+        if pid := janitor.survivor():
+            text = f"[tenure: process {pid} has not ended at SIGKILL; its task keeps its resources until it ends]\n"
+            self._listener.hear(self, [Output(0, text.encode(), 2)])
 
 
 def _killed(number: int) -> str:
@@ -215,3 +238,7 @@ _PROGRAM = (
 
 #: Time in seconds in which a process must end after it was told to, or has closed its socket.
 EXIT_TIME = 5.0
+
+#: Time in seconds after which a program that has survived SIGKILL is named, and between two checks for it.
+SURVIVOR_TIME = 2.0
+SURVIVOR_PAUSE = 0.5

@@ -95,6 +95,8 @@ class Pool:
         with self.changed:
             self._processes.close()
             self.stop(self.runs(), EXIT_TIME)
+            for child in self._children:
+                child.is_last.set()
             self.changed.wait_for(lambda: not self._children)
         self._timers.set()
 
