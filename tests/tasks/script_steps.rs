@@ -16,7 +16,9 @@ fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
     the_step_of_an_outside_worker_is_undone(&cluster);
     an_undo_command_has_the_variables_of_its_task_and_fails_at_others(&cluster);
     the_command_of_a_step_gets_a_signal_once(&cluster);
-    a_command_in_its_own_group_gets_the_signal_of_a_stop_once(&cluster);
+    for (call, flag) in [("setpgrp", "--queue"), ("setsid", "--queue"), ("setsid", "--cpus=1")] {
+        a_command_that_leaves_its_group_gets_the_signal_of_a_stop_once(&cluster, call, flag);
+    }
     a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(&cluster);
 }
 
@@ -120,16 +122,16 @@ sleep 0.5
 eval "$2"
 "#;
 
-fn a_command_in_its_own_group_gets_the_signal_of_a_stop_once(cluster: &TestCluster) {
-    let events = cluster.ledger("stopped");
+fn a_command_that_leaves_its_group_gets_the_signal_of_a_stop_once(cluster: &TestCluster, call: &str, flag: &str) {
+    let events = cluster.ledger(&format!("{call}{flag}"));
     let [ready, signal, end] = ["ready", "signal", "end"].map(|event| events.append(event));
-    let script = r#"exec "$0" step apart -- perl -e 'setpgrp; exec @ARGV' sh -c "$@" >/dev/null"#;
+    let script = format!(r#"exec "$0" step apart -- perl -MPOSIX -e '{call}; exec @ARGV' sh -c "$@" >/dev/null"#);
     let order = json!({ "command": ["sh", "-c", script, BINARY, STOPPED, ready, signal, end] });
-    let task = cluster.submit(NewTask::new("exec", &order));
+    let task = out(&ask(cluster, &["submit", "exec", flag, &order.to_string()]));
     cluster.until("the command runs", || !events.lines().is_empty());
     ask(cluster, &["task", "cancel", &task]);
     cluster.until("the command has ended", || events.lines().len() >= 3);
-    assert_eq!(events.lines(), ["ready", "signal", "end"]);
+    assert_eq!(events.lines(), ["ready", "signal", "end"], "{call} {flag}");
 }
 
 fn a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(cluster: &TestCluster) {

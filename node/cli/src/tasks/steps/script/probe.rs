@@ -1,8 +1,9 @@
-//! Processes that show whether a signal was sent to the whole process group, or to the whole session.
+//! Processes that show whether a signal was sent to the whole process group, the whole session, or all descendants.
 //!
 //! A node and `timeout` signal the group, which includes the command of the step. `kill $!` signals only `tenure step`.
 //! The signal itself does not tell these cases apart, and a second one would abort the cleanup of the command. A group of
-//! its own would not help the command, because a node signals all groups of the session.
+//! its own would not help the command, because a node signals all groups of the session, and for a task with resources
+//! all other sessions, too.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,10 +15,12 @@ use nix::unistd::{Pid, getpgid, getpgrp, getsid};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// A probe in the group of this process, and one in a group of its own. A probe that could not start shows no signal.
+/// A probe in the group of this process, one in its own group, and one in its own session. A probe that could not start
+/// shows no signal.
 pub(super) struct Probes {
     group: Option<Probe>,
     session: Option<Probe>,
+    descendants: Option<Probe>,
 }
 
 impl Probes {
@@ -25,15 +28,19 @@ impl Probes {
         Self {
             group: Probe::start(&mut Command::new("cat")).ok(),
             session: Probe::start(Command::new("cat").process_group(0)).ok(),
+            descendants: Probe::start(Command::new("setsid").arg("cat")).ok(),
         }
     }
 
     /// Ends the probes. Returns true if a signal went to a group or session that includes this command.
     pub(super) async fn end(self, command: Option<Pid>) -> bool {
-        let is_for_group = if let Some(probe) = self.group { probe.end().await } else { false };
-        let is_for_session = if let Some(probe) = self.session { probe.end().await } else { false };
+        let end = async |probe: Option<Probe>| if let Some(probe) = probe { probe.end().await } else { false };
+        let (is_for_group, is_for_session, is_for_all) =
+            tokio::join!(end(self.group), end(self.session), end(self.descendants));
         command.is_some_and(|id| {
-            (is_for_group && getpgid(Some(id)) == Ok(getpgrp())) || (is_for_session && getsid(Some(id)) == getsid(None))
+            is_for_all
+                || (is_for_group && getpgid(Some(id)) == Ok(getpgrp()))
+                || (is_for_session && getsid(Some(id)) == getsid(None))
         })
     }
 }
@@ -57,7 +64,7 @@ impl Probe {
     async fn end(self) -> bool {
         let Self { mut child, input } = self;
         drop(input);
-        matches!(timeout(END_MAX, child.wait()).await, Ok(Ok(status)) if !status.success())
+        matches!(timeout(END_MAX, child.wait()).await, Ok(Ok(status)) if status.code().is_none())
     }
 }
 
