@@ -279,6 +279,24 @@ async fn a_replay_has_the_steps_and_the_keys_of_the_dead_task() {
 }
 
 #[tokio::test]
+async fn a_run_is_told_that_a_sleeping_one_keeps_the_key_of_their_schedule() {
+    let mut flow = Workflow::start().await;
+    flow.report("fail", json!({ "message": "no run", "retry": false })).await.unwrap();
+    let schedule = json!({ "every_ms": 60_000, "task": { "kind": flow.polled["kind"] } });
+    flow.fixture.once(Request::new(Method::PUT, "/v1/schedules/s").json(&schedule)).await.unwrap();
+    for _ in 0..2 {
+        flow.fixture.post("/v1/schedules/s/run", json!({})).await.unwrap();
+    }
+    flow.task = TaskId(2);
+    flow.wake().await;
+    let reasons = async || flow.fixture.get("/v1/tasks/t3/explain").await["reasons"].to_string();
+    assert!(reasons().await.contains("t2 runs for `s/schedule`"));
+    flow.step("wait", json!({ "name": "approval", "for": "signal" })).await.unwrap();
+    flow.suspend("approval").await.unwrap();
+    assert!(reasons().await.contains("t2 keeps `s/schedule`"));
+}
+
+#[tokio::test]
 async fn a_pause_is_shown_with_its_task() {
     let flow = Workflow::start().await;
     let paused = flow.report("suspend", json!({ "name": "charge", "pause": "the value is no number" })).await;
