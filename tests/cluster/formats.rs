@@ -112,6 +112,7 @@ impl<'a> Part<'a> {
     fn check_state(&self) {
         self.check_tasks();
         self.check_schedule();
+        self.check_replayed_run();
         self.finish_job();
         self.finish_sleeper();
         self.finish_parent();
@@ -135,6 +136,12 @@ impl<'a> Part<'a> {
         let schedule = format!("/v1/schedules/{}", self.name);
         self.shows(&schedule, json!({ "/failures_in_a_row": 1, "/last_hook": hook["id"] }));
         self.shows(&schedule, json!({ "/on_failure/kind": hook["kind"] }));
+    }
+
+    fn check_replayed_run(&self) {
+        let explained = self.cluster.client.get::<Value>(format!("{}/explain", self.task("audit")));
+        let reasons = self.cluster.wait(explained).expect("it is there")["reasons"].to_string();
+        assert!(reasons.contains(&format!("keeps `{}.audit/schedule`", self.name)), "{reasons}");
     }
 
     fn finish_job(&self) {
@@ -174,7 +181,7 @@ impl<'a> Part<'a> {
     fn finish_undo(&self) {
         self.shows(&self.task("trip"), json!({ "/state": "failed", "/is_closing": true }));
         self.shows(&self.step("trip", "car"), json!({ "/steps/0/has_failed_undo": true }));
-        self.complete("hotel");
+        assert_eq!(self.complete("hotel")["undoes_step"], true);
         let undo = self.complete("flight");
         self.shows(&self.step("trip", "flight"), json!({ "/steps/0/undone_by": undo["id"] }));
     }

@@ -153,6 +153,21 @@ def write_schedule(node, part):
     node.run(f"schedule pause {part}")
 
 
+def write_replayed_run(node, part):
+    """Leave the replay of a run asleep, and another run behind it."""
+    name = f"{part}.audit"
+    node.call(f"schedules/{name}", "PUT", cron="@yearly", task=waiting(name))
+    node.run(f"schedule run {name}")
+    dead = Attempt(node, name)
+    dead.end("fail", message="no books", retry=False)
+    node.call("tasks:replay", tasks=[dead.task["id"]])
+    replay = Attempt(node, name)
+    replay.step("wait", "books", timeout_ms=MONTH_MS, **{"for": "time"})
+    replay.end("suspend", name="books")
+    node.run(f"kv put {name} {node.call(f'schedules/{name}/run', 'POST')['id']}")
+    node.run(f"schedule pause {name}")
+
+
 def write_workflows(node, part):
     def begin(name):
         node.submit(f"{part}.{name}")
@@ -190,7 +205,7 @@ def write_workflows(node, part):
 
 
 def write_part(node, part):
-    for write in [write_tasks, write_job, write_schedule, write_workflows]:
+    for write in [write_tasks, write_job, write_schedule, write_replayed_run, write_workflows]:
         write(node, part)
 
 
