@@ -14,6 +14,7 @@
 //!   as its output.
 //! * For an outside worker, the time limit begins when the program has the attempt, and the time to end when it knows
 //!   that it must stop. An attempt with resources has no such time: it lasts until the program or its session has ended.
+//! * The worker learns of the end of a command with resources only when its processes have ended.
 //! * If a step ends an attempt, the handler is dropped before the suspension or the failure is reported.
 //! * No attempt outlives the node. When the control plane has stopped, all attempts are stopped.
 //! * No function here blocks the caller, which is the control plane.
@@ -203,6 +204,7 @@ impl Handlers {
                     None => Some(span.around(work).await),
                 }
             };
+            cx.resources_freed().await;
             drop(entry);
             // The log is complete when the cluster learns of the end.
             drop(until_end);

@@ -6,7 +6,7 @@ use nix::unistd::{Pid, getuid};
 use serde_json::json;
 
 use super::{node, run, submit, worker, worker_below};
-use crate::support::{Ledger, TestCluster, skipped};
+use crate::support::{BINARY, Ledger, TestCluster, skipped, write_script};
 
 #[test]
 fn a_cancelled_command_keeps_its_gpu_until_it_has_stopped() {
@@ -112,21 +112,34 @@ fn a_task_keeps_its_gpu_for_a_process_that_its_worker_may_not_kill() {
     }
     let cluster = node(&[]);
     let holders = cluster.ledger("holders");
-    let start = "setpriv --reuid=65534 sleep 200 >/dev/null 2>&1 &";
-    let script = format!("{start} until grep -q sleep /proc/$!/comm; do sleep 0.01; done; {}", holders.append("$!"));
-    let powerless = ["setpriv", "--bounding-set=-kill", "--inh-caps=-kill"];
-    let _worker = worker_below(&powerless, &cluster, &["--gpu-ids=4", "--slots=2"], &script);
+    let _worker = worker_below(&POWERLESS, &cluster, &["--gpu-ids=4", "--slots=2"], &stranger(&holders));
     let tasks = [(); 2].map(|()| run(&cluster, &["submit", "job", "--queue", "--gpus=1"]));
     for (index, task) in tasks.iter().enumerate() {
-        cluster.until("the process runs", || holders.lines().len() > index);
-        let pid = holders.lines().remove(index);
-        let note = format!("process {pid} has not ended");
-        cluster.until("the task names it", || run(&cluster, &["task", "logs", task]).contains(&note));
-        assert_eq!(holders.lines().len(), index + 1);
+        let pid = survivor(&cluster, task, &holders, index);
         assert!(run(&cluster, &["explain", task]).contains("has been running"));
-        kill(Pid::from_raw(pid.parse().expect("a number")), Signal::SIGKILL).expect("it still runs");
+        kill(pid, Signal::SIGKILL).expect("it still runs");
         assert_eq!(cluster.ended(task).state, TaskState::Done);
     }
+}
+
+#[test]
+fn a_node_keeps_the_gpu_of_a_cancelled_command_for_such_a_process() {
+    if !getuid().is_root() {
+        return skipped("only root can start processes of other users");
+    }
+    let tools = tempfile::tempdir().expect("a temporary folder");
+    let program = write_script(tools.path(), &format!("exec {} {BINARY} \"$@\"", POWERLESS.join(" ")));
+    let cluster = TestCluster::with(|settings| {
+        (settings.nodes, settings.slots, settings.program) = (1, 2, program);
+        settings.flags.push("--gpu-ids=4".to_owned());
+    });
+    let holders = cluster.ledger("holders");
+    let cancelled = submit(&cluster, &["--gpus=1"], &format!("{}; wait", stranger(&holders)));
+    cluster.until("the process runs", || holders.lines().len() == 1);
+    let next = submit(&cluster, &["--gpus=1"], &holders.append("next"));
+    run(&cluster, &["task", "cancel", &cancelled]);
+    kill(survivor(&cluster, &cancelled, &holders, 0), Signal::SIGKILL).expect("it still runs");
+    assert_eq!(cluster.ended(&next).state, TaskState::Done);
 }
 
 #[test]
@@ -162,6 +175,22 @@ fn launch(ledger: &Ledger) -> String {
     format!("setsid env -i sh >/dev/null 2>&1 <<'END' &\n{id}; {}; {end}\nEND\n", ledger.until_open())
 }
 
+/// Returns a script that leaves a process of another user, and records its id.
+fn stranger(holders: &Ledger) -> String {
+    let start = "setpriv --reuid=65534 sleep 200 &";
+    format!("{start} until grep -q sleep /proc/$!/comm; do sleep 0.01; done; {}", holders.append("$!"))
+}
+
+/// Waits until a task names the recorded process with this index, and returns it. No later holder may have started.
+fn survivor(cluster: &TestCluster, task: &str, holders: &Ledger, index: usize) -> Pid {
+    cluster.until("the process runs", || holders.lines().len() > index);
+    let pid = holders.lines().remove(index);
+    let note = format!("process {pid} has not ended");
+    cluster.until("the task names it", || run(cluster, &["task", "logs", task]).contains(&note));
+    assert_eq!(holders.lines().len(), index + 1);
+    Pid::from_raw(pid.parse().expect("a number"))
+}
+
 /// Returns lines that run [`hold`] in a session of its own, without a parent and without the pipes of the command.
 fn orphan(holders: &Ledger) -> String {
     format!("setsid --fork sh >/dev/null 2>&1 <<'END'\n{}\nEND\n", hold(holders))
@@ -178,3 +207,6 @@ fn node_of_worker(cluster: &TestCluster) -> Option<usize> {
     let listed = cluster.wait(cluster.http().get::<Workers>("/v1/workers")).ok()?.workers.pop()?;
     ["n1", "n2", "n3"].iter().position(|name| *name == listed.label)
 }
+
+/// Runs a command that may not kill the processes of other users.
+const POWERLESS: [&str; 3] = ["setpriv", "--bounding-set=-kill", "--inh-caps=-kill"];

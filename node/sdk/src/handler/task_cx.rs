@@ -14,7 +14,7 @@ use protocol::{Attempt, Fence, TaskId, UnixTime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
-use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
+use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFuture};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -68,6 +68,8 @@ struct Shared {
     /// The once key of the task whose steps a replay has taken over.
     resumed_key: Option<String>,
     journal: OnceLock<Box<Journal>>,
+    /// Cancelled when the processes of the attempt have freed its resources.
+    freed: OnceLock<CancellationToken>,
 }
 
 /// The signal that an attempt has lost its right to run.
@@ -377,6 +379,12 @@ pub trait TaskCxInternals {
     /// Returns the time that the handler has to end after it lost its right to run.
     fn grace(&self) -> Duration;
 
+    /// Returns a guard until whose end the attempt keeps its resources, even after its handler. Call this once.
+    fn hold_resources(&self) -> DropGuard;
+
+    /// Waits for the end of that guard, if there is one.
+    async fn resources_freed(&self);
+
     /// Stores the progress in the background.
     fn report_progress(&self, now: TaskProgress);
 
@@ -444,6 +452,16 @@ impl TaskCxInternals for TaskCx {
     fn grace(&self) -> Duration {
         let Ending { has_time, needs_time, .. } = &self.ending;
         if has_time.load(Ordering::SeqCst) && needs_time.load(Ordering::SeqCst) { LAST_WORDS } else { GRACE }
+    }
+
+    fn hold_resources(&self) -> DropGuard {
+        self.shared.freed.get_or_init(CancellationToken::new).clone().drop_guard()
+    }
+
+    async fn resources_freed(&self) {
+        if let Some(freed) = self.shared.freed.get() {
+            freed.cancelled().await;
+        }
     }
 
     fn report_progress(&self, now: TaskProgress) {

@@ -13,6 +13,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Cut;
 use super::leader::{Leader, Outputs};
@@ -49,16 +50,19 @@ pub(super) struct Io {
     pub(super) meter: Meter,
     /// True if the task has asked for any amount.
     pub(super) has_resources: bool,
+    /// A guard that is kept until all processes have ended, even if the handler is dropped before.
+    pub(super) hold: Option<DropGuard>,
 }
 
 impl Group {
     /// Waits until the child has ended, and kills or keeps the rest of its group. Its output goes to `log` as it comes.
-    /// The report contains what it has printed, whatever ended it.
+    /// The report contains what it has printed, whatever ended it. `dropped` kills all processes at once.
     pub(super) async fn work(
         self,
         (stdin, mut outputs): (pipe::Sender, Outputs),
         Io { input, mut written, log, mut meter, .. }: Io,
         stop: impl Future<Output = Stop>,
+        dropped: CancellationToken,
     ) -> Result<End, TaskError> {
         if meter.ignores_limit() {
             log.write_now(b"[tenure: the memory of this command is neither measured nor limited; that needs Linux]\n");
@@ -78,7 +82,9 @@ impl Group {
         let mut end = tokio::select! {
             Err(error) = read => return Err(error.into()),
             end = self.supervise(stdin, &input, &open, &log, stop) => end,
-            never = self.limit_memory(&mut meter) => match never {},
+            // Processes that exceed their memory get no grace, in which they would grow.
+            never = self.kill_after(meter.watch(self.leader.id(), self.leader.mark())) => match never {},
+            never = self.kill_after(dropped.cancelled()) => match never {},
         };
         if let (Cause::Itself, Some(excess)) = (end.cause, meter.excess()) {
             end.cause = Cause::OutOfMemory(excess);
@@ -89,7 +95,6 @@ impl Group {
         } else if end.has_killed {
             log.write(b"[tenure: the command has left programs in the background, and they were killed]\n").await;
         }
-        self.await_holders(&log).await;
         let status = self.leader.status()?;
         end.printed = written.finish(status, meter.usage(self.leader.id()), &mut end.cut).await;
         if self.background == Background::Kept && end.cause == Cause::Itself {
@@ -100,9 +105,8 @@ impl Group {
         Ok(end)
     }
 
-    /// Measures the processes, and kills them if they exceed their memory. They get no grace, in which they would grow.
-    async fn limit_memory(&self, meter: &mut Meter) -> Infallible {
-        meter.watch(self.leader.id(), self.leader.mark()).await;
+    async fn kill_after(&self, event: impl Future<Output = ()>) -> Infallible {
+        event.await;
         self.leader.kill();
         future::pending().await
     }
@@ -135,10 +139,13 @@ impl Group {
                 }
             }
         };
-        tokio::select! {
+        let end = tokio::select! {
             end = end => end,
             never = feed => never,
-        }
+        };
+        self.await_holders(log).await;
+        self.leader.ended().await;
+        end
     }
 
     /// Waits until the child has ended, and the other processes if they are awaited.
@@ -210,7 +217,7 @@ impl Group {
         let _ = timeout(grace, ended).await;
     }
 
-    /// Kills all processes, and waits until they have ended and their output is read.
+    /// Kills all processes, and waits briefly until they have ended and their output is read.
     async fn kill(&self, open: &Open) {
         let ended = async {
             while self.leader.kill() {
@@ -220,7 +227,6 @@ impl Group {
         };
         // A daemon may keep a pipe open for ever, and a killed process may hang in the kernel.
         let _ = timeout(KILL_MAX, ended).await;
-        self.leader.ended().await;
     }
 
     /// Waits for killed processes that still hold resources. The kernel can take long to free a GPU or much memory,

@@ -127,7 +127,8 @@ impl RawHandler for ExecHandler {
             };
             let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &order)).unwrap_or_default();
             let (meter, has_resources) = (Meter::new(cx.resources()), !cx.resources().is_empty());
-            let io = Io { input, written, log: cx.reports().log().clone(), meter, has_resources };
+            let hold = has_resources.then(|| cx.hold_resources());
+            let io = Io { input, written, log: cx.reports().log().clone(), meter, has_resources, hold };
             let work = self.runner.execute(order, command, io, stop);
             let end = tokio::select! {
                 end = reporting(work, &files, cx) => end?,

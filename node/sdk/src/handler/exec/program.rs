@@ -170,6 +170,7 @@ impl Program {
             log: log.clone(),
             meter,
             has_resources: !task.resources.is_empty(),
+            hold: None,
         };
         let end = self.handler.runner.execute(order, command, io, stop).await?;
         if end.cut.stdout_bytes > 0 || end.cut.filter_killed {

@@ -19,6 +19,7 @@ use tokio::net::unix::pipe;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::group::{self, Background, Cause, End, FOREVER, Group, Io, Stop};
 use super::leader::{Leader, Outputs};
@@ -78,9 +79,11 @@ impl Runner {
     ) -> Result<End, TaskError> {
         let limit = if order.timeout_ms == 0 { FOREVER } else { Duration::from_millis(order.timeout_ms) };
         let (stopping, stopped) = oneshot::channel();
-        let mut work = self.runtime.spawn(self.clone().run(order, command, io, group::stop(limit, stopped)));
+        let (has_hold, dropped) = (io.hold.is_some(), CancellationToken::new());
+        let mut work =
+            self.runtime.spawn(self.clone().run(order, command, io, group::stop(limit, stopped), dropped.clone()));
         let handle = work.abort_handle();
-        let _abort = OnDrop(move || handle.abort());
+        let _kill = OnDrop(move || if has_hold { dropped.cancel() } else { handle.abort() });
         let ended = tokio::select! {
             ended = &mut work => ended,
             grace = stop => {
@@ -99,9 +102,11 @@ impl Runner {
         self: Arc<Self>,
         order: Order,
         command: Command,
-        io: Io,
+        mut io: Io,
         stop: impl Future<Output = Stop>,
+        dropped: CancellationToken,
     ) -> Result<End, TaskError> {
+        let _hold = io.hold.take();
         let mut stop = pin!(stop);
         let (group, pipes) = tokio::select! {
             biased;
@@ -112,7 +117,7 @@ impl Runner {
                 return Ok(End { cause, printed: Report { stderr, ..Report::default() }.into(), ..End::default() });
             }
         };
-        group.work(pipes, io, stop).await
+        group.work(pipes, io, stop, dropped).await
     }
 
     /// Starts a command on another thread. If the future is dropped, the start is aborted.
