@@ -112,7 +112,7 @@ fn a_task_keeps_its_gpu_for_a_process_that_its_worker_may_not_kill() {
     }
     let cluster = node(&[]);
     let holders = cluster.ledger("holders");
-    let _worker = worker_below(&POWERLESS, &cluster, &["--gpu-ids=4", "--slots=2"], &stranger(&holders));
+    let mut worker = worker_below(&POWERLESS, &cluster, &["--gpu-ids=4", "--slots=2"], &stranger(&holders));
     let tasks = [(); 2].map(|()| run(&cluster, &["submit", "job", "--queue", "--gpus=1"]));
     for (index, task) in tasks.iter().enumerate() {
         let pid = survivor(&cluster, task, &holders, index);
@@ -120,6 +120,13 @@ fn a_task_keeps_its_gpu_for_a_process_that_its_worker_may_not_kill() {
         kill(pid, Signal::SIGKILL).expect("it still runs");
         assert_eq!(cluster.ended(task).state, TaskState::Done);
     }
+
+    let last = survivor(&cluster, &run(&cluster, &["submit", "job", "--gpus=1"]), &holders, 2);
+    cluster.until("repeated signals end the worker", || {
+        kill(Pid::from_raw(worker.0.id().cast_signed()), Signal::SIGTERM).expect("it is not collected");
+        worker.0.try_wait().expect("it is our child").is_some()
+    });
+    kill(last, Signal::SIGKILL).expect("it still runs");
 }
 
 #[test]

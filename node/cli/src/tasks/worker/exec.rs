@@ -139,8 +139,7 @@ impl Worker {
             tokio::select! {
                 exit = interrupts.next() => {
                     if is_ending {
-                        running.stop_all();
-                        while self.attempts.join_next().await.is_some() {}
+                        self.stop_attempts().await;
                         self.leave().await;
                         return Some(exit);
                     }
@@ -207,6 +206,17 @@ impl Worker {
         true
     }
 
+    /// Stops all attempts, and waits for them, but not for programs that keep their resources after SIGKILL.
+    async fn stop_attempts(&mut self) {
+        self.running.stop_all();
+        while !self.attempts.is_empty() {
+            if tokio::time::timeout(STOP_MAX, self.attempts.join_next()).await.is_err() && self.running.has_resources()
+            {
+                return self.link.output.note("a program has not ended at SIGKILL; the output of its task names it");
+            }
+        }
+    }
+
     /// Tells the node that this worker is gone. Otherwise, the node notices it later.
     async fn leave(&self) {
         let _ = self.link.ask(workers::REMOVE, &()).await;
@@ -225,6 +235,9 @@ async fn poll(
     }
     link.poll(running, slots, key).await
 }
+
+/// Time in which a stopped program ends, unless it survives SIGKILL.
+const STOP_MAX: Duration = Duration::from_secs(5);
 
 const TAKES_CHILDREN: &str = "a running task waits for other tasks, so children may still start here";
 
