@@ -150,6 +150,9 @@ impl Worker {
                 }
                 () = &mut lease => {
                     link.output.note(format!("the node at {} is lost; its tasks run again", link.node()));
+                    if running.has_resources() {
+                        link.output.note("registers again when all processes of these tasks have ended");
+                    }
                     running.stop_all();
                 }
                 Some(_) = self.attempts.join_next(), if !self.attempts.is_empty() => {}
