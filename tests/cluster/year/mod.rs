@@ -217,6 +217,10 @@ impl Year {
     }
 
     fn copy_cluster(&mut self, index: usize) {
+        let original = self.fleet.machines[index].http.to_string();
+        self.fleet.until("the original has a key", || {
+            !self.fleet.run(&["kv", "ls", "load/", "--stale", "-o", "name", "--node", &original]).stdout.is_empty()
+        });
         let copy = self.copy(index);
         let data = self.fleet.machines[copy].data.display().to_string();
         self.fleet.succeeds(&["node", "recover", "--yes", "--data", &data, "--cluster", "trial"]);
