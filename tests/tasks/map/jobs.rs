@@ -18,7 +18,7 @@ fn a_job_outlives_its_clients_the_master_and_a_restart_of_all_nodes() {
     let (count, gate, input) = (sized(150, 2_000), cluster.ledger("gate"), cluster.ledger("input"));
     fs::write(input.path(), seq(count)).unwrap();
     // The comment makes the upload take many batches.
-    let script = format!("[ $0 -le 50 ] || {}; echo $0 # {}", gate.until_open(), "x".repeat(20_000));
+    let script = format!("[ $0 -le 50 ] || {}; echo $0 # {}", gate.until_open(), "x".repeat(sized(20_000, 2_000)));
     let args = ["map", "--job=long", "--input", input.path().to_str().unwrap(), "--", "sh", "-c", &script];
     let killed = start(&cluster, &args, "first");
     cluster.until("the upload has begun", || status(&cluster, "long").total > 0);
