@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::types::{Task, TaskEventKind, TaskState};
 use lab::processes::Settings;
 
+use crate::command_line::ask;
 use crate::faults::netns::{alone, on_a_network_with};
 use crate::support::{Clients, Ledger, TestCluster, sized};
 
@@ -37,6 +38,21 @@ fn masters(cluster: &TestCluster) -> BTreeMap<u64, BTreeSet<usize>> {
     masters
 }
 
+/// Starts a script once on each node, and returns the tasks. While an early grant is late, its task counts at two nodes,
+/// so the next task may pass an idle one.
+fn start_on_each_node(cluster: &TestCluster, script: &str) -> Vec<String> {
+    let mut tasks = BTreeMap::new();
+    cluster.until("every node has a task", || {
+        let task = cluster.submit_script(script);
+        cluster.until("the task is granted", || cluster.task(&task).node.is_some());
+        if let Some(earlier) = tasks.insert(cluster.task(&task).node, task) {
+            assert!(ask(cluster, &["task", "cancel", &earlier]).status.success());
+        }
+        tasks.len() == cluster.processes.len()
+    });
+    tasks.into_values().collect()
+}
+
 #[test]
 fn two_sides_are_never_both_the_cluster() {
     // Each node has one slot for its first task, and one for a task from the other side.
@@ -47,7 +63,7 @@ fn two_sides_are_never_both_the_cluster() {
         let (old, epoch) = cluster.master_after(0);
         let beat = work.append("$TENURE_ATTEMPT $(date +%s%N)");
         let script = format!("while [ ! -e '{}' ]; do {beat}; sleep 0.1; done", work.gate().display());
-        let tasks: Vec<String> = (0..5).map(|_| cluster.submit_script(&script)).collect();
+        let tasks = start_on_each_node(cluster, &script);
         // Returns the nodes on which the tasks are running.
         let at_work = || -> Vec<String> {
             let spans = spans(&work);
