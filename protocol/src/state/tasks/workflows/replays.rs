@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::records::StoredStep;
+use super::serial_runs::schedule_of_run;
 use super::{StepKind, StepOutcome, StepRecord};
 use crate::mutants::{Bug, is_on};
 use crate::state::answer::require;
@@ -26,7 +27,9 @@ impl Tasks {
     /// Lets a new task take over the steps and the schedule of the one that it replays, if it is a replay.
     pub(in crate::state::tasks) fn inherit_steps(&mut self, id: TaskId, spec: &TaskSpec, options: &mut PackedOptions) {
         if let Some(dead) = self.replayed_by(spec) {
-            let replay = Options { replayed_schedule: self.schedule_of_run(dead), ..options.unpack() };
+            let original = self.records[&dead].record().options();
+            let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
+            let replay = Options { replayed_schedule, ..options.unpack() };
             *options = self.pass_steps(dead, id, replay).into();
         }
     }

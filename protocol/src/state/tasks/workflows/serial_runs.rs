@@ -6,9 +6,9 @@
 //! * The reservation follows from the record and the steps of the run. A change of the schedule does not affect it.
 
 use crate::mutants::{Bug, is_on};
-use crate::state::Delivery;
 use crate::state::tasks::Tasks;
 use crate::state::tasks::definition::once_keys::OVERLAP;
+use crate::state::{Delivery, Options};
 use crate::types::TaskId;
 
 impl Tasks {
@@ -25,16 +25,16 @@ impl Tasks {
         schedule.is_some_and(|name| self.path_to_root(id).last().is_some_and(|root| self.is_begun_run(root, name)))
     }
 
-    /// Returns the schedule of a run, or of the replay of one.
-    pub(super) fn schedule_of_run(&self, id: TaskId) -> Option<String> {
-        let options = self.records.get(&id)?.record().options();
-        options.schedule.or(options.replayed_schedule)
-    }
-
     fn is_begun_run(&self, id: TaskId, schedule: &str) -> bool {
-        // Other runs never sleep, and must not stop their schedule while a restore holds them.
-        let may_wait = || self.records[&id].record().spec().delivery != Delivery::AtMostOnce;
         let has_begun = self.workflows.steps_after(id, "").any(|stored| stored.record.attempt > 0);
-        has_begun && self.schedule_of_run(id).as_deref() == Some(schedule) && may_wait()
+        let Some(run) = self.records.get(&id).filter(|_| has_begun).map(|stored| stored.record()) else { return false };
+        // Other runs never sleep, and must not stop their schedule while a restore holds them.
+        let may_wait = run.spec().delivery != Delivery::AtMostOnce;
+        may_wait && schedule_of_run(&run.options()) == Some(schedule)
     }
+}
+
+/// Returns the schedule of a run, or of the replay of one.
+pub(super) fn schedule_of_run(options: &Options) -> Option<&str> {
+    options.schedule.as_deref().or(options.replayed_schedule.as_deref())
 }
