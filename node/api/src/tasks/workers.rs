@@ -302,7 +302,7 @@ pub struct PolledTask {
     /// True if a step of its parent has submitted the task, and waits for it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_child: bool,
-    /// True if the task is the undo task of a step.
+    /// True if the task is the undo task of a step, or replays one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undoes_step: bool,
     /// The beginning of the keys of its steps: the key of one is `STEP_KEY/NAME`, with `%25` for each `%` of the name

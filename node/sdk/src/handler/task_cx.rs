@@ -358,7 +358,7 @@ pub trait TaskCxInternals {
     /// Returns true if a step of its parent has submitted the task.
     fn is_child(&self) -> bool;
 
-    /// Returns true if the task is the undo task of a step.
+    /// Returns true if the task is the undo task of a step, or replays one.
     fn undoes_step(&self) -> bool;
 
     /// Returns the beginning of the once keys of the task's steps. A replay keeps it if it takes the steps over.

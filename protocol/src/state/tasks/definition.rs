@@ -88,7 +88,7 @@ numbered! {
         25, V8 => pub is_child: bool,
         /// The once key of its attempts, if it is a child. The state sets it.
         26, V8 => pub child_key: Option<Box<ChildKey>>,
-        /// True if it is the undo task of a step. The state sets it.
+        /// True if it is the undo task of a step, or replays one. The state sets it.
         27, V8 => pub undoes_step: bool,
         /// The schedule whose run it replays, directly or through other replays. The state sets it.
         28, V8 => pub replayed_schedule: Option<String>,

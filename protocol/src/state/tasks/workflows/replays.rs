@@ -24,12 +24,12 @@ pub struct Resumed {
 }
 
 impl Tasks {
-    /// Lets a new task take over the steps and the schedule of the one that it replays, if it is a replay.
+    /// Lets a replay take over the steps and the schedule of its original. The replay of an undo task is one, too.
     pub(in crate::state::tasks) fn inherit_steps(&mut self, id: TaskId, spec: &TaskSpec, options: &mut PackedOptions) {
         if let Some(dead) = self.replayed_by(spec) {
             let original = self.records[&dead].record().options();
             let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
-            let replay = Options { replayed_schedule, ..options.unpack() };
+            let replay = Options { replayed_schedule, undoes_step: original.undoes_step, ..options.unpack() };
             *options = self.pass_steps(dead, id, replay).into();
         }
     }

@@ -121,6 +121,24 @@ fn a_task_is_not_replayed_beside_its_undo_task() {
 }
 
 #[test]
+fn each_replay_of_an_undo_task_is_known_as_one() {
+    let mut world = limited();
+    let (id, fence) = world.start();
+    world.step(id, "charge", undoing(fence, task()));
+    world.finish(id, fence, failed("no", false));
+    let mut undo = world.submitted()[0];
+    for _ in 0..2 {
+        let (_, fence) = world.grant_next(undo);
+        world.finish(undo, fence, failed("no", false));
+        undo = world.replay(undo);
+        world.reload();
+        assert!(world.details(undo).definition.options.undoes_step);
+    }
+    let replay = world.replay(id);
+    assert!(!world.details(replay).definition.options.undoes_step);
+}
+
+#[test]
 fn no_client_gives_a_task_the_keys_or_the_steps_of_another() {
     let mut world = limited();
     let resumes = Some(Box::new(Resumed { task: TaskId(1), once_key: None }));
