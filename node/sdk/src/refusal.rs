@@ -77,7 +77,11 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> 
         RefusalCode::REPLAYED_EARLY => {
             format!("{} cannot be replayed until its children have stopped and its steps are undone", TaskId(*number))
         }
-        RefusalCode::CLAIMED_STEPS => "a submitted task cannot have steps, or be the child of a step".into(),
+        RefusalCode::CLAIMED_STEPS => {
+            "only the cluster sets the options `has_steps`, `resumes`, `is_child`, `child_key`, `undoes_step` and \
+             `replayed_schedule`"
+                .into()
+        }
         RefusalCode::STEP_NAME => {
             format!("the name of a step must have 1 to {MAX_STEP_NAME} bytes, and no control characters")
         }
