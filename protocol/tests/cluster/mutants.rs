@@ -230,11 +230,12 @@ fn known_seed(bug: Bug) -> Option<u64> {
         Bug::OutlivesItsSession => Some(69),
         Bug::ReadsBlindly => Some(70),
         Bug::RefusalSpeaksForAll => Some(90),
-        Bug::AdmitsOldBuilds => Some(91),
         Bug::GoodbyeLosesAll => Some(98),
+        Bug::MarginBehindTheEnd => Some(128),
         Bug::FoundsOnMajority => Some(131),
         Bug::AwaitsOwnDisk => Some(137),
-        Bug::FullForAll => Some(182),
+        Bug::FullForAll => Some(248),
+        Bug::AdmitsOldBuilds => Some(322),
         _ => None,
     }
 }
