@@ -38,8 +38,8 @@ fn masters(cluster: &TestCluster) -> BTreeMap<u64, BTreeSet<usize>> {
     masters
 }
 
-/// Starts a script once on each node, and returns the tasks. While an early grant is late, its task counts at two nodes,
-/// so the next task may pass an idle one.
+/// Starts a script once on each node, and returns the tasks. The master may pass over an idle node: while an early
+/// grant is late, its task takes room at two.
 fn start_on_each_node(cluster: &TestCluster, script: &str) -> Vec<String> {
     let mut tasks = BTreeMap::new();
     cluster.until("every node has a task", || {

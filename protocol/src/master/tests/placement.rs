@@ -56,6 +56,26 @@ fn of_what_is_about_to_be_recorded_the_highest_priority_is_granted_first() {
 }
 
 #[test]
+fn a_late_early_grant_takes_room_at_two_workers_until_the_log_has_answered() {
+    let mut bench = Bench::with_workers(&[(B, 2), (C, 2)]);
+    let (submission, tasks) = incoming(&mut bench, 1);
+    let epoch = bench.epoch;
+    bench.step(Input::Submitting { epoch, tasks });
+    let mut late = bench.proposed();
+    bench.commit(&[submission]);
+    late.extend(bench.proposed());
+    let (second, tasks) = incoming(&mut bench, 1);
+    bench.step(Input::Submitting { epoch, tasks });
+    late.push(second);
+    late.extend(bench.proposed());
+    bench.commit(&late);
+    assert_eq!(bench.dispatched(), [(B, TaskId(1)), (B, TaskId(2))], "C looked as busy as B");
+    let third = bench.submit(echo());
+    bench.settle();
+    assert_eq!(bench.dispatched(), [(C, third)]);
+}
+
+#[test]
 fn a_grant_whose_submission_was_refused_takes_no_room() {
     let mut bench = Bench::with_workers(&[(B, 1)]);
     let (_, tasks) = incoming(&mut bench, 1);
