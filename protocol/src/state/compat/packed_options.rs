@@ -120,6 +120,11 @@ impl PackedOptions {
         self.numbered().is_some_and(|options| options.is_child)
     }
 
+    /// Returns [`Options::undoes_step`] without unpacking the list.
+    pub(crate) fn undoes_step(&self) -> bool {
+        self.numbered().is_some_and(|options| options.undoes_step)
+    }
+
     /// Returns [`Options::child_key`] without unpacking the list.
     pub(crate) fn child_key(&self) -> Option<ChildKey> {
         self.numbered()?.child_key.as_deref().copied()

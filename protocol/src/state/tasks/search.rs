@@ -134,7 +134,7 @@ impl Tasks {
     }
 
     /// Cancels the first waiting tasks that meet the conditions, except for held ones, those with steps, which are
-    /// half done, and the undo tasks of steps. Their records expire soon.
+    /// half done, and the undo tasks of steps with their replays. Their records expire soon.
     pub(in crate::state) fn purge(&mut self, purge: &Purge, step: &mut Step<'_>) -> Result<Answer, Refused> {
         purge.filter.check()?;
         let end = purge.before.map_or(Bound::Unbounded, Bound::Excluded);
@@ -150,7 +150,8 @@ impl Tasks {
             let is_waiting = stage == TaskStage::Pending && !self.doubts.holds_back(id);
             if is_waiting || (stage == TaskStage::Assigned && is_on(Bug::PurgesAssigned)) {
                 let record = stored.record();
-                let undoes_steps = self.undo.undone_by(id).is_some_and(|task| self.workflows.is_closing(task));
+                let undoes_steps = record.options.undoes_step()
+                    || self.undo.undone_by(id).is_some_and(|task| self.workflows.is_closing(task));
                 if !record.options.has_steps()
                     && !undoes_steps
                     && purge.filter.accepts(record.submitted(), &record.spec().kind)

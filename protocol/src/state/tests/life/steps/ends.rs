@@ -143,6 +143,8 @@ fn a_purge_passes_over_the_undo_task_of_a_step_and_the_step_shows_its_failure() 
         world.finish(by, fence, outcome);
     }
     assert_eq!(world.steps(id).iter().map(|step| step.has_failed_undo).collect::<Vec<_>>(), [false, true]);
+    world.replay(world.steps(id)[1].undone_by.unwrap());
+    assert_eq!(world.client(Operation::Purge(everything())), Answer::Purged { count: 0, next: None });
 }
 
 #[test]
