@@ -25,8 +25,8 @@ pub(super) struct StepFacts {
     pub(super) closing: Vec<StepRecord>,
     /// The undo tasks that have ended without a result, with the names of their steps.
     pub(super) failed_undos: BTreeMap<TaskId, String>,
-    /// The details of the first of those, as far as the client may see them.
-    undo_details: Vec<TaskDetails>,
+    /// For the first of those, the details of the newest replay or else of the task, as far as the client may see them.
+    last_undos: BTreeMap<TaskId, TaskDetails>,
     /// The first of the awaited children that has not ended.
     pub(super) unfinished_child: Option<TaskId>,
     /// The closing tasks among those that it follows, or that have its key.
@@ -45,8 +45,8 @@ impl Facts {
             let failed = steps.iter().filter(|step| step.has_failed_undo);
             self.steps.failed_undos = failed.filter_map(|step| Some((step.undone_by?, step.name.clone()))).collect();
             let named: Vec<TaskId> = self.steps.failed_undos.keys().copied().take(NAMED_MAX).collect();
-            if !named.is_empty() {
-                self.steps.undo_details = describe_own(client, &named).await?.into_iter().flatten().collect();
+            for by in named {
+                self.steps.last_undos.extend(last_of_line(client, by).await?.map(|last| (by, last)));
             }
             if is_closing {
                 self.steps.closing = steps;
@@ -137,11 +137,12 @@ impl Facts {
     /// Returns a reason for each step whose undo task has ended without a result.
     pub(super) fn failed_undos(&self) -> impl Iterator<Item = Reason> {
         self.steps.failed_undos.iter().map(|(by, name)| {
-            let known = self.steps.undo_details.iter().find(|known| known.task == *by);
-            let fate = match known.map(|known| (known.stage, known.replay)) {
-                Some((_, Some(replay))) => format!("has failed: see {by}, and its replay {replay}"),
-                Some((TaskStage::Cancelled, _)) => format!("was cancelled: see {by}"),
-                Some(_) => format!("has failed: see {by}, and run it again with `tenure task replay {by}`"),
+            let fate = match self.steps.last_undos.get(by).map(|last| (last.task, last.stage, last.replay)) {
+                Some((last, TaskStage::Cancelled, None)) if last == *by => format!("was cancelled: see {by}"),
+                Some((last, stage, None)) if stage.is_dead() || stage == TaskStage::Cancelled => {
+                    format!("has failed: see {by}, and run it again with `tenure task replay {last}`")
+                }
+                Some((last, _, next)) => format!("has failed: see {by}, and its replay {}", next.unwrap_or(last)),
                 None => format!("has ended without a result: see {by}"),
             };
             reason(ReasonCode::Failed, format!("the undo of step `{}` {fate}", name.escape_debug()))
@@ -202,6 +203,18 @@ pub fn obstacle(step: &str) -> String {
     if step.is_empty() { "its input".to_owned() } else { format!("the step `{}`", step.escape_debug()) }
 }
 
+/// Follows a task to its replay, that one to its own, and so on. Returns the last of them that it could read.
+async fn last_of_line(client: &Client, task: TaskId) -> Result<Option<TaskDetails>, Error> {
+    let (mut last, mut next) = (None, Some(task));
+    for _ in 0..LINE_MAX {
+        let Some(task) = next else { break };
+        let Some(known) = describe_own(client, &[task]).await?.pop().flatten() else { break };
+        next = known.replay;
+        last = Some(known);
+    }
+    Ok(last)
+}
+
 async fn without_values(client: &Client, task: TaskId) -> Result<Vec<StepRecord>, Error> {
     let mut steps: Vec<StepRecord> = Vec::new();
     loop {
@@ -243,3 +256,6 @@ fn is_grant(line: &HistoryLine) -> bool {
 fn is_late_result(line: &HistoryLine) -> bool {
     matches!(line.what, HistoryEvent::LateResultRefused(_))
 }
+
+/// The most tasks that are read of one line of replays. Each takes a request.
+const LINE_MAX: usize = 16;

@@ -263,6 +263,10 @@ async fn a_failed_undo_is_explained_with_the_way_to_its_replay() {
     assert!(advice().await.ends_with(&format!("`tenure task replay {by}`")));
     flow.replay(json!({ "tasks": [by.to_string()] })).await.unwrap();
     assert!(advice().await.ends_with(&format!("its replay {}", by.next())));
+    flow.fixture.post(&format!("/v1/tasks/{}/cancel", by.next()), json!({})).await.unwrap();
+    assert!(advice().await.ends_with(&format!("`tenure task replay {}`", by.next())));
+    flow.replay(json!({ "tasks": [by.next().to_string()] })).await.unwrap();
+    assert!(advice().await.ends_with(&format!("its replay {}", by.next().next())));
 }
 
 #[tokio::test]
