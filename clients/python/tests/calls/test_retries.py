@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import builtins
 import random
 import time
 import unittest
@@ -9,13 +11,50 @@ from datetime import datetime, timedelta
 from email.utils import formatdate
 
 import tenure.testing
-from tenure._calls.retries import DELAY_MAX
+from tenure._calls.retries import DELAY_MAX, verdict
 
 
 @tenure.task(retry_on=OSError, retries=2, backoff=0.001)
 def stumble(error: str) -> None:
     errors = {"named": ConnectionError(), "other": KeyError(), "asked": tenure.Retry(after="0")}
     raise errors[error]
+
+
+async def decline() -> None:
+    raise tenure.Fatal("no funds")
+
+
+async def in_group(work) -> None:
+    async with asyncio.TaskGroup() as group:
+        group.create_task(work())
+
+
+@tenure.task(retries=2, backoff=0.001)
+async def pay() -> None:
+    await in_group(lambda: tenure.current().step_async("charge", in_group, decline))
+
+
+@unittest.skipUnless(hasattr(asyncio, "TaskGroup"), "groups need Python 3.11")
+class Groups(unittest.TestCase):
+    def test_a_fatal_error_in_a_task_group_is_stored_by_its_step_and_ends_the_task(self) -> None:
+        with tenure.testing.cluster(pay) as client:
+            task = client.submit(pay)
+            self.assertRaisesRegex(tenure.TaskFailed, "no funds", task.result, 60)
+            assert task.status()["attempts"] == 1
+            assert [step.state for step in task.steps()] == ["failed"]
+
+    def test_a_group_is_retried_if_each_member_would_be(self) -> None:
+        group = builtins.ExceptionGroup
+        for members, retry_on, expected in (
+            ([KeyError(), OSError()], None, (True, None)),
+            ([KeyError(), group("inner", [tenure.Fatal("no")])], None, (False, None)),
+            ([ConnectionError(), OSError()], (OSError,), (True, None)),
+            ([KeyError(), OSError()], (OSError,), (False, None)),
+            ([KeyError()], (group,), (True, None)),
+            ([tenure.Fatal("no")], (Exception,), (False, None)),
+            ([tenure.Retry(after=2), OSError(), tenure.Retry(after=1)], (OSError,), (True, 2000)),
+        ):
+            assert verdict(group("outer", members), retry_on) == expected, members
 
 
 class Retries(unittest.TestCase):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 from email.utils import mktime_tz, parsedate_tz
-from typing import Union
+from typing import Any, Union
 
 from .._forms.fields import millis
 from .._forms.text import sendable
@@ -46,7 +46,18 @@ def classes_of(errors: Errors) -> tuple[type[BaseException], ...]:
 
 
 def verdict(error: BaseException, retry_on: tuple[type[BaseException], ...] | None) -> tuple[bool, int | None]:
-    """Return true if another attempt may follow this error, and the delay in milliseconds that replaces the backoff."""
+    """Return true if another attempt may follow this error, and the delay in milliseconds that replaces the backoff.
+
+    A group of exceptions allows another attempt if each of its members does, and asks for their longest delay.
+    """
+    is_named = retry_on is not None and isinstance(error, retry_on)
+    verdicts = [_single_verdict(member, None if is_named else retry_on) for member in _members_of(error)]
+    if not all(may_retry for may_retry, _ in verdicts):
+        return False, None
+    return True, max((delay for _, delay in verdicts if delay is not None), default=None)
+
+
+def _single_verdict(error: BaseException, retry_on: tuple[type[BaseException], ...] | None) -> tuple[bool, int | None]:
     if isinstance(error, Retry):
         return True, None if error.after is None else millis(error.after)
     if isinstance(error, Fatal):
@@ -61,7 +72,22 @@ def message_of(error: BaseException, *, is_qualified: bool = False) -> str:
         message = f"{type(error).__module__}.{type(error).__qualname__}: {_text(error)}"
     else:
         message = error.message if isinstance(error, Fatal) else f"{type(error).__name__}: {_text(error)}"
+    # The text of a group only counts its members.
+    if (first := next(_members_of(error))) is not error:
+        message = f"{message}: {message_of(first)}"
     return sendable(masked(message)[:MESSAGE_MAX])
+
+
+def _members_of(error: BaseException) -> Iterator[BaseException]:
+    """Yield the exceptions in a group and in its inner groups, or else the error itself."""
+    left: list[Any] = [error]
+    while left:
+        member = left.pop()
+        # Before Python 3.11, the class is in the package `exceptiongroup`.
+        if any(cls.__name__ == "BaseExceptionGroup" for cls in type(member).__mro__):
+            left.extend(reversed(member.exceptions))
+        else:
+            yield member
 
 
 def _text(error: BaseException) -> str:
