@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from email.utils import formatdate
 
 import tenure.testing
-from tenure._calls.retries import DELAY_MAX, verdict
+from tenure._calls.retries import DELAY_MAX, message_of, verdict
 
 
 @tenure.task(retry_on=OSError, retries=2, backoff=0.001)
@@ -55,6 +55,10 @@ class Groups(unittest.TestCase):
             ([tenure.Retry(after=2), OSError(), tenure.Retry(after=1)], (OSError,), (True, 2000)),
         ):
             assert verdict(group("outer", members), retry_on) == expected, members
+
+    def test_the_message_of_a_group_has_its_fatal_member_or_else_its_first(self) -> None:
+        for last, end in ((tenure.Fatal("no funds"), ": no funds"), (KeyError(), ": OSError: full")):
+            assert message_of(builtins.ExceptionGroup("outer", [OSError("full"), last])).endswith(end)
 
 
 class Retries(unittest.TestCase):

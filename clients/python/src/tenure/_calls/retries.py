@@ -72,9 +72,10 @@ def message_of(error: BaseException, *, is_qualified: bool = False) -> str:
         message = f"{type(error).__module__}.{type(error).__qualname__}: {_text(error)}"
     else:
         message = error.message if isinstance(error, Fatal) else f"{type(error).__name__}: {_text(error)}"
-    # The text of a group only counts its members.
-    if (first := next(_members_of(error))) is not error:
-        message = f"{message}: {message_of(first)}"
+    # The text of a group only counts its members. A fatal one decides about the task, so it comes first.
+    cause = min(_members_of(error), key=lambda member: not isinstance(member, Fatal))
+    if cause is not error:
+        message = f"{message}: {message_of(cause)}"
     return sendable(masked(message)[:MESSAGE_MAX])
 
 
