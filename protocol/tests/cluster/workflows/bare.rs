@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::state::{
-    Answer, ClusterChange, Command, Counted, JobTask, MasterCommand, NewChildren, Operation, Outcome, Query,
+    Answer, ClusterChange, Command, Counted, JobTask, MasterCommand, NewChildren, Operation, Outcome, Purge, Query,
     RefusalCode, Refused, ReleaseCause, ScheduleDefinition, ScheduleOperation, Stalls, State, StepAction, StepOutcome,
-    StepRecord, Suspension, Timing, When,
+    StepRecord, Suspension, TaskFilter, Timing, When,
 };
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Seq, SessionId, TaskId, UnixTime};
 
@@ -138,6 +138,10 @@ impl BareWorkflows {
             }
             "run" => Operation::Schedule(ScheduleOperation::Run(words.plain[1].to_owned())),
             "cancel" => Operation::Cancel { task: task_in(words), reason: String::new() },
+            "purge" => {
+                let filter = TaskFilter::default();
+                Operation::Purge(Purge { filter, after: TaskId(0), before: None, reason: String::new() })
+            }
             "replay" => {
                 let dead = definition(&self.state, task_in(words)).expect("the task has a record");
                 Operation::submit(vec![dead.into_replay(task_in(words))])
@@ -208,6 +212,7 @@ fn time(text: &str) -> Duration {
 fn answer_in_words(answer: &Answer) -> Option<String> {
     let why = match answer {
         Answer::Step(step) => return Some(step_in_words(step)),
+        Answer::Purged { count, .. } => return Some(format!("{count} removed")),
         Answer::Refused(Refused::Conflict { .. }) => return Some("refused".into()),
         Answer::Refused(Refused::NotHeld { .. }) => "the attempt is not live".into(),
         Answer::Refused(Refused::Coded(refusal)) => match refusal.code {

@@ -127,9 +127,9 @@ pub fn undo_task(kind: &str, task: TaskId, name: &str) -> TaskDefinition {
     with_header(kind, (UNDOES.to_owned(), format!("{} {name}", task.0)))
 }
 
-/// Returns the task and the name of the step that a task with these options undoes.
+/// Returns the task and the name of the step that a task with these options undoes, unless it is a replay.
 pub fn undone_step(options: &Options) -> Option<(TaskId, &str)> {
-    let (task, name) = options.headers.get(UNDOES)?.split_once(' ')?;
+    let (task, name) = options.headers.get(UNDOES).filter(|_| options.replay_of.is_none())?.split_once(' ')?;
     Some((TaskId(task.parse().ok()?), name))
 }
 
