@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import builtins
 import random
+import sys
 import time
 import unittest
 from datetime import datetime, timedelta
@@ -12,6 +12,9 @@ from email.utils import formatdate
 
 import tenure.testing
 from tenure._calls.retries import DELAY_MAX, message_of, verdict
+
+if sys.version_info < (3, 11):
+    from exceptiongroup import ExceptionGroup
 
 
 @tenure.task(retry_on=OSError, retries=2, backoff=0.001)
@@ -34,8 +37,8 @@ async def pay() -> None:
     await in_group(lambda: tenure.current().step_async("charge", in_group, decline))
 
 
-@unittest.skipUnless(hasattr(asyncio, "TaskGroup"), "groups need Python 3.11")
 class Groups(unittest.TestCase):
+    @unittest.skipUnless(hasattr(asyncio, "TaskGroup"), "task groups need Python 3.11")
     def test_a_fatal_error_in_a_task_group_is_stored_by_its_step_and_ends_the_task(self) -> None:
         with tenure.testing.cluster(pay) as client:
             task = client.submit(pay)
@@ -44,21 +47,20 @@ class Groups(unittest.TestCase):
             assert [step.state for step in task.steps()] == ["failed"]
 
     def test_a_group_is_retried_if_each_member_would_be(self) -> None:
-        group = builtins.ExceptionGroup
         for members, retry_on, expected in (
             ([KeyError(), OSError()], None, (True, None)),
-            ([KeyError(), group("inner", [tenure.Fatal("no")])], None, (False, None)),
+            ([KeyError(), ExceptionGroup("inner", [tenure.Fatal("no")])], None, (False, None)),
             ([ConnectionError(), OSError()], (OSError,), (True, None)),
             ([KeyError(), OSError()], (OSError,), (False, None)),
-            ([KeyError()], (group,), (True, None)),
+            ([KeyError()], (ExceptionGroup,), (True, None)),
             ([tenure.Fatal("no")], (Exception,), (False, None)),
             ([tenure.Retry(after=2), OSError(), tenure.Retry(after=1)], (OSError,), (True, 2000)),
         ):
-            assert verdict(group("outer", members), retry_on) == expected, members
+            assert verdict(ExceptionGroup("outer", members), retry_on) == expected, members
 
     def test_the_message_of_a_group_has_its_fatal_member_or_else_its_first(self) -> None:
         for last, end in ((tenure.Fatal("no funds"), ": no funds"), (KeyError(), ": OSError: full")):
-            assert message_of(builtins.ExceptionGroup("outer", [OSError("full"), last])).endswith(end)
+            assert message_of(ExceptionGroup("outer", [OSError("full"), last])).endswith(end)
 
 
 class Retries(unittest.TestCase):
