@@ -150,13 +150,12 @@ pub(super) async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Ve
     Ok(known)
 }
 
-/// Returns the description of a task if the task is dead, or is a cancelled replay. That is the only way to run its
-/// dead task again.
+/// Returns the description of a task if the task can be replayed.
 fn dead(task: TaskId, known: Option<TaskDetails>) -> Result<TaskDetails, Error> {
     match known {
         Some(known)
             if known.stage.is_dead()
-                || (known.stage == TaskStage::Cancelled && known.definition.options.replay_of.is_some()) =>
+                || (known.stage == TaskStage::Cancelled && known.definition.options.is_replayable_if_cancelled()) =>
         {
             Ok(known)
         }

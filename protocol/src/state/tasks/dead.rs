@@ -2,7 +2,7 @@
 //!
 //! A dead task can be **replayed**: a new task gets the same definition. The once key of the new task names the
 //! dead one (`replay_key`), so each dead task is replayed once. The record of the dead task stays until it expires or
-//! an operator removes it.
+//! an operator removes it. A cancelled replay or undo task is replayed in the same way.
 //!
 //! # Invariants
 //!
@@ -12,8 +12,9 @@
 use super::Tasks;
 use super::record::Record;
 use crate::state::bounds::{MAX_FORGOTTEN, check_size};
-use crate::state::{Answer, Refused, TaskStage};
+use crate::state::{Answer, Options, Refused, TaskStage};
 use crate::types::TaskId;
+use crate::version::Version;
 
 impl TaskStage {
     /// Returns true if the task has failed for good or was lost.
@@ -23,7 +24,31 @@ impl TaskStage {
     }
 }
 
+impl Options {
+    /// Returns true if a task with these options can be replayed after its cancellation, because nothing else runs its
+    /// work again: it is a replay itself, or the undo task of a step.
+    #[must_use]
+    pub fn is_replayable_if_cancelled(&self) -> bool {
+        self.replay_of.is_some() || self.undoes_step
+    }
+}
+
+impl Record {
+    /// Returns true if the task can be replayed, so that the state keeps its limits and the tasks that it waited for.
+    pub(super) fn is_replayable(&self, version: Version) -> bool {
+        match self.state().stage() {
+            TaskStage::Cancelled => version >= Version::V8 && self.options().is_replayable_if_cancelled(),
+            stage => stage.is_dead(),
+        }
+    }
+}
+
 impl Tasks {
+    /// Returns true if a task has a record, and can be replayed.
+    pub(super) fn is_replayable(&self, task: TaskId) -> bool {
+        self.records.get(&task).is_some_and(|stored| stored.record().is_replayable(self.version))
+    }
+
     /// Removes the records of those of these tasks that are dead, unless they are in use.
     pub(in crate::state) fn forget(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;

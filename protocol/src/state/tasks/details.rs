@@ -30,7 +30,7 @@ numbered! {
         4, V8 => pub replay: Option<TaskId>,
         /// The part of its plan that is not fulfilled. Only with [`TaskPart::View`].
         5, V8 => pub plan: Option<PlanView>,
-        /// The tasks for which it still waited when it died. Not with [`TaskPart::Brief`].
+        /// The tasks for which it still waited at its end, if it can be replayed. Not with [`TaskPart::Brief`].
         6, V8 => pub unmet: Option<PlanView>,
         /// The limits for which it waits, if it waits for nothing else. Only with [`TaskPart::View`].
         7, V8 => pub limit_wait: Option<LimitWait>,

@@ -154,7 +154,7 @@ impl Tasks {
             TaskStage::Pending => Doubt::Start,
             TaskStage::Assigned => Doubt::Attempt,
             TaskStage::Failed | TaskStage::Lost => Doubt::Replay,
-            TaskStage::Cancelled if self.jobs.has(id) => Doubt::Replay,
+            TaskStage::Cancelled if self.jobs.has(id) || self.is_replayable(id) => Doubt::Replay,
             TaskStage::Done | TaskStage::Cancelled => return None,
         };
         let record = stored.record();

@@ -499,7 +499,8 @@ impl Tasks {
             _ if is_set_aside => self.waiting.remove_held_back(record),
             _ => self.waiting.remove(record),
         }
-        let (is_stopping, end, is_dead) = (self.stopping.has(id), record.end(), record.state().stage().is_dead());
+        let (is_stopping, end, is_replayable) =
+            (self.stopping.has(id), record.end(), record.is_replayable(self.version));
         match (record.grant(), end) {
             (Some(grant), _) => {
                 self.held.entry(grant.session).or_default().insert(id);
@@ -507,7 +508,7 @@ impl Tasks {
                 self.permits.on_start(id, grant.since);
             }
             (None, Some(_)) => {
-                if is_dead && self.version >= Version::V4 {
+                if is_replayable && self.version >= Version::V4 {
                     self.unmet.keep(id, self.plans.view(id));
                 }
                 self.plans.remove(id);
@@ -528,19 +529,19 @@ impl Tasks {
         self.backlog += if is_backlog { stored.weight(self.weights) } else { 0 };
         self.follow_member(id);
         if let Some(end) = end.filter(|_| !is_stopping) {
-            self.close(id, end, is_dead);
+            self.close(id, end, is_replayable);
         }
     }
 
     /// Frees what a task has held, after it has ended and stopped. Its record expires at `end`, or with its job.
-    fn close(&mut self, id: TaskId, end: ClusterTime, is_dead: bool) {
+    fn close(&mut self, id: TaskId, end: ClusterTime, is_replayable: bool) {
         if self.workflows.is_closing(id) {
             // The children of its undo tasks may need the permits. `end_closing` frees the rest.
             self.permits.reserve_key(id, true);
             return self.permits.on_end(id, true);
         }
         self.free_record_and_followers(id, end);
-        self.permits.on_end(id, is_dead || self.jobs.has(id));
+        self.permits.on_end(id, is_replayable || self.jobs.has(id));
     }
 
     fn free_record_and_followers(&mut self, id: TaskId, end: ClusterTime) {

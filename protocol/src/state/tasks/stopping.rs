@@ -178,9 +178,9 @@ impl Tasks {
         step.changes.push(ClusterChange::Stopped { task: id, fence });
         let record = self.records.get(&id).expect("the record stays until the stop").record();
         if let Some(end) = record.end() {
-            let is_dead = record.state().stage().is_dead();
+            let is_replayable = record.is_replayable(self.version);
             self.follow_member(id);
-            self.close(id, end, is_dead);
+            self.close(id, end, is_replayable);
             if self.workflows.is_closing(id) {
                 self.go_on_closing(id, step);
             } else {

@@ -1,4 +1,4 @@
-//! The tasks that a dead task still waited for when it failed. Its replay needs them to keep the order.
+//! The tasks that a dead task or a cancelled replay still waited for. Its replay needs them to keep the order.
 //!
 //! # Invariants
 //!
@@ -8,10 +8,10 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
+use crate::state::PlanView;
 use crate::state::bounds::{MAX_AFTER, PLAN_BYTES};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::{PlanView, TaskStage};
 use crate::types::TaskId;
 
 /// The tasks that one dead task waited for.
@@ -36,7 +36,7 @@ impl Unmet {
 }
 
 impl UnmetNeeds {
-    /// Records the plan of a task that has died, if it still waited for other tasks.
+    /// Records the plan of a task that can be replayed, if it still waited for other tasks.
     pub(super) fn keep(&mut self, task: TaskId, plan: Option<PlanView>) {
         if let Some(PlanView { after, any_end, .. }) = plan.filter(|plan| !plan.after.is_empty()) {
             self.insert(task, Unmet { after, any_end });
@@ -82,7 +82,7 @@ impl Tasks {
 
     /// Adds an entry from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(in crate::state) fn restore_unmet(&mut self, id: TaskId, unmet: Unmet) -> bool {
-        let is_new = self.stage(id).is_some_and(TaskStage::is_dead) && !self.unmet.tasks.contains_key(&id);
+        let is_new = self.is_replayable(id) && !self.unmet.tasks.contains_key(&id);
         let is_sound = is_new && unmet.after.len() <= MAX_AFTER;
         if is_sound {
             self.unmet.insert(id, unmet);

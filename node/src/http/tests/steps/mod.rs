@@ -245,6 +245,7 @@ async fn the_undo_task_of_a_step_outlasts_a_retry_and_runs_at_the_end() {
     let reasons = flow.get("/explain").await["reasons"].clone();
     assert_eq!(column(&reasons, "code"), json!(["failed", "failed"]));
     assert!(reasons[1]["text"].as_str().unwrap().contains(&format!("`charge` was cancelled: see {by}")), "{reasons}");
+    assert_eq!(column(&flow.replay(json!({ "tasks": [by] })).await.unwrap()["tasks"], "id"), json!([by]));
 }
 
 #[tokio::test]

@@ -23,9 +23,10 @@ impl Tasks {
 
     /// Returns true if the task has ended, and a replay or a retry of its job could run it again.
     pub(in crate::state::tasks) fn is_repeatable(&self, task: TaskId) -> bool {
-        self.records.get(&task).is_some_and(|stored| {
-            stored.stage().is_dead() || (stored.stage().is_final() && stored.record().options.job().is_some())
-        })
+        let ended = self.records.get(&task).filter(|stored| stored.stage().is_final());
+        ended
+            .map(|stored| stored.record())
+            .is_some_and(|it| it.is_replayable(self.version) || it.options.job().is_some())
     }
 
     /// Adds a job or a member from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.

@@ -139,6 +139,25 @@ fn each_replay_of_an_undo_task_is_known_as_one() {
 }
 
 #[test]
+fn a_cancelled_replay_keeps_its_limits_and_the_tasks_that_it_waited_for() {
+    let mut world = limited();
+    let (dead, fence) = world.start();
+    world.finish(dead, fence, failed("no", false));
+    let need = world.submit(task());
+    let plan = TaskPlan { after: [need].into(), ..under(&["one"]) };
+    let mut replay = TaskDefinition::from(task()).into_replay(dead);
+    replay.plan = plan.clone();
+    world.client(Operation::submit(vec![replay]));
+    let (replay, plain) = (world.submitted()[0], world.submit_with(task(), plan.clone()));
+    for (id, kept) in [(replay, Some((vec![need], plan.limits))), (plain, None)] {
+        world.cancel(id);
+        world.reload();
+        let found = world.details(id);
+        assert_eq!(found.unmet.map(|unmet| (unmet.after, found.definition.plan.limits)), kept);
+    }
+}
+
+#[test]
 fn no_client_gives_a_task_the_keys_or_the_steps_of_another() {
     let mut world = limited();
     let resumes = Some(Box::new(Resumed { task: TaskId(1), once_key: None }));
