@@ -196,7 +196,10 @@ impl Tasks {
         let meant = ended.filter_map(|&(&id, stored)| {
             let record = stored.record();
             let spec = record.spec();
-            let is_needed = self.is_kept(id) || self.plans.has_followers(id) || self.marks_replay(&record);
+            let is_needed = self.is_kept(id)
+                || self.plans.has_followers(id)
+                || self.marks_replay(&record)
+                || self.workflows.is_failed_undo(id);
             Some((record.end()?, id)).filter(|_| !is_needed && purge.filter.accepts(record.submitted(), &spec.kind))
         });
         let meant: Vec<_> = meant.collect();

@@ -30,7 +30,7 @@ use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::{
     Answer, ClusterChange, Need, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
-    TaskStage, TaskState, When,
+    TaskState, When,
 };
 use crate::types::{ClusterTime, Fence, TaskId};
 
@@ -249,9 +249,6 @@ impl Tasks {
             return;
         }
         let Some((id, not_before)) = self.undo.end(by) else { return };
-        if self.stage(by) != Some(TaskStage::Done) {
-            self.note_failed_undo(id, by);
-        }
         if self.undo_next(id, not_before, Duration::ZERO, step) {
             return;
         }

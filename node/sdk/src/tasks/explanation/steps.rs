@@ -23,16 +23,24 @@ use crate::tasks::replays::describe_own;
 pub(super) struct StepFacts {
     /// The steps of a closing task, without their values.
     pub(super) closing: Vec<StepRecord>,
-    /// The undo tasks that have ended without a result, with the names of their steps.
-    pub(super) failed_undos: BTreeMap<TaskId, String>,
-    /// For the first of those, the details of the newest replay or else of the task, as far as the client may see them.
-    last_undos: BTreeMap<TaskId, TaskDetails>,
+    /// The steps whose undo has failed.
+    pub(super) failed_undos: Vec<FailedUndo>,
     /// The first of the awaited children that has not ended.
     pub(super) unfinished_child: Option<TaskId>,
     /// The closing tasks among those that it follows, or that have its key.
     pub(super) closing_ahead: BTreeSet<TaskId>,
     /// True if the task that has its key sleeps or pauses, as the run of a schedule can.
     pub(super) is_behind_sleeper: bool,
+}
+
+/// The undo of a step that has no result.
+#[derive(Clone, Debug)]
+pub(super) struct FailedUndo {
+    step: String,
+    /// The newest replay of the undo task, or else that task.
+    task: TaskId,
+    /// The stage of that task, unless its record is gone or the client may not see it.
+    stage: Option<TaskStage>,
 }
 
 impl Facts {
@@ -42,12 +50,7 @@ impl Facts {
         let lacks_result = self.task.state.is_final() && !matches!(self.task.state, TaskState::Done { .. });
         if (is_closing || lacks_result) && self.details.as_ref().is_some_and(|known| known.steps > 0) {
             let steps = without_values(client, self.task.id).await?;
-            let failed = steps.iter().filter(|step| step.has_failed_undo);
-            self.steps.failed_undos = failed.filter_map(|step| Some((step.undone_by?, step.name.clone()))).collect();
-            let named: Vec<TaskId> = self.steps.failed_undos.keys().copied().take(NAMED_MAX).collect();
-            for by in named {
-                self.steps.last_undos.extend(last_of_line(client, by).await?.map(|last| (by, last)));
-            }
+            self.steps.failed_undos = failed_undos(client, &steps).await?;
             if is_closing {
                 self.steps.closing = steps;
             }
@@ -136,16 +139,15 @@ impl Facts {
 
     /// Returns a reason for each step whose undo task has ended without a result.
     pub(super) fn failed_undos(&self) -> impl Iterator<Item = Reason> {
-        self.steps.failed_undos.iter().map(|(by, name)| {
-            let fate = match self.steps.last_undos.get(by).map(|last| (last.task, last.stage, last.replay)) {
-                Some((last, TaskStage::Cancelled, None)) if last == *by => format!("was cancelled: see {by}"),
-                Some((last, stage, None)) if stage.is_dead() || stage == TaskStage::Cancelled => {
-                    format!("has failed: see {by}, and run it again with `tenure task replay {last}`")
-                }
-                Some((last, _, next)) => format!("has failed: see {by}, and its replay {}", next.unwrap_or(last)),
-                None => format!("has ended without a result: see {by}"),
+        self.steps.failed_undos.iter().map(|FailedUndo { step, task, stage }| {
+            let advice = format!("see {task}, and run it again with `tenure task replay {task}`");
+            let fate = match stage {
+                Some(TaskStage::Cancelled) => format!("was cancelled: {advice}"),
+                Some(stage) if stage.is_dead() => format!("has failed: {advice}"),
+                Some(_) => format!("has no result yet: see its replay {task}"),
+                None => format!("has no result: {task} was removed, or belongs to another team"),
             };
-            reason(ReasonCode::Failed, format!("the undo of step `{}` {fate}", name.escape_debug()))
+            reason(ReasonCode::Failed, format!("the undo of step `{}` {fate}", step.escape_debug()))
         })
     }
 
@@ -203,16 +205,15 @@ pub fn obstacle(step: &str) -> String {
     if step.is_empty() { "its input".to_owned() } else { format!("the step `{}`", step.escape_debug()) }
 }
 
-/// Follows a task to its replay, that one to its own, and so on. Returns the last of them that it could read.
-async fn last_of_line(client: &Client, task: TaskId) -> Result<Option<TaskDetails>, Error> {
-    let (mut last, mut next) = (None, Some(task));
-    for _ in 0..LINE_MAX {
-        let Some(task) = next else { break };
-        let Some(known) = describe_own(client, &[task]).await?.pop().flatten() else { break };
-        next = known.replay;
-        last = Some(known);
-    }
-    Ok(last)
+async fn failed_undos(client: &Client, steps: &[StepRecord]) -> Result<Vec<FailedUndo>, Error> {
+    let names: BTreeMap<TaskId, &String> = steps.iter().filter_map(|it| Some((it.failed_undo()?, &it.name))).collect();
+    let known = describe_own(client, &Vec::from_iter(names.keys().copied())).await?;
+    let stages = known.into_iter().map(|known| known.map(|known| known.stage));
+    Ok(names
+        .into_iter()
+        .zip(stages)
+        .map(|((task, step), stage)| FailedUndo { step: step.clone(), task, stage })
+        .collect())
 }
 
 async fn without_values(client: &Client, task: TaskId) -> Result<Vec<StepRecord>, Error> {
@@ -256,6 +257,3 @@ fn is_grant(line: &HistoryLine) -> bool {
 fn is_late_result(line: &HistoryLine) -> bool {
     matches!(line.what, HistoryEvent::LateResultRefused(_))
 }
-
-/// The most tasks that are read of one line of replays. Each takes a request.
-const LINE_MAX: usize = 16;

@@ -261,13 +261,12 @@ async fn a_failed_undo_is_explained_with_the_way_to_its_replay() {
 
     flow.task = task;
     let advice = async || flow.get("/explain").await["reasons"][1]["text"].as_str().unwrap().to_owned();
-    assert!(advice().await.ends_with(&format!("`tenure task replay {by}`")));
-    flow.replay(json!({ "tasks": [by.to_string()] })).await.unwrap();
-    assert!(advice().await.ends_with(&format!("its replay {}", by.next())));
-    flow.fixture.post(&format!("/v1/tasks/{}/cancel", by.next()), json!({})).await.unwrap();
-    assert!(advice().await.ends_with(&format!("`tenure task replay {}`", by.next())));
-    flow.replay(json!({ "tasks": [by.next().to_string()] })).await.unwrap();
-    assert!(advice().await.ends_with(&format!("its replay {}", by.next().next())));
+    for last in (by.0..by.0 + 20).map(TaskId) {
+        assert!(advice().await.ends_with(&format!("`tenure task replay {last}`")));
+        flow.replay(json!({ "tasks": [last.to_string()] })).await.unwrap();
+        assert!(advice().await.ends_with(&format!("its replay {}", last.next())));
+        flow.fixture.post(&format!("/v1/tasks/{}/cancel", last.next()), json!({})).await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Workflows;
 use super::bounds::MAX_STEP_VALUES;
-use super::records::{Standing, StepUndo};
+use super::records::{Standing, StepRecord, StepUndo};
 use crate::mutants::{Bug, is_on};
 use crate::state::Step;
 use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
@@ -22,8 +22,10 @@ impl Tasks {
             // It ends like any pending task that has had an attempt.
             self.returned.insert(id);
         }
-        if has_result && !self.workflows.failed_undos.is_empty() {
-            self.clear_failed_undo(id);
+        if has_result {
+            self.workflows.edit_failed_undo(id, |step| step.has_failed_undo = false);
+        } else if let Some(undone) = self.undo.undone_by(id) {
+            self.note_failed_undo(undone, id);
         }
         if !self.workflows.has_steps(id) && self.jobs.parent_of(id).is_none() {
             return;
@@ -89,23 +91,10 @@ impl Tasks {
     }
 
     /// Records that an undo task has ended without a result, if it belongs to a step of this task.
-    pub(in crate::state::tasks) fn note_failed_undo(&mut self, id: TaskId, by: TaskId) {
+    fn note_failed_undo(&mut self, id: TaskId, by: TaskId) {
         let undone = self.workflows.steps_after(id, "").find(|stored| stored.record.undone_by == Some(by)).cloned();
         if let Some(stored) = undone {
             self.workflows.edit(id, &stored.record.name, |stored| stored.record.has_failed_undo = true);
-        }
-    }
-
-    /// Withdraws that record for a task with a result, if it replays the undo task or one of its replays.
-    fn clear_failed_undo(&mut self, done: TaskId) {
-        let origin = |task: &TaskId| {
-            let replay = self.records.get(task)?.record();
-            let dead = replay.options().replay_of?;
-            self.records.get(&dead)?.record().has_work_of(replay.spec()).then_some(dead)
-        };
-        let mut origins = std::iter::successors(origin(&done), origin).take(REPLAYS_MAX);
-        if let Some((task, name)) = origins.find_map(|by| self.workflows.failed_undos.get(&by).cloned()) {
-            self.workflows.edit(task, &name, |stored| stored.record.has_failed_undo = false);
         }
     }
 
@@ -128,12 +117,16 @@ impl Tasks {
 }
 
 impl Workflows {
+    /// Changes the step whose [`StepRecord::failed_undo`] is this task, if there is one.
+    pub(super) fn edit_failed_undo(&mut self, by: TaskId, change: impl FnOnce(&mut StepRecord)) {
+        if let Some((task, name)) = self.failed_undos.get(&by).cloned() {
+            self.edit(task, &name, |stored| change(&mut stored.record));
+        }
+    }
+
     fn pop_undo(&mut self, task: TaskId) -> Option<StepUndo> {
         let key =
             if is_on(Bug::UndoesStepsForwards) { self.undos_of(task).next() } else { self.undos_of(task).next_back() }?;
         self.undos.remove(&key)
     }
 }
-
-/// The number of replays that one result follows back. Each record has to be decoded.
-const REPLAYS_MAX: usize = 64;

@@ -59,7 +59,7 @@ pub(super) struct Workflows {
     timers: OrdSet<(Moment, StepKey)>,
     /// The names of the steps whose jobs have not ended.
     open_jobs: OrdMap<(TaskId, JobId), Arc<str>>,
-    /// The steps whose undo has failed, by their undo tasks.
+    /// The steps whose undo has failed, by [`StepRecord::failed_undo`].
     failed_undos: OrdMap<TaskId, StepKey>,
     paused: OrdSet<TaskId>,
     /// The number of tasks that sleep.
@@ -109,6 +109,11 @@ impl Workflows {
 
     pub(super) fn is_closing(&self, task: TaskId) -> bool {
         self.standings.get(&task) == Some(&Standing::Closing)
+    }
+
+    /// Returns true if only this task or its replay can make up for the failed undo of a step.
+    pub(super) fn is_failed_undo(&self, task: TaskId) -> bool {
+        self.failed_undos.contains_key(&task)
     }
 
     /// Returns true if a task sleeps, pauses or is closing.
@@ -182,7 +187,7 @@ impl Workflows {
         (size.steps, size.bytes) = (size.steps + 1, size.bytes + step.record.outcome_bytes());
         self.timers.extend(step.timer().map(|moment| (moment, key.clone())));
         self.open_jobs.extend(step.open_job().map(|job| ((task, job), key.1.clone())));
-        self.failed_undos.extend(step.failed_undo().map(|by| (by, key.clone())));
+        self.failed_undos.extend(step.record.failed_undo().map(|by| (by, key.clone())));
         self.steps.insert(&key, Arc::new(step));
     }
 
@@ -197,7 +202,7 @@ impl Workflows {
         if let Some(moment) = step.timer() {
             self.timers.remove(&(moment, key.clone()));
         }
-        if let Some(by) = step.failed_undo() {
+        if let Some(by) = step.record.failed_undo() {
             self.failed_undos.remove(&by);
         }
         if let Some(job) = step.open_job() {

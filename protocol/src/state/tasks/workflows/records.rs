@@ -49,6 +49,8 @@ numbered! {
         10, V8 => pub counts: Option<JobCounts>,
         /// True if its undo task has ended without a result, until a replay of it is done.
         11, V8 => pub has_failed_undo: bool,
+        /// The newest replay of its undo task.
+        12, V8 => pub undo_replay: Option<TaskId>,
     }
 }
 
@@ -135,6 +137,12 @@ pub(in crate::state) enum WorkflowItem {
 }
 
 impl StepRecord {
+    /// Returns the newest replay of its undo task, or else that task, while the undo counts as failed.
+    #[must_use]
+    pub fn failed_undo(&self) -> Option<TaskId> {
+        self.undo_replay.or(self.undone_by).filter(|_| self.has_failed_undo)
+    }
+
     /// Returns the size of its value or its error, in bytes.
     pub(in crate::state) fn outcome_bytes(&self) -> usize {
         match &self.outcome {
@@ -156,11 +164,6 @@ impl StepRecord {
 }
 
 impl StoredStep {
-    /// Returns its undo task, if that has failed.
-    pub(super) fn failed_undo(&self) -> Option<TaskId> {
-        self.record.undone_by.filter(|_| self.record.has_failed_undo)
-    }
-
     /// Returns the end of its wait, unless the step has ended.
     pub(super) fn timer(&self) -> Option<Moment> {
         self.until.filter(|_| self.record.outcome.is_none())

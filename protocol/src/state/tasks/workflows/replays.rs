@@ -27,6 +27,7 @@ impl Tasks {
     /// Lets a replay take over the steps and the schedule of its original. The replay of an undo task is one, too.
     pub(in crate::state::tasks) fn inherit_steps(&mut self, id: TaskId, spec: &TaskSpec, options: &mut PackedOptions) {
         if let Some(dead) = self.replayed_by(spec) {
+            self.workflows.edit_failed_undo(dead, |step| step.undo_replay = Some(id));
             let original = self.records[&dead].record().options();
             let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
             let replay = Options { replayed_schedule, undoes_step: original.undoes_step, ..options.unpack() };

@@ -215,6 +215,31 @@ fn a_failed_undo_task_lasts_as_long_as_its_task_and_is_reported_until_a_replay_i
         assert!(world.steps(id)[0].has_failed_undo);
     }
     let (replay, fence) = world.grant_next(world.submitted()[0]);
+    assert_eq!(world.steps(id)[0].failed_undo(), Some(replay));
+    let earlier = (id.next().0..replay.0).map(TaskId).collect();
+    assert_eq!(world.client(Operation::ForgetTasks(earlier)), Answer::Count(2));
     world.finish(replay, fence, done(""));
     assert!(!world.steps(id)[0].has_failed_undo);
+}
+
+#[test]
+fn a_cancelled_undo_task_outlasts_a_purge_and_can_be_replayed_before_its_stop() {
+    for is_running in [false, true] {
+        let mut world = limited();
+        let (id, fence) = world.start();
+        world.step(id, "charge", undoing(fence, task()));
+        world.finish(id, fence, failed("no", false));
+        let by = world.submitted()[0];
+        let fence = is_running.then(|| world.grant_next(by).1);
+        world.cancel(by);
+        assert_eq!(world.client(Operation::RemoveEnded(everything())), Answer::Purged { count: 0, next: None });
+        let replay = world.replay(by);
+        let (_, granted) = world.grant_next(replay);
+        world.finish(replay, granted, done(""));
+        if let Some(fence) = fence {
+            world.master(MasterCommand::Stopped { task: by, fence });
+        }
+        world.reload();
+        assert!(!world.steps(id)[0].has_failed_undo);
+    }
 }
