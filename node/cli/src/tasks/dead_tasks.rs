@@ -127,7 +127,7 @@ pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnost
                 } else if *is_closing {
                     format!("{id} is left out: its children or its undo tasks have not ended; replay it after that")
                 } else {
-                    format!("{id} is left out: it needs {needs}, which has no result; name {id} to run it anyway")
+                    format!("{id} is left out: it needs {needs}, which has no result; name only {id} to run it anyway")
                 });
             }
             let Some(next) = part.next else { break };

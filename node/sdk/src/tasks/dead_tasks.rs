@@ -14,7 +14,7 @@ use protocol::state::{Operation, Submitted, TaskDetails, TaskFilter, TaskRange, 
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::replays::{Choice, Replay, replay};
+use crate::tasks::replays::{Choice, Replay, older, replay};
 use crate::tasks::search;
 use crate::tasks::search::Found;
 
@@ -108,7 +108,7 @@ impl Client {
         while followed < all.len() {
             let known = self.describe(&all[followed..]).await?;
             followed = all.len();
-            all.extend(known.iter().flatten().filter_map(origin));
+            all.extend(known.iter().flatten().filter(|task| task.stage.is_dead()).filter_map(older));
         }
         let mut count = 0;
         for part in all.chunks(search::PAGE as usize) {
@@ -147,11 +147,4 @@ pub async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<Tas
         known.is_some_and(|known| known.replay.is_none() && !known.definition.options.is_child)
     };
     Ok(tasks.into_iter().zip(known).filter_map(|(task, known)| is_left(known).then_some(task)).collect())
-}
-
-/// Returns the dead task that another dead task replays. Any client can choose such a once key, so only earlier tasks
-/// count.
-fn origin(task: &TaskDetails) -> Option<TaskId> {
-    let origin = task.definition.options.replay_of?;
-    (task.stage.is_dead() && origin < task.task).then_some(origin)
 }

@@ -4,7 +4,8 @@
 //!
 //! # Invariants
 //!
-//! * A task waits only for older tasks. So replaying the oldest first gives each replay the ids that it needs.
+//! * A task waits only for older tasks, and its replay for their replays. So each replay gets the ids that it needs if
+//!   the line of replays that began first is continued first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +52,9 @@ pub async fn replay(
     for (&task, known) in tasks.iter().zip(client.describe(tasks).await?) {
         dead(task, known)?;
     }
-    let tasks: Vec<TaskId> = tasks.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
+    let firsts = line_ends(client, tasks, older).await?;
+    let mut tasks: Vec<TaskId> = firsts.keys().copied().collect();
+    tasks.sort_by_key(|task| firsts[task].task);
     let mut replays = Replays { client, amounts, gathered: Vec::new(), done: BTreeMap::new() };
     while replays.done.len() < tasks.len() {
         let rest = &tasks[replays.done.len()..];
@@ -83,16 +86,13 @@ impl Replays<'_> {
         let mut replay = dead.definition.into_replay(dead.task);
         self.amounts.iter().for_each(|(name, amount)| replay.options.resources.set(name, *amount));
         if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
-            if self.gathered.iter().any(|(task, _)| after.contains(task)) {
-                self.submit().await?;
-            }
-            let (after, lacking) = successors(self.client, after).await?;
+            let (after, lacking) = self.successors(&after).await?;
             let is_obstacle = |need: &TaskId| match choice {
                 Choice::Named => false,
                 Choice::Listed => self.done.contains_key(need),
                 Choice::Found => true,
             };
-            if let Some(need) = lacking.filter(|need| !any_end && is_obstacle(need)) {
+            if let Some(need) = lacking.into_iter().find(|need| !any_end && is_obstacle(need)) {
                 self.done.insert(dead.task, Replay::Needs(need));
                 return Ok(());
             }
@@ -100,6 +100,29 @@ impl Replays<'_> {
         }
         self.gathered.push((dead.task, replay));
         Ok(())
+    }
+
+    /// Returns the tasks to wait for instead of these: the last replay of each, or the task itself if it has not ended.
+    ///
+    /// Also returns those that have ended without a result or a replay, have expired, or are hidden from the client.
+    async fn successors(&mut self, tasks: &[TaskId]) -> Result<(BTreeSet<TaskId>, Vec<TaskId>), Error> {
+        let mut lasts = line_ends(self.client, tasks, newer).await?;
+        if lasts.values().any(|last| self.gathered.iter().any(|(task, _)| *task == last.task)) {
+            self.submit().await?;
+            lasts = line_ends(self.client, tasks, newer).await?;
+        }
+        let (mut after, mut lacking) = (BTreeSet::new(), Vec::new());
+        for (need, last) in lasts {
+            match last.stage {
+                Some(TaskStage::Done) => {}
+                // If a replay has failed again, so does this one. Otherwise it would run after a quick failure.
+                Some(stage) if !stage.is_final() || (last.task != need && stage.is_dead()) => {
+                    after.insert(last.task);
+                }
+                _ => lacking.push(last.task),
+            }
+        }
+        Ok((after, lacking))
     }
 
     async fn submit(&mut self) -> Result<(), Error> {
@@ -112,26 +135,42 @@ impl Replays<'_> {
     }
 }
 
-/// Returns the tasks to wait for instead of these: the last replay of each, or the task itself if it has not ended. Also
-/// returns one that has ended without a result or a replay, whose record has expired, or that the client may not see.
-async fn successors(client: &Client, mut tasks: Vec<TaskId>) -> Result<(BTreeSet<TaskId>, Option<TaskId>), Error> {
-    let (mut after, mut lacking, mut are_replays) = (BTreeSet::new(), None, false);
-    while !tasks.is_empty() {
-        let known = describe_own(client, &tasks).await?;
-        for (task, known) in std::mem::take(&mut tasks).into_iter().zip(known) {
-            match known.map(|known| (known.stage, known.replay.filter(|replay| *replay > task))) {
-                Some((TaskStage::Done, _)) => {}
-                Some((_, Some(replay))) => tasks.push(replay),
-                // If a replay has failed again, so does this one. The next round then has the right order, too.
-                Some((stage, None)) if !stage.is_final() || (are_replays && stage.is_dead()) => {
-                    after.insert(task);
-                }
-                Some((_, None)) | None => lacking = lacking.or(Some(task)),
+/// The first or the last task of a line of replays.
+struct LineEnd {
+    task: TaskId,
+    /// `None` if its record has expired, or if the client may not see it.
+    stage: Option<TaskStage>,
+}
+
+/// Returns the end of the line of each task, in the direction of `next`. One request takes a step in all lines.
+async fn line_ends(
+    client: &Client,
+    tasks: &[TaskId],
+    next: fn(&TaskDetails) -> Option<TaskId>,
+) -> Result<BTreeMap<TaskId, LineEnd>, Error> {
+    let mut ends = BTreeMap::new();
+    let mut lines: Vec<(TaskId, TaskId)> = tasks.iter().map(|&task| (task, task)).collect();
+    while !lines.is_empty() {
+        let tasks: Vec<TaskId> = lines.iter().map(|&(_, task)| task).collect();
+        for ((start, task), known) in std::mem::take(&mut lines).into_iter().zip(describe_own(client, &tasks).await?) {
+            if let Some(next) = known.as_ref().and_then(next) {
+                lines.push((start, next));
+            } else {
+                ends.insert(start, LineEnd { task, stage: known.map(|known| known.stage) });
             }
         }
-        are_replays = true;
     }
-    Ok((after, lacking))
+    Ok(ends)
+}
+
+/// Returns the replay of a task. Any client can choose such a once key, so only a later task counts.
+fn newer(known: &TaskDetails) -> Option<TaskId> {
+    known.replay.filter(|replay| *replay > known.task)
+}
+
+/// Returns the task that this one replays, likewise.
+pub(super) fn older(known: &TaskDetails) -> Option<TaskId> {
+    known.definition.options.replay_of.filter(|dead| *dead < known.task)
 }
 
 /// Returns the descriptions of these tasks. Those of other teams count as missing.

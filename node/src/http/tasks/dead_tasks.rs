@@ -37,14 +37,14 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     }
     let results = state.answer(replays::replay(&client, &dead, choice, &wanted.resources)).await?;
     let mut answer = ReplayedTasks::default();
-    let mut first = None;
+    let mut new = Vec::new();
     for task in dead {
         let id = task.to_string();
         let left_out =
             |need: TaskId| LeftOutTask { id: task.to_string(), needs: need.to_string(), ..Default::default() };
         match results[&task] {
             Replay::Submitted(Submitted { task: replay, fresh }) => {
-                first = first.or(Some(replay).filter(|_| fresh));
+                new.extend(fresh.then_some(replay));
                 answer.tasks.push(ReplayedTask { id, replay: replay.to_string(), fresh });
             }
             Replay::Needs(need) => answer.left_out.push(left_out(need)),
@@ -52,7 +52,7 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
             Replay::Closing => answer.left_out.push(LeftOutTask { is_closing: true, ..left_out(task) }),
         }
     }
-    let before = before.into_iter().chain(first).min().filter(|_| next.is_some());
+    let before = before.into_iter().chain(new).min().filter(|_| next.is_some());
     Ok(ReplayedTasks { next, before: before.map(|task| task.to_string()), ..answer })
 }
 

@@ -73,6 +73,24 @@ async fn a_cancelled_replay_can_be_replayed_with_its_input() {
 }
 
 #[tokio::test]
+async fn a_task_is_replayed_after_the_newer_replay_that_it_needs() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("render");
+    fixture.toy.upgrade();
+    let need = failed(&fixture, worker, "render").await;
+    fixture.post("/v1/tasks", json!({ "kind": "render", "after": [need] })).await.unwrap();
+    fixture.toy.pass(Duration::ZERO);
+    fixture.post("/v1/tasks:replay", json!({ "tasks": [need] })).await.unwrap();
+    let outcome = Outcome::Failed { message: "no space".into(), output: "".into(), retry: false };
+    fixture.toy.finish(worker, TaskId(3), outcome);
+
+    let both = fixture.post("/v1/tasks:replay", json!({ "all": true })).await.unwrap();
+    assert_eq!(both["tasks"][0], json!({ "id": "t2", "replay": "t5", "fresh": true }));
+    let reasons = fixture.get("/v1/tasks/t5/explain").await["reasons"].clone();
+    assert!(reasons[0]["code"] == "after" && reasons[0]["text"].as_str().unwrap().contains("t4"), "{reasons}");
+}
+
+#[tokio::test]
 async fn the_input_of_a_task_is_shown_until_it_is_done() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");

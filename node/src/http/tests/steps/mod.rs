@@ -249,6 +249,24 @@ async fn the_undo_task_of_a_step_outlasts_a_retry_and_runs_at_the_end() {
 }
 
 #[tokio::test]
+async fn a_task_is_not_replayed_without_a_closing_one_that_it_needs() {
+    let mut flow = Workflow::start().await;
+    for after in [json!([]), json!(["t1", "t2"])] {
+        let task = json!({ "kind": flow.polled["kind"], "after": after, "queue": true });
+        flow.fixture.post("/v1/tasks", task).await.unwrap();
+    }
+    flow.report("fail", json!({ "message": "a bug", "retry": false })).await.unwrap();
+    flow.fixture.toy.pass(Duration::ZERO);
+    flow.task = TaskId(2);
+    flow.wake().await;
+    flow.step("undo", json!({ "name": "charge", "task": { "kind": "refund" } })).await.unwrap();
+    flow.report("fail", json!({ "message": "no stock", "retry": false })).await.unwrap();
+
+    let both = flow.replay(json!({ "tasks": ["t2", "t3"] })).await.unwrap();
+    assert_eq!(both["left_out"][1], json!({ "id": "t3", "needs": "t2" }));
+}
+
+#[tokio::test]
 async fn a_failed_undo_is_explained_with_the_way_to_its_replay() {
     let mut flow = Workflow::start().await;
     let (task, by) = (flow.task, flow.task.next());
