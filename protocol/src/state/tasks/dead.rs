@@ -11,8 +11,10 @@
 
 use super::Tasks;
 use super::record::Record;
+use crate::state::answer::require;
 use crate::state::bounds::{MAX_FORGOTTEN, check_size};
-use crate::state::{Answer, Options, Refused, TaskStage};
+use crate::state::compat::replayed_task;
+use crate::state::{Answer, Options, RefusalCode, Refused, TaskSpec, TaskStage};
 use crate::types::TaskId;
 use crate::version::Version;
 
@@ -47,6 +49,22 @@ impl Tasks {
     /// Returns true if a task has a record, and can be replayed.
     pub(super) fn is_replayable(&self, task: TaskId) -> bool {
         self.records.get(&task).is_some_and(|stored| stored.record().is_replayable(self.version))
+    }
+
+    /// Returns the task that a new task replays, if it has a record.
+    pub(super) fn replayed_by(&self, spec: &TaskSpec) -> Option<TaskId> {
+        let dead = replayed_task(&spec.kind, spec.once_key.as_deref()).filter(|_| self.version >= Version::V8)?;
+        // Any client can name a task, but only one that may use its kind can repeat its work.
+        self.records.get(&dead)?.record().has_work_of(spec).then_some(dead)
+    }
+
+    /// Refuses the replay of a child, whose parent gets its outcome, and that of a task that is still closing.
+    pub(super) fn check_replayed_tasks(&self, specs: &[TaskSpec]) -> Result<(), Refused> {
+        specs.iter().filter_map(|spec| self.replayed_by(spec)).try_for_each(|dead| {
+            let parent = self.jobs.parent_of(dead);
+            require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
+            require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
+        })
     }
 
     /// Removes the records of those of these tasks that are dead, unless they are in use.

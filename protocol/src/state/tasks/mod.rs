@@ -201,7 +201,7 @@ impl Tasks {
     ) -> Result<Vec<Submitted>, Refused> {
         check_batch(specs)?;
         self.check_plans(specs, plans)?;
-        self.check_replayed_steps(specs)?;
+        self.check_replayed_tasks(specs)?;
         self.check_replays(specs)?;
         options.values().try_for_each(PackedOptions::check)?;
         if let Some((place, _)) = options.last_key_value().filter(|(place, _)| **place as usize >= specs.len()) {

@@ -6,12 +6,10 @@ use super::records::StoredStep;
 use super::serial_runs::schedule_of_run;
 use super::{StepKind, StepOutcome, StepRecord};
 use crate::mutants::{Bug, is_on};
-use crate::state::answer::require;
-use crate::state::compat::{PackedOptions, replayed_task};
+use crate::state::compat::PackedOptions;
 use crate::state::tasks::Tasks;
-use crate::state::{Options, RefusalCode, Refused, TaskSpec, TaskStage};
+use crate::state::{Options, TaskSpec, TaskStage};
 use crate::types::TaskId;
-use crate::version::Version;
 
 /// The first task of a line of replays. The keys of their steps are made from it, so they stay the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -39,21 +37,6 @@ impl Tasks {
     pub(in crate::state) fn bytes_to_inherit(&self, specs: &[TaskSpec]) -> usize {
         let specs = specs.iter().take_while(|_| !self.workflows.sizes.is_empty()).filter(|spec| self.is_fresh(spec));
         specs.filter_map(|spec| self.replayed_by(spec)).map(|dead| self.workflows.bytes_of(dead)).sum()
-    }
-
-    /// Refuses the replay of a child, whose parent gets its outcome, and that of a task that is still closing.
-    pub(in crate::state::tasks) fn check_replayed_steps(&self, specs: &[TaskSpec]) -> Result<(), Refused> {
-        specs.iter().filter_map(|spec| self.replayed_by(spec)).try_for_each(|dead| {
-            let parent = self.jobs.parent_of(dead);
-            require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
-            require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
-        })
-    }
-
-    fn replayed_by(&self, spec: &TaskSpec) -> Option<TaskId> {
-        let dead = replayed_task(&spec.kind, spec.once_key.as_deref()).filter(|_| self.version >= Version::V8)?;
-        // Any client can name a task, but only one that may use its kind can repeat its work.
-        self.records.get(&dead)?.record().has_work_of(spec).then_some(dead)
     }
 
     /// Gives a task that is about to be recorded the successful steps of an earlier one, and returns its options. It gets
