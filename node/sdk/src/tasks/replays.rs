@@ -191,18 +191,14 @@ pub(super) async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Ve
 
 /// Returns the description of a task if the task can be replayed.
 fn dead(task: TaskId, known: Option<TaskDetails>) -> Result<TaskDetails, Error> {
-    let Some(known) = known else {
-        return Err(Error::Invalid(format!("no task {task}: it was never recorded, or its record has expired")));
-    };
-    let TaskDefinition { spec, options, .. } = &known.definition;
-    let why = match (known.stage, options.replay_of) {
-        (stage, _) if stage.is_dead() => return Ok(known),
-        // Without this record, the first task is dead again. Its next replay would repeat the work.
-        (TaskStage::Cancelled, Some(dead)) if spec.keep.is_zero() => {
-            format!("{task} was purged or is not kept; replay {dead} in a few seconds, when {task} is gone")
+    match known {
+        Some(known)
+            if known.stage.is_dead()
+                || (known.stage == TaskStage::Cancelled && known.definition.options.is_replayable_if_cancelled()) =>
+        {
+            Ok(known)
         }
-        (TaskStage::Cancelled, _) if options.is_replayable_if_cancelled() => return Ok(known),
-        _ => format!("{task} has neither failed nor been lost, so it cannot be replayed"),
-    };
-    Err(Error::Invalid(why))
+        Some(_) => Err(Error::Invalid(format!("{task} has neither failed nor been lost, so it cannot be replayed"))),
+        None => Err(Error::Invalid(format!("no task {task}: it was never recorded, or its record has expired"))),
+    }
 }

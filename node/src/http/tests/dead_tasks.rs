@@ -73,17 +73,16 @@ async fn a_cancelled_replay_can_be_replayed_with_its_input() {
 }
 
 #[tokio::test]
-async fn a_purged_replay_gives_way_to_its_dead_task() {
+async fn a_purged_replay_stays_if_it_is_replayed() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
     fixture.toy.upgrade();
     let replay = |task: &str| fixture.post("/v1/tasks:replay", json!({ "tasks": [task] }));
     replay(&failed(&fixture, worker, "render").await).await.unwrap();
     fixture.post("/v1/tasks:purge", json!({ "all": true })).await.unwrap();
-    let refused = replay("t2").await.unwrap_err();
-    assert!(refused.message.contains("replay t1 in a few seconds"), "{}", refused.message);
+    assert_eq!(replay("t2").await.unwrap()["tasks"], json!([{ "id": "t2", "replay": "t3", "fresh": true }]));
     fixture.toy.pass(protocol::state::bounds::MIN_KEEP);
-    assert_eq!(replay("t1").await.unwrap()["tasks"], json!([{ "id": "t1", "replay": "t3", "fresh": true }]));
+    assert_eq!(replay("t1").await.unwrap()["tasks"], json!([{ "id": "t1", "replay": "t2", "fresh": false }]));
 }
 
 #[tokio::test]

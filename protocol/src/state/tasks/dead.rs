@@ -7,7 +7,10 @@
 //! # Invariants
 //!
 //! * The record of a replay expires after that of the dead task, so its once key lasts as long as it is needed. Only a
-//!   replay that an operator removes may end earlier.
+//!   replay that an operator removes may end earlier, and only if it gets no replay of its own.
+
+use std::borrow::Cow;
+use std::time::Duration;
 
 use super::Tasks;
 use super::record::Record;
@@ -65,6 +68,29 @@ impl Tasks {
             require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
             require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
         })
+    }
+
+    /// Gives a purged replay its `keep` time back, if this new task replays it. Returns the new task with that time.
+    ///
+    /// Otherwise the first task would outlast both records, and would be dead again although its work is done.
+    pub(super) fn revive_purged<'a>(&mut self, spec: Cow<'a, TaskSpec>) -> Cow<'a, TaskSpec> {
+        let Some(id) = self.replayed_by(&spec) else { return spec };
+        let Some(keep) = self.keep_before_purge(id) else { return spec };
+        let mut record = self.remove(id).expect("it was found above");
+        let is_expiring = record.end().is_some_and(|end| self.ended.remove(&(end, id)).is_some());
+        record.reopen();
+        record.keep_for(keep);
+        record.seal(&mut self.digest);
+        self.ended.extend(record.end().filter(|_| is_expiring).map(|end| (end, id)));
+        self.insert(id, record);
+        Cow::Owned(TaskSpec { keep, ..spec.into_owned() })
+    }
+
+    /// Returns the `keep` time of the task that this one replays, if a purge has shortened that of this one.
+    fn keep_before_purge(&self, task: TaskId) -> Option<Duration> {
+        let replay = self.records.get(&task).filter(|stored| stored.stage() == TaskStage::Cancelled)?.record();
+        let keep = self.records.get(&replay.options().replay_of?)?.record().spec().keep;
+        (replay.spec().keep < keep).then_some(keep)
     }
 
     /// Removes the records of those of these tasks that are dead, unless they are in use.

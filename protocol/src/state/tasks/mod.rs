@@ -421,6 +421,7 @@ impl Tasks {
         self.last_id = self.last_id.next();
         let id = self.last_id;
         let (spec, mut options) = compat::recorded(spec, options, self.version);
+        let spec = self.revive_purged(spec);
         self.inherit_depth(&spec.kind, &mut options);
         let replayed_member = self.inherit_member(&spec, &mut options);
         self.inherit_steps(id, &spec, &mut options);

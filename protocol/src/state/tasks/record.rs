@@ -123,10 +123,10 @@ impl Record {
         std::mem::replace(&mut self.state, state)
     }
 
-    /// Lets the record expire as soon as possible after the end of the task.
-    pub(super) fn forget_soon(&mut self) {
+    /// Sets the time for which the record stays after the end of the task.
+    pub(super) fn keep_for(&mut self, keep: Duration) {
         let spec = Arc::make_mut(&mut self.spec);
-        spec.keep = Duration::ZERO;
+        spec.keep = keep;
         self.spec_digest = fingerprint(Tag::Spec, spec);
     }
 

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds as _};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -170,7 +171,7 @@ impl Tasks {
             }
             let record = self.live_record_mut(id)?;
             record.note(step.time, 0, HistoryEvent::Cancelled);
-            record.forget_soon();
+            record.keep_for(Duration::ZERO);
             self.end(
                 id,
                 None,

@@ -195,6 +195,7 @@ impl BareWorkflows {
 fn submission(words: &Words) -> Operation {
     let mut task = workflow("root");
     task.spec.retries = words.number("retries", 2) as u32;
+    task.spec.keep = words.named.get("keep").map_or(task.spec.keep, |text| time(text));
     task.plan.deadline = words.named.get("deadline").map(|text| When::In(time(text)));
     task.plan.limits.names.extend(words.plain.contains(&"limited").then(|| LIMIT.to_owned()));
     task.plan.limits.one_per = words.named.get("one-per").map(|key| (*key).to_owned());
