@@ -14,9 +14,10 @@ use protocol::state::{
     Answer, Command, Join, MasterCommand, NewJoinToken, Operation, Refused, Restore, RosterChange, State, TokenHash,
     WorkerKey, WorkerOffer,
 };
-use protocol::types::{ClusterId, Incarnation, LogId, NodeId, Seq};
+use protocol::types::{ClusterId, Incarnation, LogId, NodeId, Seq, TaskId};
 use protocol::version::{Build, Version};
 
+use crate::checks::hooks::details;
 use crate::script::{Player, Words, span};
 
 /// A replicated state without nodes around it. No session is renewed.
@@ -64,6 +65,12 @@ impl Player for BareState {
             "succeed" => self.succeed(),
             "quota" => self.request(Operation::SetQuota(Quota(words.number("mib", 64) << 20))),
             "records" => self.lines.push(format!("{} records", self.state.contents().tasks())),
+            // Lists the dead tasks without a replay, among the first hundred.
+            "dead" => {
+                let tasks = (1..=100).filter_map(|id| details(&self.state, TaskId(id)));
+                let dead = tasks.filter(|it| it.stage.is_dead() && it.replay.is_none()).map(|it| it.task.0);
+                self.lines.push(format!("dead: {:?}", Vec::from_iter(dead)));
+            }
             subject @ ("job" | "member") => {
                 let output = if subject == "job" { self.job(&words) } else { self.member(&words) };
                 self.lines.push(output);

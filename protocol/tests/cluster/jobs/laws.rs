@@ -8,6 +8,7 @@ use protocol::state::{
 use protocol::{JobId, TaskId};
 
 use crate::checks::check::Verdict;
+use crate::checks::hooks::details;
 use crate::checks::oracle::Oracle;
 
 /// The oracle's records of jobs.
@@ -59,11 +60,14 @@ impl Oracle {
         if hooks == failed { Ok(()) } else { Err(format!("J9 {failed} jobs have failed, and {hooks} hooks run")) }
     }
 
-    /// Checks that a member gets a new task only after the last one has ended and stopped (J7).
+    /// Checks that a member gets a new task only after the last one has ended and stopped, and only one (J7).
     fn takes_a_free_place(&mut self, member: (JobId, u64), id: TaskId) -> Verdict {
         match self.jobs.members.insert(member, id) {
             Some(old) if self.may_run(old) || !self.tasks[old.0 as usize - 1].is_ended => {
                 Err(format!("J7 {id} repeats {old}, which has not stopped"))
+            }
+            Some(old) if details(&self.state, old).is_some_and(|it| it.stage.is_dead() && it.replay.is_none()) => {
+                Err(format!("J7 {id} repeats {old}, which can still be replayed"))
             }
             _ => Ok(()),
         }

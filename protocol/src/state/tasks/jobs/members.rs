@@ -83,12 +83,16 @@ impl Tasks {
 
     /// Takes an ended member out of its job, and removes the record of its task unless another task needs it.
     pub(super) fn discard_member(&mut self, key: MemberKey) -> Member {
-        let task = self.jobs.members[&key].task;
-        if self.pins.has(task) || self.marks_replay(&self.record_of_member(key)) {
+        if self.is_needed_outside(key) {
             return self.release_member(key);
         }
-        self.erase(task);
+        self.erase(self.jobs.members[&key].task);
         self.jobs.remove_member(key)
+    }
+
+    /// Returns true if a follower or a dead task needs the record of a member.
+    pub(super) fn is_needed_outside(&self, key: MemberKey) -> bool {
+        self.pins.has(self.jobs.members[&key].task) || self.marks_replay(&self.record_of_member(key))
     }
 
     fn phase_of(&self, task: TaskId) -> Option<Phase> {

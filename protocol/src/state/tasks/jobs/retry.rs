@@ -4,6 +4,7 @@
 //!
 //! * A member gets a new task only after the old one has ended and stopped.
 //! * The new task of a retry takes the place of the old record, so the quota refuses only further names of resources.
+//! * If the old record must stay, the new task is its replay. So no other replay repeats the member.
 //! * The new task is held if a lost cluster may have run it already (F34).
 
 use std::collections::BTreeSet;
@@ -15,7 +16,7 @@ use crate::numbered::Numbered as _;
 use crate::state::bounds::{check_size, fitting_page};
 use crate::state::compat::{PackedOptions, replayed_task};
 use crate::state::tasks::{Doubt, Tasks};
-use crate::state::{Options, RefusalCode, Refused, Resources, Step, TaskDefinition, TaskSpec};
+use crate::state::{Options, RefusalCode, Refused, Resources, Step, TaskDefinition, TaskSpec, replay_key};
 use crate::types::{JobId, TaskId};
 
 impl Tasks {
@@ -123,7 +124,13 @@ impl Tasks {
     fn replace_task(&mut self, key: MemberKey, mut task: TaskDefinition, step: &mut Step<'_>) {
         let ended = self.jobs.members[&key].task;
         let is_in_doubt = self.doubts.has(Doubt::Replay, ended);
-        task.options = self.pass_steps(ended, self.last_id.next(), task.options);
+        let once_key = replay_key(&task.spec.kind, ended);
+        if self.is_needed_outside(key) && self.is_replayable(ended) && !self.once.contains_key(once_key.as_str()) {
+            // Like any replay, it takes the steps over when it is recorded.
+            (task.spec.once_key, task.options.replay_of) = (Some(once_key), Some(ended));
+        } else {
+            task.options = self.pass_steps(ended, self.last_id.next(), task.options);
+        }
         let old = self.discard_member(key);
         let task = self.record_member(key, task, old.summary, old.source, step);
         if is_in_doubt {

@@ -107,6 +107,23 @@ fn the_retry_of_a_job_takes_steps_over_unless_they_are_undone_or_the_member_is_d
 }
 
 #[test]
+fn the_retry_of_a_member_with_a_follower_is_its_replay_and_takes_its_steps_over() {
+    let mut world = limited();
+    let on_job = |action| Operation::Job(JobRef::new("j", None), action);
+    world.client(on_job(JobAction::Open(Box::new(NewJob::new()))));
+    world.client(on_job(JobAction::Add { first: 1, tasks: part(1, 1, 1).tasks }));
+    let live @ (dead, fence) = world.grant_next(TaskId(1));
+    world.submit_with(task(), TaskPlan { after: [dead].into(), any_end: true, ..TaskPlan::default() });
+    world.store(live, "a");
+    world.finish(dead, fence, failed("no", false));
+    world.client(on_job(JobAction::Retry(Box::new(JobRetry::new(["a".to_owned()].into())))));
+    let retry = world.submitted()[0];
+    world.reload();
+    assert_eq!(world.replay(dead), retry);
+    assert_eq!(world.inheritance(retry), (vec!["a".to_owned()], Some(dead)));
+}
+
+#[test]
 fn a_task_is_not_replayed_beside_its_undo_task() {
     let mut world = limited();
     let (id, fence) = world.start();
