@@ -49,12 +49,7 @@ pub async fn replay(
     choice: Choice,
     amounts: &BTreeMap<String, u64>,
 ) -> Result<BTreeMap<TaskId, Replay>, Error> {
-    for (&task, known) in tasks.iter().zip(client.describe(tasks).await?) {
-        dead(task, known)?;
-    }
-    let firsts = line_ends(client, tasks, older).await?;
-    let mut tasks: Vec<TaskId> = firsts.keys().copied().collect();
-    tasks.sort_by_key(|task| firsts[task].task);
+    let tasks = oldest_lines_first(client, tasks).await?;
     let mut replays = Replays { client, amounts, gathered: Vec::new(), done: BTreeMap::new() };
     while replays.done.len() < tasks.len() {
         let rest = &tasks[replays.done.len()..];
@@ -64,6 +59,17 @@ pub async fn replay(
         replays.submit().await?;
     }
     Ok(replays.done)
+}
+
+/// Returns each task once, in the order in which their lines of replays began. Fails if one cannot be replayed.
+async fn oldest_lines_first(client: &Client, tasks: &[TaskId]) -> Result<Vec<TaskId>, Error> {
+    let known = tasks.iter().zip(client.describe(tasks).await?).map(|(&task, known)| dead(task, known));
+    let known = known.collect::<Result<Vec<_>, _>>()?;
+    let origins: Vec<TaskId> = known.iter().filter_map(older).collect();
+    let firsts = line_ends(client, &origins, older).await?;
+    let first_of = |known: &TaskDetails| older(known).map_or(known.task, |origin| firsts[&origin].task);
+    let order: BTreeSet<_> = known.iter().map(|known| (first_of(known), known.task)).collect();
+    Ok(order.into_iter().map(|(_, task)| task).collect())
 }
 
 /// Replays that are submitted together where possible.
