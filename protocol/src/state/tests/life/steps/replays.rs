@@ -175,6 +175,19 @@ fn a_cancelled_replay_keeps_its_limits_and_the_tasks_that_it_waited_for() {
 }
 
 #[test]
+fn a_restored_cluster_holds_the_replay_of_a_cancelled_replay_that_runs_at_most_once() {
+    let mut world = limited();
+    let dead = world.submit(once("a"));
+    let (_, fence) = world.grant_next(dead);
+    world.finish(dead, fence, failed("no", false));
+    let cancelled = world.replay(dead);
+    world.cancel(cancelled);
+    world.succeed_from(world.state.clone());
+    let replay = world.replay(cancelled);
+    assert_eq!(world.held(), [replay]);
+}
+
+#[test]
 fn no_client_gives_a_task_the_keys_or_the_steps_of_another() {
     let mut world = limited();
     let resumes = Some(Box::new(Resumed { task: TaskId(1), once_key: None }));
