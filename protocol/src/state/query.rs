@@ -203,7 +203,8 @@ pub enum Query {
     Calendar,
     /// The skipped dates of the schedules with these names. Answered with [`Answer::Skips`]. Since [`Version::V4`].
     Skips(Vec<String>),
-    /// The tasks that a dead task still waited for. Answered with [`Answer::Plan`]. Since [`Version::V4`].
+    /// The tasks that a dead task or a cancelled replay still waited for. Answered with [`Answer::Plan`]. Since
+    /// [`Version::V4`].
     Unmet(TaskId),
     /// The attempt of a task that has lost its grant and may still run. Answered with [`Answer::Stopping`]. Since
     /// [`Version::V4`].

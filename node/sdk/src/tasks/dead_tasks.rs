@@ -59,7 +59,8 @@ impl Client {
     ///
     /// If a task died while it waited for others, its replay waits for those that still run or were replayed.
     ///
-    /// A task that was lost may have run, and is replayed nevertheless. If the call fails midway, call it again.
+    /// A cancelled replay, and the cancelled undo task of a step, count as dead here. A task that was lost may have
+    /// run, and is replayed nevertheless. If the call fails midway, call it again.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;

@@ -40,7 +40,8 @@ pub enum Replay {
     Closing,
 }
 
-/// Replays dead tasks, and returns the result for each. None is replayed if one of them is not dead.
+/// Replays tasks, and returns the result for each. None is replayed unless each is dead, or a cancelled replay or undo
+/// task of a step.
 ///
 /// `amounts` replace the resources with these names, and zero removes one.
 pub async fn replay(
@@ -121,7 +122,7 @@ impl Replays<'_> {
         for (need, last) in lasts {
             match last.stage {
                 Some(TaskStage::Done) => {}
-                // If a replay has failed again, so does this one. Otherwise it would run after a quick failure.
+                // A replay that has failed is still awaited, so that the outcome does not depend on how fast it failed.
                 Some(stage) if !stage.is_final() || (last.task != need && stage.is_dead()) => {
                     after.insert(last.task);
                 }
@@ -174,7 +175,7 @@ fn newer(known: &TaskDetails) -> Option<TaskId> {
     known.replay.filter(|replay| *replay > known.task)
 }
 
-/// Returns the task that this one replays, likewise.
+/// Returns the task that this one replays. Any client can name a task in a once key, so only an earlier one counts.
 pub(super) fn older(known: &TaskDetails) -> Option<TaskId> {
     known.definition.options.replay_of.filter(|dead| *dead < known.task)
 }

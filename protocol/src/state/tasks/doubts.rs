@@ -63,7 +63,7 @@ pub(in crate::state) enum Doubt {
     Attempt,
     /// Its undo records. Those that run at most once become held tasks.
     Undo,
-    /// The replay of a dead task, or the retry of a member of a job. It is held when it is submitted.
+    /// The replay of an ended task, or the retry of a member of a job. It is held when it is submitted.
     Replay,
 }
 

@@ -1,4 +1,4 @@
-//! The tasks that a dead task or a cancelled replay still waited for. Its replay needs them to keep the order.
+//! The tasks that an ended task still waited for, if it can be replayed. Its replay needs them to keep the order.
 //!
 //! # Invariants
 //!
@@ -14,14 +14,14 @@ use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::types::TaskId;
 
-/// The tasks that one dead task waited for.
+/// The tasks that one ended task waited for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct Unmet {
     after: Vec<TaskId>,
     any_end: bool,
 }
 
-/// The entries of all dead tasks.
+/// The entries of all tasks that can be replayed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct UnmetNeeds {
     tasks: OrdMap<TaskId, Unmet>,
@@ -74,7 +74,7 @@ impl UnmetNeeds {
 }
 
 impl Tasks {
-    /// Returns the tasks that a dead task still waited for, if there were any.
+    /// Returns the tasks that a task still waited for at its end, if there were any and it can be replayed.
     pub(in crate::state) fn unmet_of(&self, id: TaskId) -> Option<PlanView> {
         let Unmet { after, any_end } = self.unmet.tasks.get(&id)?.clone();
         Some(PlanView { after, any_end, ..PlanView::default() })
