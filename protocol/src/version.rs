@@ -54,8 +54,12 @@ impl Version {
     /// holdovers, answers, rejections and policies for retries, and a replayed message keeps its id.
     pub const V8: Self = Self(8);
 
+    /// The first version in which a replay keeps the decisions of its original, undone work retires its keys, and a
+    /// restore holds back the irreversible parts of workflows.
+    pub const V9: Self = Self(9);
+
     /// The newest version that this build speaks.
-    pub const NEWEST: Self = Self::V8;
+    pub const NEWEST: Self = Self::V9;
 
     /// Returns the next version.
     #[must_use]
