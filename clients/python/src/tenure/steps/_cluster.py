@@ -19,7 +19,7 @@ from ..batch.jobs import PAGE
 from ..batch.uploads import describe_member, parts_of
 from ..errors import Conflict, Lost, TenureError, Unavailable
 from ..tasks import Call
-from ._workflow import Record, check_kind
+from ._records import Record, check_kind
 from .errors import Suspended
 
 

@@ -19,7 +19,8 @@ from ..attempts import CURRENT, Attempt, Fatal, Settling
 from ..batch.uploads import describe_member
 from ..tasks import Call, TaskFunction, as_task
 from ._cluster import describe_undo
-from ._workflow import Record, Workflow
+from ._records import Record
+from ._workflow import Workflow
 from .errors import Suspended
 
 #: A function that returns the value of a coroutine.

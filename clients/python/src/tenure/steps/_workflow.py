@@ -11,54 +11,27 @@ import inspect
 import json
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import copy_context
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
-from .._calls.options import TaskOptions, given
 from .._calls.retries import message_of, verdict
 from .._fork import PerProcess
-from .._forms.annotations import fitted, returned_by
-from .._forms.fields import check_options, decoded, millis, moment, result_of, value_of
+from .._forms.annotations import returned_by
+from .._forms.fields import decoded, millis, moment, value_of
 from .._forms.text import json_text
 from .._forms.values import to_json
 from ..attempts import Attempt, Fatal, RunningStep, Stopped
-from ..errors import Invalid, TaskFailed
 from ..tasks import Call
-from .errors import ChildFailed, StepAborted, StepFailed, Suspended
+from ._children import join, only
+from ._records import ANNOTATION, Record, Store, as_type, check_kind, checked, has_ended, reading, unless_pending
+from .errors import StepAborted, StepFailed, Suspended
 
 T = TypeVar("T")
-
-#: A step, as a node describes it.
-Record = Mapping[str, Any]
-
-
-class Store(Protocol):
-    """The place of the steps of a task. Each method blocks, and each change returns the step as it is stored."""
-
-    def read(self) -> Iterable[Record]:
-        """Return all steps."""
-
-    def add_undo(self, name: str, undo: Call[Any]) -> Record:
-        """Record the undo task of a step whose code is about to run."""
-
-    def save(self, name: str, outcome: dict[str, Any]) -> Record:
-        """Store the output and the effects of a step's code, or its error."""
-
-    def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
-        """Begin a ``sleep`` or the wait for a ``signal``."""
-
-    def add_children(
-        self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
-    ) -> Record:
-        """Submit the calls after the first ``submitted`` ones."""
-
-    def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
-        """Return the status of each child of a step that has ended."""
 
 
 class Workflow:
@@ -101,8 +74,8 @@ class Workflow:
 
     def _add_undo(self, name: str, undo: Call[Any] | None) -> Record | None:
         """Record an undo task, if there is one. Returns the step if it has ended."""
-        record = None if undo is None else self._store.add_undo(name, _checked(undo, "`undo`"))
-        return record if record and _has_ended(record) else None
+        record = None if undo is None else self._store.add_undo(name, checked(undo, "`undo`"))
+        return record if record and has_ended(record) else None
 
     @contextmanager
     def _running(self, name: str) -> Iterator[RunningStep]:
@@ -151,17 +124,17 @@ class Workflow:
             return _signal_value(record, wanted, default)
 
     def _wait(self, name: str, kind: str, end: float | timedelta | datetime | None) -> Record:
-        return _unless_pending(self._store.wait(name, kind, _end_fields(end)))
+        return unless_pending(self._store.wait(name, kind, _end_fields(end)))
 
     # ---- children ----
 
     def call(self, name: str, child: Call[Any], undo: Call[Any] | None, options: Mapping[str, Any]) -> Any:
         with self._operation(name):
-            return _only(name, self._join(name, [child], None, undo, options))
+            return only(name, self._join(name, [child], None, undo, options))
 
     async def call_async(self, name: str, child: Call[Any], undo: Call[Any] | None, options: Mapping[str, Any]) -> Any:
         with self._operation(name):
-            return _only(name, await _in_thread(self._join, name, [child], None, undo, options))
+            return only(name, await _in_thread(self._join, name, [child], None, undo, options))
 
     def map(self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
         with self._operation(name):
@@ -174,19 +147,7 @@ class Workflow:
             return await _in_thread(self._join, name, kind, inputs, undo, options)
 
     def _join(self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
-        """Submit the children that a step lacks, and return the outcomes of all."""
-        check_options(options, TaskOptions)
-        calls, record = _calls_of(kind, inputs), self._known(name, "children")
-        submitted, total = (record["children"]["submitted"], record["children"]["total"]) if record else (0, len(calls))
-        if record is None or (not _has_ended(record) and submitted < total):
-            if total != len(calls):
-                why = f"the step `{name}` has begun with {total} children, and the code now gives {len(calls)}"
-                raise Suspended(name, f"{why}; give it the same ones in each attempt, or cancel the task")
-            undo = None if undo is None else _checked(undo, "`undo`")
-            record = self._store.add_children(name, calls, submitted, undo, given(options))
-        views = self._store.children(_unless_pending(record))
-        kinds = [call.kind for call in calls] if len(calls) == total else [None] * total
-        return [_child_outcome(name, view, kind) for view, kind in zip(views, kinds)]
+        return join(self._store, name, self._known(name, "children"), kind, inputs, undo, options)
 
     # ---- all operations ----
 
@@ -242,7 +203,7 @@ class Workflow:
 
     def _finished(self, name: str, kind: str) -> Record | None:
         record = self._known(name, kind)
-        return record if record and _has_ended(record) else None
+        return record if record and has_ended(record) else None
 
     async def _finished_async(self, name: str, kind: str) -> Record | None:
         if self._records is None:
@@ -256,16 +217,6 @@ class Workflow:
         return self._records
 
 
-def check_kind(record: Record, kind: str) -> None:
-    """Pause the task if a step is stored with another kind. An early signal or skip gives way to any step."""
-    if record["is_reached"] and record["kind"] != kind:
-        raise Suspended(
-            record["name"],
-            f"the step `{record['name']}` is stored as `{record['kind']}`, and the code uses it as `{kind}`; "
-            "give the step in the code another name",
-        )
-
-
 def _check_name(name: object) -> None:
     """Refuse a name before the code of its step runs."""
     is_valid = isinstance(name, str) and 0 < len(name.encode("utf-8", "replace")) <= NAME_MAX
@@ -275,33 +226,6 @@ def _check_name(name: object) -> None:
 
 def _is_forbidden(sign: str) -> bool:
     return sign < " " or "\x7f" <= sign <= "\x9f" or "\ud800" <= sign <= "\udfff"
-
-
-def _has_ended(record: Record) -> bool:
-    return bool(record["is_reached"] and record["state"] != "pending")
-
-
-def _unless_pending(record: Record) -> Record:
-    if record["state"] == "pending":
-        raise Suspended(record["name"])
-    return record
-
-
-def _checked(call: object, role: str) -> Call[Any]:
-    if not isinstance(call, Call):
-        raise TypeError(f"{role} must be a call, such as function.with_args(ARGUMENTS), not {call!r}")
-    return call
-
-
-def _calls_of(kind: Any, inputs: Any) -> list[Call[Any]]:
-    items = kind if inputs is None else inputs
-    if isinstance(items, (set, frozenset)):
-        raise TypeError("a set has another order in each attempt; give `map` sorted(…)")
-    if isinstance(items, (str, bytes, Mapping)) or not isinstance(items, Iterable):
-        raise TypeError(
-            f"`map` takes a function and a list of inputs, or a list of calls, not `{type(items).__name__}`"
-        )
-    return [_checked(item, "a child") if inputs is None else Call(kind, [item]) for item in items]
 
 
 def _end_fields(end: float | timedelta | datetime | None) -> dict[str, Any]:
@@ -339,58 +263,18 @@ def _step_value(record: Record, function: object, cause: Exception | None) -> An
     if record["state"] == "failed":
         raise StepFailed(record["error"], step=record["name"]) from cause
     subject = f"the value of the step `{record['name']}`"
-    with _reading(record["name"], subject):
+    with reading(record["name"], subject):
         value = value_of(decoded(record, "output"))
-    return _fitted(record["name"], subject, value, returned_by(function), _ANNOTATION)
+    return as_type(record["name"], subject, value, returned_by(function), ANNOTATION)
 
 
 def _signal_value(record: Record, wanted: Any, default: Any) -> Any:
     if record["state"] == "elapsed":
         return default
     subject = f"the signal `{record['name']}`"
-    with _reading(record["name"], subject):
+    with reading(record["name"], subject):
         value = value_of(decoded(record, "output"))
-    return _fitted(record["name"], subject, value, wanted, "its `type`")
-
-
-def _child_outcome(name: str, view: Mapping[str, Any], kind: object) -> Any:
-    subject = f"the result of {view['id']} in the step `{name}`"
-    try:
-        with _reading(name, subject):
-            value = result_of(view)
-    except TaskFailed as failure:
-        return ChildFailed(failure, step=name)
-    return _fitted(name, subject, value, returned_by(kind), _ANNOTATION)
-
-
-def _only(name: str, outcomes: list[Any]) -> Any:
-    """Return the result of the child of a ``call``."""
-    if len(outcomes) != 1:
-        why = f"the step `{name}` has {len(outcomes)} children, and `call` expects one; give it another name"
-        raise Suspended(name, why)
-    if isinstance(outcomes[0], ChildFailed):
-        raise outcomes[0]
-    return outcomes[0]
-
-
-@contextmanager
-def _reading(name: str, subject: str) -> Iterator[None]:
-    """Pause the task if the block cannot decode a stored value."""
-    try:
-        yield
-    except ValueError as error:
-        cause = error.__cause__ if isinstance(error, Invalid) else error
-        why = f"{subject} cannot be read: {cause}; deploy code that reads it, or cancel the task"
-        raise Suspended(name, why) from error
-
-
-def _fitted(name: str, subject: str, value: Any, wanted: Any, source: str) -> Any:
-    """Return a stored value as a type, or pause the task. An annotation may be wrong since the first run."""
-    try:
-        return fitted(value, wanted)
-    except ValueError as error:
-        remedy = "correct or remove that, and the task goes on with the stored value"
-        raise Suspended(name, f"{subject} does not fit {source}: {error}; {remedy}") from error
+    return as_type(record["name"], subject, value, wanted, "its `type`")
 
 
 async def _awaited(code: Callable[[], Any]) -> Any:
@@ -403,8 +287,6 @@ async def _in_thread(function: Callable[..., T], /, *args: Any) -> T:
     # The threads are not those of the loop, which the code of steps may occupy.
     return await asyncio.wrap_future(_THREADS.get().submit(copy_context().run, function, *args))
 
-
-_ANNOTATION = "the return annotation of its function"
 
 #: The longest name and the largest value of a step, in bytes.
 NAME_MAX = 128
