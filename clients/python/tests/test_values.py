@@ -84,6 +84,28 @@ class Values(unittest.TestCase):
         value = {"a": [1, 2.5, None, (True, "x")], 7: Color.RED}
         assert dumps(value) == json.dumps(value)
 
+    def test_keys_with_the_same_text_all_arrive(self) -> None:
+        for value in ({1: "a", "1": "b"}, {None: 1, "null": 2}, {True: 1, "true": 2}, {Color.RED: 1, "1": 2}):
+            assert loads(dumps([value])) == [value]
+
+    def test_a_set_of_texts_arrives_sorted_and_stays_so(self) -> None:
+        letters = loads(dumps(set("hgfedcb")))
+        letters.add("a")
+        derived = [letters - {"z"}, {"a"} | letters, letters.copy(), pickle.loads(pickle.dumps(letters))]
+        for value in (letters, *derived, loads(dumps(frozenset(letters)))):
+            assert "".join(value) == "abcdefgh" and value == set("abcdefgh")
+        assert "".join(letters.pop() for _ in range(8)) == "abcdefgh" and repr(letters) == "set()"
+        self.assertRaises(KeyError, letters.pop)
+
+    def test_a_set_of_numbers_keeps_the_order_on_which_stored_steps_rely(self) -> None:
+        for value in ({8, 1, 100}, {(1, 2.5)}, {UUID(int=7)}):
+            assert type(loads(dumps(value))) is set
+
+    def test_a_value_that_only_looks_like_a_date_is_refused(self) -> None:
+        for base in (datetime, timedelta):
+            missing = type("Missing", (base,), {"__ne__": lambda *_: True})  # As `pandas.NaT`.
+            self.assertRaisesRegex(TypeError, "Missing` would arrive as", dumps, missing(1, 1, 1))
+
     def test_a_text_takes_its_bytes_in_utf_8(self) -> None:
         assert dumps("я😀\ud800") == '"я😀\\ud800"'
         for args, kwargs in ((["я"], {}), (["я", 1], {}), ([], {"text": "я"})):

@@ -15,6 +15,7 @@ from functools import lru_cache, partial
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 from . import models
+from .sets import plain_type, stable
 from .values import decoder_of
 
 
@@ -61,10 +62,17 @@ def _evaluated(annotation: str, module: str) -> Any:
 
 def _fitted_to_any(value: Any, union: Any) -> Any:
     """Return a value as a member of a union. A member that it is already comes first."""
-    for member in sorted(get_args(union), key=lambda member: type(value) not in (member, get_origin(member))):
+    converted = []
+    for member in sorted(get_args(union), key=lambda member: plain_type(value) not in (member, get_origin(member))):
         with suppress(ValueError):
-            return fitted(value, member)
-    raise ValueError(f"it has the type `{type(value).__name__}`, and the code expects `{union}`")
+            fit = fitted(value, member)
+            # A list of texts also fits `list[date]`, if they look like dates.
+            if get_origin(member) is plain_type(value) and fit == value:
+                return fit
+            converted.append(fit)
+    if converted:
+        return converted[0]
+    raise ValueError(f"it has the type `{plain_type(value).__name__}`, and the code expects `{union}`")
 
 
 def _is_unchecked(cls: type) -> bool:
@@ -87,16 +95,16 @@ def _is_instance(value: Any, cls: type) -> bool:
 def _converted(value: Any, cls: Any) -> Any:
     """Return the instance of a class that plain JSON stands for."""
     if models.is_model(cls) and (isinstance(value, dict) or getattr(cls, "__pydantic_root_model__", False)):
-        return cls.model_validate(value)
+        return models.with_stable_sets(cls.model_validate(value))
     if issubclass(cls, Enum):
         return cls(value)
     if dataclasses.is_dataclass(cls) and isinstance(value, dict):
         return _dataclass(value, cls)
     if isinstance(value, list) and issubclass(cls, (tuple, set, frozenset)):
-        return cls(*value) if hasattr(cls, "_fields") else cls(value)
+        return cls(*value) if hasattr(cls, "_fields") else stable(cls(value))
     if isinstance(value, str) and (decode := decoder_of(cls)) and not issubclass(cls, _NOT_FROM_TEXT):
         return decode(value)
-    raise ValueError(f"it has the type `{type(value).__name__}`, and the code expects `{cls.__name__}`")
+    raise ValueError(f"it has the type `{plain_type(value).__name__}`, and the code expects `{cls.__name__}`")
 
 
 def _dataclass(fields: dict[str, Any], cls: Any) -> Any:
@@ -111,12 +119,12 @@ def _with_items(value: Any, arguments: tuple[Any, ...]) -> Any:
     """Return a container with fitted items. Keys are not compared, since a result has them as text."""
     if type(value) is dict and len(arguments) == 2:
         return {key: fitted(item, arguments[1]) for key, item in value.items()}
-    if type(value) not in (list, tuple, set, frozenset) or not arguments or arguments == ((),):
+    if plain_type(value) not in (list, tuple, set, frozenset) or not arguments or arguments == ((),):
         return value
     is_uniform = len(arguments) == 1 or arguments[1] is Ellipsis
     if not is_uniform and len(arguments) != len(value):
         raise ValueError(f"it has {len(value)} items, and the code expects {len(arguments)}")
-    return type(value)(map(fitted, value, [arguments[0]] * len(value) if is_uniform else arguments))
+    return stable(plain_type(value)(map(fitted, value, [arguments[0]] * len(value) if is_uniform else arguments)))
 
 
 _UNIONS = (Union, getattr(types, "UnionType", Union))

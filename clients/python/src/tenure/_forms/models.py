@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+from .sets import stable
+
 
 def is_model(cls: type) -> bool:
     """Return true for a subclass of ``pydantic.BaseModel``."""
@@ -28,7 +30,7 @@ def json_of(model: Any) -> str | None:
 def restored(cls: Any, state: dict[str, Any] | str) -> Any:
     """Return the model for a result of :func:`state_of` or :func:`json_of`. Newer fields get their defaults."""
     if isinstance(state, str):
-        return cls.model_validate_json(state)
+        return with_stable_sets(cls.model_validate_json(state))
     fields = state["fields"]
     for name, field in cls.model_fields.items():
         if name not in fields and field.is_required():
@@ -39,6 +41,17 @@ def restored(cls: Any, state: dict[str, Any] | str) -> Any:
     if model.__pydantic_private__ is not None:
         model.__pydantic_private__.update(state["private"] or {})
     return model
+
+
+def with_stable_sets(value: Any) -> Any:
+    """Return a value that pydantic has just built, with sets that have the same order in every process."""
+    if is_model(type(value)):
+        vars(value).update(with_stable_sets(vars(value)))
+    elif type(value) is dict:
+        return {key: with_stable_sets(item) for key, item in value.items()}
+    elif type(value) in (list, tuple, set, frozenset):
+        return stable(type(value)(map(with_stable_sets, value)))
+    return value
 
 
 def _fields(model: Any) -> dict[str, Any]:

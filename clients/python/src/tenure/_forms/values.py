@@ -26,6 +26,7 @@ from weakref import WeakValueDictionary
 from zoneinfo import ZoneInfo
 
 from . import models
+from .sets import stable
 from .text import json_text
 
 T = TypeVar("T")
@@ -48,9 +49,9 @@ def register_type(
     ``encode`` returns any value that can be sent, and ``decode`` gets that value. ``name`` is stored with the tasks. By
     default it has the module and the name of the class. Both also serve subclasses without a form of their own.
     """
-    new = _Type(name or _name_of(cls), encode, decode)
+    new = _Type(name or name_of(cls), encode, decode)
     others = [other for other, known in _BY_CLASS.items() if known.name == new.name]
-    if new.name in _RESERVED or any(_name_of(other) != _name_of(cls) for other in others):
+    if new.name in _RESERVED or any(name_of(other) != name_of(cls) for other in others):
         raise ValueError(f"the type name `{new.name}` is reserved or already registered; choose another `name`")
     _BY_CLASS[cls] = _BY_NAME[new.name] = new
 
@@ -99,6 +100,30 @@ def with_sorted_sets(text: str) -> str:
     return json_text(json.loads(text, object_hook=sort)) + text[len(text.rstrip()) :] if TAG in text else text
 
 
+def canonical(value: Any) -> str:
+    """Return a text for a value that is the same in every process. Raises :class:`TypeError` if it has none."""
+    return with_sorted_sets(json_text(to_json(value, is_exact=True)))
+
+
+def name_of(cls: type) -> str:
+    """Return the name under which other processes find a class."""
+    return f"{module_name(cls.__module__)}:{cls.__qualname__}"
+
+
+def find_class(name: str) -> type | None:
+    """Return the class with this name, if an imported module has it."""
+    module, _, path = name.partition(":")
+    found: Any = _module(module)
+    for part in path.split("."):
+        found = getattr(found, "__dict__", {}).get(part)  # `getattr` could import a module.
+    return found if isinstance(found, type) else None
+
+
+def is_imported(name: str) -> bool:
+    """Return true if this process has imported the module in the name of a class."""
+    return name.partition(":")[0] in (module_name("__main__"), *sys.modules)
+
+
 def module_name(name: str) -> str:
     """Return the name under which other processes import a module of this one."""
     if name != "__main__":
@@ -123,10 +148,17 @@ def _to_json(value: Any, is_exact: bool) -> Any:
     if isinstance(value, (list, tuple)):
         return [_to_json(item, is_exact) for item in value]
     if isinstance(value, dict):
-        if TAG in value or not all(type(key) is str or (not is_exact and isinstance(key, _SCALARS)) for key in value):
+        if TAG in value or not (all(type(key) is str for key in value) or (not is_exact and _has_json_keys(value))):
             return _tagged("dict", [list(item) for item in value.items()])
         return {key: _to_json(item, is_exact) for key, item in value.items()}
     return _object_to_json(value)
+
+
+def _has_json_keys(value: dict[Any, Any]) -> bool:
+    """Return true if each key has a text of its own in JSON. ``1`` and ``"1"`` have the same."""
+    if not all(isinstance(key, _SCALARS) for key in value):
+        return False
+    return len(json.loads(json.dumps(dict.fromkeys(value)))) == len(value)
 
 
 def _object_to_json(value: Any) -> dict[str, Any]:
@@ -142,7 +174,7 @@ def _object_to_json(value: Any) -> dict[str, Any]:
         return _tagged(base.name, base.encode(value))
     if models.is_model(cls):
         return _model_to_json(value)
-    raise TypeError(f"a value of the type `{_name_of(cls)}` is not JSON serializable; see tenure.register_type")
+    raise TypeError(f"a value of the type `{name_of(cls)}` is not JSON serializable; see tenure.register_type")
 
 
 def _model_to_json(model: Any) -> dict[str, Any]:
@@ -173,12 +205,8 @@ def _from_json(data: Any) -> Any:
     return decode(_from_json(data["value"]))
 
 
-def _name_of(cls: type) -> str:
-    return f"{module_name(cls.__module__)}:{cls.__qualname__}"
-
-
 def _sent_name(cls: type) -> str:
-    name = _name_of(cls)
+    name = name_of(cls)
     _SENT[name] = cls
     return name
 
@@ -196,11 +224,8 @@ def _module(name: str) -> ModuleType | None:
 def _class(name: str, is_wanted: Callable[[type], bool]) -> Any:
     """Return the class with this name."""
     module, _, path = name.partition(":")
-    found: Any = _module(module)
-    for part in path.split("."):
-        found = getattr(found, "__dict__", {}).get(part)  # `getattr` could import a module.
-    found = _SENT.get(name) if found is None else found
-    if not isinstance(found, type) or not is_wanted(found):
+    found = find_class(name) or _SENT.get(name)
+    if found is None or not is_wanted(found):
         raise ValueError(f"this process has not imported the class `{path}` from the module `{module}`")
     return found
 
@@ -255,6 +280,10 @@ def _named_tuple(parts: tuple[str, list[Any]]) -> Any:
 
 def _moment_text(moment: datetime | time) -> str:
     """Return a date or a time of day, with the name of its zone in brackets (RFC 9557)."""
+    if isinstance(moment, datetime) and type(moment) is not datetime:
+        # Without the zone, since a time in an hour that the clocks repeat equals none of another zone.
+        local = moment.replace(tzinfo=None)
+        _check_same(local, datetime.combine(datetime.date(local), datetime.time(local)))
     zone = moment.tzinfo.key if isinstance(moment.tzinfo, ZoneInfo) else None
     text = datetime.isoformat(moment) if isinstance(moment, datetime) else time.isoformat(moment)
     return text + (f"[{zone}]" if zone else "")
@@ -277,7 +306,17 @@ def _time(text: str) -> time:
 
 def _span_parts(span: timedelta) -> list[int]:
     plain = timedelta.__pos__(span)  # A subclass may give these attributes another meaning.
+    _check_same(span, plain)
     return [plain.days, plain.seconds, plain.microseconds]
+
+
+def _check_same(value: object, plain: object) -> None:
+    """Refuse a value of a subclass that its base cannot hold, such as ``pandas.NaT`` or one with nanoseconds."""
+    if value != plain:
+        raise TypeError(
+            f"{value!r} of the type `{name_of(type(value))}` would arrive as {plain!r}; "
+            "convert it, or see tenure.register_type"
+        )
 
 
 def _base64(data: bytes | bytearray) -> str:
@@ -295,8 +334,8 @@ _BY_CLASS: dict[type, _Type] = {
     UUID: _Type("uuid", UUID.__str__, UUID),
     bytes: _Type("bytes", _base64, base64.b64decode),
     bytearray: _Type("bytearray", _base64, lambda text: bytearray(base64.b64decode(text))),
-    set: _Type("set", list, set),
-    frozenset: _Type("frozenset", list, frozenset),
+    set: _Type("set", list, lambda members: stable(set(members))),
+    frozenset: _Type("frozenset", list, lambda members: stable(frozenset(members))),
     # Applications may have registered these names without a prefix.
     Path: _Type("tenure:path", str, Path),
     PurePosixPath: _Type("tenure:posix-path", str, PurePosixPath),
