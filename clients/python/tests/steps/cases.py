@@ -7,6 +7,7 @@ import importlib.util
 import os
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 import unittest
@@ -17,8 +18,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-import tenure
-from steps import flows
+import tenure.testing
+from steps import drawn, flows
 from steps.flows import SEEN
 from tenure._calls.hooks import ATTEMPT_HOOKS
 from tenure._forms.arguments import Parameters
@@ -138,6 +139,16 @@ class InThreads(Base):
         assert SEEN["stored"][4:6] == ["fatal: declined", "other: KeyError: 'card'"]
         assert self.client.counter("lost-stored").value == 0
 
+    def check_caught(self, seen: Any) -> None:
+        task = self.client.submit(flows.catch_class)
+        self.await_wait(task, "rest")
+        task.skip("rest")
+        task.result(60)
+        assert SEEN[task.id] == [seen, seen] and task.steps()[0].error == "no funds"
+
+    def test_each_attempt_catches_an_error_with_its_class_and_cause(self) -> None:
+        self.check_caught((402, flows.Declined, "KeyError('card')"))
+
     def test_a_passing_error_fails_the_attempt_even_if_it_is_caught(self) -> None:
         assert self.client.submit(flows.catch_passing, "passing").result(60) == 2
         assert SEEN["passing"] == ["charge", "run", "later"]
@@ -256,6 +267,47 @@ class InThreads(Base):
 
 
 class InProcesses(Base):
+    @contextmanager
+    def new_process(self, hash_seed: int) -> Iterator[None]:
+        program = (
+            f"import sys, tenure; sys.path.append({str(Path(__file__).parents[1])!r}); from steps import drawn; "
+            "tenure.Worker([drawn.workflow, drawn.act], slots=4).run()"
+        )
+        environment = {**os.environ, "TENURE_NODES": ",".join(self.client.nodes), "PYTHONHASHSEED": str(hash_seed)}
+        with subprocess.Popen([sys.executable, "-c", program], env=environment) as worker:
+            try:
+                yield
+            finally:
+                worker.terminate()
+
+    def test_random_workflows_end_alike_with_a_new_process_at_every_boundary(self) -> None:
+        folder, first = Path(self.stack.enter_context(tempfile.TemporaryDirectory())), int(os.getenv("TENURE_SEED", 0))
+        signals = {"tagged": frozenset(drawn.NAMES), "plain": drawn.NAMES}
+
+        def call(seed: int, way: str) -> tenure.Call[Any]:
+            (folder / f"{way}-{seed}").touch()
+            return drawn.workflow.with_args(seed, set(drawn.NAMES), str(folder / f"{way}-{seed}"))
+
+        def traces(seed: int, way: str) -> list[str]:
+            return sorted((folder / f"{way}-{seed}").read_text().split())
+
+        tasks = {seed: self.client.submit(call(seed, "resumed")) for seed in range(first, first + 16)}
+        for task in tasks.values():
+            for name, value in signals.items():
+                task.signal(name, value)
+        for number in range(drawn.LENGTH):
+            with self.new_process(number + 1):
+                for task in tasks.values():
+                    self.await_wait(task, f"boundary-{number}")
+            for task in tasks.values():
+                task.skip(f"boundary-{number}")
+        with self.new_process(0), tenure.testing.signals(signals):
+            for seed, task in tasks.items():
+                seen, total = tenure.testing.run(call(seed, "straight"))
+                assert list(task.result(60)) == [seen, total], seed
+                assert traces(seed, "resumed") == traces(seed, "straight"), seed
+                assert self.client.counter(f"resumed-{seed}").value == total, seed
+
     def test_with_a_pool_of_processes(self) -> None:
         with working(self.client, processes=1):
             self.check_order(flows.order, "pool")

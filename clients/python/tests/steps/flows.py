@@ -34,6 +34,12 @@ class Approval:
     on: date
 
 
+class Declined(tenure.Fatal):
+    def __init__(self, code: int, cards: set[str]) -> None:
+        super().__init__("no funds")
+        self.code, self.cards = code, cards
+
+
 def charge(cart: str) -> Receipt:
     run = tenure.current()
     run.add(f"paid-{cart}")
@@ -113,6 +119,22 @@ def catch_stored(name: str) -> None:
             SEEN[name].append(f"{failed.step}: {failed}")
     run.sleep("rest", DAY)
     run.call("child", pack.with_args(-1))
+
+
+def decline() -> None:
+    raise Declined(402, {"visa"}) from KeyError("card")
+
+
+@tenure.task(retries=0)
+def catch_class() -> None:
+    run = tenure.current()
+    try:
+        run.step("charge", decline)
+    except Declined as error:
+        SEEN[run.task].append((error.code, type(error.__cause__), repr(error.__cause__.__cause__)))
+    except tenure.StepFailed as error:
+        SEEN[run.task].append((str(error), error.__cause__))
+    run.sleep("rest", DAY)
 
 
 @tenure.task(retries=1, backoff=0.001)

@@ -92,7 +92,9 @@ class MockSteps(MockCluster):
     def on_store(self, task: Document, name: str, body: Document) -> Document:
         step = self.open(task, name, "run")
         if step["state"] == "pending":
-            step.update({field: body[field] for field in ("output", "error", "took_ms") if field in body})
+            step.update(
+                {field: body[field] for field in ("output", "error", "error_detail", "took_ms") if field in body}
+            )
             step["state"] = "failed" if "error" in body else "done"
             for effect in body.get("effects", ()):
                 self.counters[effect["add"]] = self.counters.get(effect["add"], 0) + effect["by"]

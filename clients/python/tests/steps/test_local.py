@@ -5,20 +5,30 @@ from __future__ import annotations
 import asyncio
 import enum
 import importlib.util
+import json
 import pickle
+import random
+import subprocess
+import sys
+import traceback
 import unittest
 from collections import Counter
 from collections.abc import Awaitable, Mapping, Sequence
 from contextvars import Context
+from dataclasses import dataclass
 from datetime import date
 from functools import partial
 from typing import Any, NamedTuple, Optional, Protocol, TypedDict, Union
+from unittest import mock
+from urllib.error import HTTPError
 
 import tenure.testing
 from steps import flows
 from steps.cases import APPROVAL
 from steps.flows import SEEN
 from tenure._forms.annotations import fitted, returned_by
+from tenure._forms.exceptions import SIZE_MAX, dump_error, load_error
+from tenure.steps._failures import error_fields, failure_of
 
 
 class WithoutCluster(unittest.TestCase):
@@ -62,6 +72,82 @@ class WithoutCluster(unittest.TestCase):
         assert value == {1: (1,)} and value[1][0] is Level.LOW
 
 
+@dataclass
+class Short(tenure.Fatal):
+    cents: int
+
+
+class StoredErrors(unittest.TestCase):
+    def stored(self, error: Exception) -> Any:
+        return failure_of({"name": "a", **error_fields(error)}, error)
+
+    def test_a_failure_has_the_class_and_the_attributes_of_its_cause(self) -> None:
+        errors = [
+            (flows.Declined(402, {"visa"}), "code"),
+            (Short(5), "cents"),
+            (KeyError("card"), "args"),
+            (FileNotFoundError(2, "gone", "a.txt"), "filename"),
+            (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "bad"), "object"),
+            (json.JSONDecodeError("bad", "x" * 100_000, 3), "pos"),
+            (subprocess.CalledProcessError(3, ["ls"]), "returncode"),
+            (HTTPError("/pay", 402, "no funds", None, None), "code"),
+            (tenure.TaskFailed("no", task="t1", state="lost"), "state"),
+        ]
+        for error, name in errors:
+            failure = pickle.loads(pickle.dumps(self.stored(error)))
+            assert isinstance(failure, tenure.StepFailed) and failure.step == "a"
+            assert (str(failure), str(failure.__cause__)) == (error_fields(error)["error"], str(error))
+            assert str(error) in "".join(traceback.format_exception(type(failure), failure, None))
+            for copy in (failure, failure.__cause__):
+                assert isinstance(copy, type(error)) and getattr(copy, name) == getattr(error, name), error
+
+    def test_the_first_attempt_has_the_traceback_and_only_what_was_stored(self) -> None:
+        class Local(flows.Declined):
+            pass
+
+        try:
+            Context().run(lambda: tenure.current().step("a", flows.fail, Local(402, object())))
+        except flows.Declined as failure:
+            assert not isinstance(failure, Local) and type(failure.__cause__).__name__ == "Local"
+            assert not hasattr(failure, "cards") and "raise error" in traceback.format_exc()
+
+    def test_a_failure_ends_no_loop_and_a_group_keeps_its_members(self) -> None:
+        assert not isinstance(self.stored(StopIteration()), StopIteration)
+        if sys.version_info >= (3, 11):
+            assert self.stored(ExceptionGroup("all", [Short(5)])).__cause__.exceptions == (Short(5),)  # noqa: F821
+
+    def test_a_large_or_circular_error_keeps_its_class_and_no_token(self) -> None:
+        error = KeyError("tenure-token-" + "A" * 32, *["я" * 4000] * 9)
+        error.__cause__ = error
+        text = dump_error(error)
+        assert len(text.encode()) <= SIZE_MAX and "AAAA" not in text and isinstance(load_error(text), KeyError)
+
+    def test_a_renamed_class_pauses_the_task(self) -> None:
+        record = {"name": "a", "error": "no", "error_detail": dump_error(Short(5)).replace("Short", "Old")}
+        self.assertRaisesRegex(tenure.Suspended, "Old` does not exist", failure_of, record)
+
+    def test_a_damaged_detail_is_a_value_error(self) -> None:
+        text = dump_error(self.stored(flows.Declined(402, {"visa"})))
+        self.assertRaises(ValueError, load_error, dump_error(BaseException()).replace("BaseException", "dict"))
+        for seed in range(1000):
+            dice = random.Random(seed)
+            at = dice.randrange(len(text))
+            try:
+                load_error(text[:at] + dice.choice(["", "1", "[]", '"', "null"]) + text[at + dice.randrange(6) :])
+            except ValueError:
+                continue
+
+    def test_a_step_warns_of_a_class_that_only_it_imports(self) -> None:
+        def load() -> Any:
+            sys.modules[flows.__name__] = flows
+            return APPROVAL
+
+        with mock.patch.dict(sys.modules), self.assertLogs("tenure", "WARNING") as logs:
+            del sys.modules[flows.__name__]
+            Context().run(lambda: tenure.current().step("a", load))
+        assert "imports `steps.flows`" in logs.output[0]
+
+
 class Level(enum.IntEnum):
     LOW = 1
 
@@ -83,6 +169,7 @@ class Annotations(unittest.TestCase):
     def test_values_that_fit(self) -> None:
         same = [(1, float), (None, Optional[int]), ("2030-01-02", Union[date, str]), ({"a": 1}, Counter[str])]
         same += [({"x": 1}, Row), (1, Named), (1, Awaitable[int]), ([1], Sequence[int]), (1, object), ((), tuple[()])]
+        same += [(["2030-01-02"], Union[list[date], list[str]])]
         for value, wanted in same:
             assert fitted(value, wanted) == value, wanted
         plain = {"by": "ann", "on": "2030-01-02"}
@@ -104,6 +191,8 @@ class Annotations(unittest.TestCase):
         value = fitted({"on": "2030-01-02"}, model)
         assert value.on == APPROVAL.on and fitted(value, model) is value
         self.assertRaises(ValueError, fitted, {}, model)
+        model = pydantic.create_model("Teams", teams=(list[set[str]], ...))
+        assert "".join(fitted({"teams": [[*"hgfedcba"]]}, model).teams[0]) == "abcdefgh"
 
     def test_only_a_readable_annotation_counts(self) -> None:
         def hidden_parameter(value: Hidden) -> date: ...  # noqa: F821

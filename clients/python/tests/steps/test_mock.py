@@ -85,6 +85,10 @@ class InThreads(Mocked, cases.InThreads):
             assert (task.result(60), task.status()["attempts"]) == (4, 1)
         assert sum("waits for an upgrade" in line for line in logs.output) == 1
 
+    def test_with_an_older_node_no_attempt_gets_the_class_of_an_error(self) -> None:
+        self.answer("/store", (422, {"code": "invalid", "detail": "invalid request: unknown field `error_detail`"}))
+        self.check_caught(("no funds", None))
+
     def test_a_stop_ends_the_repetitions(self) -> None:
         self.answer("/store", *[(503, {"code": "no-quorum"})] * 10_000)
         task = self.client.submit(flows.three, 1)

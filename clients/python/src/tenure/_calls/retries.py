@@ -71,7 +71,9 @@ def message_of(error: BaseException, *, is_qualified: bool = False) -> str:
     if is_qualified:
         message = f"{type(error).__module__}.{type(error).__qualname__}: {_text(error)}"
     else:
-        message = error.message if isinstance(error, Fatal) else f"{type(error).__name__}: {_text(error)}"
+        message = f"{type(error).__name__}: {_text(error)}"
+        if isinstance(error, Fatal):
+            message = getattr(error, "message", message)  # A dataclass does not call the constructor of its base.
     # The text of a group only counts its members. A fatal one decides about the task, so it comes first.
     cause = min(_members_of(error), key=lambda member: not isinstance(member, Fatal))
     if cause is not error:

@@ -12,7 +12,7 @@ from itertools import chain, islice
 from typing import Any
 
 from .._calls.describe import describe
-from .._compat import needs_upgrade
+from .._compat import is_unknown_field, needs_upgrade
 from .._http import Transport, escape, may_pass, with_query
 from ..attempts import Attempt, Fatal, Stopped
 from ..batch.jobs import PAGE
@@ -80,6 +80,9 @@ class ClusterStore:
             held = name if verb == "store" else None
             record: Record = self._insist("POST", f"{self._path}/{verb}", body, held=held)["step"]
         except TenureError as error:
+            # A node of release 0.8.0 refuses this field.
+            if "error_detail" in fields and is_unknown_field(error):
+                return self._change(name, kind, verb, {key: it for key, it in fields.items() if key != "error_detail"})
             # Another process of the attempt may have used this name since the steps were read.
             if isinstance(error, Conflict):
                 for known in self._get(name, with_query(self._path, {"name": name, "values": "false"}))["steps"]:

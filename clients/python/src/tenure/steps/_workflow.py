@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
+import logging
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -28,6 +30,7 @@ from .._forms.values import to_json
 from ..attempts import Attempt, Fatal, RunningStep, Stopped
 from ..tasks import Call
 from ._children import join, only
+from ._failures import error_fields, failure_of
 from ._records import ANNOTATION, Record, Store, as_type, check_kind, checked, has_ended, reading, unless_pending
 from .errors import StepAborted, StepFailed, Suspended
 
@@ -49,28 +52,30 @@ class Workflow:
         #: The name of the operation in progress.
         self._open: str | None = None
         self._opening = threading.Lock()
+        #: The number of imported modules when the code of the last step began.
+        self._module_count = 0
 
     # ---- code ----
 
     def step(self, name: str, function: Any, args: Any, kwargs: Any, undo: Call[Any] | None) -> Any:
         with self._operation(name):
-            record, cause = self._finished(name, "run") or self._add_undo(name, undo), None
+            record, raised = self._finished(name, "run") or self._add_undo(name, undo), None
             if record is None:
                 with self._running(name) as step:
                     step.value = function(*args, **kwargs)
-                record, cause = self._store.save(name, self._outcome(step)), step.error
-            return _step_value(record, function, cause)
+                record, raised = self._store.save(name, self._outcome(step)), step.error
+            return _step_value(record, function, raised)
 
     async def step_async(self, name: str, function: Any, args: Any, kwargs: Any, undo: Call[Any] | None) -> Any:
         with self._operation(name):
-            record, cause = await self._finished_async(name, "run"), None
+            record, raised = await self._finished_async(name, "run"), None
             if record is None and undo is not None:
                 record = await _in_thread(self._add_undo, name, undo)
             if record is None:
                 with self._running(name) as step:
                     step.value = await _awaited(partial(function, *args, **kwargs))
-                record, cause = await _in_thread(self._store.save, name, self._outcome(step)), step.error
-            return _step_value(record, function, cause)
+                record, raised = await _in_thread(self._store.save, name, self._outcome(step)), step.error
+            return _step_value(record, function, raised)
 
     def _add_undo(self, name: str, undo: Call[Any] | None) -> Record | None:
         """Record an undo task, if there is one. Returns the step if it has ended."""
@@ -81,6 +86,7 @@ class Workflow:
     def _running(self, name: str) -> Iterator[RunningStep]:
         """Surround the code of a step. An error that allows no retry becomes its outcome."""
         step = self._attempt._step = RunningStep(name)
+        self._module_count = len(sys.modules)
         try:
             yield step
         except Exception as error:
@@ -97,9 +103,10 @@ class Workflow:
         if self._attempt.stopped.is_set():
             raise Stopped
         took = {"took_ms": int((time.monotonic() - step.since) * 1000)}
-        if step.error is not None:
-            return {"error": message_of(step.error), **took}
-        return {"output": _output_of(step), **({"effects": _effects_of(step)} if step.effects else {}), **took}
+        texts = {"output": _output_of(step)} if step.error is None else error_fields(step.error)
+        if len(sys.modules) > self._module_count:
+            _warn_of_imports(step.name, [*sys.modules][self._module_count :], "".join(texts.values()))
+        return {**texts, **({"effects": _effects_of(step)} if step.effects and step.error is None else {}), **took}
 
     # ---- waits ----
 
@@ -259,9 +266,17 @@ def _effects_of(step: RunningStep) -> Any:
         raise Fatal(f"the effects of the step `{step.name}` cannot be sent: {error}") from error
 
 
-def _step_value(record: Record, function: object, cause: Exception | None) -> Any:
+def _warn_of_imports(name: str, modules: list[str], stored: str) -> None:
+    """Warn of a stored class whose module only the step has imported. A later process skips that code."""
+    for module in modules:
+        if f'["{module}:' in stored:
+            text = "the step `%s` imports `%s` and stores one of its classes; import it at the top, for later attempts"
+            logging.getLogger("tenure").warning(text, name, module)
+
+
+def _step_value(record: Record, function: object, raised: Exception | None) -> Any:
     if record["state"] == "failed":
-        raise StepFailed(record["error"], step=record["name"]) from cause
+        raise failure_of(record, raised)
     subject = f"the value of the step `{record['name']}`"
     with reading(record["name"], subject):
         value = value_of(decoded(record, "output"))

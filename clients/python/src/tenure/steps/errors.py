@@ -7,7 +7,11 @@ from ..errors import TaskFailed
 
 
 class StepFailed(Fatal):
-    """The code of a step has failed for good. Each attempt gets the same message. Uncaught, it fails the task."""
+    """The code of a step has failed for good. Uncaught, it fails the task.
+
+    It is also an instance of the class that the code has raised, and ``__cause__`` is a copy of that error. Each
+    attempt gets the same, so attributes without a JSON form are missing in all of them.
+    """
 
     def __init__(self, message: str, *, step: str) -> None:
         super().__init__(message)

@@ -1,0 +1,142 @@
+"""The JSON form of an exception: its classes, text, arguments, attributes and causes.
+
+As for values, a text can only name classes of imported modules, and no ``__init__`` runs. A class that cannot be found
+or instantiated gets a *stand-in*: a class of the same name below its nearest usable base.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any, NoReturn
+
+from .._tokens import masked
+from .text import json_text
+from .values import TAG, find_class, from_json, is_imported, name_of, to_json
+
+
+def dump_error(error: BaseException) -> str | None:
+    """Return the text for an error, in at most ``SIZE_MAX`` bytes. Large parts and remote causes give way first."""
+    for depth, part_max in ((5, 4096), (5, 256), (1, 256), (0, 256), (0, 0)):
+        with suppress(Exception):  # The methods of the error are foreign code.
+            text = masked(json_text({"python": _described(error, depth, part_max)}))
+            if len(text.encode()) <= SIZE_MAX:
+                return text
+    return None
+
+
+def load_error(text: str | None) -> BaseException | None:
+    """Return the error in a text, or ``None`` if another language has written it. Raises :class:`ValueError`."""
+    if not text or not text.startswith('{"python":'):
+        return None
+    try:
+        form = json.loads(text)["python"]
+        # After a renaming, `except` would take another branch than in earlier attempts.
+        if is_imported(own := form["classes"][0]) and find_class(own) is None:
+            raise ValueError(f"the class `{own}` does not exist")
+        return _restored(form)
+    except ValueError:
+        raise
+    except Exception as error:
+        raise ValueError(f"{type(error).__name__}: {error}") from error
+
+
+def attributes_of(error: BaseException) -> dict[str, Any]:
+    """Return the attributes of an error, also those in slots, such as ``errno``."""
+    slots = (name for cls in type(error).__mro__ for name, it in vars(cls).items() if inspect.ismemberdescriptor(it))
+    filled = {name: value for name in slots if (value := getattr(error, name, None)) is not None}
+    return {name: value for name, value in {**filled, **vars(error)}.items() if _is_attribute(name)}
+
+
+def instance_of(cls: Any, args: Any, attributes: dict[str, Any]) -> Any:
+    """Return an error without calling its ``__init__``, which may take other arguments than ``args``."""
+    error = cls.__new__(cls, *args)
+    for name, value in {**attributes, "args": args}.items():
+        with suppress(AttributeError):  # It is read-only.
+            BaseException.__setattr__(error, name, value)
+    return error
+
+
+class Detached:
+    """Replaces the methods of an error that may need attributes which were not stored, such as a connection."""
+
+    _stored_text: str
+
+    def __str__(self) -> str:
+        return self._stored_text
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self._stored_text!r})"
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(f"`{name}` was not stored with the error; read it inside the step")
+
+
+def _described(error: BaseException, depth: int, part_max: int) -> dict[str, Any]:
+    def part(value: Any) -> dict[str, Any] | None:
+        if isinstance(value, BaseException):
+            return {"error": _described(value, depth - 1, part_max)} if depth else None
+        if isinstance(value, (list, tuple)) and value and all(isinstance(item, BaseException) for item in value):
+            return {"errors": [_described(item, depth - 1, part_max) for item in value]} if depth else None
+        with suppress(Exception):
+            data = to_json(value, is_exact=True)
+            return {"value": data} if len(json_text(data)) <= part_max else None
+        return None
+
+    context = None if error.__suppress_context__ else error.__context__
+    causes = {name: it for name, it in zip(_CAUSES, (error.__cause__, context)) if it is not None}
+    classes = (cls for cls in type(error).__mro__ if issubclass(cls, BaseException))
+    return {
+        "name": name_of(type(error)),
+        "classes": [name_of(cls) for cls in classes if find_class(name_of(cls)) is cls],
+        "text": _text(error)[:part_max],
+        "args": [part(value) or {"value": _text(value)[:part_max]} for value in error.args[:part_max]],
+        "attributes": {name: form for name, it in {**attributes_of(error), **causes}.items() if (form := part(it))},
+    }
+
+
+def _restored(form: dict[str, Any]) -> BaseException:
+    args = [*map(_restored_part, form["args"])]
+    parts = form["attributes"].items()
+    attributes = {name: _restored_part(part) for name, part in parts if _is_attribute(name) or name in _CAUSES}
+    for name in form["classes"]:
+        cls = find_class(name)
+        if cls is None or BaseException not in cls.__mro__:
+            continue
+        with suppress(Exception):
+            error: BaseException = instance_of(cls, args, attributes)
+            if name != form["name"] or hasattr(cls, "__getattr__") or not _text(error).startswith(form["text"]):
+                error = instance_of(_stand_in(form["name"], cls), args, {**attributes, "_stored_text": form["text"]})
+            return error
+    raise ValueError(f"`{form['name']}` is not an exception")
+
+
+def _restored_part(part: dict[str, Any]) -> Any:
+    if "errors" in part:
+        return [*map(_restored, part["errors"])]
+    return _restored(part["error"]) if "error" in part else from_json(part["value"], TAG.encode())
+
+
+@lru_cache(maxsize=1024)
+def _stand_in(name: str, base: type) -> type:
+    module, _, path = name.partition(":")
+    return type(path.rpartition(".")[2], (Detached, base), {"__module__": module, "__qualname__": path})
+
+
+def _is_attribute(name: str) -> bool:
+    return name == "__notes__" or not name.startswith("__")
+
+
+def _text(value: object) -> str:
+    try:
+        return str(value)
+    except Exception:
+        return ""
+
+
+_CAUSES = ("__cause__", "__context__")
+
+#: The size of the detail that the cluster stores with the error of a step, in bytes.
+SIZE_MAX = 16 * 1024

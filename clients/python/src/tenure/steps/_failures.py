@@ -1,0 +1,65 @@
+"""The error of a failed step. Each attempt builds it from the stored record, also the one that has run the code."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any
+
+from .._calls.retries import message_of
+from .._forms.exceptions import Detached, attributes_of, dump_error, instance_of, load_error
+from ._records import Record, reading
+from .errors import StepFailed
+
+
+def error_fields(error: Exception) -> dict[str, str]:
+    """Return the fields that store an error: a message for people, and the detail for later attempts."""
+    detail = dump_error(error)
+    return {"error": message_of(error), **({"error_detail": detail} if detail else {})}
+
+
+def failure_of(record: Record, raised: BaseException | None = None) -> StepFailed:
+    """Return the error of a failed step. ``raised`` is the original, which only lends its tracebacks."""
+    with reading(record["name"], f"the error of the step `{record['name']}`"):
+        cause = load_error(record.get("error_detail"))
+    failure = StepFailed(record["error"], step=record["name"])
+    if cause is not None:
+        failure = _with_class_of(cause, failure, record)
+        failure.__cause__ = cause
+    copy: BaseException | None = failure if cause is None else cause
+    while copy is not None and raised is not None:
+        copy.with_traceback(raised.__traceback__)
+        copy, raised = copy.__cause__ or copy.__context__, raised.__cause__ or raised.__context__
+    return failure
+
+
+def _with_class_of(cause: BaseException, plain: StepFailed, record: Record) -> StepFailed:
+    """Return a failure that also has the class and the attributes of its cause, or else its nearest usable base."""
+    defaults = {name: value for name, value in vars(plain).items() if not hasattr(type(cause), name)}
+    own = {"message": plain.message, "step": plain.step, "_stored_text": plain.message, "_record": record}
+    for cls in type(cause).__mro__:
+        if Exception in cls.__mro__ and not any(base.__name__ in _UNMIXED for base in cls.__mro__):
+            with suppress(Exception):  # A class may refuse subclasses.
+                mixed: StepFailed = instance_of(_mixed(cls), cause.args, {**defaults, **attributes_of(cause), **own})
+                return mixed
+    return plain
+
+
+class _Mixed(Detached):
+    _record: Record
+
+    # These hide properties of the other class.
+    message = step = ""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return failure_of, (self._record,)
+
+
+@lru_cache(maxsize=1024)
+def _mixed(cls: type) -> type:
+    bases = (cls,) if issubclass(cls, StepFailed) else (StepFailed, cls)
+    return type(StepFailed.__name__, (_Mixed, *bases), {"__module__": StepFailed.__module__})
+
+
+#: The classes that the interpreter treats specially. A failure with one of them could end a loop, or be split.
+_UNMIXED = ("StopIteration", "StopAsyncIteration", "BaseExceptionGroup")
