@@ -6,7 +6,7 @@ use protocol::state::bounds::{
 };
 use protocol::state::{Refusal, RefusalCode, Resources};
 
-pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> String {
+pub(crate) fn in_words(Refusal { code, field, number, quota, method, .. }: &Refusal) -> String {
     match *code {
         RefusalCode::UNKNOWN_FIELD => {
             format!("the cluster does not know field {field} of the request; upgrade its nodes")
@@ -96,6 +96,9 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, .. }: &Refusal) -> 
                 .into()
         }
         RefusalCode::DEEP_TREE => format!("a task and its descendants can have at most {MAX_TREE_LEVELS} levels"),
+        RefusalCode::KEY_OF_OTHER_METHOD => {
+            format!("the once key belongs to the method `{method}` of this actor; give each method its own key")
+        }
         code => format!("the cluster has refused with the code {code}, which needs a later release of this client"),
     }
 }

@@ -191,6 +191,8 @@ pub(super) enum Tag {
     Suspensions,
     /// The place of a child, and its round.
     ChildKey,
+    /// The method that has given a reply.
+    ActorMethod,
 }
 
 /// Returns the hash of the canonical encoding of a value.

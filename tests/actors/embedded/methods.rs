@@ -102,6 +102,7 @@ fn a_rejection_is_final_and_typed_and_its_replay_is_the_same_message() {
             let take = || tea.take("2".into()).once("k");
             let id = take().send().await.unwrap();
             assert_eq!(take().await, Err(CallError::Rejected(SoldOut(0))));
+            assert!(matches!(tea.add(5, None).once("k").await, Err(Error::Invalid(why)) if why.contains("`take`")));
             assert_eq!((tea.tries().await, tea.add(5, None).await), (Ok(1), Ok(5)));
             assert_eq!(client.actors("stock").retry_dead([id]).await, Ok(1));
             assert_eq!((take().await, tea.add(0, None).await), (Ok(id), Ok(3)));

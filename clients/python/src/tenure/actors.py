@@ -36,7 +36,7 @@ class Actor:
 
         A second message with the same key ``once`` is not handled, and gets the answer of the first one. The key stays
         for the time ``keep``, by default an hour. ``timeout`` is that of the client by default. After an error with
-        ``maybe_applied``, the actor may still handle the message.
+        ``maybe_applied``, the actor may still handle the message. The key of another method raises :class:`Invalid`.
         """
         answer = self._deliver("call", message, once, keep, timeout)
         if answer["outcome"] == "replied":

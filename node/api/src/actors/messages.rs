@@ -32,7 +32,7 @@ pub struct NewMessage {
     /// The message as any JSON value, at most 128 KiB. The actor gets the exact text that was sent.
     pub message: JsonText,
     /// A second message to this actor with the same key is not handled, and gets the answer of the first one. The header
-    /// `Idempotency-Key` does the same.
+    /// `Idempotency-Key` does the same. A message for another method is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub once: Option<String>,
     /// The time for which the once key is stored after the turn. The default is an hour, and the limit 30 days.

@@ -25,7 +25,8 @@ pub struct Args {
     /// Read the message from this file, `-` for stdin
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Once key: a second message to this actor with the same key is not handled, and gets the first answer
+    /// Once key: a second message to this actor with the same key is not handled, and gets the first answer. Another
+    /// method is refused
     #[arg(long, value_parser = parse::name, value_name = "ONCE_KEY")]
     once: Option<String>,
     /// Keep the once key at least this long, up to 30d [default: 1h]

@@ -67,7 +67,8 @@ impl<R> Call<R> {
     }
 
     /// Sets a key that makes a repetition safe, also from another process. A second message to this actor with the same
-    /// key is not handled, even if it differs. It gets the reply or the failure of the first one.
+    /// key is not handled, even if its arguments differ. It gets the reply or the failure of the first one. A message for
+    /// another method, or another variant of an enum, gets [`Error::Invalid`].
     pub fn once(self, key: impl AsRef<str>) -> Self {
         Self { once: Some(key.as_ref().into()), ..self }
     }

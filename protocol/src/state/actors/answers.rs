@@ -16,8 +16,9 @@ use super::{ActorFailure, ActorId, MessageOrigin};
 use crate::mutants::{Bug, is_on};
 use crate::state::digest::Tag;
 use crate::state::table::{Row, Table};
-use crate::state::{ClusterChange, State, Step, TaskState};
+use crate::state::{ClusterChange, State, Step, Submitted, TaskSpec, TaskState};
 use crate::types::{MessageId, Revision, TaskId};
+use crate::version::Version;
 
 /// The end of a task or a message that an actor has awaited.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -47,6 +48,9 @@ pub(in crate::state) enum Awaited {
     Task(TaskId),
 }
 
+/// The source of an answer, or the answer itself if there is nothing to wait for.
+pub(super) type Source = Result<Awaited, Answered>;
+
 /// The source, and the revision at which a wait began. Several actors may await a task with a once key.
 pub(super) type WaitId = (Awaited, Revision);
 
@@ -74,6 +78,18 @@ impl State {
         }
     }
 
+    /// Returns the source of the answer to a submitted task, or a failure if its once key belongs to another kind. The
+    /// failure does not name that kind, which the token of the host may not see.
+    pub(super) fn source_of(&self, spec: &TaskSpec, Submitted { task, fresh }: Submitted) -> Source {
+        let is_other = || self.tasks.view(task).is_some_and(|first| first.kind != spec.kind);
+        match &spec.once_key {
+            Some(key) if !fresh && self.version >= Version::V9 && is_other() => Err(Answered::TaskFailed(shortened(
+                &format!("the once key `{key}` belongs to {task}, which is not of the kind `{}`", spec.kind),
+            ))),
+            _ => Ok(Awaited::Task(task)),
+        }
+    }
+
     /// Ends the waits for a task if it has ended.
     pub(super) fn deliver_result(&mut self, task: TaskId, changes: &mut Vec<ClusterChange>) {
         let copies = self.actors.waits.ids(Awaited::Task(task)).count();
@@ -98,19 +114,26 @@ impl State {
 }
 
 impl Actors {
+    /// Lets an actor wait for an answer, or delivers one that is known already.
+    pub(super) fn begin_wait(&mut self, source: Source, wait: Wait, step: &mut Step<'_>) {
+        match source {
+            Ok(awaited) => self.waits.add((awaited, step.grant()), wait),
+            Err(answered) => self.append_answer(wait, answered, step),
+        }
+    }
+
     /// Replaces the waits for a source by letters.
     pub(super) fn deliver(&mut self, source: Awaited, answered: &Answered, step: &mut Step<'_>) {
         for id in self.waits.ids(source).collect::<Vec<_>>() {
-            let Wait { actor, body } = self.waits.take(id);
+            let wait = self.waits.take(id);
             if matches!(answered, Answered::Value(_)) || !is_on(Bug::AnswersOnlySuccess) {
-                self.append_from(
-                    MessageOrigin::Answer(Box::new(answered.clone())),
-                    &actor,
-                    Letter::one_way(body),
-                    step,
-                );
+                self.append_answer(wait, answered.clone(), step);
             }
         }
+    }
+
+    fn append_answer(&mut self, Wait { actor, body }: Wait, answered: Answered, step: &mut Step<'_>) {
+        self.append_from(MessageOrigin::Answer(Box::new(answered)), &actor, Letter::one_way(body), step);
     }
 }
 

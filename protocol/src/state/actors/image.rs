@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::answers::{Wait, WaitId};
 use super::bounds::MAX_TAKEOVERS;
 use super::holdovers::Holdover;
+use super::methods::Method;
 use super::notes::Note;
 use super::records::{Actors, Letter, Mailbox, Reply, Timer};
 use super::stuck::FailedStart;
@@ -28,6 +29,7 @@ pub(in crate::state) enum ActorItem {
     Wait(WaitId, Wait),
     Holdover(ActorId, Holdover),
     FailedStart(SetId, FailedStart),
+    Method(MessageId, Method),
 }
 
 impl Actors {
@@ -46,6 +48,7 @@ impl Actors {
             .chain(waits.rows.into_rows().map(|(id, wait)| ActorItem::Wait(id, wait)))
             .chain(holdovers.turns.into_rows().map(|(actor, turn)| ActorItem::Holdover(actor, turn)))
             .chain(failed_starts.into_rows().map(|(singleton, start)| ActorItem::FailedStart(singleton, start)))
+            .chain(self.methods.into_rows().map(|(id, method)| ActorItem::Method(id, method)))
             .map(Item::Actor)
     }
 
@@ -65,7 +68,8 @@ impl Actors {
             ActorItem::Wait(id, wait) => self.waits.add(id, wait),
             ActorItem::Holdover(actor, turn) => self.holdovers.add(&actor, turn),
             ActorItem::FailedStart(singleton, start) => self.set_failed_start(&singleton, Some(start)),
-            ActorItem::Letter(..) | ActorItem::Mailbox(..) | ActorItem::Note(..) => {}
+            ActorItem::Method(id, method) if self.replies.contains_key(&id) => drop(self.methods.insert(&id, method)),
+            ActorItem::Letter(..) | ActorItem::Mailbox(..) | ActorItem::Note(..) | ActorItem::Method(..) => {}
         }
         self.len() > before
     }
@@ -80,9 +84,16 @@ impl Actors {
     }
 
     fn len(&self) -> usize {
-        let Self { states, letters, mailboxes, replies, timers, dead, .. } = self;
+        let Self { states, letters, mailboxes, replies, timers, dead, methods, .. } = self;
         let others =
             self.notes.rows.len() + self.waits.rows.len() + self.holdovers.turns.len() + self.failed_starts.len();
-        others + states.len() + letters.len() + mailboxes.len() + replies.len() + timers.len() + dead.len()
+        others
+            + states.len()
+            + letters.len()
+            + mailboxes.len()
+            + replies.len()
+            + timers.len()
+            + dead.len()
+            + methods.len()
     }
 }

@@ -73,8 +73,11 @@ impl Actors {
         if let Some(name) = timer {
             self.take_timer(actor, &name);
         }
-        let NewMessage { is_call, once, keep, .. } = message;
+        let NewMessage { body, is_call, once, keep } = message;
         if (is_call || once.is_some()) && !is_on(Bug::ForgetsActorReplies) {
+            if once.is_some() {
+                self.keep_method(id, &body);
+            }
             self.add_reply(id, Reply { actor: actor.clone(), once, content, until: step.time + keep });
             step.changes.push(ClusterChange::Replied(id));
         }

@@ -25,6 +25,7 @@ mod holdovers;
 mod host_report;
 mod image;
 mod mailbox;
+mod methods;
 mod notes;
 mod operation;
 mod query;
@@ -102,6 +103,7 @@ impl State {
         actor.check()?;
         check_count(messages.len(), MAX_BATCH_MESSAGES, "messages in one request")?;
         messages.iter().try_for_each(check_message)?;
+        messages.iter().try_for_each(|message| self.actors.check_method(actor, message))?;
         let fresh: Vec<_> = messages.iter().filter(|message| self.actors.earlier(actor, message).is_none()).collect();
         if !fresh.is_empty() {
             // The node of a singleton that does not start is no member between its tries.
@@ -162,6 +164,7 @@ impl Actors {
     /// Adopts the rules of a cluster version.
     pub(super) fn begin_version(&mut self, version: Version) {
         self.has_notes = version >= Version::V8;
+        self.has_methods = version >= Version::V9;
     }
 
     /// Returns the id of the earlier message with the once key of this one.

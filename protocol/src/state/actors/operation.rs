@@ -80,6 +80,7 @@ pub struct NewMessage {
     /// True if the sender waits for a reply. The last failure is then its reply.
     pub is_call: bool,
     /// A message with the once key of an earlier one to the same actor is not appended, and gets the id of that one.
+    /// It is refused if the two name different methods.
     pub once: Option<Arc<str>>,
     /// The time for which the reply and the once key are stored after the turn. At most 30 days.
     pub keep: Duration,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::answers::Waits;
 use super::bounds::{MAX_TRIES, RECORD_BYTES};
 use super::holdovers::Holdovers;
+use super::methods::Method;
 use super::notes::Notes;
 use super::stuck::FailedStart;
 use super::{ActorCounts, ActorId, ActorState, DeadLetter, NewMessage, TurnResult, result_size};
@@ -25,6 +26,7 @@ pub(in crate::state) struct Actors {
     pub(super) letters: Table<Letter>,
     pub(super) mailboxes: Table<Mailbox>,
     pub(super) replies: Table<Reply>,
+    pub(super) methods: Table<Method>,
     pub(super) timers: Table<Timer>,
     pub(super) dead: Table<DeadLetter>,
     pub(super) notes: Notes,
@@ -33,6 +35,8 @@ pub(in crate::state) struct Actors {
     pub(super) failed_starts: Table<FailedStart>,
     /// True if the version of the cluster has notes.
     pub(super) has_notes: bool,
+    /// True if the version of the cluster ties once keys to methods.
+    pub(super) has_methods: bool,
     /// The mailboxes whose first letters have failed more often than the default policy allows.
     pub(super) failing: OrdSet<ActorId>,
     /// The keys of the mailboxes that are ready, by kind, shard and stamp.
@@ -167,6 +171,7 @@ impl Actors {
         let reply = self.replies.remove(&id)?;
         if let Some(once) = reply.once.clone() {
             self.once.remove(&(reply.actor.clone(), once));
+            self.methods.remove(&id);
         }
         self.deadlines.remove(&(reply.until, Due::Reply(id)));
         Some(reply)
@@ -235,7 +240,8 @@ impl Actors {
 
     /// Returns the size of the mailboxes and replies, in bytes.
     pub(super) fn transient_bytes(&self) -> u64 {
-        self.letters.bytes() + self.mailboxes.bytes() + self.replies.bytes() + self.notes.rows.bytes()
+        let replies = self.replies.bytes() + self.methods.bytes();
+        self.letters.bytes() + self.mailboxes.bytes() + replies + self.notes.rows.bytes()
     }
 
     /// Returns the hash of all records.
@@ -248,7 +254,12 @@ impl Actors {
         let Self { states, letters, mailboxes, replies, timers, dead, .. } = self;
         [states.digest(), letters.digest(), mailboxes.digest(), replies.digest(), timers.digest(), dead.digest()]
             .into_iter()
-            .chain([self.notes.rows.digest(), self.waits.rows.digest(), self.failed_starts.digest()])
+            .chain([
+                self.notes.rows.digest(),
+                self.waits.rows.digest(),
+                self.failed_starts.digest(),
+                self.methods.digest(),
+            ])
             .fold(0, u64::wrapping_add)
     }
 }

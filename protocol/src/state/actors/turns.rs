@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::answers::{Awaited, Wait};
+use super::answers::{Awaited, Source, Wait};
 use super::bounds::{MAX_ACTOR_VALUE, MAX_MAILBOX_FOR_ACTORS, MAX_TASK_WAITS, MAX_TIMERS, check_count};
 use super::mailbox::stamp;
 use super::records::{Actors, Content, Letter, Mailbox, Timer, weight};
@@ -39,10 +39,12 @@ impl State {
         let checked = checked.and_then(|()| self.check_waits(&turns.effects));
         // The submission comes last, because nothing may be refused after it.
         let accepted = checked.and_then(|()| self.submit_tasks_of(turns, changes));
+        let submitted = tasks_of(turns).zip(accepted.iter().flatten());
+        let sources: Vec<_> = submitted.map(|(spec, task)| self.source_of(spec, *task)).collect();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match accepted {
             Ok(tasks) => {
-                self.actors.apply_turns(actor, code, turns, &tasks, step);
+                self.actors.apply_turns(actor, code, turns, &sources, step);
                 // A once key may have led to a task that has ended.
                 tasks.iter().filter(|it| !it.fresh).for_each(|it| self.deliver_result(it.task, changes));
                 true
@@ -72,8 +74,7 @@ impl State {
     }
 
     fn submit_tasks_of(&mut self, turns: &Turns, changes: &mut Vec<ClusterChange>) -> Result<Vec<Submitted>, Refused> {
-        let task = |effect: &TurnEffect| if let TurnEffect::Submit(task) = effect { Some(*task.clone()) } else { None };
-        let tasks: Vec<TaskSpec> = turns.effects.iter().filter_map(task).collect();
+        let tasks: Vec<TaskSpec> = tasks_of(turns).cloned().collect();
         if tasks.is_empty() {
             return Ok(Vec::new());
         }
@@ -155,7 +156,7 @@ impl Actors {
         check_count(names.len(), MAX_TIMERS, "timers of one actor")
     }
 
-    fn apply_turns(&mut self, actor: &ActorId, code: Code, turns: &Turns, tasks: &[Submitted], step: &mut Step<'_>) {
+    fn apply_turns(&mut self, actor: &ActorId, code: Code, turns: &Turns, tasks: &[Source], step: &mut Step<'_>) {
         match &turns.results[..] {
             [Err(failure)] => return self.fail_first(actor, failure.clone(), code.retry, step),
             [earlier @ .., Err(failure)] => {
@@ -169,13 +170,13 @@ impl Actors {
     }
 
     /// Applies effects, whose tasks are submitted already.
-    fn apply_effects(&mut self, actor: &ActorId, effects: &[TurnEffect], tasks: &[Submitted], step: &mut Step<'_>) {
+    fn apply_effects(&mut self, actor: &ActorId, effects: &[TurnEffect], tasks: &[Source], step: &mut Step<'_>) {
         let (mut tasks, mut source) = (tasks.iter(), None);
         for effect in effects {
             match effect {
                 TurnEffect::Send(to, body) => {
                     let id = self.append_from(MessageOrigin::Actor, to, Letter::one_way(body.clone()), step);
-                    source = Some(Awaited::Message(id));
+                    source = Some(Ok(Awaited::Message(id)));
                 }
                 TurnEffect::SetTimer { name, after, body } => {
                     self.cancel_timer(actor, name);
@@ -183,10 +184,10 @@ impl Actors {
                 }
                 TurnEffect::CancelTimer(name) => self.cancel_timer(actor, name),
                 TurnEffect::CancelTimers => self.cancel_timers(actor),
-                TurnEffect::Submit(_) => source = tasks.next().map(|it| Awaited::Task(it.task)),
+                TurnEffect::Submit(_) => source = tasks.next().cloned(),
                 TurnEffect::Await(body) => {
-                    let id = (source.expect("the waits were checked"), step.grant());
-                    self.waits.add(id, Wait { actor: actor.clone(), body: body.clone() });
+                    let wait = Wait { actor: actor.clone(), body: body.clone() };
+                    self.begin_wait(source.take().expect("the waits were checked"), wait, step);
                 }
             }
         }
@@ -215,6 +216,10 @@ impl Actors {
     pub(super) fn last_of_first(&self, actor: &ActorId, count: usize) -> MessageId {
         self.letters_of(actor).take(count).last().map(|(id, _)| id).unwrap_or_default()
     }
+}
+
+fn tasks_of(turns: &Turns) -> impl Iterator<Item = &TaskSpec> {
+    turns.effects.iter().filter_map(|effect| if let TurnEffect::Submit(task) = effect { Some(&**task) } else { None })
 }
 
 pub(super) fn done(result: &TurnResult) -> Content {

@@ -18,6 +18,8 @@ numbered! {
         4, V8 => pub number: u64,
         /// The quota that the request needs, in bytes.
         5, V8 => pub quota: u64,
+        /// The name of a method of an actor.
+        6, V9 => pub method: String,
     }
 }
 
@@ -119,6 +121,12 @@ impl RefusalCode {
     pub const REPLAYED_EARLY: Self = Self(184);
     /// The options of a task have a fact about steps that only the state sets.
     pub const CLAIMED_STEPS: Self = Self(185);
+    /// A replay begins at a step to which the task with this [`Refusal::number`] has not come.
+    pub const REPLAYED_STEP: Self = Self(186);
+    /// A replay begins at a step, but the steps of the task with this [`Refusal::number`] are undone.
+    pub const REPLAYED_UNDONE: Self = Self(187);
+    /// The once key of a message belongs to this other [`Refusal::method`].
+    pub const KEY_OF_OTHER_METHOD: Self = Self(200);
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -228,6 +228,34 @@ fn a_reply_goes_when_its_caller_has_it_unless_it_has_a_once_key() {
 }
 
 #[test]
+fn a_once_key_is_refused_to_another_method_until_it_expires() {
+    let (mut stage, once) = (Stage::new(), |body: &'static str| NewMessage { once: Some("x".into()), ..call(body) });
+    let first = stage.send("a", once(r#"{"take":2}"#));
+    let refusal = Refusal { method: "take".into(), ..Refusal::new(RefusalCode::KEY_OF_OTHER_METHOD) };
+    for phase in ["waiting", "handled"] {
+        assert_eq!(stage.try_send("a", vec![once(r#"{"put":2}"#)]), Answer::Refused(refusal.clone().into()), "{phase}");
+        assert_eq!(stage.send("a", once(r#"{"take":3}"#)), first, "{phase}");
+        stage.work();
+    }
+    stage.pass(Duration::from_secs(11));
+    assert_ne!(stage.send("a", once(r#"{"put":2}"#)), first);
+}
+
+#[test]
+fn a_turn_does_not_await_the_task_of_another_kind() {
+    let mut stage = Stage::new();
+    stage.world.client(Operation::Submit(vec![TaskSpec { once_key: Some("t".into()), ..TaskSpec::new("other", "") }]));
+    stage.send("a", call("await"));
+    stage.work();
+    let state = |stage: &Stage| stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", "a"))).state.unwrap();
+    assert_eq!(state(&stage).value, "ended");
+    stage.send("a", call("later"));
+    stage.world.client(Operation::Cancel { task: TaskId(1), reason: String::new() });
+    stage.work();
+    assert_eq!(state(&stage).value, "later");
+}
+
+#[test]
 fn callers_leave_room_for_other_data_and_accepted_messages_are_handled() {
     let mut stage = Stage::new();
     stage.world.client(Operation::SetQuota(Quota(*QUOTAS.start())));
