@@ -105,7 +105,7 @@ class MockCluster:
 
     def view(self, id: str) -> dict[str, Any]:
         task = self.tasks[id]
-        fields = ("id", "state", "attempts", "output", "output_encoding", "message", "warning")
+        fields = ("id", "kind", "state", "attempts", "output", "output_encoding", "message", "warning")
         return {
             **{name: task.get(name) for name in fields},
             "is_final": task["state"] in ("done", "failed", "cancelled"),

@@ -62,6 +62,24 @@ class Cluster(unittest.TestCase):
             time.sleep(0.005)
 
 
+class OnceKeys(Cluster):
+    def test_the_key_of_another_function_does_not_yield_its_result(self) -> None:
+        cluster, client = self.start()
+        self.work(cluster, double, add)
+        first = client.submit(double, 7, key="order-7")
+        with self.assertLogs("tenure", "WARNING"):
+            other = client.submit(add, 7, key="order-7")
+        assert other.id == first.id
+
+        async def awaited() -> int:
+            return await other
+
+        ways: list[Callable[[], object]] = [other.result, lambda: list(other.stdout()), lambda: asyncio.run(awaited())]
+        for way in ways:
+            self.assertRaisesRegex(tenure.Conflict, r"`order-7`.*double`.*`math\.add`", way)
+        assert client.submit(double, 8, key="order-7").result(20) == 14
+
+
 class Executors(Cluster):
     def test_functions_run_in_workers_and_results_keep_their_order(self) -> None:
         cluster, client = self.start()

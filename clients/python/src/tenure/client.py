@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from urllib.parse import quote, urlencode
 
 from ._calls.describe import call_of, describe, pop_first, pop_options
+from ._calls.once_keys import submit_once
 from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions
 from ._calls.signatures import takes
 from ._claims import acquire
@@ -151,8 +152,7 @@ class Client:
         kind, args = pop_first("kind", args, named)
         options = pop_options(SubmitOptions, YIELDING, kind, args, named)
         new = describe(call_of(kind, args, named), self.nodes, options)
-        reply = self._http.send("POST", "/v1/tasks", new, repeatable=True)
-        return Task(self._ends, reply.json()["id"])
+        return Task(self._ends, *submit_once(self._http, new))
 
     @overload
     def schedule(

@@ -22,6 +22,7 @@ from ._http import escape
 from ._http.polling import Steps, end_of, poll, ready
 from .attempts import Wait
 from .batch.outputs import pieces
+from .errors import Conflict
 from .steps.views import Step, step_of
 
 if TYPE_CHECKING:
@@ -41,7 +42,8 @@ else:
 class Task(Generic[R_co]):
     """A submitted task. ``await task`` returns its result, too."""
 
-    def __init__(self, ends: Ends, id: str) -> None:
+    def __init__(self, ends: Ends, id: str, conflict: str | None = None) -> None:
+        self._conflict = conflict
         self._ends = ends
         self._http = ends.http
         #: The id of the task, such as ``t42``.
@@ -51,6 +53,7 @@ class Task(Generic[R_co]):
         return f"Task({self.id})"
 
     def __await__(self) -> Generator[Any, None, R_co]:
+        self._check_kind()
         # One thread waits for all tasks. So a long wait neither blocks the loop nor occupies its threads.
         future: Future[Any] = Future()
         future.add_done_callback(Wait(self.id).end)
@@ -89,7 +92,7 @@ class Task(Generic[R_co]):
         """Wait until the task has ended, and return its result.
 
         Raises :class:`TaskFailed` if it has none, and :class:`TimeoutError` after ``timeout`` seconds. A task that
-        waits here lends its slot meanwhile.
+        waits here lends its slot meanwhile. Raises :class:`Conflict` if its ``key`` belongs to another function.
         """
         with Wait(self.id):
             result: R_co = result_of(next(ready(self._end(timeout))))
@@ -114,10 +117,15 @@ class Task(Generic[R_co]):
 
     def _end(self, timeout: float | None) -> Steps[Any]:
         """Yield the status of the task when it has ended."""
+        self._check_kind()
         view = yield from poll(self._http, f"/v1/tasks/{escape(self.id)}", itemgetter("is_final"), end_of(timeout))
         if not view["is_final"]:
             raise TimeoutError(f"task {self.id} is still {state_of(view)}{_obstacle(view)}")
         yield view
+
+    def _check_kind(self) -> None:
+        if self._conflict:
+            raise Conflict(self._conflict, code="conflict", hint="give each function its own key")
 
 
 def _obstacle(view: Mapping[str, Any]) -> str:

@@ -11,6 +11,7 @@ from asgiref.sync import async_to_sync
 from django.db import DEFAULT_DB_ALIAS
 
 from .._calls.describe import describe
+from .._calls.once_keys import submit_once
 from .._calls.options import SubmitOptions
 from .._clock import now
 from .._forms.text import printable
@@ -63,7 +64,7 @@ def submit_on_commit(call: Call[Any], /, *, using: str = DEFAULT_DB_ALIAS, **opt
 def send(new: dict[str, Any]) -> None:
     """Submit a described task, and log a warning if no worker can run it."""
     http = client()._http
-    task = http.send("POST", "/v1/tasks", new, repeatable=True).json()["id"]
+    task, _ = submit_once(http, new)
     checked = _checked(http, now() // CHECK_INTERVAL)
     demand = (new["kind"], *new.get("needs", {}).items(), *new.get("resources", {}).items())
     if demand not in checked:

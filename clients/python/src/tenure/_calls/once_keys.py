@@ -1,0 +1,37 @@
+"""The submission of a single task, whose once key may belong to a task of another kind."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from typing import Any
+
+from .._forms.text import printable
+from .._http import Transport, escape
+from ..errors import TenureError
+
+
+def submit_once(http: Transport, new: Mapping[str, Any]) -> tuple[str, str | None]:
+    """Submit a described task. Return the id, and a message if that task has another kind.
+
+    The message is also logged, because many callers never ask for a result.
+    """
+    recorded = http.send("POST", "/v1/tasks", new, repeatable=True).json()
+    id, own = recorded["id"], new["kind"]
+    found = own if recorded.get("fresh", True) else recorded.get("kind") or _kind_of(http, id)
+    if found in (own, None):
+        return id, None
+    why = printable(f"the once key `{new['once_key']}` belongs to {id} of the kind `{found}`, so `{own}` does not run")
+    logging.getLogger("tenure").warning("%s", why)
+    return id, why
+
+
+def _kind_of(http: Transport, id: str) -> str | None:
+    """Ask for the kind of a task, which a node of an earlier release does not name by itself."""
+    try:
+        return str(http.send("GET", f"/v1/tasks/{escape(id)}").json()["kind"])
+    except TenureError as error:
+        if error.code in ("not-found", "forbidden"):
+            return None  # The caller cannot read its result either.
+        error.maybe_applied = True
+        raise
