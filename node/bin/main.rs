@@ -29,7 +29,7 @@ use sources::Sources;
 
 use self::command_line::{Cli, CommandLine, Global, NodeVerb, Verb};
 use self::data::backup;
-use self::help::usage;
+use self::help::{timeouts, usage};
 use self::node::{init, memory};
 
 mod command_line;
@@ -63,8 +63,9 @@ fn main() -> ExitCode {
     if let Ok(settings) = &settings {
         settings.complete(&mut words);
     }
-    let parsed = command
-        .try_get_matches_from_mut(&words)
+    let matches = command.try_get_matches_from_mut(&words);
+    let is_timeout_mistaken = matches.as_ref().is_ok_and(|matches| timeouts::is_mistaken(&command, matches, &words));
+    let parsed = matches
         .and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command)));
     let cli = match parsed {
         Ok(cli) => cli,
@@ -87,6 +88,9 @@ fn main() -> ExitCode {
     let is_last_literal = words::is_last_literal(&words);
     let Global { format, nodes, timeout, stale, color, ascii, quiet, credentials } = cli.global;
     let output = Output::new(format, color, ascii, quiet).stale(stale);
+    if is_timeout_mistaken {
+        output.warning(timeouts::WARNING);
+    }
     let frame = Frame { output, timeout, nodes, is_stale: stale, is_last_literal, credentials };
     let settings = match settings {
         Ok(settings) => settings,

@@ -8,6 +8,7 @@ mod overview;
 mod synonyms;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timeouts;
 pub(crate) mod usage;
 
 use std::ffi::OsString;

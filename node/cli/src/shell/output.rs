@@ -299,7 +299,7 @@ impl Output {
     }
 
     /// Prints a warning about the printed data on stderr. `--quiet` does not hide it.
-    pub(crate) fn warning(&self, text: &str) {
+    pub fn warning(&self, text: &str) {
         stderr_line(&format!("{}: {}", self.paint_err(Paint::Bad, "warning"), printable(text)));
     }
 
