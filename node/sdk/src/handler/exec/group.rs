@@ -96,6 +96,13 @@ impl Group {
             log.write(b"[tenure: the command has left programs in the background, and they were killed]\n").await;
         }
         let status = self.leader.status()?;
+        if let Some(loss) = self.place.loss().await {
+            log.write(loss.as_bytes()).await;
+            // The last line of a failed command is the message of its task.
+            if status.0 == Some(0) {
+                written.stderr.add_line(&loss);
+            }
+        }
         end.printed = written.finish(status, meter.usage(self.leader.id()), &mut end.cut).await;
         if self.background == Background::Kept && end.cause == Cause::Itself {
             tokio::spawn(self.keep(outputs));

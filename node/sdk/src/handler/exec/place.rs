@@ -108,6 +108,18 @@ impl Place {
         command.set(self.home.iter().map(|home| ("HOME", home)));
     }
 
+    /// Returns a warning if the command has run in the temporary folder, and has left a file there.
+    pub(super) async fn loss(&self) -> Option<String> {
+        let temporary = self.substitute.as_ref()?.path();
+        let folder = self.folder.clone().filter(|folder| folder == temporary)?;
+        let first = tokio::task::spawn_blocking(move || fs::read_dir(folder).ok()?.next()?.ok()).await.ok()??;
+        Some(format!(
+            "[tenure: the command ran in a temporary folder, so `{}` and all its other files there are deleted; \
+             use a folder that this node has]\n",
+            api::escaping::line(&first.file_name().to_string_lossy())
+        ))
+    }
+
     /// Removes the temporary folder on another thread, because the command may have left many files in it.
     pub(super) async fn remove(self) {
         if let Some(folder) = self.substitute {
@@ -127,7 +139,13 @@ pub(super) fn obstacle(folder: &Path) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+    use tokio_util::sync::CancellationToken;
+
     use super::*;
+    use crate::handler::exec::tests::cx;
+    use crate::handler::exec::{ExecHandler, Report};
+    use crate::handler::task::RawHandler as _;
 
     fn word(path: &Path) -> Option<Word> {
         Some(Word(path.into()))
@@ -136,6 +154,17 @@ mod tests {
     fn is_empty_substitute(place: &Place, folder: Option<&Path>) -> bool {
         let substitute = place.substitute.as_ref().map(TempDir::path);
         substitute == folder && folder.is_some_and(|folder| fs::read_dir(folder).unwrap().count() == 0)
+    }
+
+    #[tokio::test]
+    async fn a_command_that_leaves_files_in_a_temporary_folder_says_so() {
+        let (folder, handler) = (tempfile::tempdir().unwrap(), ExecHandler::new(false, None, None).unwrap());
+        for (name, script, is_lost) in [("missing", ": >a", true), ("missing", ":", false), (".", ": >a", false)] {
+            let order = json!({ "command": ["sh", "-c", script], "preferred_folder": folder.path().join(name) });
+            let output = handler.run(&cx(CancellationToken::new()), order.to_string().into()).await.unwrap();
+            let stderr = String::from_utf8(Report::parse(&output).unwrap().stderr).unwrap();
+            assert_eq!(stderr.contains("temporary folder, so `a`"), is_lost, "{name}, {script}: {stderr}");
+        }
     }
 
     #[test]

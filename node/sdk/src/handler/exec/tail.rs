@@ -54,6 +54,14 @@ impl Tail {
         }
     }
 
+    /// Appends a line of the node to a stream that is read.
+    pub(super) fn add_line(&mut self, line: &str) {
+        if self.bytes.last().is_some_and(|last| *last != b'\n') {
+            self.bytes.push(b'\n');
+        }
+        self.bytes.extend_from_slice(line.as_bytes());
+    }
+
     /// Passes on the bytes that no result can hold. Cancellation safe.
     async fn shorten(&mut self) {
         if let Some(spool) = &mut self.spool {
