@@ -225,6 +225,9 @@ fn bytes_arrive_as_they_were_given() {
     expect(&first, 0);
     assert_eq!((&same.stdout, err(&same)), (&first.stdout, String::new()));
     assert!(other.stdout == first.stdout && err(&other).contains("first input counts"), "{}", err(&other));
+    let foreign = ask(&cluster, &["submit", "--key", "Zürich 7", "--queue", "--wait", "ship"]);
+    assert!(!foreign.status.success() && foreign.stdout.is_empty());
+    assert!(err(&foreign).contains("of the kind `tenure.echo`, so `ship` does not run"), "{}", err(&foreign));
 
     // An unknown task does not end the wait for another one, and a hint repeats the given options.
     let waited = ask(&cluster, &["task", "wait", "t999999", &out(&first)]);

@@ -224,6 +224,9 @@ async fn a_node_alone_is_a_cluster_that_runs_tasks() {
     assert_eq!(sum.result().await, Ok(42));
     let again = client.submit::<Add>((1, 1)).key("sum").await.unwrap();
     assert_eq!((again.id(), again.is_fresh(), again.result().await), (sum.id(), false, Ok(42)));
+    let other = client.submit::<Third>(()).key("sum").await.unwrap();
+    assert_eq!((other.id(), other.is_fresh()), (sum.id(), false));
+    assert!(matches!(other.result().await, Err(Error::Invalid(why)) if why.contains("once key `sum`")));
 
     let failed = client.submit::<Add>((i64::MAX, 1)).await.unwrap();
     assert_eq!(failed.result().await, Err(Error::Task(TaskEnd::Failed("too large".into()))));

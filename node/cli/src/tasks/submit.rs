@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use protocol::state::When;
 use protocol::{TaskId, UnixTime};
 use sdk::handler::exec;
+use sdk::tasks::once_keys::KeyUse;
 
 use crate::compat::{KnownFields, is_given_up};
 use crate::shell::exit::Exit;
@@ -43,7 +44,7 @@ pub struct Args {
     /// Read the input from this file, `-` for stdin
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Once key: a second submission with the same key returns the first task
+    /// Once key: a second submission with the same key returns the first task; --wait fails if that has another kind
     #[arg(long)]
     key: Option<String>,
     #[command(flatten)]
@@ -121,9 +122,10 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         None if args.wait => return attached(&task, frame, cluster).await,
         None => new_key(&args.kind),
     };
-    let mut recorded = record(&cluster, &NewTask { once_key: Some(key), ..task }).await?;
+    let mut recorded = record(&cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
     let note = recorded.note.clone();
     if args.wait {
+        check_kind(&KeyUse { key, kind: args.kind }, &recorded, &cluster).await?;
         note.inspect(|note| frame.output.note(note));
         return task::wait(&[id_of(&recorded)?], frame).await;
     }
@@ -140,6 +142,19 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // Printed after the result, for scripts that read both streams as one.
     note.inspect(|note| frame.output.note(note));
     Ok(Exit::OK)
+}
+
+/// Returns an error if a once key has led to a task of another kind.
+async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Cluster) -> Result<(), Diagnostic> {
+    let id = id_of(recorded)?;
+    let found = match &recorded.kind {
+        Some(kind) => kind.clone(),
+        None if recorded.fresh => return Ok(()),
+        // A node of an earlier release does not name the kind.
+        None => cluster.fetch(GET.at(&id)).await?.kind,
+    };
+    let Some(why) = key.conflict(id, &found) else { return Ok(()) };
+    Err(Diagnostic::new(Code::Conflict, why).hint("give each kind its own --key"))
 }
 
 /// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is

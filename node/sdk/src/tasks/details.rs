@@ -63,6 +63,15 @@ pub async fn notable(
     Ok(all(client, &ids, TaskPart::Notable).await?.into_iter().flatten().map(|it| (it.task, it)).collect())
 }
 
+/// Returns the kinds of the tasks that have a record. They never change, so this seldom needs a round trip to the master.
+pub async fn kinds(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId, String>, Error> {
+    let mut found = all(&client.clone().stale(), tasks, TaskPart::Brief).await?;
+    if found.iter().any(Option::is_none) {
+        found = all(client, tasks, TaskPart::Brief).await?;
+    }
+    Ok(found.into_iter().flatten().map(|it| (it.task, it.definition.spec.kind)).collect())
+}
+
 /// Returns the warnings of tasks that are done. They never change, so this seldom needs a round trip to the master.
 pub async fn warnings(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId, String>, Error> {
     let near = client.clone().stale();

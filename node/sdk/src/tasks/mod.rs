@@ -10,6 +10,7 @@ pub mod history;
 pub mod hooks;
 pub mod jobs;
 pub mod limits;
+pub mod once_keys;
 pub mod output_reader;
 pub mod outside;
 pub mod pauses;

@@ -19,6 +19,7 @@ use crate::error::{Error, TaskEnd};
 use crate::handler::task;
 use crate::handler::task::TaskHandler;
 use crate::tasks::details;
+use crate::tasks::once_keys::KeyUse;
 use crate::tasks::schedules::unix_time;
 
 /// A task that is about to be recorded. Await it to record the task. Created by [`Client::submit`] and
@@ -65,6 +66,8 @@ pub struct Handle<T> {
     client: Client,
     task: TaskId,
     is_fresh: bool,
+    /// The submission, if its key has led to an earlier task.
+    repeated: Option<KeyUse>,
     decode: Decode<T>,
 }
 
@@ -187,6 +190,8 @@ impl<T> Submit<T> {
     /// Sets a key that makes repeated submissions safe. A second submission with the same key returns the task of the
     /// first one, even if the input differs. This holds until the record of the task is deleted: an hour after the
     /// task's end, or the time set with [`keep`](Self::keep).
+    ///
+    /// All kinds share their keys. If the first task has another kind, [`Handle::result`] returns an error.
     pub fn key(self, key: impl Into<String>) -> Self {
         self.with(|task| task.spec.once_key = Some(key.into()))
     }
@@ -386,18 +391,26 @@ impl<T: 'static> IntoFuture for Submit<T> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let Self { client, task, decode } = self;
-            let submitted = client.record(vec![task?]).await?;
+            let task = task?;
+            let key = KeyUse::of(&task.spec);
+            let submitted = client.record(vec![task]).await?;
             let first = submitted
                 .first()
                 .ok_or_else(|| Error::Codec("the cluster's answer to the submission contains no task".into()))?;
-            Ok(Handle { client, task: first.task, is_fresh: first.fresh, decode })
+            Ok(Handle {
+                client,
+                task: first.task,
+                is_fresh: first.fresh,
+                repeated: key.filter(|_| !first.fresh),
+                decode,
+            })
         })
     }
 }
 
 impl Handle<Bytes> {
     fn raw(client: Client, task: TaskId) -> Self {
-        Self { client, task, is_fresh: false, decode: Ok }
+        Self { client, task, is_fresh: false, repeated: None, decode: Ok }
     }
 }
 
@@ -419,7 +432,8 @@ impl<T> Handle<T> {
     ///
     /// # Errors
     ///
-    /// [`Error::Task`] if the task ended without a result; see [`Error`]. A missing quorum does not end the wait.
+    /// [`Error::Task`] if the task ended without a result, and at once [`Error::Invalid`] if the key of the submission
+    /// belongs to another kind; see [`Error`]. A missing quorum does not end the wait.
     ///
     /// A handler that waits here lends its slot meanwhile, so the task can run even if all other slots are taken.
     pub async fn result(&self) -> Result<T, Error> {
@@ -427,10 +441,14 @@ impl<T> Handle<T> {
     }
 
     async fn end(&self) -> Result<T, Error> {
+        let mut unchecked = self.repeated.as_ref();
         loop {
-            match self.client.wait(self.task, SLICE).await {
-                Ok(task) if task.state.is_final() => return outcome(task.state).and_then(self.decode),
-                Ok(_) => {}
+            match self.client.wait(self.task, if unchecked.is_some() { Duration::ZERO } else { SLICE }).await {
+                Ok(task) => match unchecked.take().and_then(|key| key.conflict(task.id, &task.kind)) {
+                    Some(why) => return Err(Error::Invalid(why)),
+                    None if task.state.is_final() => return outcome(task.state).and_then(self.decode),
+                    None => {}
+                },
                 Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
                 Err(error) => return Err(error),
             }

@@ -15,11 +15,13 @@ use api::{parse, trace_context};
 use axum::http::{HeaderMap, StatusCode};
 use futures_util::future::try_join;
 use protocol::TaskId;
+use protocol::access::HIDDEN;
 use protocol::state::{Operation, Submitted, TaskDefinition, TaskFilter, TaskRange, TaskStage, TaskView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::traces;
 use sdk::tasks::explanation::Facts;
+use sdk::tasks::once_keys::KeyUse;
 use sdk::tasks::search::{Found, Purge, Purged, Removed};
 use sdk::tasks::{attached, dead_tasks, details, explanation, held_tasks, search};
 use serde::de::DeserializeOwned;
@@ -48,16 +50,15 @@ async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let definition = state.definition(&task).await?;
     let (once_key, payload) = (task.once_key, definition.spec.payload.clone());
-    let submitted = state.record(&headers, vec![definition]).await?;
-    let first = submitted
-        .first()
+    let mut found = state.submit(&headers, vec![definition]).await?;
+    let (first, RecordedTask { id, fresh, kind, note }) = found
+        .pop()
         .ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task"))?;
-    let status = if first.fresh { StatusCode::CREATED } else { StatusCode::OK };
-    let id = first.task.to_string();
+    let status = if fresh { StatusCode::CREATED } else { StatusCode::OK };
     let location = [("location", task::GET.path(&id))];
-    let is_other = state.payloads.differ(*first, &payload);
-    let note = is_other.then(|| format!("task {id} has this once key: its first input counts, this one is ignored"));
-    let recorded = Recorded { schema: Schema, id, fresh: first.fresh, once_key, note };
+    let is_other = state.payloads.differ(first, &payload);
+    let ignored = is_other.then(|| format!("task {id} has this once key: its first input counts, this one is ignored"));
+    let recorded = Recorded { schema: Schema, id, fresh, once_key, kind, note: note.or(ignored) };
     Ok(Reply::new(recorded).status(status).headers(location))
 }
 
@@ -69,9 +70,8 @@ async fn submit_batch(
 ) -> Answer<Reply<RecordedTasks>> {
     let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
     let definitions = state.definitions(tasks, |place| format!("task {place} of the batch")).await?;
-    let submitted = state.record(&headers, definitions).await?;
-    let tasks = submitted.iter().map(|one| RecordedTask { id: one.task.to_string(), fresh: one.fresh }).collect();
-    let status = if submitted.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
+    let tasks: Vec<_> = state.submit(&headers, definitions).await?.into_iter().map(|(_, answer)| answer).collect();
+    let status = if tasks.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
     Ok(Reply::new(RecordedTasks { schema: Schema, tasks }).status(status))
 }
 
@@ -234,6 +234,23 @@ impl HttpState {
     pub(super) fn report_reader(&self, headers: &HeaderMap) -> Client {
         let client = self.node.client().timeout(self.client(headers).call_timeout());
         if stale::is_asked(headers) { client.stale() } else { client }
+    }
+
+    /// Records tasks, and returns each with its answer. That tells if its once key belongs to another kind.
+    async fn submit(&self, headers: &HeaderMap, tasks: Vec<TaskDefinition>) -> Answer<Vec<(Submitted, RecordedTask)>> {
+        let keys: Vec<_> = tasks.iter().map(|task| KeyUse::of(&task.spec)).collect();
+        let submitted = self.record(headers, tasks).await?;
+        let earlier: Vec<_> = submitted.iter().filter(|one| !one.fresh).map(|one| one.task).collect();
+        // The tasks are recorded, so the request must not fail for this read.
+        let kinds =
+            details::kinds(&self.report_reader(headers).timeout(SEARCH_MAX), &earlier).await.unwrap_or_default();
+        let answer = |(one, key): (Submitted, Option<KeyUse>)| {
+            let kind = kinds.get(&one.task).filter(|_| !one.fresh);
+            let kind = kind.map(|kind| if admission::covers(kind) { kind.as_str() } else { HIDDEN });
+            let note = key.zip(kind).and_then(|(key, kind)| key.conflict(one.task, kind));
+            (one, RecordedTask { id: one.task.to_string(), fresh: one.fresh, kind: kind.map(str::to_owned), note })
+        };
+        Ok(submitted.into_iter().zip(keys).map(answer).collect())
     }
 
     /// Records tasks, all or none. If the cluster is full, the error has the figures.

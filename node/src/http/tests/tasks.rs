@@ -1,5 +1,6 @@
 //! Tests of the routes for tasks.
 
+use super::two_teams::{TwoTeams, unlimited};
 use super::*;
 
 #[tokio::test]
@@ -185,6 +186,28 @@ async fn any_text_can_be_a_once_key() {
     assert!(same.get("note").is_none(), "{same}");
     let other = in_body("other").await.unwrap();
     assert_eq!(other["note"], "task t1 has this once key: its first input counts, this one is ignored");
+}
+
+#[tokio::test]
+async fn a_once_key_of_another_kind_gets_a_note() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    let task = |kind: &str| json!({ "kind": kind, "once_key": "k", "queue": true });
+    let tasks = ["charge", "charge", "ship"].map(task);
+    let batch = fixture.post("/v1/tasks:batch", json!({ "tasks": tasks })).await.unwrap();
+    let note = "the once key `k` belongs to t1 of the kind `charge`, so `ship` does not run";
+    assert_eq!(batch["tasks"][0], json!({ "id": "t1", "fresh": true }));
+    assert_eq!(batch["tasks"][1], json!({ "id": "t1", "fresh": false, "kind": "charge" }));
+    assert_eq!(batch["tasks"][2], json!({ "id": "t1", "fresh": false, "kind": "charge", "note": note }));
+    assert_eq!(fixture.post("/v1/tasks", task("ship")).await.unwrap()["note"], note);
+}
+
+#[tokio::test]
+async fn a_once_key_does_not_tell_the_kind_of_another_team() {
+    let teams = TwoTeams::new().await;
+    unlimited(&teams.fixture).submit_raw("bravo.job", "").key("alpha.shared").await.unwrap();
+    let answer = teams.ask(r#"POST /v1/tasks {"kind": "alpha.job", "once_key": "alpha.shared"}"#).await;
+    assert!(answer["kind"] == "(hidden)" && !answer.to_string().contains("bravo"), "{answer}");
 }
 
 #[tokio::test]
