@@ -15,6 +15,11 @@ def is_unknown_field(error: TenureError) -> bool:
     return "unknown field" in error.message
 
 
+def is_unknown_parameter(error: TenureError) -> bool:
+    """Return true if a node does not know a parameter in the query."""
+    return "unknown parameter" in error.message
+
+
 def needs_upgrade(error: TenureError) -> bool:
     """Return true if the cluster or the node is too old for a request."""
     return error.message.startswith(("this needs cluster version ", _UNKNOWN_PATH))

@@ -211,6 +211,15 @@ class InThreads(Base):
         assert self.client.submit(flows.fan_out, 0).result(60) == 0
         assert self.client.submit(flows.fan_out, self.many).result(120) == sum(range(self.many))
 
+    def test_each_input_gets_its_own_child_in_any_order(self) -> None:
+        assert self.client.submit(flows.reordered, [1, 1, 2, 3, 3]).result(60) == [1, 1, 2, 3, 3]
+
+    def test_other_inputs_pause_a_map_and_get_a_warning_in_a_call(self) -> None:
+        for way, text in (("input", "`pack` with the input 2"), ("number", "2 children, and the code now gives 3")):
+            with self.assertLogs("tenure", "WARNING") as logs:
+                self.check_pause(self.client.submit(flows.drifting, way), "all", text)
+            assert any("`one` returns the outcome of `pack` with the input 1" in line for line in logs.output)
+
     def test_an_early_skip_or_signal_gives_way_to_another_kind_of_step(self) -> None:
         for skipped, signalled in (("text", "child"), ("child", "text")):
             task = self.client.submit(flows.late)

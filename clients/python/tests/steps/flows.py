@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import threading
 from collections import defaultdict
 from contextlib import suppress
@@ -243,6 +244,41 @@ async def block() -> bool:
 @tenure.task
 def fan_out(count: int) -> int:
     return sum(item for item, _ in tenure.current().map("pack", pack, range(count)))
+
+
+@tenure.task
+def stock(shelf: dict[str, Any]) -> dict[int, str]:
+    return {shelf["item"]: tenure.current().task}
+
+
+@tenure.task(retries=1, backoff=0.001)
+def reordered(items: list[int]) -> list[int]:
+    """Give the inputs, and the keys in them, in another order in each attempt. Returns the items of the outcomes."""
+    run = tenure.current()
+    SEEN[run.task].append(run.attempt)
+    turn = len(SEEN[run.task])
+    items = items[turn:] + items[:turn]
+    shelves = [dict([("item", item), ("label", "x" * 100 * item)][:: (-1) ** turn]) for item in items]
+    outcomes = run.map("stock", stock, shelves)
+    assert len({outcome[item] for item, outcome in zip(items, outcomes)}) == len(items)
+    return sorted(item for outcome in outcomes for item in outcome)
+
+
+@tenure.task(retries=0)
+def drifting(way: str) -> None:
+    """Give another input, or another number of inputs, in each attempt."""
+    run = tenure.current()
+    SEEN[run.task].append(run.attempt)
+    turn = len(SEEN[run.task])
+    assert run.call("one", pack.with_args(turn)) == (1, 2)
+    run.map("all", pack, [turn] if way == "input" else range(turn))
+
+
+@tenure.task(retries=0)
+def count_lines(scripts: list[str]) -> list[Any]:
+    outcomes = tenure.current().map("all", "exec", [{"command": ["sh", "-c", script]} for script in scripts], retries=0)
+    reports = [json.loads(it.output) if isinstance(it, tenure.ChildFailed) else it for it in outcomes]
+    return [[it["stdout"] and it["stdout"].count("\n"), it["stderr"].count("\n"), "cut" in it] for it in reports]
 
 
 def text() -> str:

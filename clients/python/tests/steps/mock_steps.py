@@ -69,7 +69,8 @@ class MockSteps(MockCluster):
 
     def page_of_children(self, job: str, first: int) -> Document:
         ids = [id for id, task in self.tasks.items() if task.get("job") == job][first - 1 :]
-        return {"tasks": [*map(self.view, ids[:7])], "next": first + 7 if ids[7:] else None}
+        inputs = {id: {"kind": self.tasks[id]["kind"], "input": self.tasks[id]["payload_text"]} for id in ids[:7]}
+        return {"tasks": [{**self.view(id), **inputs[id]} for id in inputs], "next": first + 7 if ids[7:] else None}
 
     def open(self, task: Document, name: str, *kinds: str) -> Document:
         steps = self.steps.setdefault(task["id"], {})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from unittest import mock
 
 import tenure.testing
 from steps import cases, flows
@@ -20,6 +21,16 @@ class InThreads(Real, cases.InThreads):
         charge, pack, *_ = task.steps()
         assert charge.began <= charge.ended <= pack.began and task.status()["step_count"] == 6
         assert self.client.job(pack.children.job).status().owner == task.id
+
+    def test_the_output_of_a_command_is_whole_or_none(self) -> None:
+        scripts = ["seq 200000", "seq 200000", *["seq 1000; seq 900 >&2"] * 15, "seq 1000; false"]
+        with mock.patch("tenure.steps._commands.LOADED_MAX", 2_000_000):
+            counts = self.client.submit(flows.count_lines, scripts).result(60)
+        assert counts == [[200_000, 0, False], [None, 0, True], *[[1000, 900, False]] * 15, [1000, 0, False]]
+
+    def test_a_parent_pauses_without_the_file_of_a_command(self) -> None:
+        with mock.patch("tenure.steps._commands.pieces", side_effect=tenure.NotFound("n1 is away", code="not-found")):
+            self.check_pause(self.client.submit(flows.count_lines, ["seq 200000"]), "all", "n1 is away")
 
     def test_a_sleep_and_a_timeout_end_by_themselves(self) -> None:
         assert self.client.submit(flows.nap).result(60) == "late"

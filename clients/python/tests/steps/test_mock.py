@@ -145,7 +145,7 @@ class InThreads(Mocked, cases.InThreads):
     def test_an_upload_goes_on_after_the_children_that_the_step_has(self) -> None:
         self.answer("/children", None, (409, {"code": "fenced"}))
         self.cluster.bodies.clear()
-        assert self.client.submit(flows.fan_out, 11).result(60) == sum(range(11))
+        assert self.client.submit(flows.reordered, [*range(11)]).result(60) == [*range(11)]
         assert [body["first"] for verb, body in self.cluster.bodies if verb == "children"] == [1, 11]
 
     def test_a_refused_suspension_is_no_failure(self) -> None:

@@ -27,7 +27,7 @@ def describe(
     has a key, so that it can be sent again. The cluster tells the others apart by a date or a number. If the call wraps
     that of the user, the hooks get the arguments of ``shown``.
     """
-    (new, declared), own = _resolve(call, nodes), given(options)
+    (new, declared), own = resolve(call, nodes), given(options)
     headers = {**declared.get("headers", {}), **own.get("headers", {})}
     shown = shown or call
     for hook in SUBMIT_HOOKS:
@@ -38,7 +38,7 @@ def describe(
     return {**new, "queue": True, **fields_of({**merged(declared, own), "headers": headers})}
 
 
-def _resolve(call: Call[Any], nodes: tuple[str, ...]) -> tuple[dict[str, Any], Mapping[str, Any]]:
+def resolve(call: Call[Any], nodes: tuple[str, ...]) -> tuple[dict[str, Any], Mapping[str, Any]]:
     """Return the fields with the kind and the input of a task, and the options of its decorator."""
     if isinstance(call.kind, str):
         # The worker may be in any language, and a single list may stand for its arguments.

@@ -37,7 +37,7 @@ def fitted(value: Any, wanted: Any) -> Any:
     if wanted is Any:
         return value
     origin, arguments = get_origin(wanted), get_args(wanted)
-    if origin in _UNIONS:
+    if origin in UNIONS:
         return _fitted_to_any(value, wanted)
     cls = origin or wanted
     if origin is Literal or not isinstance(cls, type) or _is_unchecked(cls):
@@ -127,7 +127,7 @@ def _with_items(value: Any, arguments: tuple[Any, ...]) -> Any:
     return stable(plain_type(value)(map(fitted, value, [arguments[0]] * len(value) if is_uniform else arguments)))
 
 
-_UNIONS = (Union, getattr(types, "UnionType", Union))
+UNIONS = (Union, getattr(types, "UnionType", Union))
 
 #: The types for which a text is ambiguous.
 _NOT_FROM_TEXT = (bytes, bytearray, set, frozenset)

@@ -43,7 +43,7 @@ class Absences:
 def pieces(http: Transport, view: Mapping[str, Any], stream: str, absences: Absences | None = None) -> Iterator[bytes]:
     """Yield ``stdout`` or ``stderr`` of an ended task. Each piece is a request, which any node can answer."""
     path = f"/v1/tasks/{escape(view['id'])}/{stream}?limit={PIECE}"
-    file = _report(view).get(f"{stream}_file")
+    file = report_of(view).get(f"{stream}_file")
     if not file:
         # The node knows if the result has all of it.
         if whole := _piece(http, path):
@@ -61,7 +61,7 @@ def pieces(http: Transport, view: Mapping[str, Any], stream: str, absences: Abse
 
 def whole_result(http: Transport, view: Mapping[str, Any], absences: Absences) -> Any:
     """Return the result of an ended task. That of a command gets the content of its files."""
-    result, report = result_of(view), _report(view)
+    result, report = result_of(view), report_of(view)
     if report.get("stdout_file"):
         _load(result, view["id"], "stdout", pieces(http, view, "stdout", absences))
     if report.get("stderr_file"):
@@ -78,7 +78,12 @@ def _load(result: dict[str, Any], task: str, stream: str, content: Iterator[byte
     if size > LOADED_MAX:
         hint = f"read it in pieces with client.task({task!r}).{stream}()"
         raise Invalid(f"the {stream} of {task} has {size} bytes", code="invalid", hint=hint)
-    result.update({f"{stream}_encoding": "utf-8", **encoded(b"".join(content), stream)})
+    put_stream(result, stream, b"".join(content))
+
+
+def put_stream(result: dict[str, Any], stream: str, content: bytes) -> None:
+    """Give a result a whole stream, in place of its end and its file."""
+    result.update({f"{stream}_encoding": "utf-8", **encoded(content, stream)})
     del result[f"{stream}_file"]
     cut = {**result.pop("cut", {}), f"{stream}_bytes": 0}
     if any(cut.values()):
@@ -89,7 +94,7 @@ def _piece(http: Transport, path: str) -> bytes:
     return http.send("GET", path, timeout=PATIENCE, patient=True).body
 
 
-def _report(view: Mapping[str, Any]) -> dict[str, Any]:
+def report_of(view: Mapping[str, Any]) -> dict[str, Any]:
     """Return the report of a command, or nothing for another task."""
     try:
         report = json.loads(decoded(view, "output")) if view["kind"] == "exec" else None

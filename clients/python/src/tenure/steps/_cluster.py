@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import chain, islice
+from itertools import chain
 from typing import Any
 
 from .._calls.describe import describe
-from .._compat import is_unknown_field, needs_upgrade
+from .._compat import is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._http import Transport, escape, may_pass, with_query
 from ..attempts import Attempt, Fatal, Stopped
 from ..batch.jobs import PAGE
 from ..batch.uploads import describe_member, parts_of
 from ..errors import Conflict, Lost, TenureError, Unavailable
 from ..tasks import Call
-from ._records import Record, check_kind
+from ._commands import with_whole_outputs
+from ._records import Record, check_kind, has_ended
 from .errors import Suspended
 
 
@@ -30,6 +31,8 @@ class ClusterStore:
         self._attempt = attempt
         self._connect = connect
         self._path = f"/v1/tasks/{attempt.task}/steps"
+        #: False after a node has refused to list the inputs of children.
+        self._lists_inputs = True
 
     def read(self) -> Iterator[Record]:
         after = ""
@@ -50,10 +53,10 @@ class ClusterStore:
     def add_children(
         self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
-        parts = parts_of(describe_member(call, (), options) for call in islice(calls, submitted, None))
+        total, parts = submitted + len(calls), parts_of(describe_member(call, (), options) for call in calls)
         # A step without children needs a request, too.
         for part in chain([next(parts, [])], parts):
-            body = {"total": len(calls), "first": submitted + 1, "tasks": part}
+            body = {"total": total, "first": submitted + 1, "tasks": part}
             if undo is not None and not submitted:
                 body["undo"] = describe_undo(undo)
             record = self._change(name, "children", "children", body)
@@ -61,12 +64,36 @@ class ClusterStore:
         return record
 
     def children(self, record: Record) -> Iterator[Mapping[str, Any]]:
-        children = record["children"]
+        members = self._members(record["children"])
+        try:
+            yield from with_whole_outputs(self._connect(), members) if has_ended(record) else members
+        except TenureError as error:
+            raise _pause(record["name"], "the children cannot be read", error) from None
+
+    def _members(self, children: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         path, first = f"/v1/jobs/{escape(children['job'])}/tasks", min(1, children["total"])
         while first:
-            page = self._get(record["name"], with_query(path, {"id": children["job_id"], "from": first, "limit": PAGE}))
-            yield from page["tasks"]
+            page = self._page(path, {"id": children["job_id"], "from": first, "limit": PAGE})
+            yield from map(self._with_input, page["tasks"])
             first = page.get("next")
+
+    def _page(self, path: str, query: dict[str, Any]) -> Any:
+        try:
+            return self._insist("GET", with_query(path, {**query, "inputs": self._lists_inputs}), None)
+        except TenureError as error:
+            if not (self._lists_inputs and is_unknown_parameter(error)):
+                raise
+        self._lists_inputs = False
+        return self._page(path, query)
+
+    def _with_input(self, child: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Add the input that a node of release 0.8.0 does not list. The summary of a short one has all of it."""
+        if "input" in child:
+            return child
+        summary = child.get("summary", "...")
+        if child["kind"] != "exec" and not summary.endswith("...") and "\ufffd" not in summary:
+            return {**child, "input": summary}
+        return {**child, **self._insist("GET", f"/v1/tasks/{child['id']}/input", None)}
 
     def _get(self, name: str, path: str) -> Any:
         try:

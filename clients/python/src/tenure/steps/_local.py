@@ -129,10 +129,11 @@ def _undo(store: LocalStore, finish: Finish | None) -> None:
 def _end_of(call: Call[Any], new: Mapping[str, Any]) -> Mapping[str, Any]:
     """Run a child, and return its status."""
     _function_of(call)  # A mistake of the test is no failure of the child.
+    child = {"id": "t0", "kind": new["kind"], "input": new["payload_text"]}
     try:
-        return {"id": "t0", "state": "done", "output": dumps(run_described(call, new))}
+        return {**child, "state": "done", "output": dumps(run_described(call, new))}
     except Exception as error:
-        return {"id": "t0", "state": "failed", "message": message_of(error), "output": traceback.format_exc()}
+        return {**child, "state": "failed", "message": message_of(error), "output": traceback.format_exc()}
 
 
 def _record(name: str, state: str, **fields: Any) -> Record:

@@ -33,10 +33,10 @@ class Store(Protocol):
     def add_children(
         self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
-        """Submit the calls after the first ``submitted`` ones."""
+        """Submit the calls that a step with ``submitted`` children lacks."""
 
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
-        """Return the status of each child of a step that has ended."""
+        """Return the status of each child, with its ``input``. After the step's end, outputs are whole."""
 
 
 def check_kind(record: Record, kind: str) -> None:

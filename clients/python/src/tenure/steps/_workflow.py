@@ -25,11 +25,12 @@ from .._calls.retries import message_of, verdict
 from .._fork import PerProcess
 from .._forms.annotations import returned_by
 from .._forms.fields import decoded, millis, moment, value_of
+from .._forms.results import retyped
 from .._forms.text import json_text
 from .._forms.values import to_json
 from ..attempts import Attempt, Fatal, RunningStep, Stopped
 from ..tasks import Call
-from ._children import join, only
+from ._children import Children
 from ._failures import error_fields, failure_of
 from ._records import ANNOTATION, Record, Store, as_type, check_kind, checked, has_ended, reading, unless_pending
 from .errors import StepAborted, StepFailed, Suspended
@@ -137,24 +138,24 @@ class Workflow:
 
     def call(self, name: str, child: Call[Any], undo: Call[Any] | None, options: Mapping[str, Any]) -> Any:
         with self._operation(name):
-            return only(name, self._join(name, [child], None, undo, options))
+            return self._children(name).call(child, undo, options)
 
     async def call_async(self, name: str, child: Call[Any], undo: Call[Any] | None, options: Mapping[str, Any]) -> Any:
         with self._operation(name):
-            return only(name, await _in_thread(self._join, name, [child], None, undo, options))
+            return await _in_thread(lambda: self._children(name).call(child, undo, options))
 
     def map(self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
         with self._operation(name):
-            return self._join(name, kind, inputs, undo, options)
+            return self._children(name).map(kind, inputs, undo, options)
 
     async def map_async(
         self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> list[Any]:
         with self._operation(name):
-            return await _in_thread(self._join, name, kind, inputs, undo, options)
+            return await _in_thread(lambda: self._children(name).map(kind, inputs, undo, options))
 
-    def _join(self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
-        return join(self._store, name, self._known(name, "children"), kind, inputs, undo, options)
+    def _children(self, name: str) -> Children:
+        return Children(self._store, name, self._known(name, "children"))
 
     # ---- all operations ----
 
@@ -289,7 +290,7 @@ def _signal_value(record: Record, wanted: Any, default: Any) -> Any:
     subject = f"the signal `{record['name']}`"
     with reading(record["name"], subject):
         value = value_of(decoded(record, "output"))
-    return as_type(record["name"], subject, value, wanted, "its `type`")
+    return as_type(record["name"], subject, retyped(value, wanted), wanted, "its `type`")
 
 
 async def _awaited(code: Callable[[], Any]) -> Any:
