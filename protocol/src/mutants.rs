@@ -359,4 +359,8 @@ deliberate_bugs! {
     RenewsChildKeys,
     /// Lets the next run of a schedule begin while one sleeps (W13).
     RunsBesideSleepingRun,
+    /// Lets a replay forget an error or a timeout on which later steps were built (W9).
+    ReplaysDecisions,
+    /// Gives a new task the step keys of an undone one with the same once key (W14).
+    ForgetsUndoneKeys,
 }

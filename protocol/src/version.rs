@@ -115,7 +115,6 @@ impl Operation {
             | Self::Acknowledge(_)
             | Self::DeclareDefaults(..)
             | Self::Job(..)
-            | Self::Step { .. }
             | Self::Report {
                 report:
                     AttemptReport::Awaits(_)
@@ -124,6 +123,7 @@ impl Operation {
                     | AttemptReport::RetryAfter(_),
                 ..
             } => Version::V8,
+            Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
             Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
                 schedule.fields_since().max(schedule.task.options.fields_since()).max(Version::V8)

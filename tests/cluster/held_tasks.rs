@@ -29,9 +29,7 @@ fn a_command_that_ran_after_the_backup_does_not_run_again() {
     run(&cluster, &["kind", "resume", "exec"]);
     cluster.ended(&cluster.submit_script("true"));
     assert!(cluster.task(&paid).is_held);
-    assert!(
-        cluster.problems(&ProblemCode::HeldTasks)[0].starts_with("critical: the cluster holds 2 at-most-once tasks")
-    );
+    assert!(cluster.problems(&ProblemCode::HeldTasks)[0].starts_with("critical: the cluster holds 2 tasks"));
     for args in [&["explain", &paid][..], &["task", "get", &paid], &["task", "ls"], &["task", "held", "ls"]] {
         assert!(run(&cluster, args).contains("may have run before a restore"), "{args:?}");
     }

@@ -27,7 +27,7 @@ use protocol::{ClusterId, NodeId};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
-use crate::data::at_most_once::AtMostOnce;
+use crate::data::doubts::Doubts;
 use crate::data::start_command::starting;
 use crate::data::successor_clock::warn_of_clock;
 
@@ -131,17 +131,17 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
     };
     store::restore(&args.data, &saved, new, name, actors::unix_ms()).map_err(|error| refusal(&error))?;
     let folder = args.data.display().to_string();
-    let at_most_once = AtMostOnce::of(saved.state());
+    let doubts = Doubts::of(saved.state());
     let restored = Restored {
         cluster: name,
         cluster_id: new.cluster.to_string(),
         node: new.node.to_string(),
         folder: &folder,
-        at_most_once,
+        doubts: doubts.clone(),
     };
     Report::new(&args.file, &description, &saved.state().contents(), saved.state().actor_count(), bytes)
         .print(Some(restored), output);
-    at_most_once.warn(output);
+    doubts.warn(output);
     warn_of_clock(saved.state(), Some(description.unix_ms), output);
     output.note("Next:");
     output.note(format!("  {}", starting(name, &args.data)));
@@ -274,7 +274,8 @@ struct Restored<'a> {
     cluster_id: String,
     node: String,
     folder: &'a str,
-    at_most_once: AtMostOnce,
+    #[serde(flatten)]
+    doubts: Doubts,
 }
 
 impl Report {

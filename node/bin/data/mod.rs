@@ -1,7 +1,7 @@
 //! Commands that read or write the data folder of a node.
 
-mod at_most_once;
 pub(crate) mod backup;
+mod doubts;
 pub(crate) mod recover;
 pub(crate) mod start_command;
 pub(crate) mod successor_clock;

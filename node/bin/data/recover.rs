@@ -23,7 +23,7 @@ use serde::{Serialize, Serializer};
 use tenure::cluster::folder::NameFile;
 use tenure::cluster::member_file::{Known, MemberFile};
 
-use crate::data::at_most_once::AtMostOnce;
+use crate::data::doubts::Doubts;
 use crate::data::start_command::starting;
 use crate::data::successor_clock::warn_of_clock;
 
@@ -53,7 +53,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if !output.is_json() {
         found.show(output);
     }
-    found.at_most_once.warn(output);
+    found.doubts.warn(output);
     warn_of_clock(&recovery.remembered.state, None, output);
     if args.dry_run {
         if output.is_json() {
@@ -107,7 +107,7 @@ struct Found<'a> {
     /// The path of the log, if the log is damaged.
     damaged: Option<&'a Path>,
     voters: Vec<Voter>,
-    at_most_once: AtMostOnce,
+    doubts: Doubts,
 }
 
 #[derive(Serialize)]
@@ -138,7 +138,8 @@ struct Report<'a> {
     tasks: u64,
     rights: u64,
     sessions: u64,
-    at_most_once: AtMostOnce,
+    #[serde(flatten)]
+    doubts: Doubts,
     /// The new cluster, unless this is a dry run.
     recovered: Option<Recovered<'a>>,
 }
@@ -186,7 +187,7 @@ impl<'a> Found<'a> {
             written: recovery.written.and_then(|time| Timestamp::try_from(time).ok()),
             damaged: recovery.damaged.as_deref(),
             voters: remembered.voters.iter().map(voter).collect(),
-            at_most_once: AtMostOnce::of(&remembered.state),
+            doubts: Doubts::of(&remembered.state),
         }
     }
 
@@ -287,7 +288,7 @@ impl<'a> Found<'a> {
             tasks: held.pending + held.assigned + held.done + held.failed,
             rights: held.rights,
             sessions: held.sessions,
-            at_most_once: self.at_most_once,
+            doubts: self.doubts.clone(),
             recovered,
         }
     }

@@ -77,9 +77,15 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, method, .. }: &Refu
         RefusalCode::REPLAYED_EARLY => {
             format!("{} cannot be replayed until its children have stopped and its steps are undone", TaskId(*number))
         }
+        RefusalCode::REPLAYED_STEP => {
+            format!("{0} has not come to a step with this name; see `tenure task steps {0}`", TaskId(*number))
+        }
+        RefusalCode::REPLAYED_UNDONE => {
+            format!("the steps of {} are undone, so its replay runs all of them; name no step", TaskId(*number))
+        }
         RefusalCode::CLAIMED_STEPS => {
-            "only the cluster sets the options `has_steps`, `resumes`, `is_child`, `child_key`, `undoes_step` and \
-             `replayed_schedule`"
+            "only the cluster sets the options `has_steps`, `resumes`, `is_child`, `child_key`, `key_round`, \
+             `undoes_step` and `replayed_schedule`"
                 .into()
         }
         RefusalCode::STEP_NAME => {

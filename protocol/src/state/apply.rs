@@ -358,6 +358,7 @@ impl State {
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
         self.tasks.give_way(self.quota, self.bytes_beside_tasks(), self.time);
         self.tasks.discard_steps();
+        self.tasks.expire_retired_keys(time);
         self.tasks.discard_rounds();
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.counters.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.joins.forget_one(time)).for_each(drop);

@@ -12,6 +12,9 @@
 //! * No outside worker can resume its session. Its attempts keep their permits until that has expired.
 //! * A right that was held stays held, under its fence, for the time to live of its session.
 //! * Work that may run at most once, and that the lost cluster may have done, waits for an operator (F34).
+//! * So do the undo tasks and the at-most-once children of its workflows (W15).
+
+use std::collections::BTreeMap;
 
 use super::joins::Joins;
 use super::tasks::Doubt;
@@ -23,7 +26,7 @@ use crate::version::Version;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct InDoubt {
-    /// Pending tasks. A successor holds them.
+    /// Pending tasks, also those that undo steps. A successor holds them.
     pub waiting: u64,
     /// Assigned tasks. They end as lost.
     pub running: u64,
@@ -46,15 +49,28 @@ impl State {
                 Doubt::Attempt => found.running += 1,
                 Doubt::Undo => found.undo_records += 1,
                 Doubt::Replay => found.dead += 1,
+                Doubt::AllSteps | Doubt::Steps => {}
             }
         }
         found
     }
 
+    /// Counts the unfinished workflows that have begun, by kind. Returns `None` if no task can come to further steps.
+    #[must_use]
+    pub fn workflows_in_doubt(&self) -> Option<BTreeMap<String, u64>> {
+        self.tasks.may_take_steps().then(|| self.tasks.open_workflows())
+    }
+
     /// Returns the version with which a successor begins. An older build would start the work that is in doubt.
     #[must_use]
     pub fn successor_version(&self) -> Version {
-        if self.in_doubt() == InDoubt::default() { self.version } else { self.version.max(Version::V8) }
+        if self.tasks.may_take_steps() {
+            self.version.max(Version::V9)
+        } else if self.in_doubt() == InDoubt::default() {
+            self.version
+        } else {
+            self.version.max(Version::V8)
+        }
     }
 
     /// Turns the state of a lost cluster into the first state of its successor.
@@ -82,6 +98,9 @@ impl State {
 
     fn record_doubts(&mut self) {
         let version = self.successor_version();
+        if self.tasks.may_take_steps() {
+            self.tasks.inherit_workflows();
+        }
         while self.version < version {
             self.raise(self.version.next()).expect("it is the next version");
         }

@@ -62,7 +62,7 @@ impl Player for BareState {
                 self.lines.push(format!("admitted: {admitted:?}"));
             }
             "restore" => self.state = restored(self.state.image()),
-            "succeed" => self.succeed(),
+            "succeed" => self.state = successor(&self.state),
             "quota" => self.request(Operation::SetQuota(Quota(words.number("mib", 64) << 20))),
             "records" => self.lines.push(format!("{} records", self.state.contents().tasks())),
             // Lists the dead tasks without a replay, among the first hundred.
@@ -124,14 +124,6 @@ impl BareState {
         self.request(Operation::Join(Join { node, key, name: node.to_string(), token: Some(hash), at: 0 }));
     }
 
-    /// Continues with the state of a cluster that is restored from a backup of this one.
-    fn succeed(&mut self) {
-        let meta = SnapMeta { last: LogId::default(), time: self.state.time(), conf: ConfState::default() };
-        let saved = SavedState::new(meta, 0, self.state.clone()).expect("a valid place in the log");
-        let data = saved.succeeded_by(Successor { cluster: ClusterId(2), node: NodeId(2) }, 0);
-        self.state = restored(data.snapshot.expect("a successor has a snapshot").chunks.into_iter());
-    }
-
     /// Executes an operation that must succeed.
     fn request(&mut self, operation: Operation) {
         let answer = self.execute(operation);
@@ -147,6 +139,14 @@ impl BareState {
     pub fn apply(&mut self, command: &Command) -> Answer {
         self.state.apply(self.state.time(), command, &mut Vec::new())
     }
+}
+
+/// Returns the first state of the cluster that is restored from this one.
+pub fn successor(state: &State) -> State {
+    let meta = SnapMeta { last: LogId::default(), time: state.time(), conf: ConfState::default() };
+    let saved = SavedState::new(meta, 0, state.clone()).expect("a valid place in the log");
+    let data = saved.succeeded_by(Successor { cluster: ClusterId(2), node: NodeId(2) }, 0);
+    restored(data.snapshot.expect("a successor has a snapshot").chunks.into_iter())
 }
 
 pub fn restored(image: impl Iterator<Item = Bytes>) -> State {

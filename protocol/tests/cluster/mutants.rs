@@ -144,6 +144,8 @@ const OF_STEPS: &[(Bug, &str, &str)] = &[
     (Bug::UndoesBesideChildren, "W8", include_str!("scripts/steps/w8_an_end_reaches_the_tree.txt")),
     (Bug::ClosesWithoutKey, "W11", include_str!("scripts/steps/w11_a_closing_task_keeps_its_key.txt")),
     (Bug::ReplaysUndoneSteps, "W9", include_str!("scripts/steps/w9_a_replay_takes_steps_over.txt")),
+    (Bug::ReplaysDecisions, "W9", include_str!("scripts/steps/w9_a_replay_keeps_decisions.txt")),
+    (Bug::ForgetsUndoneKeys, "W14", include_str!("scripts/steps/w14_undone_work_gets_new_keys.txt")),
     (Bug::ReusesUndoneKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
     (Bug::RenewsChildKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
     (Bug::RunsBesideSleepingRun, "W13", include_str!("scripts/steps/w13_a_run_keeps_the_key_of_its_schedule.txt")),

@@ -48,6 +48,9 @@ pub struct WantedDeadTasks {
     /// others stay. A replay that exists already does not change.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
+    /// Only for a replay: the name of a step that runs again whatever its outcome was, like all steps after it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from_step: Option<String>,
 }
 
 /// The tasks that replay dead tasks.

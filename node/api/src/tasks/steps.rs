@@ -27,6 +27,9 @@ endpoints! {
     /// Store the value or the error of a step. The first one stays.
     STORE: Endpoint<Name, Body<StoreStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/store", "storeStep", repeatable;
 
+    /// Name the step with whose error the attempt is about to fail. A replay runs it again.
+    BLAME: Endpoint<Name, Body<BlameStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/blame", "blameStep", repeatable;
+
     /// Begin a sleep, or the wait for a signal. The first request fixes its end.
     WAIT: Endpoint<Name, Body<NewStepWait>, ChangedStep> =
         POST "/v1/tasks/{id}/steps/wait", "beginStepWait", repeatable;
@@ -124,6 +127,9 @@ pub struct Step {
     /// The error with which its code has failed for good.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The detail that was stored with the error, unless the answer leaves values out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error_detail: Option<String>,
     /// True if it has an undo task.
     pub has_undo: bool,
     /// The id of that undo task, such as `t42`, once it is submitted.
@@ -237,6 +243,10 @@ pub struct StoreStep {
     /// The error, if the code has failed for good. The first 4 KiB are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Any text from which the worker can make the same error again, such as its class, at most 16 KiB. A cluster
+    /// below version 9 does not keep it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error_detail: Option<String>,
     /// The time for which the code has run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u64>,
@@ -294,6 +304,18 @@ pub struct NewStepChildren {
     pub undo: Option<NewTask>,
 }
 
+/// The step with whose error an attempt fails.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BlameStep {
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The name of the step. It need not be stored.
+    pub name: String,
+}
+
 /// A wait to end at once.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -335,6 +357,7 @@ impl Step {
             until: date(record.until),
             took_ms: record.began.zip(record.ended).map(|(began, ended)| between_ms(began, ended, calendar)),
             output_bytes: record.value_bytes,
+            error_detail: record.error_detail.clone(),
             has_undo: record.has_undo,
             undone_by: record.undone_by.map(|task| task.to_string()),
             has_failed_undo: record.has_failed_undo,

@@ -74,6 +74,9 @@ pub struct Listed {
 pub struct Replayed {
     #[command(flatten)]
     chosen: Chosen,
+    /// Run this step and all later ones again, whatever their outcomes were
+    #[arg(long, value_name = "STEP")]
+    from_step: Option<String>,
     #[command(flatten)]
     resources: AskedResources,
 }
@@ -117,6 +120,7 @@ pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnost
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
     for mut request in args.chosen.requests() {
         request.resources.clone_from(&amounts);
+        request.from_step.clone_from(&args.from_step);
         loop {
             let part = cluster.call(dead_tasks::REPLAY, (), &request).await?;
             has_old_replays |= part.tasks.iter().any(|task| !task.fresh);
@@ -135,8 +139,11 @@ pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnost
         }
     }
     replays.end(json!({}));
-    if has_old_replays && !amounts.is_empty() {
-        output.warning("an earlier replay keeps its amounts; replay that task when it has failed or was cancelled");
+    let changed = args.from_step.map(|_| "steps").or((!amounts.is_empty()).then_some("amounts"));
+    if let Some(what) = changed.filter(|_| has_old_replays) {
+        output.warning(&format!(
+            "an earlier replay keeps its {what}; replay that task when it has failed or was cancelled"
+        ));
     }
     Ok(())
 }

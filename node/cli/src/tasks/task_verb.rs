@@ -75,7 +75,7 @@ pub enum Verb {
     /// List, replay and drop dead tasks: those that failed for good or were lost
     #[command(subcommand)]
     Dead(dead_tasks::Verb),
-    /// List, release and drop at-most-once tasks that may have run before a restore or a recovery
+    /// List, release and drop the at-most-once tasks and undo tasks that wait after a restore or a recovery
     #[command(subcommand)]
     Held(held_tasks::Verb),
 }

@@ -103,7 +103,13 @@ impl TaskCx {
         let key = |given: Option<&str>, task: TaskId| given.map_or_else(|| format!("{cluster}/{task}"), str::to_owned);
         let child_key = run.options.child_key.as_ref().map(|child| child.text(cluster));
         let once_key = child_key.unwrap_or_else(|| key(grant.once_key.as_deref(), grant.attempt.task));
-        let resumed_key = run.options.resumes.as_ref().map(|first| key(first.once_key.as_deref(), first.task));
+        let resumed_key = run.options.resumes.as_ref().map(|first| {
+            let key = key(first.once_key.as_deref(), first.task);
+            match run.options.key_round {
+                0 => key,
+                round => format!("{key}/redo-{round}"),
+            }
+        });
         let (ending, shared) = (ending.into(), Arc::new(Shared { resumed_key, ..Shared::default() }));
         let (reports, runtime) = (Reports::default(), Handle::try_current().ok());
         Self {

@@ -14,7 +14,7 @@ use protocol::state::{Operation, Submitted, TaskDetails, TaskFilter, TaskRange, 
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::replays::{Choice, Replay, older, replay};
+use crate::tasks::replays::{Changes, Choice, Replay, older, replay};
 use crate::tasks::search;
 use crate::tasks::search::Found;
 
@@ -90,7 +90,26 @@ impl Client {
         amounts: impl IntoIterator<Item = (impl Into<String>, u64)>,
     ) -> Result<Vec<Submitted>, Error> {
         let amounts: BTreeMap<String, u64> = amounts.into_iter().map(|(name, amount)| (name.into(), amount)).collect();
-        let replays = replay(self, tasks, Choice::Named, &amounts).await?;
+        self.replay_named(tasks, &Changes { amounts, from_step: None }).await
+    }
+
+    /// Does the same as [`Self::replay_tasks`], but this step and all later ones run again, whatever their outcomes
+    /// were. They keep their keys. A replay that exists already does not change.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] if a task has not come to this step, or if its
+    /// steps are undone.
+    pub async fn replay_tasks_from_step(
+        &self,
+        tasks: &[TaskId],
+        step: impl Into<String>,
+    ) -> Result<Vec<Submitted>, Error> {
+        self.replay_named(tasks, &Changes { from_step: Some(step.into()), ..Changes::default() }).await
+    }
+
+    async fn replay_named(&self, tasks: &[TaskId], changes: &Changes) -> Result<Vec<Submitted>, Error> {
+        let replays = replay(self, tasks, Choice::Named, changes).await?;
         let submitted = tasks.iter().map(|task| match replays[task] {
             Replay::Submitted(submitted) => submitted,
             Replay::Needs(_) | Replay::Child(_) | Replay::Closing => unreachable!("no named task is left out"),

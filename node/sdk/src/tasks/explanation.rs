@@ -195,9 +195,9 @@ impl Facts {
         let (asleep, paused) = (self.asleep(), self.paused(not_before));
         let (is_asleep, has_pause) = (asleep.is_some(), !paused.is_empty());
         reasons.extend(asleep.into_iter().chain(paused));
-        let is_held = self.details.as_ref().is_some_and(|known| known.is_held);
-        if is_held {
-            let (id, held) = (self.task.id, held_tasks::HELD);
+        let held = self.details.as_ref().and_then(held_tasks::reason);
+        if let Some(held) = held {
+            let id = self.task.id;
             let text = format!("it is {held}; use `tenure task held release {id}` or `tenure task held drop {id}`");
             reasons.push(reason(ReasonCode::Paused, text));
         }
@@ -210,7 +210,7 @@ impl Facts {
             return;
         }
         let planned = [self.planned(), self.limited(), Vec::from_iter(self.held_by_job())].concat();
-        let may_start = not_before <= self.now && planned.is_empty() && !is_paused && !is_held;
+        let may_start = not_before <= self.now && planned.is_empty() && !is_paused && held.is_none();
         // A task whose last attempt is being undone has no time yet. Its plan names the undo task.
         if not_before > self.now && not_before != ClusterTime::NEVER && !has_pause {
             let span = not_before.since(self.now);

@@ -1,11 +1,11 @@
-//! Held tasks: those that run at most once, and may have run before a restore or a recovery.
+//! Held tasks: irreversible work that a lost cluster may have done, or made needless, before a restore or a recovery.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::TaskId;
 use protocol::state::{
-    Answer, HeldQuery, HeldVerdict, HistoryEvent, Operation, Query, TaskFilter, TaskRange, TaskView,
+    Answer, HeldQuery, HeldVerdict, HistoryEvent, Operation, Query, TaskDetails, TaskFilter, TaskRange, TaskView,
 };
 
 use crate::client::{Client, ClientInternals as _, unexpected};
@@ -95,8 +95,17 @@ pub fn why_lost(task: &TaskView) -> Option<String> {
     Some(format!("it may have run before a restore or a recovery, and cannot run any more: {why}"))
 }
 
+/// Returns the reason why a task is held, if it is.
+#[must_use]
+pub fn reason(task: &TaskDetails) -> Option<&'static str> {
+    task.is_held.then_some(if task.definition.options.undoes_step { HELD_UNDO } else { HELD })
+}
+
 /// The state of a held task, in words.
-pub const HELD: &str = "held: it may have run before a restore or a recovery";
+const HELD: &str = "held: it may have run before a restore or a recovery";
+
+/// The same for the undo task of a step.
+const HELD_UNDO: &str = "held: the task that it undoes may have gone on before a restore or a recovery";
 
 /// The number of tasks in one command. A longer step would delay heartbeats.
 const DECIDED_AT_ONCE: usize = 256;

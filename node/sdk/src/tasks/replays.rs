@@ -27,6 +27,15 @@ pub enum Choice {
     Found,
 }
 
+/// The differences between replays and their dead tasks.
+#[derive(Clone, Debug, Default)]
+pub struct Changes {
+    /// The amounts that replace the resources with these names. Zero removes one.
+    pub amounts: BTreeMap<String, u64>,
+    /// The first step that runs again, whatever its outcome was.
+    pub from_step: Option<String>,
+}
+
 /// The result of replaying one dead task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replay {
@@ -42,16 +51,14 @@ pub enum Replay {
 
 /// Replays tasks, and returns the result for each. None is replayed unless each is dead, or a cancelled replay or undo
 /// task of a step.
-///
-/// `amounts` replace the resources with these names, and zero removes one.
 pub async fn replay(
     client: &Client,
     tasks: &[TaskId],
     choice: Choice,
-    amounts: &BTreeMap<String, u64>,
+    changes: &Changes,
 ) -> Result<BTreeMap<TaskId, Replay>, Error> {
     let tasks = oldest_lines_first(client, tasks).await?;
-    let mut replays = Replays { client, amounts, gathered: Vec::new(), done: BTreeMap::new() };
+    let mut replays = Replays { client, changes, gathered: Vec::new(), done: BTreeMap::new() };
     while replays.done.len() < tasks.len() {
         let rest = &tasks[replays.done.len()..];
         for (&task, known) in rest.iter().zip(details::page(client, rest, TaskPart::Input).await?) {
@@ -76,7 +83,7 @@ async fn oldest_lines_first(client: &Client, tasks: &[TaskId]) -> Result<Vec<Tas
 /// Replays that are submitted together where possible.
 struct Replays<'a> {
     client: &'a Client,
-    amounts: &'a BTreeMap<String, u64>,
+    changes: &'a Changes,
     gathered: Vec<(TaskId, TaskDefinition)>,
     done: BTreeMap<TaskId, Replay>,
 }
@@ -91,7 +98,8 @@ impl Replays<'_> {
             return Ok(());
         }
         let mut replay = dead.definition.into_replay(dead.task);
-        self.amounts.iter().for_each(|(name, amount)| replay.options.resources.set(name, *amount));
+        replay.options.from_step.clone_from(&self.changes.from_step);
+        self.changes.amounts.iter().for_each(|(name, amount)| replay.options.resources.set(name, *amount));
         if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
             let (after, lacking) = self.successors(&after).await?;
             let is_obstacle = |need: &TaskId| match choice {

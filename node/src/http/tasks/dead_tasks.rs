@@ -13,7 +13,7 @@ use protocol::state::{Submitted, TaskLimits};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::dead_tasks::{DeadTasks, find};
-use sdk::tasks::replays::{self, Choice, Replay};
+use sdk::tasks::replays::{self, Changes, Choice, Replay};
 
 use super::task::{parsed, task_id};
 use crate::http::HttpState;
@@ -35,7 +35,8 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     if choice == Choice::Found && !admission::name_prefix().is_empty() {
         dead = state.answer(under_own_limits(&client, &dead)).await?;
     }
-    let results = state.answer(replays::replay(&client, &dead, choice, &wanted.resources)).await?;
+    let changes = Changes { amounts: wanted.resources, from_step: wanted.from_step };
+    let results = state.answer(replays::replay(&client, &dead, choice, &changes)).await?;
     let mut answer = ReplayedTasks::default();
     let mut new = Vec::new();
     for task in dead {
@@ -59,8 +60,9 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
 async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<DroppedTasks> {
     let client = state.client(&headers);
     let wanted = wanted_tasks(body)?;
-    if !wanted.resources.is_empty() {
-        return Err(Diagnostic::new(Code::Usage, "`resources` is only for a replay; it does not choose tasks"));
+    let resources = (!wanted.resources.is_empty()).then_some("resources");
+    if let Some(field) = resources.or(wanted.from_step.is_some().then_some("from_step")) {
+        return Err(Diagnostic::new(Code::Usage, format!("`{field}` is only for a replay; it does not choose tasks")));
     }
     let Chosen { tasks, next, .. } = chosen(&state, &client, &wanted).await?;
     let dropped = state.answer(client.drop_tasks(&tasks)).await?;

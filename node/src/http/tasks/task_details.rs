@@ -22,8 +22,8 @@ pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calen
     task.warning = details.warning.clone().filter(|_| task.is_final);
     let progress = details.progress.as_ref().filter(|(attempt, _)| task.attempt == Some(attempt.to_string()));
     task.progress = progress.map(|(_, progress)| TaskProgress::new(progress.fraction(), progress.text()));
-    if details.is_held {
-        (task.is_held, task.message) = (true, Some(held_tasks::HELD.into()));
+    if let Some(held) = held_tasks::reason(details) {
+        (task.is_held, task.message) = (true, Some(held.into()));
     }
     task.step_count = (details.steps > 0).then_some(details.steps);
     task.is_closing = details.is_closing && task.is_final;

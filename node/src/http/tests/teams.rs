@@ -82,6 +82,7 @@ const REQUESTS: &[(May, &str)] = &[
         r#"POST /v1/tasks/@running/steps/children {"fence": @fence, "name": "a", "total": 0, "first": 1,
             "tasks": [], "undo": {"kind": "$pjob"}}"#,
     ),
+    (WRITE, r#"POST /v1/tasks/$running/steps/blame {"fence": $fence, "name": "a"}"#),
     (WRITE, r#"POST /v1/tasks/$waiting/steps/skip {"name": "a"}"#),
     (WRITE, r#"POST /v1/tasks/$waiting/signals/a {"value": "yes"}"#),
     (WRITE, r#"POST /v1/workers {"kinds": ["@pjob", "$pjob"]}"#),

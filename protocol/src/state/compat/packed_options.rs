@@ -115,6 +115,11 @@ impl PackedOptions {
         self.numbered()?.resumes.as_deref()
     }
 
+    /// Returns [`Options::from_step`] without unpacking the list.
+    pub(crate) fn first_step(&self) -> Option<&str> {
+        self.numbered()?.from_step.as_deref()
+    }
+
     /// Returns [`Options::is_child`] without unpacking the list.
     pub(crate) fn is_child(&self) -> bool {
         self.numbered().is_some_and(|options| options.is_child)
@@ -135,7 +140,7 @@ impl PackedOptions {
         self.numbered().is_some_and(|options| {
             let has_keys =
                 options.resumes.is_some() || options.child_key.is_some() || options.replayed_schedule.is_some();
-            has_keys || options.has_steps || options.is_child || options.undoes_step
+            has_keys || options.key_round > 0 || options.has_steps || options.is_child || options.undoes_step
         })
     }
 

@@ -367,8 +367,8 @@ impl Tasks {
             self.begin_stop((id, grant), ender.process(), ClusterTime::NEVER, step);
         }
         self.begin_closing(id, has_result);
-        self.retire_child_key(id);
         self.transit(id, state);
+        self.retire_keys(id, step.time);
         let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
         step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
         if self.stopping.has(id) {

@@ -82,7 +82,7 @@ numbered! {
         /// True if an attempt has changed a step of it, or if it has taken steps over. Otherwise an attempt need not
         /// read any. The state sets it.
         23, V8 => pub has_steps: bool,
-        /// The task whose keys its steps have, if it is a replay that goes on where that one stopped. The state sets it.
+        /// The task whose keys its steps have, if it replays that one or has its retired once key. The state sets it.
         24, V8 => pub resumes: Option<Box<Resumed>>,
         /// True if a step of its parent owns its job. The state sets it.
         25, V8 => pub is_child: bool,
@@ -92,6 +92,11 @@ numbered! {
         27, V8 => pub undoes_step: bool,
         /// The schedule whose run it replays, directly or through other replays. The state sets it.
         28, V8 => pub replayed_schedule: Option<String>,
+        /// The first step that a replay runs again, whatever its outcome was. The state does not store it.
+        29, V9 => pub from_step: Option<String>,
+        /// The number of earlier tasks with its once key whose steps were undone. The keys of its steps include it.
+        /// The state sets it.
+        30, V9 => pub key_round: u32,
     }
 }
 
@@ -122,6 +127,7 @@ impl TaskDefinition {
             child_key: None,
             undoes_step: false,
             replayed_schedule: None,
+            key_round: 0,
             ..self.options
         };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
@@ -149,6 +155,7 @@ impl TaskDefinition {
         self.plan.limits.check()?;
         let options = PackedOptions::from(self.options.clone());
         check_no_claims(&options)?;
+        require(self.options.from_step.is_none() || self.options.replay_of.is_some(), RefusalCode::CLAIMED_STEPS, 0)?;
         check_survival(self.options.survive_outage, &self.spec, Some(&self.plan))?;
         options.check()
     }
@@ -177,7 +184,11 @@ impl Options {
         if self.survive_outage > MAX_OUTAGE {
             return Err(Refusal::new(RefusalCode::LONG_OUTAGE).into());
         }
-        self.schedule.iter().chain(&self.replayed_schedule).try_for_each(|name| check_size(name.len(), MAX_KIND))
+        self.schedule
+            .iter()
+            .chain(&self.replayed_schedule)
+            .chain(&self.from_step)
+            .try_for_each(|name| check_size(name.len(), MAX_KIND))
     }
 }
 

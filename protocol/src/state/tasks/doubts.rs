@@ -1,7 +1,10 @@
-//! Doubts: the work that may run at most once, and that a lost cluster may have done after its last known write.
+//! Doubts: the irreversible work that a lost cluster may have done, or made needless, after its last known write.
 //!
 //! A restoration or a recovery records them. A pending task in doubt is **held**: it is in no queue of the master and in
 //! no line of a limit, until an operator releases or drops it. Its plan goes on meanwhile.
+//!
+//! Tasks that run at most once are in doubt themselves. Any other task may be a workflow that has gone on, which is the
+//! subject of `inherited`.
 //!
 //! # Invariants
 //!
@@ -11,6 +14,8 @@
 //! * A purge passes over a held task, because it would free the once key of work that may be done.
 //! * A released task does not end with the session of its submitter, because no session outlasts its cluster.
 //! * Only a state of [`Version::V8`](crate::version::Version::V8) or later has doubts.
+
+mod inherited;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -65,6 +70,10 @@ pub(in crate::state) enum Doubt {
     Undo,
     /// The replay of an ended task, or the retry of a member of a job. It is held when it is submitted.
     Replay,
+    /// The further steps of this task and of all earlier ones. One record serves for any number of tasks.
+    AllSteps,
+    /// The steps of a task that repeats one whose steps are in doubt.
+    Steps,
 }
 
 /// All doubts about tasks.
@@ -127,9 +136,12 @@ impl Doubts {
         self.remove(Doubt::Undo, task);
     }
 
-    /// Removes the doubt about the replay of a task whose record is gone.
+    /// Removes the doubts about a task whose record is gone.
     pub(super) fn forget(&mut self, task: TaskId) {
-        self.remove(Doubt::Replay, task);
+        if !self.all.is_empty() {
+            self.remove(Doubt::Replay, task);
+            self.remove(Doubt::Steps, task);
+        }
     }
 
     fn remove(&mut self, doubt: Doubt, task: TaskId) -> bool {
@@ -159,7 +171,8 @@ impl Tasks {
         };
         let record = stored.record();
         let is_replayed = doubt == Doubt::Replay && self.once.contains_key(&*replay_key(&record.spec().kind, id));
-        (record.spec().delivery == Delivery::AtMostOnce && !is_replayed).then_some(doubt)
+        let is_due_undo = doubt == Doubt::Start && record.options.undoes_step() && !self.workflows.has_standing(id);
+        (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(doubt)
     }
 
     /// Records a doubt. Returns false if it is known, or does not fit the task.
@@ -171,6 +184,8 @@ impl Tasks {
             Doubt::Attempt => self.stage(id) == Some(TaskStage::Assigned),
             Doubt::Undo => self.has_undo_records(id),
             Doubt::Replay => self.is_repeatable(id),
+            Doubt::AllSteps => id <= self.last_id,
+            Doubt::Steps => self.stage(id).is_some(),
         };
         if !fits || self.doubts.all.insert((doubt, id)).is_some() {
             return false;

@@ -210,6 +210,7 @@ impl Tasks {
         for (place, options) in options {
             definition::check_no_claims(options)?;
             definition::check_survival(options.survive_outage(), &specs[*place as usize], plans.get(place))?;
+            options.first_step().map_or(Ok(()), |name| self.check_first_step(&specs[*place as usize], name))?;
         }
         let fresh = self.weight_of(submission);
         if !share.has_room(fresh) {
@@ -425,8 +426,7 @@ impl Tasks {
         self.inherit_depth(&spec.kind, &mut options);
         let replayed_member = self.inherit_member(&spec, &mut options);
         self.inherit_steps(id, &spec, &mut options);
-        let is_in_doubt =
-            !options.is_empty() && options.unpack().replay_of.is_some_and(|dead| self.doubts.has(Doubt::Replay, dead));
+        let doubt = self.doubt_of_new(&spec, &options);
         let mut record = Record::new(id, &spec, options, step.grant(), step.time);
         record.seal(&mut self.digest);
         step.changes.push(ClusterChange::Submitted(id));
@@ -441,8 +441,8 @@ impl Tasks {
             self.plan(id, plan, step.time);
             self.add_limits(id, &plan.limits, spec.priority);
         }
-        if is_in_doubt {
-            self.add_doubt(id, Doubt::Start);
+        if let Some(doubt) = doubt {
+            self.add_doubt(id, doubt);
         }
         if let Some(member) = replayed_member {
             self.adopt_replay(&member, id);

@@ -222,7 +222,8 @@ impl Tasks {
             let key = TaskLimits { one_per: self.permits.named_by(id).one_per, ..TaskLimits::default() };
             self.add_limits(by, &key, undo.spec.priority);
         }
-        if self.doubts.has(Doubt::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce {
+        let may_have_run = self.doubts.has(Doubt::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce;
+        if may_have_run || (undo.options.undoes_step && self.is_inherited(id)) {
             self.add_doubt(by, Doubt::Start);
         }
         if !self.has_undo_records(id) {

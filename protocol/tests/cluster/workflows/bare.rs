@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::state::{
-    Answer, ClusterChange, Command, Counted, JobTask, MasterCommand, NewChildren, Operation, Outcome, Purge, Query,
-    RefusalCode, Refused, ReleaseCause, ScheduleDefinition, ScheduleOperation, Stalls, State, StepAction, StepOutcome,
-    StepRecord, Suspension, TaskFilter, Timing, When,
+    Answer, ClusterChange, Command, Counted, Delivery, HeldQuery, JobTask, MasterCommand, NewChildren, Operation,
+    Outcome, Purge, Query, RefusalCode, Refused, ReleaseCause, ScheduleDefinition, ScheduleOperation, Stalls, State,
+    StepAction, StepOutcome, StepRecord, Suspension, TaskFilter, Timing, When,
 };
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Seq, SessionId, TaskId, UnixTime};
 
 use super::laws::{Laws, records};
 use super::programs::{COUNTER, KIND, LIMIT, failure, set_limit, store, store_error, undo_task, undone_step, workflow};
-use crate::bare_state::{BareState, restored};
+use crate::bare_state::{BareState, restored, successor};
 use crate::checks::dates::content;
 use crate::checks::hooks::details;
 use crate::jobs::laws::definition;
@@ -39,6 +39,15 @@ impl Player for BareWorkflows {
         let words = Words::of(line);
         match words.plain[0] {
             "advance" => self.advance(time(words.plain[1])),
+            "succeed" => {
+                self.state = successor(&self.state);
+                self.laws.succeed();
+                (self.client, self.seq) = (register(&mut self.state), Seq(0));
+            }
+            "held" => {
+                let count: u64 = content(self.state.query(&Query::Held(HeldQuery::Count(String::new()))));
+                self.told.push(count.to_string());
+            }
             "show" => self.show(task_in(&words)),
             "key" => {
                 let child = definition(&self.state, task_in(&words)).expect("the task has a record");
@@ -74,7 +83,7 @@ impl BareWorkflows {
         let mut bare = BareState::new(&Words::of("state"));
         bare.run(&format!("open 1 kind={KIND} ttl=86400s"));
         bare.execute(set_limit(1));
-        let client = content(bare.apply(&Command::Register { ttl: Duration::from_secs(3600) }));
+        let client = register(&mut bare.state);
         let (fences, told, lines) = (BTreeMap::new(), Vec::new(), Vec::new());
         Self { state: bare.state, laws: Laws::default(), client, seq: Seq(0), fences, told, lines }
     }
@@ -144,7 +153,9 @@ impl BareWorkflows {
             }
             "replay" => {
                 let dead = definition(&self.state, task_in(words)).expect("the task has a record");
-                Operation::submit(vec![dead.into_replay(task_in(words))])
+                let mut replay = dead.into_replay(task_in(words));
+                replay.options.from_step = words.named.get("from").map(|name| (*name).to_owned());
+                Operation::submit(vec![replay])
             }
             _ => Operation::Step { task: task_in(words), name: words.plain[2].to_owned(), action: self.action(words) },
         };
@@ -161,10 +172,15 @@ impl BareWorkflows {
             "sleep" => StepAction::Sleep { fence, until: When::In(time(words.plain[3])) },
             "await" => StepAction::AwaitSignal { fence, until: When::In(time(words.plain[3])) },
             "signal" => StepAction::Signal(words.plain[3].to_owned().into()),
+            "blame" => StepAction::Blame { fence },
             "skip" => StepAction::Skip,
             "children" => {
                 let total = words.number("total", 1);
-                let tasks = vec![JobTask::new(workflow("child"), ""); words.number("count", total) as usize];
+                let mut child = workflow("child");
+                if words.plain.contains(&"once") {
+                    (child.spec.delivery, child.spec.retries) = (Delivery::AtMostOnce, 0);
+                }
+                let tasks = vec![JobTask::new(child, ""); words.number("count", total) as usize];
                 let mut part = NewChildren::new(total, words.number("first", 1), tasks);
                 part.undo = words.plain.contains(&"undo").then_some(undo);
                 StepAction::Children { fence, part: Box::new(part) }
@@ -185,6 +201,8 @@ impl BareWorkflows {
         facts.extend(found.awaited_step.map(|step| format!("sleeps for {}", step.name)));
         facts.extend(found.is_closing.then(|| "closing".to_owned()));
         facts.extend(found.definition.options.resumes.map(|first| format!("has the keys of {}", first.task)));
+        let round = found.definition.options.key_round;
+        facts.extend((round > 0).then(|| format!("in round {round}")));
         self.told.push(facts.join(", "));
         let mut steps = records(&self.state, task);
         steps.sort_by_key(|step| step.number);
@@ -192,10 +210,15 @@ impl BareWorkflows {
     }
 }
 
+fn register(state: &mut State) -> SessionId {
+    content(state.apply(state.time(), &Command::Register { ttl: Duration::from_secs(3600) }, &mut Vec::new()))
+}
+
 fn submission(words: &Words) -> Operation {
     let mut task = workflow("root");
     task.spec.retries = words.number("retries", 2) as u32;
     task.spec.keep = words.named.get("keep").map_or(task.spec.keep, |text| time(text));
+    task.spec.once_key = words.named.get("key").map(|key| (*key).to_owned());
     task.plan.deadline = words.named.get("deadline").map(|text| When::In(time(text)));
     task.plan.limits.names.extend(words.plain.contains(&"limited").then(|| LIMIT.to_owned()));
     task.plan.limits.one_per = words.named.get("one-per").map(|key| (*key).to_owned());
@@ -220,6 +243,8 @@ fn answer_in_words(answer: &Answer) -> Option<String> {
             RefusalCode::SIGNAL_DIFFERS => "the signal has another value".into(),
             RefusalCode::SIGNAL_LATE => "the wait has timed out".into(),
             RefusalCode::REPLAYED_CHILD => "it is a child".into(),
+            RefusalCode::REPLAYED_STEP => "it has not come to that step".into(),
+            RefusalCode::REPLAYED_UNDONE => "its steps are undone".into(),
             other => format!("code {other}"),
         },
         Answer::Refused(why) => why.to_string(),

@@ -7,6 +7,7 @@ use protocol::client::Work;
 use protocol::state::{Operation, StepAction, TaskStage, When};
 use protocol::version::Version;
 
+use super::laws::records;
 use super::programs::{Action, KIND, Program, draw_workflow, set_limit};
 use crate::jobs::laws::definition;
 use crate::world::World;
@@ -15,7 +16,7 @@ impl World {
     /// Draws the next call of a process, unless many are pending.
     pub(super) fn draw_workflow_call(&mut self, at: usize) {
         let pending = self.workflows.requests.values().filter(|it| it.at == at && it.fence.is_none()).count();
-        if !self.is_stormy() || self.check.oracle.version() < Version::V8 || pending >= CALLS_MAX {
+        if !self.is_stormy() || self.check.oracle.version() < Version::V9 || pending >= CALLS_MAX {
             return;
         }
         let has_room = self.laws().open.len() < OPEN_MAX;
@@ -36,6 +37,7 @@ impl World {
         if self.dice.happens(150) {
             task.plan.deadline = Some(When::In(Duration::from_millis(self.dice.between(50, 3_000))));
         }
+        task.spec.once_key = self.dice.happens(300).then(|| format!("order-{}", self.dice.between(1, 4)));
         Operation::submit(vec![task])
     }
 
@@ -47,7 +49,10 @@ impl World {
         let dead: Vec<TaskId> = recent.filter(is_dead).collect();
         let id = (!dead.is_empty()).then(|| self.dice.pick(&dead))?;
         let task = definition(state, id).filter(|task| task.spec.kind == KIND)?;
-        Some(Operation::submit(vec![task.into_replay(id)]))
+        let (mut replay, mut steps) = (task.into_replay(id), records(state, id));
+        steps.retain(|_| self.dice.happens(100));
+        replay.options.from_step = steps.pop().map(|step| step.name);
+        Some(Operation::submit(vec![replay]))
     }
 
     /// Draws a signal or a skip for any wait of a program, so it may be early, late or different.

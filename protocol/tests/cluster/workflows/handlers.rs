@@ -112,6 +112,9 @@ impl World {
     pub(super) fn end_code(&mut self, fence: Fence) {
         let Some(Ok(position)) = self.running_handler(fence).map(|handler| handler.advance(fence)) else { return };
         if self.is_unlucky(80) {
+            let blame =
+                Operation::Step { task: position.task, name: position.step.name, action: StepAction::Blame { fence } };
+            self.call_for_workflow(position.at, None, Work::Write(blame));
             return self.end_handler(fence, failure(true));
         }
         let action = if self.is_unlucky(80) { store_error(fence) } else { store(fence, fence.to_string()) };

@@ -1,4 +1,4 @@
-//! The laws of workflows (W1 to W13). They follow the log, and compare the state with `model` after each command.
+//! The laws of workflows (W1 to W15). They follow the log, and compare the state with `model` after each command.
 //!
 //! The work of a task is **over** when it has ended and stopped, its steps are undone, and the work of its children is
 //! over.
@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::state::bounds::STEP_PAUSE;
 use protocol::state::{
-    Answer, ClusterChange, Command, Counted, JobQuery, JobRef, LimitView, Operation, Query, Refused, State, StepAction,
-    StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskStage,
+    Answer, ClusterChange, Command, Counted, Delivery, JobQuery, JobRef, LimitView, Operation, Query, Refused, State,
+    StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskStage,
 };
 use protocol::{ClusterTime, Fence, TaskId};
 
@@ -27,6 +27,8 @@ pub struct Laws {
     pub open: BTreeSet<TaskId>,
     /// The tasks that have ended during an attempt, and so with their keys.
     ended_with_key: BTreeSet<TaskId>,
+    /// The tasks that may have gone on in a lost cluster, with their replays and descendants.
+    inherited: BTreeSet<TaskId>,
     /// The children at each place, oldest first.
     places: BTreeMap<Place, Vec<TaskId>>,
     /// The names of the jobs of steps.
@@ -83,6 +85,11 @@ impl Laws {
         require(is_once, || format!("W1 {found} effects have counted, and the stored steps have {}", self.effects))
     }
 
+    /// Follows a restoration.
+    pub fn succeed(&mut self) {
+        self.inherited.extend(self.tasks.keys());
+    }
+
     /// Checks that a handler gets no other outcome than the one that the log has decided.
     pub fn may_see(&self, id: TaskId, record: &StepRecord) -> Verdict {
         let step = &self.tasks[&id].steps[&record.name];
@@ -112,7 +119,7 @@ impl Laws {
     /// Returns true if the change is about one of these tasks.
     fn follow_change(&mut self, command: &Command, change: &ClusterChange, state: &State) -> Result<bool, String> {
         let id = match change {
-            ClusterChange::Submitted(id) => return self.add(*id, state),
+            ClusterChange::Submitted(id) => return self.add(*id, command, state),
             ClusterChange::Assigned(task) => task.id,
             ClusterChange::Pending { attempt, .. } => attempt.task,
             ClusterChange::Stopping(stopping) => stopping.attempt.task,
@@ -130,6 +137,7 @@ impl Laws {
             ClusterChange::Assigned(granted) => {
                 require(task.sleeps_for().is_none(), || format!("W4 {id} was granted while it slept"))?;
                 require(!is_orphan, || format!("W8 {id} was granted after the end of its parent"))?;
+                task.blamed.clear();
                 self.woken += u64::from(task.awaits.take().is_some());
                 (task.fence, task.is_paused) = (granted.assigned.map(|grant| grant.fence), false);
             }
@@ -146,7 +154,7 @@ impl Laws {
     }
 
     /// Adds a new task. Returns false if it is neither a workflow nor the undo task of a step.
-    fn add(&mut self, id: TaskId, state: &State) -> Result<bool, String> {
+    fn add(&mut self, id: TaskId, command: &Command, state: &State) -> Result<bool, String> {
         let found = definition(state, id).ok_or("I4 a new task has no record")?;
         let options = &found.options;
         if let Some((owner, name)) = undone_step(options) {
@@ -155,13 +163,27 @@ impl Laws {
             return Ok(false);
         }
         let dead = options.replay_of.filter(|dead| state.task_stage(*dead).is_some());
-        let task = dead.map_or_else(|| Ok(Task::default()), |dead| self.replay(dead))?;
+        let task = dead.map_or_else(|| Ok(Task::default()), |dead| self.replay(dead, command))?;
         let resumes = options.resumes.as_ref().map(|first| first.task);
-        require(resumes == task.resumes, || format!("W9 {id} has the keys of {resumes:?}, not {:?}", task.resumes))?;
+        let is_keyed = options.replay_of.is_none() && found.spec.once_key.is_some();
+        require(is_keyed || resumes == task.resumes, || {
+            format!("W9 {id} has the keys of {resumes:?}, not {:?}", task.resumes)
+        })?;
         let parent = options.parent.filter(|_| options.is_child).map(|parent| parent.task);
-        let key = options.child_key.as_ref().map(|key| key.text(""));
+        let once_key = options.resumes.as_ref().map_or(&found.spec.once_key, |first| &first.once_key);
+        let root_key = once_key.as_ref().map(|key| format!("{key} {}", options.key_round));
+        let undone = self.tasks.iter().find(|(_, other)| is_keyed && other.key == root_key && other.is_undone());
+        require(undone.is_none(), || format!("W14 {id} has the keys of the undone {undone:?}"))?;
+        let key = options.child_key.as_ref().map(|key| key.text("")).or(root_key);
+        let owner = undone_step(options).map(|(owner, _)| owner);
+        if parent.or(owner).or(dead).is_some_and(|origin| self.inherited.contains(&origin)) {
+            self.inherited.insert(id);
+            let is_irreversible = owner.is_some() || found.spec.delivery == Delivery::AtMostOnce;
+            let is_held = details(state, id).is_some_and(|it| it.is_held);
+            require(is_held == is_irreversible, || format!("W15 {id} is held: {is_held}"))?;
+        }
         let schedule = options.schedule.clone().or_else(|| self.tasks.get(&dead?)?.schedule.clone());
-        self.tasks.insert(id, Task { parent, key, schedule, limits: found.plan.limits.clone(), ..task });
+        self.tasks.insert(id, Task { parent, key, resumes, schedule, limits: found.plan.limits.clone(), ..task });
         self.open.insert(id);
         if dead.is_some() {
             self.compare_steps(id, state).map_err(|why| format!("W9 a replay has other steps: {why}"))?;
@@ -169,10 +191,16 @@ impl Laws {
         Ok(true)
     }
 
-    fn replay(&mut self, dead: TaskId) -> Result<Task, String> {
+    fn replay(&mut self, dead: TaskId, command: &Command) -> Result<Task, String> {
         let task = self.tasks.get_mut(&dead).expect("only workflows are replayed");
         require(task.parent.is_none(), || format!("W9 the child {dead} was replayed"))?;
-        Ok(task.replay(dead))
+        let from_step = match command {
+            Command::Client { operation: Operation::SubmitWith { options, .. }, .. } => {
+                options.values().find_map(|options| options.unpack().from_step)
+            }
+            _ => None,
+        };
+        Ok(task.replay(dead, from_step.as_deref()))
     }
 
     /// Checks that an undo task is the next one of its task, and runs alone in its tree (W7, W8).
@@ -249,9 +277,12 @@ impl Laws {
             let place =
                 Place { first_root, parent_key: self.tasks[&id].key.clone(), step: name.to_owned(), number, input };
             let (key, earlier) = (&self.tasks[&child].key, self.places.entry(place).or_default());
-            let undone = earlier.iter().find(|it| self.tasks[*it].is_undone() && self.tasks[*it].key == *key);
+            let undone_with = |key: &Option<String>| {
+                earlier.iter().find(|it| self.tasks[*it].is_undone() && self.tasks[*it].key == *key)
+            };
+            let undone = undone_with(key);
             require(undone.is_none(), || format!("W12 {child} has the key of the undone {undone:?}"))?;
-            let kept = earlier.last().filter(|it| !self.tasks[*it].is_undone());
+            let kept = earlier.last().filter(|it| undone_with(&self.tasks[*it].key).is_none());
             require(kept.is_none_or(|it| self.tasks[it].key == *key), || {
                 format!("W12 {child} lacks the key of {kept:?}")
             })?;
@@ -327,7 +358,7 @@ impl Laws {
         require(awaited == task.sleeps_for(), || format!("W4 {id} sleeps for {awaited:?}: {task:?}"))?;
         let is_queued = state.is_queued(id);
         let may_be_absent = task.fence.is_some() || task.stopping.is_some() || !task.limits.is_empty();
-        let is_right = if awaited.is_some() { !is_queued } else { is_queued || may_be_absent };
+        let is_right = if awaited.is_some() || found.is_held { !is_queued } else { is_queued || may_be_absent };
         require(is_right, || format!("W4 the master has {id}: {is_queued}, for {task:?}"))
     }
 

@@ -19,6 +19,10 @@ pub struct Task {
     /// The retries that it has used since its last step.
     pub failures: u32,
     pub steps: BTreeMap<String, Step>,
+    /// The names of the steps in their order. An early signal moves to the end when an attempt comes to it.
+    pub path: Vec<String>,
+    /// The names of the steps that its last attempt has blamed.
+    pub blamed: Vec<String>,
     /// The names of the steps whose undo tasks are not submitted, by their numbers.
     pub undos: BTreeMap<u32, String>,
     /// The last undo task that was submitted.
@@ -31,7 +35,7 @@ pub struct Task {
     /// The task whose keys its steps have, if that is another one.
     pub resumes: Option<TaskId>,
     pub limits: TaskLimits,
-    /// Its once key, if it is a child.
+    /// The source of the keys of its steps, if it is a child or if its line has a once key.
     pub key: Option<String>,
 }
 
@@ -43,6 +47,9 @@ pub struct Step {
     /// False if only a client has named it.
     has_begun: bool,
     has_undo: bool,
+    is_taken_over: bool,
+    /// True if its task has ended before it.
+    is_cut_short: bool,
     pub outcome: Option<StepOutcome>,
     pub until: Option<ClusterTime>,
     /// The number of all its children, unless a replay has taken them over.
@@ -71,6 +78,7 @@ impl Task {
             StepAction::Children { fence, part } => self.begin_children(name, *fence, part)?,
             StepAction::Signal(value) => self.signal(name, StepOutcome::Value(value.clone()), now)?,
             StepAction::Skip => self.skip(name)?,
+            StepAction::Blame { fence } => self.blame(name, *fence)?,
             other => panic!("no simulated client sends {other:?}"),
         }
         Some(0)
@@ -96,24 +104,31 @@ impl Task {
     pub fn finish(&mut self, stage: TaskStage) {
         (self.end, self.fence, self.is_paused) = (Some(stage), None, false);
         self.awaits = None;
+        self.steps.values_mut().for_each(|step| step.is_cut_short = step.outcome.is_none());
         if stage == TaskStage::Done {
             self.undos.clear();
         }
     }
 
     /// Returns the replay of this task, which has this id. The children pass to the replay.
-    pub fn replay(&mut self, id: TaskId) -> Self {
+    pub fn replay(&mut self, id: TaskId, from_step: Option<&str>) -> Self {
         if matches!(self.end, None | Some(TaskStage::Done)) || self.steps.values().any(|step| step.has_undo) {
             return Self::default();
         }
-        let mut kept: Vec<(&String, &mut Step)> = self.steps.iter_mut().filter(|it| it.1.is_successful()).collect();
-        kept.sort_by_key(|it| it.1.number);
-        let mut steps = BTreeMap::new();
-        for (number, (name, step)) in (1..).zip(kept) {
-            let (total, children) = (step.total.take(), std::mem::take(&mut step.children));
-            steps.insert(name.clone(), Step { number, total, children, ..step.clone() });
+        let begun: Vec<&String> = self.path.iter().filter(|name| self.steps[*name].has_begun).collect();
+        let repeated: Vec<_> = begun.iter().copied().skip_while(|name| Some(name.as_str()) != from_step).collect();
+        let mut replay = Self { resumes: self.resumes.or(Some(id)), ..Self::default() };
+        for name in self.path.iter().filter(|name| !repeated.contains(name)) {
+            let step = self.steps.get_mut(name).expect("the path names steps");
+            let is_decision = (step.is_taken_over || begun.last() != Some(&name)) && !self.blamed.contains(name);
+            if step.is_kept(is_decision) {
+                replay.path.push(name.clone());
+                let (total, children) = (step.total.take(), std::mem::take(&mut step.children));
+                let (number, is_taken_over) = (replay.path.len() as u32, step.has_begun);
+                replay.steps.insert(name.clone(), Step { number, total, children, is_taken_over, ..step.clone() });
+            }
         }
-        Self { steps, resumes: self.resumes.or(Some(id)), ..Self::default() }
+        replay
     }
 
     /// Returns the name of the step until whose end it sleeps.
@@ -147,6 +162,10 @@ impl Task {
         if self.fence != Some(fence) {
             return None;
         }
+        if !self.step(name, kind).has_begun {
+            self.path.retain(|known| known != name);
+            self.path.push(name.to_owned());
+        }
         let step = self.step(name, kind);
         if !step.has_begun && step.kind != kind {
             // A skip also ends the wait for a signal. Otherwise the record of a client gives way.
@@ -159,7 +178,17 @@ impl Task {
     /// Returns the step with this name, or a new one of this kind.
     fn step(&mut self, name: &str, kind: StepKind) -> &mut Step {
         let number = self.steps.len() as u32 + 1;
-        self.steps.entry(name.to_owned()).or_insert_with(|| Step::new(kind, number))
+        self.steps.entry(name.to_owned()).or_insert_with(|| {
+            self.path.push(name.to_owned());
+            Step::new(kind, number)
+        })
+    }
+
+    fn blame(&mut self, name: &str, fence: Fence) -> Option<()> {
+        let kind = self.steps.get(name).filter(|step| step.has_begun).map_or(StepKind::Run, |step| step.kind);
+        self.reach(name, fence, kind)?.has_begun = true;
+        self.blamed.push(name.to_owned());
+        Some(())
     }
 
     fn add_undo(&mut self, name: &str) {
@@ -232,7 +261,18 @@ impl Task {
 impl Step {
     fn new(kind: StepKind, number: u32) -> Self {
         let children = Vec::new();
-        Self { kind, number, has_begun: false, has_undo: false, outcome: None, until: None, total: None, children }
+        Self {
+            kind,
+            number,
+            has_begun: false,
+            has_undo: false,
+            is_taken_over: false,
+            is_cut_short: false,
+            outcome: None,
+            until: None,
+            total: None,
+            children,
+        }
     }
 
     /// Returns true if it is a wait that has not ended, although its time has come.
@@ -257,12 +297,14 @@ impl Step {
         }
     }
 
-    fn is_successful(&self) -> bool {
+    fn is_kept(&self, is_decision: bool) -> bool {
         match self.outcome {
+            None => false,
             Some(StepOutcome::Value(_)) => true,
-            Some(StepOutcome::Elapsed) => self.kind == StepKind::Sleep,
-            Some(StepOutcome::Joined { failed: 0 }) => self.total.is_some(),
-            _ => false,
+            Some(StepOutcome::Joined { failed }) => {
+                self.total.is_some() && (failed == 0 || (is_decision && !self.is_cut_short))
+            }
+            Some(_) => self.kind == StepKind::Sleep || is_decision,
         }
     }
 }

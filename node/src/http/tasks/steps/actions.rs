@@ -30,6 +30,7 @@ pub(super) struct Report {
     #[serde(default)]
     effects: Vec<Box<RawValue>>,
     error: Option<String>,
+    pub(super) error_detail: Option<String>,
     took_ms: Option<u64>,
 }
 
@@ -40,7 +41,14 @@ pub(super) fn store(report: Report) -> Result<StepAction, Diagnostic> {
         if report.output.is_some() || !report.effects.is_empty() {
             return Err(invalid("a step with an `error` can have no `output` and no `effects`"));
         }
-        return Ok(StepAction::Fail { fence, message: truncated(error, ERROR_MAX), took });
+        let message = truncated(error, ERROR_MAX);
+        return Ok(match report.error_detail {
+            Some(detail) => StepAction::FailWithDetail { fence, message, detail, took },
+            None => StepAction::Fail { fence, message, took },
+        });
+    }
+    if report.error_detail.is_some() {
+        return Err(invalid("an `error_detail` needs an `error`"));
     }
     let effects = Effects::default();
     gather(&report.effects, &effects).map_err(|why| invalid(why.message()))?;
@@ -100,7 +108,7 @@ mod tests {
     fn every_field_of_the_request_is_read() {
         let all = json!({
             "fence": 7, "name": "a", "output": "b", "output_encoding": "utf-8", "effects": [{ "add": "c" }],
-            "error": "d", "took_ms": 1,
+            "error": "d", "error_detail": "e", "took_ms": 1,
         });
         let sent = serde_json::to_vec(&serde_json::from_value::<StoreStep>(all).unwrap()).unwrap();
         let report: Report = serde_json::from_slice(&sent).unwrap();

@@ -13,10 +13,12 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
 use api::tasks::steps;
 use api::types::{
-    ChangedStep, NewSignal, NewStepChildren, NewStepUndo, NewStepWait, SkipStep, Step, Steps, StepsQuery, StoreStep,
+    BlameStep, ChangedStep, NewSignal, NewStepChildren, NewStepUndo, NewStepWait, SkipStep, Step, Steps, StepsQuery,
+    StoreStep,
 };
 use axum::http::HeaderMap;
 use protocol::state::{Calendar, Operation, Query, StepAction, StepPage, StepQuery, StepRecord};
+use protocol::version::Version;
 use protocol::{Fence, TaskId};
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
@@ -33,6 +35,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(steps::LIST, list);
     routes.add(steps::UNDO, undo);
     routes.add(steps::STORE, store);
+    routes.add(steps::BLAME, blame);
     routes.add(steps::WAIT, wait);
     routes.add(steps::CHILDREN, children);
     routes.add(steps::SKIP, skip);
@@ -63,9 +66,17 @@ async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStep
 
 async fn store(state: HttpState, headers: HeaderMap, id: Name, body: Body<StoreStep>) -> Answer<ChangedStep> {
     let body = body::counted(body, &shapes::STEP_OUTCOME)?.read_as();
-    let report: Report = read(body, r#"{"fence": 7, "name": "charge", "output": "payment 42"}"#)?;
+    let mut report: Report = read(body, r#"{"fence": 7, "name": "charge", "output": "payment 42"}"#)?;
+    if report.error_detail.is_some() && !state.answer(state.client(&headers).speaks(Version::V9)).await? {
+        report.error_detail = None;
+    }
     let (name, action) = (report.name.clone(), actions::store(report)?);
     for_attempt(&state, &headers, (id, name), action).await
+}
+
+async fn blame(state: HttpState, headers: HeaderMap, id: Name, body: Body<BlameStep>) -> Answer<ChangedStep> {
+    let BlameStep { fence, name, .. } = read(body, r#"{"fence": 7, "name": "charge"}"#)?;
+    for_attempt(&state, &headers, (id, name), StepAction::Blame { fence: Fence(fence) }).await
 }
 
 async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStepWait>) -> Answer<ChangedStep> {

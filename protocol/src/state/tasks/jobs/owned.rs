@@ -76,6 +76,11 @@ impl Jobs {
         self.statuses.get(&id).is_some_and(|status| status.is_closed)
     }
 
+    /// Returns true if the end of its owner has stopped a job.
+    pub(in crate::state::tasks) fn is_cut_short(&self, id: JobId) -> bool {
+        self.statuses.get(&id).is_some_and(|status| status.stop.is_some())
+    }
+
     /// Cancels the members that have not ended.
     pub(in crate::state::tasks) fn stop_owned(&mut self, id: JobId) {
         if self.owner(id).is_some() {

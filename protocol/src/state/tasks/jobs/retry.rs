@@ -15,7 +15,7 @@ use super::{JobMembership, JobRetry, Jobs, PORTION, Retried, require};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{check_size, fitting_page};
 use crate::state::compat::{PackedOptions, replayed_task};
-use crate::state::tasks::{Doubt, Tasks};
+use crate::state::tasks::Tasks;
 use crate::state::{Options, RefusalCode, Refused, Resources, Step, TaskDefinition, TaskSpec, replay_key};
 use crate::types::{JobId, TaskId};
 
@@ -123,7 +123,7 @@ impl Tasks {
 
     fn replace_task(&mut self, key: MemberKey, mut task: TaskDefinition, step: &mut Step<'_>) {
         let ended = self.jobs.members[&key].task;
-        let is_in_doubt = self.doubts.has(Doubt::Replay, ended);
+        let doubt = self.doubt_of_replay(ended);
         let once_key = replay_key(&task.spec.kind, ended);
         if self.is_needed_outside(key) && self.is_replayable(ended) && !self.once.contains_key(once_key.as_str()) {
             // Like any replay, it takes the steps over when it is recorded.
@@ -133,8 +133,8 @@ impl Tasks {
         }
         let old = self.discard_member(key);
         let task = self.record_member(key, task, old.summary, old.source, step);
-        if is_in_doubt {
-            self.add_doubt(task, Doubt::Start);
+        if let Some(doubt) = doubt {
+            self.add_doubt(task, doubt);
         }
     }
 }

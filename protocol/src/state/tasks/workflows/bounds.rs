@@ -20,3 +20,7 @@ pub const MAX_WAIT: Duration = Duration::from_secs(366 * 24 * 3600);
 pub const SIGNAL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The time from a [pause](crate::state::Suspension::Pause) of a task to its next attempt.
 pub const STEP_PAUSE: Duration = Duration::from_secs(60);
+/// The greatest size of the detail of a step's error, in bytes.
+pub const MAX_ERROR_DETAIL: usize = 16 * 1024;
+/// The time for which the step keys of undone work are not used again, after its record has expired.
+pub const RETIRED_KEY_KEEP: Duration = Duration::from_secs(90 * 24 * 3600);

@@ -10,18 +10,20 @@
 //! # Invariants
 //!
 //! * The hash of a place never changes between releases, because other systems remember the keys.
-//! * The rounds of a line stay while one of its tasks has a record. Then they are removed in portions.
+//! * The rounds of a line stay while one of its tasks has a record, or its once key is retired. Then they are removed
+//!   in portions.
 
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
+use super::retired_keys::RetiredKeys;
 use crate::mutants::{Bug, is_on};
 use crate::state::TaskDefinition;
 use crate::state::bounds::{MAX_EXPIRED_AT_ONCE, PLAN_BYTES};
 use crate::state::digest::{Tag, fingerprint};
 use crate::state::table::{Row, Table};
 use crate::state::tasks::{Record, Tasks};
-use crate::types::{JobId, TaskId};
+use crate::types::{ClusterTime, JobId, TaskId};
 
 /// The facts from which a worker makes the once key of a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -45,10 +47,11 @@ pub(super) struct Round(pub(super) u32);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lines {
     pub(super) rounds: Table<Round>,
-    /// The replays that have a record, by their lines.
+    /// The later tasks that have a record, by their lines.
     pub(super) replays: OrdSet<(TaskId, TaskId)>,
     /// The lines that have rounds and no record.
     pub(super) discarded: OrdSet<TaskId>,
+    pub(super) retired: RetiredKeys,
 }
 
 impl ChildKey {
@@ -71,18 +74,24 @@ impl Tasks {
         let name: &str = &self.workflows.open_jobs[&(owner, job)];
         for (number, TaskDefinition { spec, options, .. }) in (first..).zip(members) {
             let place = place_of(&(&spec.payload, &spec.kind, name, number, parent.place, parent.round));
-            let round = self.workflows.lines.rounds.get(&(parent.line, place)).map_or(0, |next| next.0);
+            let round = self.workflows.lines.next_round(parent.line, place);
             options.child_key = Some(Box::new(ChildKey { place, round, ..parent }));
         }
     }
 
-    /// Begins the next round at the place of a task that ends, if it is a child whose steps are about to be undone.
-    pub(in crate::state::tasks) fn retire_child_key(&mut self, id: TaskId) {
-        if self.workflows.has_undos(id) && !is_on(Bug::ReusesUndoneKeys) {
-            let key = self.records[&id].record().options.child_key();
-            if let Some(ChildKey { line, place, round, .. }) = key {
-                self.put_round(line, place, round.saturating_add(1));
-            }
+    /// Begins the next round of the keys of a task that has just ended, if its steps are about to be undone.
+    pub(in crate::state::tasks) fn retire_keys(&mut self, id: TaskId, now: ClusterTime) {
+        if !self.workflows.has_undos(id) || is_on(Bug::ReusesUndoneKeys) {
+            return;
+        }
+        let key = self.records[&id].record().options.child_key();
+        if let Some(ChildKey { line, place, round, .. }) = key {
+            // A new task with the once key of the root may run beside its replay, and be rounds ahead.
+            let known = self.workflows.lines.next_round(line, place);
+            self.put_round(line, place, known.max(round.saturating_add(1)));
+        }
+        if let Some(root) = self.path_to_root(id).last().and_then(|root| self.records.get(&root)).cloned() {
+            self.retire_once_key(&root.record(), now);
         }
     }
 
@@ -100,6 +109,7 @@ impl Tasks {
 
     /// Takes a record that was removed out of its line.
     pub(in crate::state::tasks) fn leave_line(&mut self, record: &Record) {
+        self.retire_once_key(record, record.end().expect("only an ended task is removed"));
         let Some(first) = record.options.resumes() else { return self.review_line(record.id()) };
         self.workflows.lines.replays.remove(&(first.task, record.id()));
         self.review_line(first.task);
@@ -118,17 +128,28 @@ impl Tasks {
         }
     }
 
-    /// Begins to remove the rounds of a line, if none of its tasks has a record.
-    fn review_line(&mut self, line: TaskId) {
-        let lines = &mut self.workflows.lines;
-        let has_rounds = !lines.rounds.is_empty() && lines.first_place(line).is_some();
-        if has_rounds && !self.records.contains_key(&line) && !lines.has_replays(line) {
-            lines.discarded.insert(line);
+    /// Begins to remove the rounds of a line, if no later task can join it.
+    pub(super) fn review_line(&mut self, line: TaskId) {
+        let lines = &self.workflows.lines;
+        if lines.has_rounds(line) && !self.has_record_in(line) && !lines.retired.has_line(line) {
+            self.workflows.lines.discarded.insert(line);
         }
+    }
+
+    pub(super) fn has_record_in(&self, line: TaskId) -> bool {
+        self.records.contains_key(&line) || self.workflows.lines.has_replays(line)
     }
 }
 
 impl Lines {
+    pub(super) fn has_rounds(&self, line: TaskId) -> bool {
+        !self.rounds.is_empty() && self.first_place(line).is_some()
+    }
+
+    fn next_round(&self, line: TaskId, place: Place) -> u32 {
+        self.rounds.get(&(line, place)).map_or(0, |next| next.0)
+    }
+
     fn first_place(&self, line: TaskId) -> Option<Place> {
         self.rounds.range((line, (0, 0))..=(line, (u64::MAX, u64::MAX))).next().map(|((_, place), _)| *place)
     }
@@ -154,10 +175,15 @@ fn key_of_parent(record: &Record) -> ChildKey {
         let first = record.options.resumes().filter(|_| !is_on(Bug::RenewsChildKeys));
         let (line, given) = first.map_or(own, |first| (first.task, &first.once_key));
         let is_local = given.is_none();
-        ChildKey { line, is_local, place: place_of(&(given, is_local.then_some(line))), round: 0 }
+        ChildKey {
+            line,
+            is_local,
+            place: place_of(&(given, is_local.then_some(line))),
+            round: record.options.unpack().key_round,
+        }
     })
 }
 
-fn place_of(facts: &impl Serialize) -> Place {
+pub(super) fn place_of(facts: &impl Serialize) -> Place {
     (fingerprint(Tag::ChildKey, &(0_u64, facts)), fingerprint(Tag::ChildKey, &(1_u64, facts)))
 }

@@ -25,7 +25,7 @@ impl Tasks {
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         self.check_may_wait(target.task)?;
-        let mut stored = self.workflows.reach(target, StepKind::Children)?;
+        let mut stored = self.reach(target, StepKind::Children)?;
         if stored.record.outcome.is_some() {
             return Ok(());
         }
@@ -105,7 +105,7 @@ impl Tasks {
     }
 
     /// Returns a task and its ancestors. It reads their records, because a new child is in no job yet.
-    pub(super) fn path_to_root(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
+    pub(in crate::state::tasks) fn path_to_root(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
         let parent = |task: &TaskId| {
             let record = self.records.get(task)?.record();
             record.options.parent().filter(|_| record.options.is_child()).map(|parent| parent.task)

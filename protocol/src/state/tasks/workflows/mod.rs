@@ -6,7 +6,8 @@
 //!
 //! This file has the tables and their indexes, `records` their rows, and `requests` what clients send. `steps` stores
 //! values, `waits` has sleeps, signals and suspensions, `children` the jobs of steps, `closing` the end of a task,
-//! `replays` the steps that a new task takes over, `child_keys` the once keys of children, and `queries` the answers.
+//! `replays` the steps that a new task takes over, `child_keys` the once keys of children, `retired_keys` those of
+//! undone work, and `queries` the answers.
 //!
 //! # Invariants
 //!
@@ -23,6 +24,7 @@ mod queries;
 mod records;
 mod replays;
 mod requests;
+mod retired_keys;
 mod serial_runs;
 mod steps;
 mod waits;
@@ -81,15 +83,22 @@ struct Size {
 impl Workflows {
     /// Returns the size of all rows, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.steps.bytes() + self.undos.bytes() + self.standings.bytes() + self.lines.rounds.bytes()
+        let keys = self.lines.rounds.bytes() + self.lines.retired.rows.bytes();
+        self.steps.bytes() + self.undos.bytes() + self.standings.bytes() + keys
     }
 
     /// Returns the hash of all rows. It is zero if there are none, as in builds without steps.
     pub(super) fn digest(&self) -> u64 {
         let suspensions = if self.suspensions == 0 { 0 } else { fingerprint(Tag::Suspensions, &self.suspensions) };
-        [self.steps.digest(), self.undos.digest(), self.standings.digest(), self.lines.rounds.digest()]
-            .into_iter()
-            .fold(suspensions, u64::wrapping_add)
+        [
+            self.steps.digest(),
+            self.undos.digest(),
+            self.standings.digest(),
+            self.lines.rounds.digest(),
+            self.lines.retired.rows.digest(),
+        ]
+        .into_iter()
+        .fold(suspensions, u64::wrapping_add)
     }
 
     /// Returns the records of a snapshot image. They come after the stopping attempts, and before the jobs.
@@ -98,9 +107,10 @@ impl Workflows {
         let undos = self.undos.into_rows().map(|((task, _), undo)| WorkflowItem::Undo(task, undo));
         let standings = self.standings.into_rows().map(|(task, standing)| WorkflowItem::Standing(task, standing));
         let suspensions = (self.suspensions > 0).then_some(WorkflowItem::Suspensions(self.suspensions));
+        let retired = self.lines.retired.rows.into_rows().map(|(key, row)| WorkflowItem::RetiredKey(key, row));
         let rounds =
             self.lines.rounds.into_rows().map(|((line, place), next)| WorkflowItem::Round(line, place, next.0));
-        steps.chain(undos).chain(standings).chain(suspensions).chain(rounds).map(Item::Workflow)
+        steps.chain(undos).chain(standings).chain(suspensions).chain(retired).chain(rounds).map(Item::Workflow)
     }
 
     pub(super) fn is_asleep(&self, task: TaskId) -> bool {
@@ -150,6 +160,11 @@ impl Workflows {
 
     pub(super) fn has_steps(&self, task: TaskId) -> bool {
         self.sizes.contains_key(&task)
+    }
+
+    /// Returns true if a step of a task has or had an undo task.
+    fn has_undoable_steps(&self, task: TaskId) -> bool {
+        self.steps_after(task, "").any(|stored| stored.record.has_undo)
     }
 
     fn size(&self, task: TaskId) -> Size {
@@ -252,6 +267,7 @@ impl Tasks {
                 number.is_some_and(|number| self.workflows.undos.insert(&(task, number), undo).is_none())
             }
             WorkflowItem::Standing(task, standing) => self.restore_standing(task, standing),
+            WorkflowItem::RetiredKey(key, retired) => self.workflows.lines.retired.put(key, retired),
             WorkflowItem::Round(line, place, round) => line <= self.last_id && self.put_round(line, place, round),
             WorkflowItem::Suspensions(count) => {
                 let is_first = std::mem::replace(&mut self.workflows.suspensions, count) == 0;

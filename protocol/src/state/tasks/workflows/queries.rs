@@ -68,6 +68,7 @@ impl Tasks {
             counts: stored.record.children.as_ref().and_then(|children| self.jobs.counts(children.job)),
             ..stored.record.clone()
         };
+        record.error_detail.take_if(|_| !with_value);
         if let Some(StepOutcome::Value(value)) = &mut record.outcome {
             record.value_bytes = value.len() as u64;
             if !with_value {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::StepPause;
 use super::child_keys::Place;
+use super::retired_keys::RetiredKey;
 use crate::numbered::numbered;
 use crate::state::bounds::PLAN_BYTES;
 use crate::state::digest::Tag;
@@ -51,6 +52,12 @@ numbered! {
         11, V8 => pub has_failed_undo: bool,
         /// The newest replay of its undo task.
         12, V8 => pub undo_replay: Option<TaskId>,
+        /// The text from which a worker makes the same error again. Only in answers with values.
+        13, V9 => pub error_detail: Option<String>,
+        /// The last attempt that has [blamed](super::StepAction::Blame) it for its failure.
+        14, V9 => pub blamed_by: Option<u32>,
+        /// The numbers of all steps and of those that had begun, when an attempt came to it after a client had named it.
+        15, V9 => pub reached_after: Option<(u32, u32)>,
     }
 }
 
@@ -134,6 +141,8 @@ pub(in crate::state) enum WorkflowItem {
     Standing(TaskId, Standing),
     Suspensions(u64),
     Round(TaskId, Place, u32),
+    /// These come before the rounds.
+    RetiredKey(Place, RetiredKey),
 }
 
 impl StepRecord {
@@ -147,7 +156,7 @@ impl StepRecord {
     pub(in crate::state) fn outcome_bytes(&self) -> usize {
         match &self.outcome {
             Some(StepOutcome::Value(value)) => value.len(),
-            Some(StepOutcome::Error(message)) => message.len(),
+            Some(StepOutcome::Error(message)) => message.len() + self.error_detail.as_ref().map_or(0, String::len),
             Some(StepOutcome::Elapsed | StepOutcome::Joined { .. }) | None => 0,
         }
     }
@@ -156,6 +165,11 @@ impl StepRecord {
     pub(in crate::state) fn size(&self) -> usize {
         let job = self.children.as_ref().map_or(0, |children| children.name.len());
         STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes()
+    }
+
+    /// Returns its place in the order in which attempts came to the steps. An early signal has a lower number than that.
+    pub(super) fn position(&self) -> (u32, Option<u32>) {
+        self.reached_after.map_or((self.number, None), |(all, begun)| (all, Some(begun)))
     }
 
     pub(super) fn end(&mut self, outcome: StepOutcome, now: ClusterTime) {

@@ -1,15 +1,20 @@
 //! The steps that a replay, or the retry of a job's member, takes over from the task that it repeats (W9).
+//!
+//! A replay must take the branches that its original has taken. So it keeps an error or a timeout if the task went on
+//! to another step, unless the last attempt has blamed that step for its failure.
 
 use serde::{Deserialize, Serialize};
 
 use super::records::StoredStep;
 use super::serial_runs::schedule_of_run;
-use super::{StepKind, StepOutcome, StepRecord};
+use super::{StepChildren, StepKind, StepOutcome, StepRecord};
 use crate::mutants::{Bug, is_on};
+use crate::state::answer::require;
 use crate::state::compat::PackedOptions;
-use crate::state::tasks::Tasks;
-use crate::state::{Options, TaskSpec, TaskStage};
+use crate::state::tasks::{Record, Tasks};
+use crate::state::{Options, RefusalCode, Refused, TaskSpec, TaskStage};
 use crate::types::TaskId;
+use crate::version::Version;
 
 /// The first task of a line of replays. The keys of their steps are made from it, so they stay the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -21,7 +26,23 @@ pub struct Resumed {
     pub once_key: Option<String>,
 }
 
+impl Resumed {
+    /// Returns the first task of the line of this one.
+    pub(super) fn of(record: &Record) -> Self {
+        let own = || Self { task: record.id(), once_key: record.spec().once_key.clone() };
+        record.options.resumes().map_or_else(own, Self::clone)
+    }
+}
+
 impl Tasks {
+    /// Refuses a replay that cannot begin at the step that it names.
+    pub(in crate::state::tasks) fn check_first_step(&self, spec: &TaskSpec, name: &str) -> Result<(), Refused> {
+        let dead = self.replayed_by(spec).ok_or(Refused::NotFound)?;
+        require(!self.workflows.has_undoable_steps(dead), RefusalCode::REPLAYED_UNDONE, dead.0)?;
+        let is_reached = self.workflows.step(dead, name).is_some_and(|stored| stored.record.began.is_some());
+        require(is_reached, RefusalCode::REPLAYED_STEP, dead.0)
+    }
+
     /// Lets a replay take over the steps and the schedule of its original. The replay of an undo task is one, too.
     pub(in crate::state::tasks) fn inherit_steps(&mut self, id: TaskId, spec: &TaskSpec, options: &mut PackedOptions) {
         if let Some(dead) = self.replayed_by(spec) {
@@ -30,6 +51,8 @@ impl Tasks {
             let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
             let replay = Options { replayed_schedule, undoes_step: original.undoes_step, ..options.unpack() };
             *options = self.pass_steps(dead, id, replay).into();
+        } else {
+            self.renew_keys(id, spec, options);
         }
     }
 
@@ -39,40 +62,55 @@ impl Tasks {
         specs.filter_map(|spec| self.replayed_by(spec)).map(|dead| self.workflows.bytes_of(dead)).sum()
     }
 
-    /// Gives a task that is about to be recorded the successful steps of an earlier one, and returns its options. It gets
-    /// none if that task is done, or if steps of it are undone.
-    pub(in crate::state::tasks) fn pass_steps(&mut self, from: TaskId, to: TaskId, options: Options) -> Options {
+    /// Gives a task that is about to be recorded the steps of an earlier one, and returns its options. It gets none if
+    /// that task is done, or if steps of it are undone.
+    pub(in crate::state::tasks) fn pass_steps(&mut self, from: TaskId, to: TaskId, mut options: Options) -> Options {
+        let first_step = options.from_step.take();
         let record = self.records[&from].record();
-        let mut steps: Vec<StoredStep> = self.workflows.steps_after(from, "").map(|it| StoredStep::clone(it)).collect();
-        let is_undone = steps.iter().any(|stored| stored.record.has_undo) && !is_on(Bug::ReplaysUndoneSteps);
+        let is_undone = self.workflows.has_undoable_steps(from) && !is_on(Bug::ReplaysUndoneSteps);
         let stage = record.state().stage();
         if is_undone || !stage.is_final() || stage == TaskStage::Done {
-            return Options { has_steps: false, resumes: None, ..options };
+            return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
-        let own = || Box::new(Resumed { task: from, once_key: record.spec().once_key.clone() });
-        let resumes = Some(record.options.resumes().map_or_else(own, |first| Box::new(first.clone())));
-        self.workflows.lines.replays.extend(resumes.as_ref().map(|first| (first.task, to)));
-        steps.retain(|stored| self.is_successful(&stored.record, from));
-        steps.sort_by_key(|stored| stored.record.number);
+        let (first, key_round) = (Resumed::of(&record), record.options.unpack().key_round);
+        self.workflows.lines.replays.insert((first.task, to));
+        let steps = self.kept_steps(&record, first_step.as_deref());
         let has_steps = !steps.is_empty();
-        for (number, mut stored) in (1..).zip(steps) {
-            (stored.record.number, stored.record.attempt) = (number, 0);
-            if let Some(children) = &stored.record.children {
+        for (number, StoredStep { record, until }) in (1..).zip(steps) {
+            if let Some(children) = &record.children {
                 self.jobs.pass_on(children.job, to);
             }
-            self.workflows.put(to, stored);
+            let record = StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, ..record };
+            self.workflows.put(to, StoredStep { record, until });
         }
-        Options { has_steps, resumes, ..options }
+        Options { has_steps, resumes: Some(Box::new(first)), key_round, ..options }
     }
 
-    fn is_successful(&self, record: &StepRecord, task: TaskId) -> bool {
-        match record.outcome {
-            Some(StepOutcome::Value(_)) => true,
-            Some(StepOutcome::Elapsed) => record.kind == StepKind::Sleep,
-            Some(StepOutcome::Joined { failed }) => {
-                failed == 0 && record.children.as_ref().is_some_and(|it| self.jobs.owner(it.job) == Some(task))
-            }
-            Some(StepOutcome::Error(_)) | None => false,
+    /// Returns the steps that the replay of a task takes over, in their order. They all come before `first_step`.
+    fn kept_steps(&self, dead: &Record, first_step: Option<&str>) -> Vec<StoredStep> {
+        let mut steps: Vec<_> = self.workflows.steps_after(dead.id(), "").map(|it| StoredStep::clone(it)).collect();
+        steps.sort_by_key(|stored| stored.record.position());
+        let last = steps.iter().rfind(|stored| stored.record.began.is_some()).map(|stored| stored.record.number);
+        if let Some(first) = steps.iter().position(|stored| Some(stored.record.name.as_str()) == first_step) {
+            // A signal stays if no attempt has come to it.
+            let later = steps.split_off(first);
+            steps.extend(later.into_iter().filter(|stored| stored.record.began.is_none()));
         }
+        let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
+        let is_decision = |step: &StepRecord| {
+            // A step without an attempt was taken over, so an earlier task went on from it.
+            let is_built_on = Some(step.number) != last || step.attempt == 0;
+            keeps_decisions && is_built_on && step.blamed_by != Some(dead.attempts)
+        };
+        steps.retain(|StoredStep { record: step, .. }| match (&step.outcome, &step.children) {
+            (None, _) => false,
+            (Some(StepOutcome::Value(_)), _) => true,
+            (Some(StepOutcome::Joined { failed }), Some(StepChildren { job, .. })) => {
+                let is_whole = || *failed == 0 || (is_decision(step) && !self.jobs.is_cut_short(*job));
+                self.jobs.owner(*job) == Some(dead.id()) && is_whole()
+            }
+            _ => step.kind == StepKind::Sleep || is_decision(step),
+        });
+        steps
     }
 }

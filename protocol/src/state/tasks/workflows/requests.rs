@@ -6,11 +6,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::MAX_STEP_NAME;
+use crate::numbered::Numbered as _;
 use crate::state::bounds::{MAX_TEXT, check_size, cut};
 #[cfg(doc)]
 use crate::state::{Answer, RefusalCode, StepRecord, bounds::STEP_PAUSE};
 use crate::state::{JobTask, Refused, TaskDefinition, TaskEffect, When};
 use crate::types::{Fence, TaskId};
+use crate::version::Version;
 
 /// A change of one step. Answered with [`Answer::Step`], which has the stored [`StepRecord`].
 ///
@@ -72,6 +74,23 @@ pub enum StepAction {
     Signal(Bytes),
     /// Ends a sleep, also before it has begun, or lets a wait for a signal time out.
     Skip,
+    /// Does the same as [`Self::Fail`], and stores [`StepRecord::error_detail`].
+    FailWithDetail {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The error. It is cut to 4 KiB.
+        message: String,
+        /// The detail, at most 16 KiB.
+        detail: String,
+        /// The time for which the code has run.
+        took: Duration,
+    },
+    /// Records that the attempt is about to fail with the error of this step, whether that is stored or allows a retry.
+    /// A replay runs the step again, and keeps the outcomes before it.
+    Blame {
+        /// The fence of the attempt.
+        fence: Fence,
+    },
 }
 
 /// A part of the children of a step.
@@ -123,17 +142,25 @@ pub struct StepPause {
 }
 
 impl StepAction {
+    /// Returns the first cluster version that has this action.
+    pub(crate) fn since(&self) -> Version {
+        let own =
+            if matches!(self, Self::FailWithDetail { .. } | Self::Blame { .. }) { Version::V9 } else { Version::V8 };
+        self.tasks().iter().map(|task| task.options.fields_since()).fold(own, Ord::max)
+    }
+
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         60 + match self {
             Self::Undo { by, .. } => by.size(),
             Self::Store { value, effects, .. } => value.len() + effects.iter().map(TaskEffect::size).sum::<usize>(),
             Self::Fail { message, .. } => message.len(),
+            Self::FailWithDetail { message, detail, .. } => message.len() + detail.len(),
             Self::Children { part, .. } => {
                 part.tasks.iter().map(JobTask::size).chain(part.undo.iter().map(TaskDefinition::size)).sum()
             }
             Self::Signal(value) => value.len(),
-            Self::Sleep { .. } | Self::AwaitSignal { .. } | Self::Skip => 0,
+            Self::Sleep { .. } | Self::AwaitSignal { .. } | Self::Skip | Self::Blame { .. } => 0,
         }
     }
 
@@ -144,6 +171,8 @@ impl StepAction {
             Self::Children { part, .. } => part.tasks.iter().map(|task| &task.definition).chain(&part.undo).collect(),
             Self::Store { .. }
             | Self::Fail { .. }
+            | Self::FailWithDetail { .. }
+            | Self::Blame { .. }
             | Self::Sleep { .. }
             | Self::AwaitSignal { .. }
             | Self::Signal(_)

@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::bounds::{MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS};
+use super::bounds::{MAX_ERROR_DETAIL, MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS};
 use super::records::{StepUndo, StoredStep};
 use super::{StepAction, StepKind, StepOutcome, StepRecord, Workflows};
 use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
 use crate::state::answer::require;
-use crate::state::bounds::{MAX_UNDO, Quota, Shares, full};
+use crate::state::bounds::{MAX_UNDO, Quota, Shares, check_size, full};
 use crate::state::tasks::effects::{Metadata, check_result};
 use crate::state::tasks::jobs::Allowance;
 use crate::state::tasks::record::kept_text;
@@ -22,6 +22,7 @@ use crate::state::{
     Answer, ClusterChange, Options, Pauses, RefusalCode, Refused, State, Step, TaskDefinition, TaskEffect,
 };
 use crate::types::{ClusterTime, Fence, TaskId};
+use crate::version::Version;
 
 /// The step that an operation is about, and the room that it may take.
 #[derive(Clone, Copy)]
@@ -53,12 +54,18 @@ impl State {
             StepAction::Undo { fence, by } => tasks.begin_undoable(target, *fence, by, step.time),
             StepAction::Store { fence, value, effects, took } => {
                 let outcome = StepOutcome::Value(value.clone());
-                tasks.store_step(target, (*fence, *took), outcome, (effects, &mut metadata), step)
+                tasks.store_step(target, (*fence, *took), (outcome, None), (effects, &mut metadata), step)
             }
             StepAction::Fail { fence, message, took } => {
                 let outcome = StepOutcome::Error(kept_text(message));
+                tasks.store_step(target, (*fence, *took), (outcome, None), (&[], &mut metadata), step)
+            }
+            StepAction::FailWithDetail { fence, message, detail, took } => {
+                check_size(detail.len(), MAX_ERROR_DETAIL)?;
+                let outcome = (StepOutcome::Error(kept_text(message)), Some(detail.clone()));
                 tasks.store_step(target, (*fence, *took), outcome, (&[], &mut metadata), step)
             }
+            StepAction::Blame { fence } => tasks.blame(target, *fence, step.time),
             &StepAction::Sleep { fence, until } => tasks.begin_wait(target, fence, StepKind::Sleep, until, step),
             &StepAction::AwaitSignal { fence, until } => tasks.begin_wait(target, fence, StepKind::Signal, until, step),
             StepAction::Children { fence, part } => tasks.add_children(target, *fence, part, step),
@@ -80,7 +87,7 @@ impl Tasks {
         now: ClusterTime,
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
-        let mut stored = self.workflows.reach(target, StepKind::Run)?;
+        let mut stored = self.reach(target, StepKind::Run)?;
         if stored.record.has_undo || stored.record.outcome.is_some() {
             return Ok(());
         }
@@ -97,19 +104,19 @@ impl Tasks {
         &mut self,
         target: Target<'_>,
         (fence, took): (Fence, Duration),
-        outcome: StepOutcome,
+        (outcome, error_detail): (StepOutcome, Option<String>),
         (effects, metadata): (&[TaskEffect], &mut Metadata<'_>),
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
-        let mut stored = self.workflows.reach(target, StepKind::Run)?;
+        let mut stored = self.reach(target, StepKind::Run)?;
         let is_retried = matches!(stored.record.outcome, Some(StepOutcome::Error(_))) && is_on(Bug::ForgetsStepErrors);
         if stored.record.outcome.is_some() && !is_retried && !is_on(Bug::StoresStepsTwice) {
             return Ok(());
         }
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         stored.record.began.get_or_insert(ClusterTime(step.time.0.saturating_sub(took_ms)));
-        stored.record.attempt = attempt;
+        (stored.record.attempt, stored.record.error_detail) = (attempt, error_detail);
         stored.record.end(outcome, step.time);
         self.workflows.admit(target, &stored.record)?;
         check_result(&[], effects).map_err(Refused::Invalid)?;
@@ -117,6 +124,37 @@ impl Tasks {
         self.workflows.put(target.task, stored);
         self.note_steps(target.task, true);
         Ok(())
+    }
+
+    /// Records that the live attempt fails with the error of a step.
+    fn blame(&mut self, target: Target<'_>, fence: Fence, now: ClusterTime) -> Result<(), Refused> {
+        let attempt = self.attempt_for_steps(target.task, fence)?;
+        let reached = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_some());
+        let mut stored = self.reach(target, reached.map_or(StepKind::Run, |stored| stored.record.kind))?;
+        if stored.record.began.is_none() {
+            (stored.record.attempt, stored.record.began) = (attempt, Some(now));
+        }
+        stored.record.blamed_by = Some(attempt);
+        self.workflows.admit(target, &stored.record)?;
+        self.workflows.put(target.task, stored);
+        self.note_steps(target.task, false);
+        Ok(())
+    }
+
+    /// Returns a copy of the step to which an attempt has come, or a new one. A client's signal or skip gives way if it
+    /// has the name of a step of another kind.
+    pub(super) fn reach(&self, target: Target<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
+        let early = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_none());
+        let mut record = match early.map(|stored| &stored.record) {
+            None => return self.workflows.open(target, kind),
+            Some(early) if early.kind == kind => early.clone(),
+            Some(early) => StepRecord::new(early.name.clone(), kind, early.number),
+        };
+        if self.version >= Version::V9 {
+            let begun = self.workflows.steps_after(target.task, "").filter(|stored| stored.record.began.is_some());
+            record.reached_after = Some((self.workflows.size(target.task).steps, begun.count() as u32));
+        }
+        Ok(StoredStep { record, until: None })
     }
 
     /// Returns the number of the attempt with this fence, if it may change steps.
@@ -170,16 +208,6 @@ impl Workflows {
             return Ok(StoredStep { record, until: None });
         };
         require(stored.record.kind == kind, RefusalCode::STEP_KIND, 0).map(|()| StoredStep::clone(stored))
-    }
-
-    /// Does the same for an attempt. A client's signal or skip gives way if it has the name of a step of another kind.
-    pub(super) fn reach(&self, target: Target<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
-        match self.step(target.task, target.name).map(|stored| &stored.record) {
-            Some(early) if early.began.is_none() && early.kind != kind => {
-                Ok(StoredStep { record: StepRecord::new(early.name.clone(), kind, early.number), until: None })
-            }
-            _ => self.open(target, kind),
-        }
     }
 
     /// Refuses a new or changed step that exceeds a limit, or has no room.

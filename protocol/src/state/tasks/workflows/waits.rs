@@ -17,7 +17,7 @@ use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::state::tasks::Tasks;
 use crate::state::tasks::plans::Moment;
 use crate::state::tasks::stopping::Process;
-use crate::state::{Assigned, Delivery, RefusalCode, Refused, Step, TaskStage, When};
+use crate::state::{Assigned, Delivery, RefusalCode, Refused, Step, TaskStage, When, earliest};
 use crate::types::{ClusterTime, Fence, TaskId, UnixTime};
 
 impl Tasks {
@@ -35,7 +35,7 @@ impl Tasks {
         // A client that skips a wait before it has begun does not know its kind.
         let skipped = self.workflows.step(target.task, target.name).map(|stored| &stored.record);
         let is_skipped = skipped.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
-        let mut stored = self.workflows.reach(target, if is_skipped { StepKind::Sleep } else { kind })?;
+        let mut stored = self.reach(target, if is_skipped { StepKind::Sleep } else { kind })?;
         if stored.record.began.is_some() && !(stored.timer().is_some() && is_on(Bug::WaitsMoveTheirTime)) {
             return Ok(());
         }
@@ -124,7 +124,7 @@ impl Tasks {
     /// Returns the time at which an `Expire` has a wait to end, or rows to remove.
     pub(in crate::state::tasks) fn next_time_of_steps(&self) -> Option<ClusterTime> {
         if self.workflows.discarded.is_empty() && self.workflows.lines.discarded.is_empty() {
-            self.first_timer().map(|(time, _)| time)
+            earliest([self.first_timer().map(|(time, _)| time), self.workflows.lines.retired.next_expiry()])
         } else {
             Some(ClusterTime(0))
         }

@@ -1,7 +1,7 @@
-//! The once keys of children (W12).
+//! The once keys of children (W12), and those of undone work (W14).
 
 use super::*;
-use crate::state::bounds::MIN_KEEP;
+use crate::state::bounds::{MIN_KEEP, RETIRED_KEY_KEEP};
 
 impl World {
     fn child_key(&self, id: TaskId) -> String {
@@ -80,6 +80,30 @@ fn an_undone_key_stays_retired_until_the_last_replay_is_removed() {
     world.pass(MIN_KEEP);
     world.reload();
     assert_eq!((world.state.task_stage(last), rounds(&world)), (None, 0));
+}
+
+#[test]
+fn a_once_key_that_comes_again_renews_the_keys_of_undone_work_until_it_is_forgotten() {
+    let order = || TaskSpec { once_key: Some("order".into()), keep: MIN_KEEP, ..task() };
+    let cases: [(&[usize], &[usize]); 3] = [(&[], &[]), (&[4], &[4, 5, 6]), (&[0], &[1, 2, 3, 4, 5, 6])];
+    for (with_undo, expected) in cases {
+        let mut world = limited();
+        let mut root = world.submit(order());
+        let mut known = world.keys_of_tree(root, with_undo);
+        for _ in 0..2 {
+            world.pass(MIN_KEEP);
+            world.reload();
+            root = world.submit(order());
+            let keys = world.keys_of_tree(root, with_undo);
+            assert_eq!(renewed(&keys, &known), expected);
+            known.extend(keys);
+        }
+        let has = |world: &World, row: &str| format!("{:?}", world.state.tasks).contains(row);
+        world.pass(RETIRED_KEY_KEEP);
+        assert_eq!(has(&world, "RetiredKey {"), !with_undo.is_empty());
+        world.pass(MIN_KEEP);
+        assert!(!has(&world, "RetiredKey {") && !has(&world, "Round("));
+    }
 }
 
 #[test]

@@ -1,8 +1,9 @@
-//! Tests of the steps of tasks (W1 to W13). Golden scripts show the rules, and these tests have their edges.
+//! Tests of the steps of tasks (W1 to W15). Golden scripts show the rules, and these tests have their edges.
 
 mod child_keys;
 mod crowds;
 mod ends;
+mod inherited;
 mod limits;
 mod random;
 mod replays;

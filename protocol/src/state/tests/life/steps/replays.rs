@@ -195,6 +195,7 @@ fn no_client_gives_a_task_the_keys_or_the_steps_of_another() {
     for options in [
         Options { resumes, ..plain() },
         Options { has_steps: true, ..plain() },
+        Options { key_round: 1, ..plain() },
         Options { is_child: true, ..plain() },
         Options { undoes_step: true, ..plain() },
         Options { replayed_schedule: Some("s".into()), ..plain() },

@@ -60,18 +60,6 @@ fn sleepers_wake_in_a_restored_cluster() {
 }
 
 #[test]
-fn a_restored_cluster_holds_the_undo_task_that_runs_at_most_once() {
-    let mut world = limited();
-    let (id, fence) = world.start();
-    world.step(id, "charge", undoing(fence, once("a")));
-    world.sleep((id, fence), When::In(SECOND));
-    world.succeed_from(world.state.clone());
-    world.cancel(id);
-    world.reload();
-    assert_eq!(world.held(), [world.steps(id)[0].undone_by.unwrap()]);
-}
-
-#[test]
 fn a_sleep_until_a_date_follows_a_corrected_clock_and_another_one_does_not() {
     let mut world = limited();
     let [dated, timed] = [(); 2].map(|()| world.start());

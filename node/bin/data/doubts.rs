@@ -1,0 +1,77 @@
+//! The report on the work that a restored or recovered cluster does not start by itself.
+
+use std::collections::BTreeMap;
+
+use api::text::counted;
+use cli::shell::output::Output;
+use protocol::state::{InDoubt, State};
+use serde::Serialize;
+
+/// The work that may have gone on in the lost cluster.
+#[derive(Clone, Serialize)]
+pub(crate) struct Doubts {
+    at_most_once: AtMostOnce,
+    /// The numbers of unfinished tasks with steps, by kind. `None` if no task can come to further steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    workflows: Option<BTreeMap<String, u64>>,
+}
+
+/// The amounts of at-most-once work that the lost cluster may have done.
+#[derive(Clone, Copy, Serialize)]
+struct AtMostOnce {
+    held_tasks: u64,
+    lost_tasks: u64,
+    undo_tasks: u64,
+    dead_tasks: u64,
+    schedules: u64,
+}
+
+impl Doubts {
+    pub(crate) fn of(state: &State) -> Self {
+        Self { at_most_once: AtMostOnce::of(state), workflows: state.workflows_in_doubt() }
+    }
+
+    /// Tells the operator what becomes of this work, if there is any.
+    pub(crate) fn warn(&self, output: &Output) {
+        self.at_most_once.warn(output);
+        let Some(workflows) = &self.workflows else { return };
+        if workflows.is_empty() {
+            output.note("note: unfinished tasks run again. If some of them come to steps:");
+        } else {
+            output.note(
+                "warning: these tasks with steps may have gone on in the old cluster, like those that had not begun:",
+            );
+        }
+        for (kind, count) in workflows {
+            output.note(format!("  {} of the kind {}", counted(*count, "task"), kind.escape_debug()));
+        }
+        output.note("  Their later signals are lost, so send those again. Their later steps run again.");
+        output.note("  Their undo tasks and at-most-once children are held when due; see `tenure task held ls`.");
+    }
+}
+
+impl AtMostOnce {
+    fn of(state: &State) -> Self {
+        let InDoubt { waiting, running, undo_records, dead, schedules, .. } = state.in_doubt();
+        Self { held_tasks: waiting, lost_tasks: running, undo_tasks: undo_records, dead_tasks: dead, schedules }
+    }
+
+    fn warn(self, output: &Output) {
+        let fates = [
+            (self.held_tasks, "waiting task", "held until you decide"),
+            (self.schedules, "schedule", "the tasks of missed dates are held, and later dates run"),
+            (self.undo_tasks, "undo task", "held when due"),
+            (self.dead_tasks, "dead task", "held when replayed"),
+            (self.lost_tasks, "running task", "lost; see `tenure task dead ls`"),
+        ];
+        if fates.iter().all(|(count, ..)| *count == 0) {
+            return;
+        }
+        output
+            .note("warning: the old cluster may have run irreversible tasks since. The new one does not repeat them:");
+        for (count, what, fate) in fates.into_iter().filter(|(count, ..)| *count > 0) {
+            output.note(format!("  {}: {fate}", counted(count, what)));
+        }
+        output.note("  When the cluster runs, see `tenure task held ls`, and release or drop each task.");
+    }
+}

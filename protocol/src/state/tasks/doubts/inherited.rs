@@ -1,0 +1,70 @@
+//! The workflows that a successor inherits from a lost cluster (W15).
+//!
+//! They may have gone on there, with signals that are lost. Their steps run again under the same keys, but their undo
+//! tasks and their at-most-once children are held. A task without steps counts, too, because it may not have begun.
+
+use std::collections::BTreeMap;
+
+use super::{Doubt, Doubts};
+use crate::state::compat::PackedOptions;
+use crate::state::tasks::Tasks;
+use crate::state::{Delivery, TaskSpec};
+use crate::types::TaskId;
+use crate::version::Version;
+
+impl Doubts {
+    /// Returns the last task id from before the last succession.
+    fn last_inherited(&self) -> Option<TaskId> {
+        let &(doubt, task) = self.all.get_prev(&(Doubt::AllSteps, TaskId(u64::MAX)))?;
+        (doubt == Doubt::AllSteps).then_some(task)
+    }
+}
+
+impl Tasks {
+    /// Returns true if one of these tasks, or its replay, can come to further steps.
+    pub(in crate::state) fn may_take_steps(&self) -> bool {
+        self.version >= Version::V8 && self.counts.done < self.records.len() as u64
+    }
+
+    /// Puts the steps of all present tasks in doubt.
+    pub(in crate::state) fn inherit_workflows(&mut self) {
+        self.add_doubt(self.last_id, Doubt::AllSteps);
+    }
+
+    /// Counts the tasks with steps whose work is not over, by kind. Visits all tasks.
+    pub(in crate::state) fn open_workflows(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        for (&id, stored) in self.records.iter() {
+            if self.workflows.has_steps(id) && (!stored.stage().is_final() || self.workflows.is_closing(id)) {
+                *counts.entry(stored.record().spec().kind.clone()).or_default() += 1;
+            }
+        }
+        counts
+    }
+
+    /// Returns true if a task or one of its ancestors may have gone on in a lost cluster.
+    pub(in crate::state::tasks) fn is_inherited(&self, id: TaskId) -> bool {
+        let Some(last) = self.doubts.last_inherited() else { return false };
+        self.path_to_root(id).any(|task| task <= last || self.doubts.has(Doubt::Steps, task))
+    }
+
+    /// Returns the doubt that a new task gets from its parent, or from the task that it replays.
+    pub(in crate::state::tasks) fn doubt_of_new(&self, spec: &TaskSpec, options: &PackedOptions) -> Option<Doubt> {
+        if self.doubts.all.is_empty() || options.is_empty() {
+            None
+        } else if options.is_child() {
+            (spec.delivery == Delivery::AtMostOnce && self.is_inherited(options.parent()?.task)).then_some(Doubt::Start)
+        } else {
+            self.doubt_of_replay(options.unpack().replay_of?)
+        }
+    }
+
+    /// Returns the doubt about the task that repeats this one.
+    pub(in crate::state::tasks) fn doubt_of_replay(&self, ended: TaskId) -> Option<Doubt> {
+        if self.doubts.has(Doubt::Replay, ended) {
+            Some(Doubt::Start)
+        } else {
+            self.is_inherited(ended).then_some(Doubt::Steps)
+        }
+    }
+}
