@@ -46,7 +46,7 @@ pub struct TaskCx {
     parent: Option<TaskId>,
     survive_outage: Duration,
     allocation: Allocation,
-    /// True if the task is a member of a job.
+    /// True if the task is a member of a job, and so a command must keep its result small.
     pub(crate) is_member: bool,
     has_steps: bool,
     is_child: bool,
@@ -121,7 +121,7 @@ impl TaskCx {
             parent: run.options.parent.map(|parent| parent.task),
             survive_outage: run.options.survive_outage,
             allocation: Allocation::clone(&run.allocation),
-            is_member: run.options.job.is_some(),
+            is_member: run.options.job.as_ref().is_some_and(|job| !run.options.is_child || job.number > ROOMY_CHILDREN),
             has_steps: run.options.has_steps,
             is_child: run.options.is_child,
             undoes_step: run.options.undoes_step,
@@ -488,3 +488,7 @@ impl TaskCxInternals for TaskCx {
 
 /// Pause before a checkpoint is sent again in an outage.
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(200);
+
+/// The number of children of a step whose commands have results as large as those of single tasks. So a small step
+/// seldom depends on the files of a node, and a large one does not fill the cluster.
+const ROOMY_CHILDREN: u64 = 16;
