@@ -194,7 +194,8 @@ class StepMethods:
         """Run a child task for each input, or for each :class:`tenure.Call`, and wait until all have ended.
 
         Returns their results in order, with a :class:`tenure.ChildFailed` for each child that has none. There are at
-        most 100,000, and each attempt must name the same ones. The other arguments are those of :meth:`call`.
+        most 100,000. Each attempt must give the same inputs, in any order; others pause the task. The other arguments
+        are those of :meth:`call`.
         """
         return self._workflow().map(name, kind, inputs, undo, options)
 
