@@ -1,8 +1,11 @@
 //! Tests of the children of steps.
 
+use std::collections::{HashMap, HashSet};
+
+use tenure::builtin::exec::{Cut, Report};
 use tenure::prelude::*;
 
-use super::{DAY, details, note, notes, until, until_asleep, unwind, with_one_slot};
+use super::{CALM, DAY, details, in_turn, note, notes, ready, until, until_asleep, unwind, with_one_slot};
 
 #[test]
 fn a_tree_of_tasks_needs_only_one_slot() {
@@ -14,10 +17,15 @@ fn a_tree_of_tasks_needs_only_one_slot() {
                 .task::<tree>()
                 .task::<interrupted>()
                 .task::<keyed>()
+                .task::<weigh>()
+                .task::<weigh_all>()
+                .task::<drifting>()
         },
         async |client| {
             a_parent_gets_each_outcome_in_order(client).await;
             an_interrupted_upload_goes_on(client).await;
+            inputs_may_come_in_any_order(client).await;
+            other_inputs_pause_a_map_and_no_call(client).await;
             a_child_has_a_key_of_its_place(client).await;
             a_cancelled_tree_is_undone_from_its_leaf(client).await;
         },
@@ -121,9 +129,13 @@ async fn a_child_has_a_key_of_its_place(client: &Client) {
 }
 
 /// Its first attempt panics at the last child. Such large inputs fill a part in pairs, so two parts are stored by then.
+/// Later attempts give the inputs in reverse.
 #[task]
 async fn interrupted(cx: &TaskCx, count: usize) -> Result<Vec<u8>, TaskError> {
-    let inputs: Vec<String> = (0..count).map(|number| format!("{}{}", number + 4, " ".repeat(150_000))).collect();
+    let mut inputs: Vec<String> = (0..count).map(|number| format!("{}{}", number + 4, " ".repeat(150_000))).collect();
+    if note("interrupted", "attempt") > 1 {
+        inputs.reverse();
+    }
     let children = cx.map_raw("all", "square", inputs).options(move |child| {
         assert_ne!(note("upload", "child"), count, "the upload is interrupted");
         child
@@ -134,8 +146,72 @@ async fn interrupted(cx: &TaskCx, count: usize) -> Result<Vec<u8>, TaskError> {
 
 async fn an_interrupted_upload_goes_on(client: &Client) {
     let task = client.submit::<interrupted>(5).await.unwrap();
-    assert_eq!(task.result().await.unwrap(), b"1625364964");
-    assert_eq!(notes("upload").len(), 10, "two attempts have named the children");
+    assert_eq!(task.result().await.unwrap(), b"6449362516");
+}
+
+#[task]
+async fn weigh(parcel: HashSet<u64>) -> Result<u64, TaskError> {
+    Ok(parcel.iter().sum())
+}
+
+/// Each attempt has another order in the map, and in each set.
+#[task]
+async fn weigh_all(cx: &TaskCx, parcels: HashMap<u64, HashSet<u64>>) -> Result<HashMap<u64, u64>, TaskError> {
+    let (names, parcels): (Vec<_>, Vec<_>) = parcels.into_iter().unzip();
+    let weights = cx.map::<weigh>("all", parcels).await?;
+    Ok(names.into_iter().zip(weights.into_iter().flatten()).collect())
+}
+
+async fn inputs_may_come_in_any_order(client: &Client) {
+    // Some are equal, and some are too long for a summary.
+    let items = |name: u64| 0..name / 2 * 40;
+    let parcels: HashMap<u64, HashSet<u64>> = (0..10).map(|name| (name, items(name).collect())).collect();
+    let weights: HashMap<u64, u64> = (0..10).map(|name| (name, items(name).sum())).collect();
+    let task = client.submit::<weigh_all>(parcels).await.unwrap();
+    assert_eq!(task.result().await.unwrap(), weights);
+}
+
+/// Each attempt gives another input, or another number of inputs.
+#[task]
+async fn drifting(cx: &TaskCx, way: String) -> Result<(), TaskError> {
+    let number = note("drifting", way.as_str()) as u64 + 3;
+    assert_eq!(cx.call::<square>("one", number).await?, 16);
+    let first = if way == "input" { number } else { 4 };
+    cx.map::<square>("all", first..=number).await?;
+    Ok(())
+}
+
+async fn other_inputs_pause_a_map_and_no_call(client: &Client) {
+    for (way, cause) in [("input", "`square` with the input 5"), ("number", "2 children, and the code now gives 3")] {
+        let task = client.submit::<drifting>(way.to_owned()).await.unwrap().id();
+        until(async || details(client, task).await.pause.is_some()).await;
+        let pause = details(client, task).await.pause.unwrap();
+        assert!(pause.step == "all" && pause.why.contains(cause), "{pause:?}");
+    }
+}
+
+#[test]
+fn a_parent_gets_the_whole_output_of_commands() {
+    in_turn(async || {
+        let node = Node::builder("steps").ephemeral().profile(CALM).allow_exec().task::<count_lines>();
+        let node = node.start().await.expect("it starts");
+        // The first output exceeds every result, and the last ones that of a late child.
+        let counts = [vec![200_000_usize], vec![1_000; 17]].concat();
+        let task = ready(node.client()).await.submit::<count_lines>(counts.clone()).retries(0).await.unwrap();
+        assert_eq!(task.result().await.unwrap(), counts);
+    });
+}
+
+#[task]
+async fn count_lines(cx: &TaskCx, counts: Vec<usize>) -> Result<Vec<usize>, TaskError> {
+    let orders: Vec<String> = counts.iter().map(|count| format!(r#"{{"command": ["seq", "{count}"]}}"#)).collect();
+    let mut lines = Vec::new();
+    for outcome in cx.map_raw("all", "exec", orders).await? {
+        let result = outcome?;
+        assert_eq!(Cut::parse(&result), None);
+        lines.push(String::from_utf8_lossy(&Report::parse(&result).expect("a report").stdout).lines().count());
+    }
+    Ok(lines)
 }
 
 /// Has two steps with undo tasks, and then a child. The one at level 2 sleeps instead.

@@ -1,19 +1,25 @@
 //! Children: the tasks that a step submits and waits for.
 
+mod commands;
+mod fingerprint;
+mod inputs;
 mod outcomes;
+mod stored;
 mod upload;
 
-use std::future::IntoFuture;
+use std::future::{IntoFuture, Pending};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use protocol::state::StepKind;
+use protocol::state::{StepKind, Suspension};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::inputs::Inputs;
 pub use self::outcomes::ChildError;
+use self::stored::Stored;
 use self::upload::Upload;
-use super::turn::{Turn, is_finished, undo_task};
+use super::turn::{Turn, quoted, undo_task};
 use crate::handler::task::TaskHandler;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -76,7 +82,9 @@ impl TaskCx {
     /// }
     /// ```
     ///
-    /// Each attempt must give the same inputs, so take them from the input of the task or from earlier steps.
+    /// Each input gets the outcome of its own child, so their order may differ between attempts. So may the order in a
+    /// map or a `HashSet` inside an input. Other inputs pause the task, so take them from the input of the task or from
+    /// earlier steps.
     ///
     /// # Errors
     ///
@@ -88,7 +96,8 @@ impl TaskCx {
         typed::<H>(self, name.into(), inputs.into_iter().collect())
     }
 
-    /// Does the same as [`Self::map`] for tasks of any kind, whose inputs and outputs are bytes.
+    /// Does the same as [`Self::map`] for tasks of any kind, whose inputs and outputs are bytes. Two inputs in JSON are
+    /// the same if only the order of their keys differs.
     pub fn map_raw(
         &self,
         name: impl Into<String>,
@@ -98,7 +107,8 @@ impl TaskCx {
         raw(self, name.into(), kind.into(), payloads.into_iter().map(Into::into).collect())
     }
 
-    /// Prepares one child, with the rules of [`Self::map`]. The step returns its output.
+    /// Prepares one child, with the rules of [`Self::map`]. The step returns its output. If a later attempt gives
+    /// another input, it gets the output of the first one, and a warning in its log.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -152,20 +162,20 @@ impl<'a, T: Send + 'a> Children<'a, T> {
 
     /// Submits the children that are missing, and returns the outcomes of all.
     async fn run(self, is_single: bool) -> Result<Vec<Result<T, ChildError>>, TaskError> {
-        let Self { cx, name, upload, decode } = self;
+        let Self { cx, name, mut upload, decode } = self;
         let (turn, known) = Turn::begin(cx, name, StepKind::Children).await?;
-        let record = match known {
-            Some(record) if is_finished(&record) => record,
-            unfinished => upload.send(&turn, unfinished).await,
-        };
+        let record = upload.complete(&turn, known).await;
         turn.outcome(record.outcome).await;
-        let job = match record.children {
-            Some(job) if job.total == 1 || !is_single => job,
-            _ => turn.pause_at("the stored step", &"it has another number of children").await,
-        };
-        let outcomes = outcomes::read(&turn, job, decode).await;
+        let Some(job) = record.children else { return turn.pause_at("the stored step", &"it has no children").await };
+        let stored = turn.accept(Stored::read(cx.client(), &job, job.total).await).await;
+        let inputs = turn.accept(upload.into_inputs()).await;
+        let places =
+            if is_single { only_place(&turn, &inputs, &stored) } else { places(&turn, &inputs, &stored).await };
+        let outcomes = outcomes::read(&turn, stored.tasks, decode).await;
         turn.end();
-        Ok(outcomes)
+        let mut placed: Vec<_> = places.into_iter().zip(outcomes).collect();
+        placed.sort_unstable_by_key(|(place, _)| *place);
+        Ok(placed.into_iter().map(|(_, outcome)| outcome).collect())
     }
 }
 
@@ -211,13 +221,38 @@ fn typed<H>(cx: &TaskCx, name: String, inputs: Vec<H::Input>) -> Children<'_, H:
 where
     H: TaskHandler<Input: Serialize, Output: DeserializeOwned>,
 {
-    let total = inputs.len() as u64;
     let tasks = inputs.into_iter().map(move |input| cx.client().submit::<H>(input));
-    Children { cx, name, upload: Upload { total, tasks: Box::new(tasks), undo: None }, decode: from_json }
+    Children { cx, name, upload: Upload::new(tasks, Inputs::new(fingerprint::of::<H::Input>)), decode: from_json }
 }
 
 fn raw(cx: &TaskCx, name: String, kind: String, payloads: Vec<Bytes>) -> Children<'_, Bytes> {
-    let total = payloads.len() as u64;
     let tasks = payloads.into_iter().map(move |payload| cx.client().submit_raw(kind.as_str(), payload));
-    Children { cx, name, upload: Upload { total, tasks: Box::new(tasks), undo: None }, decode: Ok }
+    Children { cx, name, upload: Upload::new(tasks, Inputs::new(fingerprint::of::<serde_json::Value>)), decode: Ok }
+}
+
+/// Returns the position of the input of each stored child. The task pauses if a child has none.
+async fn places(turn: &Turn<'_>, inputs: &Inputs, stored: &Stored) -> Vec<usize> {
+    match inputs.places_of(&stored.inputs) {
+        Ok(places) => places,
+        Err(child) => other_children(turn, &format!("a child that the code no longer gives: {child}")).await,
+    }
+}
+
+/// Does the same for a `call`. Its name identifies its child, whose input may have the current time, for example.
+fn only_place(turn: &Turn<'_>, inputs: &Inputs, stored: &Stored) -> Vec<usize> {
+    if let Err(child) = inputs.places_of(&stored.inputs) {
+        let name = quoted(&turn.name);
+        turn.cx
+            .log(format!("the step {name} returns the outcome of {child}, although the code now gives another child"));
+    }
+    vec![0]
+}
+
+fn other_children<T>(turn: &Turn<'_>, difference: &str) -> Pending<T> {
+    let remedy = "give it the same inputs in each attempt, or cancel the task";
+    pause(turn, &format!("the step has begun with {difference}; {remedy}"))
+}
+
+fn pause<T>(turn: &Turn<'_>, why: &str) -> Pending<T> {
+    turn.halt(TaskError::suspended(Suspension::pause(&turn.name, why)))
 }

@@ -1,16 +1,15 @@
-//! The outcomes of children that have ended. Their job keeps them.
+//! The outcomes of children that have ended.
 
 use std::fmt;
 
 use protocol::TaskId;
-use protocol::client::{Consistency, Work};
-use protocol::state::{JobQuery, JobRef, JobView, MemberFilter, MemberRange, MemberView, Query, StepChildren};
+use protocol::state::TaskView;
 
-use crate::client::{Client, until_answered};
+use super::commands::Commands;
+use super::pause;
 use crate::error::{Error, TaskEnd};
 use crate::handler::task_error::TaskError;
 use crate::steps::turn::Turn;
-use crate::tasks::search::PAGE;
 use crate::tasks::submit::{Decode, outcome};
 
 /// A child that has ended without a result.
@@ -50,31 +49,25 @@ impl From<ChildError> for TaskError {
     }
 }
 
-/// Returns the outcomes of all children, in their order.
-pub(super) async fn read<T: Send>(turn: &Turn<'_>, job: StepChildren, decode: Decode<T>) -> Vec<Result<T, ChildError>> {
-    let mut outcomes = Vec::new();
-    while (outcomes.len() as u64) < job.total {
-        let members = page(turn.cx.client(), &job, outcomes.len() as u64 + 1).await;
-        for member in turn.accept(members).await {
-            let task = member.task.id;
-            let decoded = outcome(member.task.state).and_then(decode);
-            let ended = match decoded {
-                Ok(output) => Ok(output),
-                Err(Error::Task(end)) => Err(ChildError { task, end }),
-                Err(error) => turn.pause_at(&format!("the result of the child {task}"), &error).await,
-            };
-            outcomes.push(ended);
+/// Returns the outcomes of these children, in their order.
+pub(super) async fn read<T: Send>(
+    turn: &Turn<'_>,
+    children: Vec<TaskView>,
+    decode: Decode<T>,
+) -> Vec<Result<T, ChildError>> {
+    let (mut outcomes, mut commands) = (Vec::new(), Commands::new(turn.cx.client()));
+    for mut child in children {
+        let task = child.id;
+        if let Err(error) = commands.complete(&mut child).await {
+            return pause(turn, &format!("the output of the child {task} cannot be read: {error}")).await;
         }
+        let decoded = outcome(child.state).and_then(decode);
+        let ended = match decoded {
+            Ok(output) => Ok(output),
+            Err(Error::Task(end)) => Err(ChildError { task, end }),
+            Err(error) => turn.pause_at(&format!("the result of the child {task}"), &error).await,
+        };
+        outcomes.push(ended);
     }
     outcomes
-}
-
-/// Returns at least one child, from this number on. Tries for as long as the attempt runs.
-async fn page(client: &Client, job: &StepChildren, from: u64) -> Result<Vec<MemberView>, Error> {
-    let range = MemberRange::new(from, PAGE, MemberFilter::All);
-    let query = Query::Jobs(JobQuery::Members(JobRef::new(job.name.as_str(), Some(job.job)), range));
-    let answer = until_answered(client, Work::Read(query, Consistency::Linearizable)).await?;
-    let (_, members): (JobView, Vec<MemberView>) = answer.try_into()?;
-    // The job lacks members only if its owner has ended.
-    if members.is_empty() { Err(Error::NotFound) } else { Ok(members) }
 }

@@ -1,28 +1,64 @@
 //! The upload of the children of a step, in parts. An attempt continues the upload of an earlier one.
 
+use std::collections::{HashSet, VecDeque};
+
 use api::trace_context::Span;
 use protocol::state::{JobTask, NewChildren, StepAction, StepRecord, TaskDefinition};
 
+use super::inputs::Inputs;
+use super::stored::Stored;
+use super::{other_children, places};
 use crate::error::Error;
 use crate::handler::task_cx::TaskCxInternals as _;
-use crate::steps::turn::Turn;
+use crate::steps::turn::{Turn, is_finished};
 use crate::tasks::jobs::member_of;
 use crate::tasks::submission::traced;
 use crate::tasks::submit::{PART, Submit};
 
 /// The children of a step.
 pub(super) struct Upload<'a, T> {
-    pub(super) total: u64,
-    /// Those that are not sent yet. Each is encoded when it is needed, so a finished step encodes none.
+    total: u64,
+    /// Those that are not encoded yet.
     pub(super) tasks: Box<dyn Iterator<Item = Submit<T>> + Send + 'a>,
+    /// The inputs of the others.
+    inputs: Inputs,
+    /// Those that an interrupted upload has left.
+    missing: VecDeque<TaskDefinition>,
     pub(super) undo: Option<Result<TaskDefinition, Error>>,
 }
 
-impl<T> Upload<'_, T> {
+impl<'a, T> Upload<'a, T> {
+    pub(super) fn new(tasks: impl ExactSizeIterator<Item = Submit<T>> + Send + 'a, inputs: Inputs) -> Self {
+        Self { total: tasks.len() as u64, tasks: Box::new(tasks), inputs, missing: VecDeque::new(), undo: None }
+    }
+
     /// Submits the children that the stored step lacks, and returns the step.
-    pub(super) async fn send(mut self, turn: &Turn<'_>, known: Option<StepRecord>) -> StepRecord {
-        let mut sent = known.and_then(|record| record.counts).map_or(0, |counts| counts.total());
-        self.skip(sent);
+    pub(super) async fn complete(&mut self, turn: &Turn<'_>, known: Option<StepRecord>) -> StepRecord {
+        let Some(record) = known else { return self.send(turn, 0).await };
+        let Some(job) = &record.children else { return self.send(turn, 0).await };
+        if job.total != self.total {
+            let difference = format!("{} children, and the code now gives {}", job.total, self.total);
+            return other_children(turn, &difference).await;
+        }
+        let sent = record.counts.map_or(0, |counts| counts.total());
+        if is_finished(&record) || sent == job.total {
+            return record;
+        }
+        let stored = turn.accept(Stored::read(turn.cx.client(), job, sent).await).await;
+        let all: Result<Vec<_>, _> = std::iter::from_fn(|| self.encode_next()).collect();
+        let all = turn.accept(all).await;
+        let taken: HashSet<usize> = places(turn, &self.inputs, &stored).await.into_iter().collect();
+        self.missing = (0..).zip(all).filter(|(place, _)| !taken.contains(place)).map(|(_, task)| task).collect();
+        self.send(turn, taken.len() as u64).await
+    }
+
+    /// Returns the inputs of all children.
+    pub(super) fn into_inputs(mut self) -> Result<Inputs, Error> {
+        while self.encode_next().transpose()?.is_some() {}
+        Ok(self.inputs)
+    }
+
+    async fn send(&mut self, turn: &Turn<'_>, mut sent: u64) -> StepRecord {
         loop {
             let part = self.next_part(sent + 1, turn.cx.span());
             let part = Box::new(turn.accept(part).await);
@@ -35,8 +71,8 @@ impl<T> Upload<'_, T> {
         }
     }
 
-    fn skip(&mut self, count: u64) {
-        self.tasks.by_ref().take(count as usize).for_each(drop);
+    fn encode_next(&mut self) -> Option<Result<TaskDefinition, Error>> {
+        Some(self.tasks.next()?.into_definition().inspect(|task| self.inputs.push(&task.spec)))
     }
 
     /// Returns the next children, in the trace of their parent. The first part also has the undo task.
@@ -45,9 +81,9 @@ impl<T> Upload<'_, T> {
         part.undo = self.undo.take().transpose()?;
         while part.tasks.len() < PART
             && bytes < PART_BYTES
-            && let Some(task) = self.tasks.next()
+            && let Some(task) = self.missing.pop_front().map(Ok).or_else(|| self.encode_next())
         {
-            let task = child(task.into_definition()?, span);
+            let task = child(task?, span);
             bytes += task.size();
             part.tasks.push(task);
         }

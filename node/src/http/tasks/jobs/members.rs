@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Name;
-use api::types::{self, JobFailureGroup, JobFailures, JobTasks, JobTasksQuery, Schema, Task};
+use api::types::{self, JobFailureGroup, JobFailures, JobTasks, JobTasksQuery, Schema, Task, encoded};
 use axum::http::HeaderMap;
-use protocol::state::{MemberFilter, MemberRange, MemberView, TaskState};
+use protocol::state::{MemberFilter, MemberRange, MemberView, TaskDetails, TaskPart, TaskState};
+use sdk::tasks::details;
 
 use super::{NamedJob, answer};
 use crate::http::HttpState;
@@ -26,8 +27,22 @@ pub(super) async fn list(state: HttpState, headers: HeaderMap, name: Name, query
         let task = answer::member(member, job.calls.name(), &*state.node, &calendar);
         if query.brief { Task { output: None, output_encoding: None, ..task } } else { task }
     };
+    let ids = Vec::from_iter(page.members.iter().map(|member| member.task.id));
     let tasks = page.members.into_iter().map(shown).collect();
-    Ok(JobTasks { schema: Schema, job: answer::job(page.job, &calendar), tasks, next: page.next })
+    let mut list = JobTasks { schema: Schema, job: answer::job(page.job, &calendar), tasks, next: page.next };
+    if query.inputs && !ids.is_empty() {
+        add_inputs(&mut list, job.answer(details::page(&state.client(&headers), &ids, TaskPart::Input)).await?);
+    }
+    Ok(list)
+}
+
+/// Gives the first tasks of a page their inputs, and leaves the others to the next page.
+fn add_inputs(list: &mut JobTasks, found: Vec<Option<TaskDetails>>) {
+    list.next = list.tasks.get(found.len()).map_or(list.next, |task| task.number);
+    list.tasks.truncate(found.len());
+    for (task, details) in list.tasks.iter_mut().zip(found) {
+        (task.input, task.input_encoding) = details.map(|it| encoded(&it.definition.spec.payload)).unwrap_or_default();
+    }
 }
 
 fn range(query: &JobTasksQuery) -> Answer<MemberRange> {

@@ -200,6 +200,7 @@ async fn children_come_in_parts_and_their_job_has_their_outcomes() {
     assert_eq!(joined["state"], "done");
     assert_eq!(fields(&joined["children"], &["total", "pending", "done", "failed"]), json!([2, 0, 1, 1]));
     assert_eq!(column(&flow.fixture.get(&path).await["tasks"], "output"), json!(["small", ""]));
+    assert_eq!(column(&flow.fixture.get(&format!("{path}&inputs")).await["tasks"], "input"), json!(["1", "2"]));
     assert_eq!(flow.fixture.post(&format!("/v1/jobs/{job}/retry"), json!({})).await.unwrap_err().code, Code::Invalid);
 
     let child = page["tasks"][1]["id"].as_str().unwrap();

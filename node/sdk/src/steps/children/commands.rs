@@ -1,0 +1,72 @@
+//! The whole output of children that are commands. Their results may have only its end, and name a file of a node.
+//!
+//! # Invariants
+//!
+//! * Each attempt gets the same report or an error, because only the stored results decide which files are loaded.
+//! * A `stdout` is whole or `null`.
+
+use api::types::encoded;
+use bytes::Bytes;
+use protocol::TaskId;
+use protocol::state::{TaskState, TaskView};
+use serde_json::{Map, Value, json};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::handler::exec::{self, Cut};
+use crate::handler::outputs::{OutputFiles, Stream};
+use crate::tasks::output_reader;
+
+/// The reader of the files of one step.
+pub(super) struct Commands<'a> {
+    client: &'a Client,
+    /// The number of bytes that it may still load.
+    room: u64,
+}
+
+impl<'a> Commands<'a> {
+    pub(super) fn new(client: &'a Client) -> Self {
+        Self { client, room: LOADED_MAX }
+    }
+
+    /// Puts the files of a child into its result, if it is a command.
+    pub(super) async fn complete(&mut self, child: &mut TaskView) -> Result<(), Error> {
+        if child.kind == exec::KIND
+            && let TaskState::Done { output, .. } | TaskState::Failed { output, .. } = &mut child.state
+            && let Some(cut) = Cut::parse(output)
+        {
+            *output = self.whole(child.id, output, cut).await?;
+        }
+        Ok(())
+    }
+
+    async fn whole(&mut self, task: TaskId, result: &[u8], mut cut: Cut) -> Result<Bytes, Error> {
+        let files = OutputFiles::parse(result);
+        let mut report: Map<String, Value> =
+            serde_json::from_slice(result).map_err(|error| Error::Codec(error.to_string()))?;
+        for (stream, missing) in [(Stream::Stdout, &mut cut.stdout_bytes), (Stream::Stderr, &mut cut.stderr_bytes)] {
+            let Some(left) = files.of(stream).and_then(|file| self.room.checked_sub(file.bytes)) else { continue };
+            let (text, encoding) = encoded(&self.load(task, stream).await?);
+            report.extend([(stream.to_string(), text.into()), (format!("{stream}_encoding"), json!(encoding))]);
+            report.remove(&format!("{stream}_file"));
+            (self.room, *missing) = (left, 0);
+        }
+        if cut.stdout_bytes > 0 {
+            report.insert("stdout".into(), Value::Null);
+        }
+        report.remove("cut");
+        report.extend((cut != Cut::default()).then(|| ("cut".to_owned(), json!(cut))));
+        Ok(Value::Object(report).to_string().into())
+    }
+
+    async fn load(&self, task: TaskId, stream: Stream) -> Result<Vec<u8>, Error> {
+        let (mut reader, mut content) = (output_reader::open(self.client, task, stream).await?, Vec::new());
+        while let Some(part) = reader.next().await? {
+            content.extend_from_slice(&part);
+        }
+        Ok(content)
+    }
+}
+
+/// The size of all files that one step loads into memory, in bytes.
+const LOADED_MAX: u64 = 256 * 1024 * 1024;

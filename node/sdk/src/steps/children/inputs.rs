@@ -1,0 +1,90 @@
+//! The inputs that an attempt gives to a step, and the stored children that belong to them.
+//!
+//! # Invariants
+//!
+//! * A child belongs to one input with its kind and its value, wherever that input stands.
+//! * Equal inputs get their children in the order of the submission.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::hash::Hash;
+
+use bytes::Bytes;
+use protocol::state::TaskSpec;
+use protocol::text::abridged;
+
+use super::fingerprint::Fingerprint;
+
+/// The inputs of a step, in the order of this attempt.
+pub(super) struct Inputs {
+    given: Vec<Input>,
+    fingerprint: fn(&[u8]) -> Option<Fingerprint>,
+}
+
+/// The kind and the input of a child.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct Input {
+    pub(super) kind: String,
+    pub(super) payload: Bytes,
+}
+
+impl Inputs {
+    pub(super) fn new(fingerprint: fn(&[u8]) -> Option<Fingerprint>) -> Self {
+        Self { given: Vec::new(), fingerprint }
+    }
+
+    pub(super) fn push(&mut self, spec: &TaskSpec) {
+        self.given.push(Input { kind: spec.kind.clone(), payload: spec.payload.clone() });
+    }
+
+    /// Returns the position of the input of each stored child, or the first child that has none.
+    pub(super) fn places_of<'a>(&'a self, stored: &'a [Input]) -> Result<Vec<usize>, &'a Input> {
+        let value = |input: &'a Input| (&input.kind, (self.fingerprint)(&input.payload).ok_or(&input.payload));
+        // Most inputs have the same bytes in each attempt, and need no decoding.
+        self.places_by(stored, |input| input).or_else(|_| self.places_by(stored, value))
+    }
+
+    fn places_by<'a, K: Hash + Eq>(
+        &'a self,
+        stored: &'a [Input],
+        key: impl Fn(&'a Input) -> K,
+    ) -> Result<Vec<usize>, &'a Input> {
+        let mut free: HashMap<K, Vec<usize>> = HashMap::new();
+        for (place, input) in self.given.iter().enumerate().rev() {
+            free.entry(key(input)).or_default().push(place);
+        }
+        stored.iter().map(|child| free.get_mut(&key(child)).and_then(Vec::pop).ok_or(child)).collect()
+    }
+}
+
+impl fmt::Display for Input {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}` with the input {}", self.kind, abridged(&String::from_utf8_lossy(&self.payload), SHOWN_MAX))
+    }
+}
+
+/// The length of an input in a message, in bytes.
+const SHOWN_MAX: usize = 200;
+
+#[cfg(test)]
+mod tests {
+    use super::super::fingerprint;
+    use super::*;
+
+    fn places(given: &[&'static str], stored_kind: &str, stored: &[&'static str]) -> Option<Vec<usize>> {
+        let all = |kind: &str, texts: &[&'static str]| {
+            Vec::from_iter(texts.iter().map(|text| Input { kind: kind.into(), payload: Bytes::from(*text) }))
+        };
+        let inputs = Inputs { given: all("pack", given), fingerprint: fingerprint::of::<serde_json::Value> };
+        inputs.places_of(&all(stored_kind, stored)).ok()
+    }
+
+    #[test]
+    fn each_child_has_an_input_of_its_own() {
+        assert_eq!(places(&["1", "2", "1", "1"], "pack", &["2", "1", "1"]), Some(vec![1, 0, 2]));
+        assert_eq!(places(&["tea", r#"{"a":1,"b":2}"#], "pack", &[r#"{"b":2,"a":1}"#, "tea"]), Some(vec![1, 0]));
+        assert_eq!(places(&["1", "2"], "pack", &["1", "1"]), None);
+        assert_eq!(places(&["tea"], "pack", &["milk"]), None);
+        assert_eq!(places(&["1"], "ship", &["1"]), None);
+    }
+}

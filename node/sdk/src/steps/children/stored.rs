@@ -1,0 +1,65 @@
+//! The children that a step has submitted. Their job keeps their inputs and their outcomes.
+
+use protocol::TaskId;
+use protocol::client::{Consistency, Work};
+use protocol::state::{
+    JobQuery, JobRef, JobView, MemberFilter, MemberRange, MemberView, Query, StepChildren, TaskDetails, TaskPart,
+    TaskView,
+};
+
+use super::inputs::Input;
+use crate::client::{Client, until_answered};
+use crate::error::Error;
+use crate::handler::exec;
+use crate::tasks::search::PAGE;
+
+/// The children of a step, in the order of their submission.
+#[derive(Default)]
+pub(super) struct Stored {
+    pub(super) inputs: Vec<Input>,
+    pub(super) tasks: Vec<TaskView>,
+}
+
+impl Stored {
+    /// Reads a job that has so many children. Tries for as long as the attempt runs.
+    pub(super) async fn read(client: &Client, job: &StepChildren, count: u64) -> Result<Self, Error> {
+        let mut stored = Self::default();
+        while (stored.tasks.len() as u64) < count {
+            let members = page(client, job, stored.tasks.len() as u64 + 1).await?;
+            stored.inputs.extend(inputs_of(client, &members).await?);
+            stored.tasks.extend(members.into_iter().map(|member| member.task));
+        }
+        Ok(stored)
+    }
+}
+
+/// Returns at least one child, from this number on.
+async fn page(client: &Client, job: &StepChildren, from: u64) -> Result<Vec<MemberView>, Error> {
+    let range = MemberRange::new(from, PAGE, MemberFilter::All);
+    let query = Query::Jobs(JobQuery::Members(JobRef::new(job.name.as_str(), Some(job.job)), range));
+    let answer = until_answered(client, Work::Read(query, Consistency::Linearizable)).await?;
+    let (_, members): (JobView, Vec<MemberView>) = answer.try_into()?;
+    // The job lacks members only if its owner has ended.
+    if members.is_empty() { Err(Error::NotFound) } else { Ok(members) }
+}
+
+/// Returns the inputs of the children on a page. Short ones cost no request.
+async fn inputs_of(client: &Client, members: &[MemberView]) -> Result<Vec<Input>, Error> {
+    let mut inputs: Vec<Input> = members.iter().map_while(short_input).collect();
+    while inputs.len() < members.len() {
+        let rest: Vec<TaskId> = members[inputs.len()..].iter().map(|member| member.task.id).collect();
+        let read = Work::Read(Query::Details(rest, TaskPart::Input), Consistency::Linearizable);
+        let found: Vec<Option<TaskDetails>> = until_answered(client, read).await?.try_into()?;
+        for details in found {
+            let spec = details.ok_or(Error::NotFound)?.definition.spec;
+            inputs.push(Input { kind: spec.kind, payload: spec.payload });
+        }
+    }
+    Ok(inputs)
+}
+
+/// Returns the input of a child if its summary has all of it. See [`member_of`](crate::tasks::jobs::member_of).
+fn short_input(MemberView { task, summary, .. }: &MemberView) -> Option<Input> {
+    let is_whole = task.kind != exec::KIND && !summary.ends_with("...") && !summary.contains('\u{fffd}');
+    is_whole.then(|| Input { kind: task.kind.clone(), payload: summary.clone().into() })
+}
