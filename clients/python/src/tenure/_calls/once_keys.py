@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
 from typing import Any
 
 from .._forms.text import printable
@@ -11,7 +10,7 @@ from .._http import Transport, escape
 from ..errors import TenureError
 
 
-def submit_once(http: Transport, new: Mapping[str, Any]) -> tuple[str, str | None]:
+def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
     """Submit a described task. Return the id, and a message if that task has another kind.
 
     The message is also logged, because many callers never ask for a result.
