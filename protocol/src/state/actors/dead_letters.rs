@@ -8,7 +8,7 @@
 
 use super::bounds::MAX_MAILBOX_FOR_ACTORS;
 use super::notes::Note;
-use super::records::{Actors, Content, Due, Letter, Reply};
+use super::records::{Actors, Content, Letter, Reply};
 use super::{ActorFailure, ActorId, DeadLetter, NewMessage};
 use crate::mutants::{Bug, is_on};
 use crate::state::{ClusterChange, SetId, Step};
@@ -61,13 +61,6 @@ impl Actors {
             self.keep_reply(id, now + keep);
         }
         is_removed
-    }
-
-    fn keep_reply(&mut self, id: MessageId, until: ClusterTime) {
-        if let Some(reply) = self.replies.get(&id).cloned() {
-            self.deadlines.remove(&(reply.until, Due::Reply(id)));
-            self.add_reply(id, Reply { until, ..reply });
-        }
     }
 }
 

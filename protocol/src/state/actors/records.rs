@@ -167,6 +167,14 @@ impl Actors {
         self.replies.insert(&id, reply);
     }
 
+    /// Changes the time at which a reply expires.
+    pub(super) fn keep_reply(&mut self, id: MessageId, until: ClusterTime) {
+        if let Some(reply) = self.replies.get(&id).cloned() {
+            self.deadlines.remove(&(reply.until, Due::Reply(id)));
+            self.add_reply(id, Reply { until, ..reply });
+        }
+    }
+
     pub(super) fn take_reply(&mut self, id: MessageId) -> Option<Reply> {
         let reply = self.replies.remove(&id)?;
         if let Some(once) = reply.once.clone() {
