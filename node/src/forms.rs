@@ -27,7 +27,9 @@ fn forms_never_change() {
             forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());
         }
     }
-    for (tag, value) in (Alarms { disk_percent: Some(95), certificate_days: Some(3), nodes_down: Some(333) }).tags() {
+    let unheard_voters = [(NodeId(10), Incarnation(2)), (NodeId(11), Incarnation(30))].into();
+    let alarms = Alarms { disk_percent: Some(95), certificate_days: Some(3), nodes_down: Some(333), unheard_voters };
+    for (tag, value) in alarms.tags() {
         forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());
     }
     for kind in 0..=u8::MAX {

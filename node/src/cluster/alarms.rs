@@ -1,18 +1,21 @@
-//! Alarms: the troubles that other nodes may not see: a disk that fills, a certificate that expires, and many lost nodes.
+//! Alarms: the troubles that other nodes may not see: a disk that fills, a certificate that expires, and lost nodes.
 //!
 //! A node sends its alarms to the others as gossip tags, so every node can report them. A healthy node sends none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use actors::store::spare::{Shortage, stored};
+use protocol::{Incarnation, NodeId};
 use security::{Keyring, unix_time};
 use tokio::sync::watch;
 
+use crate::cluster::unheard_voters::Process;
+
 /// The alarms of one node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Alarms {
     /// The used part of the disk of the data folder, in percent of its bytes or inodes, if it is nearly full.
     pub(crate) disk_percent: Option<u8>,
@@ -21,6 +24,8 @@ pub(crate) struct Alarms {
     /// The number of nodes that a voter lists as unreachable, if they are many. A node that has started since does not
     /// list them.
     pub(crate) nodes_down: Option<u16>,
+    /// On the master: the voters that do not answer it, or take no entries.
+    pub(crate) unheard_voters: BTreeSet<Process>,
 }
 
 impl Alarms {
@@ -28,7 +33,9 @@ impl Alarms {
     pub(crate) fn of(tags: &BTreeMap<String, String>) -> Self {
         let number = |tag| tags.get(tag)?.parse().ok();
         let nodes_down = tags.get(DOWN).and_then(|count| count.parse().ok());
-        Self { disk_percent: number(DISK), certificate_days: number(CERTIFICATE), nodes_down }
+        let unheard_voters =
+            tags.get(UNHEARD).into_iter().flat_map(|list| list.split(',')).filter_map(parse_process).collect();
+        Self { disk_percent: number(DISK), certificate_days: number(CERTIFICATE), nodes_down, unheard_voters }
     }
 
     /// Returns the tags that carry the alarms.
@@ -38,22 +45,30 @@ impl Alarms {
             (CERTIFICATE, self.certificate_days.map(u16::from)),
             (DOWN, self.nodes_down),
         ];
-        all.into_iter().filter_map(|(tag, number)| Some((tag.to_owned(), number?.to_string())))
+        let voters =
+            Vec::from_iter(self.unheard_voters.iter().map(|(node, Incarnation(number))| format!("{node}.{number}")));
+        let unheard = (!voters.is_empty()).then(|| (UNHEARD.to_owned(), voters.join(",")));
+        all.into_iter().filter_map(|(tag, number)| Some((tag.to_owned(), number?.to_string()))).chain(unheard)
     }
+}
+
+fn parse_process(text: &str) -> Option<Process> {
+    let (node, incarnation) = text.split_once('.')?;
+    Some((NodeId(u64::from_str_radix(node, 16).ok()?), Incarnation(incarnation.parse().ok()?)))
 }
 
 /// Checks the data folder and the certificate at intervals, as long as the node runs.
 pub(crate) async fn watch(folder: Option<PathBuf>, keyring: Option<Arc<Keyring>>, alarms: watch::Sender<Alarms>) {
     // A worker that has joined with a token renews its short-lived certificate by itself.
     let keyring = keyring.filter(|keyring| keyring.worker().is_none());
-    let check = move || Alarms {
-        disk_percent: folder.as_deref().and_then(disk_percent),
-        certificate_days: keyring.as_deref().and_then(certificate_days),
-        nodes_down: None,
-    };
+    let check = move || (folder.as_deref().and_then(disk_percent), keyring.as_deref().and_then(certificate_days));
     // A stalled disk must not stall the other services of the node.
     while let Ok(found) = tokio::task::spawn_blocking(check.clone()).await {
-        alarms.send_if_modified(|known| std::mem::replace(known, found) != found);
+        alarms.send_if_modified(|known| {
+            let before = (known.disk_percent, known.certificate_days);
+            (known.disk_percent, known.certificate_days) = found;
+            before != found
+        });
         tokio::time::sleep(INTERVAL).await;
     }
 }
@@ -86,6 +101,7 @@ fn days_until_refusal(now: u64, is_refused_at: impl Fn(u64) -> bool) -> Option<u
 const DISK: &str = "disk";
 const CERTIFICATE: &str = "cert";
 const DOWN: &str = "down";
+const UNHEARD: &str = "unheard";
 
 /// The pause between two checks.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);

@@ -249,7 +249,7 @@ pub(crate) async fn show(
         let mut tags = tags(&identity, now.cluster, now.part, secrets::tag(keys.as_mut()));
         let is_voter = now.part == Part::Voter;
         let nodes_down = if is_voter { mass_loss(&membership.members(), now.cluster) } else { None };
-        tags.extend(Alarms { nodes_down, ..*alarms.borrow_and_update() }.tags());
+        tags.extend(Alarms { nodes_down, ..alarms.borrow_and_update().clone() }.tags());
         if tags != shown {
             shown.clone_from(&tags);
             if let Err(error) = membership.set_tags(tags) {

@@ -13,4 +13,5 @@ pub mod node_access;
 pub(crate) mod readiness;
 pub(crate) mod readiness_state;
 pub(crate) mod secrets;
+pub(crate) mod unheard_voters;
 pub(crate) mod waiting;

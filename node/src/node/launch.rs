@@ -44,6 +44,7 @@ use crate::cluster::member_file::MemberFile;
 use crate::cluster::members::Sightings;
 use crate::cluster::node_access::{Identity, NodeAccess};
 use crate::cluster::readiness_state::Readiness;
+use crate::cluster::unheard_voters;
 use crate::cluster::{gossip, joining, member_file, secrets, waiting};
 use crate::compat::timekeeper;
 use crate::http::Server;
@@ -129,7 +130,7 @@ impl Node {
             }
         }
         let (alarm_sender, alarms) = watch::channel(Alarms::default());
-        let alarm_checks = alarms::watch(folder.map(ToOwned::to_owned), plan.keyring.clone(), alarm_sender);
+        let alarm_checks = alarms::watch(folder.map(ToOwned::to_owned), plan.keyring.clone(), alarm_sender.clone());
         let member_file = folder.map(MemberFile::new);
         let known = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
         let beginning = Beginning::new(folder, JoinList { addresses: plan.join, voters: plan.voters });
@@ -225,6 +226,9 @@ impl Node {
             );
         }
         service_thread.spawn("the checks of the disk and the certificate", alarm_checks);
+        let voter_checks =
+            unheard_voters::watch(node_runtime.probe(), node_runtime.mastership(), membership.clone(), alarm_sender);
+        service_thread.spawn("the checks of the voters", voter_checks);
         let show = gossip::show(identity.clone(), node_runtime.mastership(), keys, alarms, membership.clone());
         service_thread.spawn("the update of the gossip tags", show);
         if let Some(file) = name_file {

@@ -13,7 +13,8 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::report::{Report, critical_if, warning};
-use crate::cluster::node_access::{NodeAccess, Presence, name_of};
+use crate::cluster::alarms::Alarms;
+use crate::cluster::node_access::{Member, NodeAccess, Presence, name_of};
 use crate::http::cluster::masters;
 
 pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &Report) {
@@ -44,18 +45,37 @@ pub(super) async fn voters(
         Part::Learner | Part::Voter => status.voters.clone(),
     };
     let members = node.members();
-    let is_alive =
-        |voter: NodeId| members.iter().any(|member| member.node == voter && member.presence == Presence::Alive);
-    let down: Vec<NodeId> = voters.iter().copied().filter(|voter| !is_alive(*voter)).collect();
+    voters_down(&voters, &members, &node.alarms()).into_iter().for_each(|problem| report.add(problem));
+    super::seats::check(voters.len(), &members, client, report).await
+}
+
+/// Returns a problem for each voter that gossip or the master misses.
+fn voters_down(voters: &[NodeId], members: &[Member], alarms: &[(String, Alarms)]) -> Vec<ClusterProblem> {
+    let is_unheard = |member: &Member| {
+        alarms.iter().any(|(_, alarms)| alarms.unheard_voters.contains(&(member.node, member.incarnation)))
+    };
+    let fault = |voter: NodeId| match members
+        .iter()
+        .find(|member| member.node == voter && member.presence == Presence::Alive)
+    {
+        Some(member) => is_unheard(member).then_some((
+            "runs, but does not answer the master or takes no entries",
+            "read its log; `tenure doctor` checks its clock, its links and its disk",
+        )),
+        None => Some((
+            "is down",
+            "start it again with its data folder; if that is lost, replace the node: see `tenure help node remove`",
+        )),
+    };
+    let down: Vec<_> = voters.iter().filter_map(|&voter| Some((voter, fault(voter)?))).collect();
     let (alive, quorum) = (voters.len() - down.len(), voters.len() / 2 + 1);
     let margin = if alive == quorum { "; one more failure stops the cluster" } else { "" };
-    for name in down.into_iter().map(|voter| name_of(&members, voter)) {
-        let message = format!("the voter {} is down{margin}", name.escape_debug());
-        let hint =
-            "start it again with its data folder; if that is lost, replace the node: see `tenure help node remove`";
-        report.add(critical_if(alive <= quorum, warning(ProblemCode::VoterDown, &name, message, hint)));
-    }
-    super::seats::check(voters.len(), &members, client, report).await
+    let problems = down.into_iter().map(|(voter, (state, hint))| {
+        let name = name_of(members, voter);
+        let message = format!("the voter {} {state}{margin}", name.escape_debug());
+        critical_if(alive <= quorum, warning(ProblemCode::VoterDown, &name, message, hint))
+    });
+    problems.collect()
 }
 
 pub(super) fn alarms(node: &dyn NodeAccess, report: &Report) {
@@ -90,9 +110,30 @@ const RECENT: Duration = Duration::from_mins(15);
 #[cfg(test)]
 mod tests {
     use api::types::Severity::{Critical, Warning};
-    use protocol::Epoch;
+    use protocol::{Epoch, Incarnation};
 
     use super::*;
+
+    #[test]
+    fn a_voter_that_the_master_misses_is_down_until_it_restarts() {
+        let voters = [10, 11, 12].map(NodeId);
+        let mut members = voters.map(|node| Member {
+            node,
+            incarnation: Incarnation(17),
+            name: format!("n{}", node.0),
+            presence: Presence::Alive,
+            link: ([127, 0, 0, 1], 1).into(),
+            http: None,
+            part: Part::Voter,
+            rtt: None,
+        });
+        let sent = Alarms { unheard_voters: [(NodeId(12), Incarnation(17))].into(), ..Alarms::default() };
+        let alarms = [("n10".to_owned(), Alarms::of(&sent.tags().collect()))];
+        let [problem] = &voters_down(&voters, &members, &alarms)[..] else { panic!("one voter is down") };
+        assert!(problem.severity == Critical && problem.message.starts_with("the voter n12 runs, but"), "{problem:?}");
+        members[2].incarnation = Incarnation(18);
+        assert_eq!(voters_down(&voters, &members, &alarms), []);
+    }
 
     #[test]
     fn the_fourth_change_of_the_master_is_a_warning() {

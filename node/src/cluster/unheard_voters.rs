@@ -1,0 +1,76 @@
+//! The alarm for voters that do not answer the master.
+//!
+//! Gossip does not use the links, so it may list a voter as alive that takes no part in the quorum. Only the master knows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use actors::{KnownMaster, Probe};
+use membership::Membership;
+use protocol::effects::Role;
+use protocol::{Incarnation, NodeId};
+use tokio::sync::watch;
+
+use crate::cluster::alarms::Alarms;
+
+/// One process of a voter. An alarm does not apply to the next one, so a voter that restarts is up at once.
+pub(crate) type Process = (NodeId, Incarnation);
+
+/// Keeps [`Alarms::unheard_voters`] up to date, as long as the node runs.
+pub(crate) async fn watch(
+    probe: Probe,
+    mut mastership: watch::Receiver<KnownMaster>,
+    membership: Membership,
+    alarms: watch::Sender<Alarms>,
+) {
+    let publish = |found: BTreeSet<Process>| {
+        alarms.send_if_modified(|known| std::mem::replace(&mut known.unheard_voters, found) != known.unheard_voters);
+    };
+    while mastership.wait_for(|known| known.role == Role::Leader).await.is_ok() {
+        let mut unheard = Unheard::default();
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let Some(status) = probe.status().await.filter(|status| status.role == Role::Leader) else { break };
+            let process = |voter: &NodeId| Some((*voter, membership.members().members.get(voter)?.incarnation));
+            let missing = status.voters.iter().filter(|voter| !status.heard.contains(voter)).filter_map(process);
+            publish(unheard.update(Instant::now(), missing));
+        }
+        publish(BTreeSet::new());
+    }
+}
+
+/// The voters that the last check has missed, each with the time since which all checks have.
+#[derive(Default)]
+struct Unheard(BTreeMap<Process, Instant>);
+
+impl Unheard {
+    /// Notes the voters that a check has missed, and returns those that have been missing for [`GRACE`].
+    fn update(&mut self, now: Instant, missing: impl IntoIterator<Item = Process>) -> BTreeSet<Process> {
+        self.0 = missing.into_iter().map(|voter| (voter, self.0.get(&voter).copied().unwrap_or(now))).collect();
+        self.0.iter().filter(|(_, since)| now >= **since + GRACE).map(|(voter, _)| *voter).collect()
+    }
+}
+
+/// The pause between two checks.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time that a voter has for its first answer after its start, or after an election.
+const GRACE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_gets_time_after_an_election_an_answer_and_a_restart() {
+        let (mut unheard, elected) = (Unheard::default(), Instant::now());
+        let mut is_reported = |second, incarnation: Option<u64>| {
+            let missing = incarnation.map(|number| (NodeId(3), Incarnation(number)));
+            !unheard.update(elected + Duration::from_secs(second), missing).is_empty()
+        };
+        assert_eq!([0, 4, 5].map(|second| is_reported(second, Some(1))), [false, false, true]);
+        assert!(!is_reported(6, None));
+        assert_eq!([7, 12].map(|second| is_reported(second, Some(1))), [false, true]);
+        assert_eq!([13, 18].map(|second| is_reported(second, Some(2))), [false, true]);
+    }
+}
