@@ -48,6 +48,7 @@ fn the_commands_for_jobs_do_what_they_say() {
     failures_stop_a_job_and_a_retry_completes_it(cluster);
     a_job_names_its_lines_as_a_plain_run_does(cluster);
     missing_outputs_are_named_and_made_again(cluster);
+    saved_outputs_are_not_made_again(cluster);
     a_running_job_is_cancelled_before_it_is_removed(cluster);
     a_refused_job_leaves_nothing(cluster);
 }
@@ -55,9 +56,11 @@ fn the_commands_for_jobs_do_what_they_say() {
 fn only_the_same_command_resumes_and_changes_settings(cluster: &mut TestCluster) {
     let runs = cluster.ledger("runs");
     let script = format!("{}; printf $0", runs.append("$0"));
-    for flags in ["--job=same -j1", "--job=same -j2 --keep=1h"] {
-        assert_eq!(out(&expect(run(cluster, flags, &script, "a b c"), 0, "")), "abc");
+    for (flags, is_repeated) in [("--job=same -j1", false), ("--job=same -j2 --keep=1h", true)] {
+        let output = expect(run(cluster, flags, &script, "a b c"), 0, "");
+        assert_eq!((out(&output).as_str(), err(&output).contains("had already ended")), ("abc", is_repeated));
     }
+    expect(run(cluster, "--job=same --detach", &script, "a b c"), 0, "had already ended");
     for (flags, script, lines, why) in [
         ("", script.as_str(), "a x c", "line 2 differs"),
         ("", script.as_str(), "a b", "this input has 2"),
@@ -115,6 +118,29 @@ fn missing_outputs_are_named_and_made_again(cluster: &mut TestCluster) {
     assert!(text(&expect(job(cluster, "attach large"), 0, "").stdout) == whole);
     lose_outputs(cluster);
     assert!(text(&expect(run(cluster, "--job=large", "seq $0", lines), 0, "line 1 runs again").stdout) == whole);
+}
+
+fn saved_outputs_are_not_made_again(cluster: &mut TestCluster) {
+    let (runs, folder) = (cluster.ledger("saved-runs"), cluster.processes.folder().join("saved"));
+    let (script, lines) = (format!("{}; seq $0; seq $0 >&2", runs.append("$0")), "1000 2000 3000");
+    let results = format!("--results={}", folder.display());
+    let (flags, read) = (format!("--job=saved {results}"), |name: &str| fs::read_to_string(folder.join(name)).unwrap());
+    expect(run(cluster, &flags, &script, lines), 0, "");
+    lose_outputs(cluster);
+    expect(run(cluster, &format!("{flags} -o jsonl"), &script, lines), 0, r#""stdout":"1\n2\n"#);
+    expect(job(cluster, &format!("attach saved {results}")), 0, "");
+    expect(job(cluster, &format!("retry saved --missing {results}")), 0, "0 tasks will run again");
+    assert_eq!(runs.lines().len(), 3);
+
+    fs::write(folder.join("1.out"), seq(1_000).replace('7', "8")).unwrap();
+    expect(run(cluster, &flags, &script, lines), 0, "line 1 runs again");
+    assert!(runs.lines().len() == 4 && read("1.out") == seq(1_000) && read("3.err") == seq(3_000));
+
+    for name in ["", "--job=other"] {
+        let output = run(cluster, &format!("{name} --retries=0 {results}"), "false", "a b");
+        expect(output, 1, "of another job or run: 1.out, 2.out, 3.out, 3.err");
+        assert!(read("1.out") == seq(1_000));
+    }
 }
 
 fn a_running_job_is_cancelled_before_it_is_removed(cluster: &mut TestCluster) {

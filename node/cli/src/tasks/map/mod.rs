@@ -221,6 +221,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         ended
     };
     submitter.presence.end().await;
+    printer.warn_of_other_files(1);
     match ended {
         End::Itself(Ok(())) => Ok(counts.finish(&frame.output)),
         End::Itself(Err(error)) => Err(counts.broken_off(error)),

@@ -31,7 +31,7 @@ pub(super) struct ResultsArgs {
 /// The destination of the lines of a run.
 pub(super) struct Printer {
     pub(super) outputs: Outputs,
-    folder: Option<ResultsFolder>,
+    pub(super) folder: Option<ResultsFolder>,
     output: Output,
     fetches: Semaphore,
 }
@@ -50,11 +50,16 @@ impl Printer {
     /// Saves an output in the folder. Without one, loads a small output from its node.
     pub(super) async fn fetch(&self, ended: &mut Ended) -> Result<(), OutputError> {
         let _turn = if ended.output.has_files() { self.fetches.acquire().await.ok() } else { None };
+        if let Some(folder) = &self.folder {
+            let (line, is_done) = (ended.task.line.number, ended.failure.is_none());
+            folder.save(&self.outputs, line, is_done, &ended.output).await?;
+            if self.output.is_json() {
+                folder.load(line, is_done, &mut ended.output);
+            }
+            return Ok(());
+        }
         if self.is_streaming() || self.output.is_json() {
             self.outputs.load(&mut ended.output).await?;
-        }
-        if let Some(folder) = &self.folder {
-            return folder.save(&self.outputs, ended.task.line.number, ended.failure.is_none(), &ended.output).await;
         }
         if !self.is_streaming() {
             ended.output.check_whole()?;
@@ -111,6 +116,11 @@ impl Printer {
             let line = format!("line {} `{}`: {id}{why}", line.number, shortened(&line.text));
             output.note(format!("{} {line}", output.paint_err(Paint::Bad, output.symbol("✕"))));
         }
+    }
+
+    /// Names the files of other runs in the folder, when a run that began at `first_line` has ended.
+    pub(super) fn warn_of_other_files(&self, first_line: u64) {
+        self.folder.iter().flat_map(|folder| folder.warnings(first_line)).for_each(|text| self.output.warning(&text));
     }
 
     /// Tells the user that a line runs again for its output.

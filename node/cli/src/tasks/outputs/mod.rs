@@ -7,6 +7,7 @@
 
 mod command_output;
 mod copied;
+mod earlier_files;
 mod results_folder;
 
 use std::cell::RefCell;

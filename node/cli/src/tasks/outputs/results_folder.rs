@@ -3,107 +3,215 @@
 //! # Invariants
 //!
 //! * A file gets its name only when it is complete. `N.out` is the whole stdout of a command that has succeeded.
-//! * The files of a line belong to one run of its command.
+//! * Only another success replaces `N.out`. `N.failed` and `N.err` belong to the latest run of the line.
+//! * A file that has the right content is neither fetched nor written again.
 
-use std::fs::{self, Permissions};
-use std::io::{self, Write as _};
+use std::cell::RefCell;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use api::diagnostic::{Code, Diagnostic};
 use sdk::handler::outputs::Stream;
+use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
+use tokio::task::coop::consume_budget;
 
-use super::{CommandOutput, Copied, OutputError, Outputs, Sink};
+use super::earlier_files::{EarlierFiles, Ending, FileName};
+use super::{CommandOutput, Copied, LOAD_MAX, OutputError, Outputs, Sink};
 
 /// A folder for outputs.
 #[derive(Debug)]
-pub(crate) struct ResultsFolder(PathBuf);
+pub(crate) struct ResultsFolder {
+    pub(crate) path: PathBuf,
+    earlier: RefCell<EarlierFiles>,
+}
 
 impl ResultsFolder {
     /// Creates the folder if it is missing, and checks that it takes files.
     pub(crate) fn create(path: &Path) -> Result<Self, Diagnostic> {
-        let folder = Self(path.to_owned());
-        match fs::create_dir_all(path).and_then(|()| folder.draft()) {
-            Ok(_) => Ok(folder),
-            Err(error) => Err(Diagnostic { code: Code::Usage, ..folder.failure(&error) }),
+        match fs::create_dir_all(path).and_then(|()| tempfile::tempfile_in(path)) {
+            // A folder may take files without letting its users list them.
+            Ok(_) => Ok(Self::new(path, EarlierFiles::list(path).unwrap_or_default())),
+            Err(error) => Err(Diagnostic { code: Code::Usage, ..unwritable(path, &error) }),
         }
+    }
+
+    /// Opens an existing folder.
+    pub(crate) fn open(path: &Path) -> Result<Self, Diagnostic> {
+        EarlierFiles::list(path).map(|earlier| Self::new(path, earlier)).map_err(|error| {
+            Diagnostic::new(Code::Usage, format!("cannot read the results in `{}`: {error}", path.display()))
+        })
+    }
+
+    fn new(path: &Path, earlier: EarlierFiles) -> Self {
+        Self { path: path.to_owned(), earlier: RefCell::new(earlier) }
+    }
+
+    /// Returns true if `N.out` is the whole stdout of this command.
+    pub(crate) async fn has_result(&self, line: u64, it: &CommandOutput) -> bool {
+        self.has(FileName { line, ending: Ending::Out }, it).await.unwrap_or(false)
     }
 
     /// Writes stdout to `N.out`, or to `N.failed` unless the task is done, and any stderr to `N.err`.
     pub(crate) async fn save(
         &self,
         outputs: &Outputs,
-        number: u64,
+        line: u64,
         is_done: bool,
         it: &CommandOutput,
     ) -> Result<(), OutputError> {
-        let failed = |error: io::Error| OutputError::Other(self.failure(&error));
-        let (mut stdout, mut stderr) = (self.draft().map_err(failed)?, None);
-        let sink: Sink<'_> = &mut |bytes| stdout.write_all(bytes).map_err(|error| self.failure(&error));
-        outputs.copy(it, Stream::Stdout, &mut Copied::default(), sink).await?;
-        if !it.report.stderr.is_empty() {
-            let mut file = self.draft().map_err(failed)?;
-            outputs.copy_stderr(it, &mut |bytes| file.write_all(bytes).map_err(|error| self.failure(&error))).await?;
-            stderr = Some(file);
+        let (names, mut drafts) = (names_of(line, is_done, it), Vec::new());
+        for &name in &names {
+            if !self.has(name, it).await.unwrap_or(false) {
+                drafts.push((name, self.fetch(outputs, it, name.stream()).await?));
+            }
         }
-        let whole = it.check_whole();
-        let ending = if is_done && whole.is_ok() { "out" } else { "failed" };
-        self.replace(number, [("err", stderr), (ending, Some(stdout))]).map_err(failed)?;
-        whole
+        self.replace(line, &names, drafts).map_err(|error| OutputError::Other(unwritable(&self.path, &error)))?;
+        it.check_whole()
     }
 
-    /// Replaces all files of a line by these drafts, each with the ending of its name.
-    fn replace(&self, number: u64, drafts: [(&str, Option<NamedTempFile>); 2]) -> io::Result<()> {
-        let path = |ending: &str| self.0.join(format!("{number}.{ending}"));
-        for ending in ["out", "failed", "err"] {
-            match fs::remove_file(path(ending)) {
+    /// Moves the content of small saved files into the report, as [`Outputs::load`] does with those of a node.
+    pub(crate) fn load(&self, line: u64, is_done: bool, it: &mut CommandOutput) {
+        for name in names_of(line, is_done, it) {
+            if let Some(file) = it.files.of(name.stream()).filter(|file| file.bytes <= LOAD_MAX)
+                && let Ok(whole) = fs::read(self.path_of(name))
+                && file.matches(&Sha256::new_with_prefix(&whole))
+            {
+                it.complete(name.stream(), whole);
+            }
+        }
+    }
+
+    /// Returns warnings about the files of other runs, after a run that has saved all its lines from `first_line` on.
+    pub(crate) fn warnings(&self, first_line: u64) -> Vec<String> {
+        self.earlier.borrow().warnings(&self.path, first_line)
+    }
+
+    /// Returns true if a file equals its stream. The result has the stream or its hash, so no node is asked.
+    async fn has(&self, name: FileName, it: &CommandOutput) -> io::Result<bool> {
+        let (path, stored, inline) = (self.path_of(name), it.files.of(name.stream()), it.inline(name.stream()));
+        let found = fs::metadata(&path)?;
+        if !found.is_file() || found.len() != stored.map_or(inline.len() as u64, |stored| stored.bytes) {
+            return Ok(false);
+        }
+        match stored {
+            Some(stored) => Ok(stored.matches(&hash_of(&path).await?)),
+            None => Ok(fs::read(&path)? == inline),
+        }
+    }
+
+    /// Copies a stream into a draft.
+    async fn fetch(&self, outputs: &Outputs, it: &CommandOutput, stream: Stream) -> Result<NamedTempFile, OutputError> {
+        let failed = |error: io::Error| unwritable(&self.path, &error);
+        let mut draft = self.draft().map_err(failed).map_err(OutputError::Other)?;
+        let sink: Sink<'_> = &mut |bytes| draft.write_all(bytes).map_err(failed);
+        match stream {
+            Stream::Stdout => outputs.copy(it, stream, &mut Copied::default(), sink).await?,
+            Stream::Stderr => outputs.copy_stderr(it, sink).await?,
+        }
+        Ok(draft)
+    }
+
+    /// Gives the drafts their names, stdout last. Removes the files of the line that are neither `current` nor `N.out`.
+    fn replace(&self, line: u64, current: &[FileName], drafts: Vec<(FileName, NamedTempFile)>) -> io::Result<()> {
+        let mut earlier = self.earlier.borrow_mut();
+        let removable = [Ending::Failed, Ending::Err].map(|ending| FileName { line, ending });
+        for name in removable.iter().filter(|name| !current.contains(name)) {
+            match fs::remove_file(self.path_of(*name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
-        for (ending, draft) in drafts {
-            if let Some(draft) = draft {
-                draft.persist(path(ending))?;
-            }
+        for (name, draft) in drafts.into_iter().rev() {
+            draft.persist(self.path_of(name))?;
+            earlier.note_written(name);
         }
+        current.iter().chain(&removable).for_each(|name| earlier.forget(*name));
         Ok(())
     }
 
     /// Creates a hidden file whose mode follows the umask, like one that a shell creates.
     fn draft(&self) -> io::Result<NamedTempFile> {
-        tempfile::Builder::new().prefix(".tenure-").permissions(Permissions::from_mode(0o666)).tempfile_in(&self.0)
+        tempfile::Builder::new().prefix(".tenure-").permissions(Permissions::from_mode(0o666)).tempfile_in(&self.path)
     }
 
-    fn failure(&self, error: &io::Error) -> Diagnostic {
-        Diagnostic::new(Code::Internal, format!("cannot write results to `{}`: {error}", self.0.display()))
-            .hint("name a folder that you may write to, and that has enough space")
+    fn path_of(&self, name: FileName) -> PathBuf {
+        self.path.join(name.to_string())
     }
 }
 
+/// Returns the files for the output of a line, with that of stdout first.
+fn names_of(line: u64, is_done: bool, it: &CommandOutput) -> Vec<FileName> {
+    let stdout = if is_done && it.check_whole().is_ok() { Ending::Out } else { Ending::Failed };
+    let stderr = (!it.report.stderr.is_empty()).then_some(Ending::Err);
+    [stdout].into_iter().chain(stderr).map(|ending| FileName { line, ending }).collect()
+}
+
+async fn hash_of(path: &Path) -> io::Result<Sha256> {
+    let (mut file, mut hash, mut buffer) = (File::open(path)?, Sha256::new(), vec![0; READ_BYTES]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(hash),
+            length => hash.update(&buffer[..length]),
+        }
+        // A file may have gigabytes. Meanwhile, other lines go on, and signals are noticed.
+        consume_budget().await;
+    }
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Diagnostic {
+    Diagnostic::new(Code::Internal, format!("cannot write results to `{}`: {error}", path.display()))
+        .hint("name a folder that you may write to, and that has enough space")
+}
+
+const READ_BYTES: usize = 64 << 10;
+
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
     use api::client::Cluster;
 
     use super::*;
     use crate::shell::output::{Color, Format, Output};
 
+    /// Saves line 7 in a run of its own, and returns the warnings.
+    async fn save(place: &Path, stdout: &str, stderr: &str, is_done: bool) -> Result<String, OutputError> {
+        let folder = ResultsFolder::create(place).unwrap();
+        let outputs = Outputs::new(Cluster::new([]), &Output::new(Format::Table, Color::Never, true, true), None);
+        let result = serde_json::json!({ "stdout": stdout, "stderr": stderr }).to_string();
+        folder.save(&outputs, 7, is_done, &CommandOutput::parse("t1", result.as_bytes()).unwrap()).await?;
+        Ok(folder.warnings(1).concat())
+    }
+
     #[tokio::test]
     async fn only_a_whole_success_is_an_out_file_and_it_replaces_an_earlier_run() {
         let place = tempfile::tempdir().unwrap();
-        let folder = ResultsFolder::create(place.path()).unwrap();
-        let outputs = Outputs::new(Cluster::new([]), &Output::new(Format::Table, Color::Never, true, true), None);
         let of_old_worker = "[tenure: the first 9 bytes of stdout are missing here, the last 3 follow]\nend";
         for (stdout, stderr, is_done, names) in [
             ("half", "why", false, &["7.err", "7.failed"][..]),
             (of_old_worker, "", true, &["7.failed"]),
             ("all", "", true, &["7.out"]),
         ] {
-            let result = serde_json::json!({ "stdout": stdout, "stderr": stderr });
-            let it = CommandOutput::parse("t1", result.to_string().as_bytes()).unwrap();
-            assert_eq!(folder.save(&outputs, 7, is_done, &it).await.is_err(), stdout == of_old_worker);
+            let warnings = save(place.path(), stdout, stderr, is_done).await.ok();
+            assert_eq!(warnings, (stdout != of_old_worker).then(String::new));
             assert_eq!(fs::read_dir(place.path()).unwrap().count(), names.len());
             assert_eq!(fs::read_to_string(place.path().join(names[names.len() - 1])).unwrap(), stdout);
         }
+    }
+
+    #[tokio::test]
+    async fn a_good_result_stays_until_another_success_differs() {
+        let place = tempfile::tempdir().unwrap();
+        let (place, out) = (place.path(), place.path().join("7.out"));
+        save(place, "good", "", true).await.unwrap();
+        let inode = fs::metadata(&out).unwrap().ino();
+        assert!(save(place, "half", "why", false).await.unwrap().ends_with("1 file of another job or run: 7.out"));
+        assert_eq!(save(place, "good", "", true).await.unwrap(), "");
+        assert_eq!((fs::metadata(&out).unwrap().ino(), fs::read_dir(place).unwrap().count()), (inode, 1));
+        assert!(save(place, "best", "", true).await.unwrap().starts_with("replaced 1 file"));
+        assert_eq!(fs::read_to_string(&out).unwrap(), "best");
     }
 }

@@ -71,10 +71,13 @@ impl<'a> Attachment<'a> {
             () = progress::name_first(&awaited, &mut waiting) => unreachable!("it never ends"),
         };
         let job = printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
+        self.printer.warn_of_other_files(self.from);
         let exit = self.counts.finish(output);
         view::note_retry(&job, self.job).await;
         if self.has_missed {
-            output.note(format!("`tenure job retry --missing {}` makes missing outputs again", quoted(name)));
+            let folder = self.printer.folder.as_ref().map(|folder| quoted(&folder.path.to_string_lossy()));
+            let flag = folder.map(|folder| format!(" --results {folder}")).unwrap_or_default();
+            output.note(format!("`tenure job retry --missing {}{flag}` makes missing outputs again", quoted(name)));
         }
         Ok(if job.is_closed { exit } else { Exit::FAILED })
     }
@@ -118,7 +121,7 @@ impl<'a> Attachment<'a> {
                 printer.note_remake(&ended, &why);
                 // A node takes many outputs with it, and their lines shall run side by side.
                 let later = tasks.iter().filter(|task| task.number > Some(number));
-                let missing = retry::missing(later, &printer.outputs).await?;
+                let missing = retry::missing(later, &printer.outputs, printer.folder.as_ref()).await?;
                 let numbers: Vec<u64> = missing.iter().filter_map(|task| task.number).chain([number]).collect();
                 job.answer(|| job.retry(RetryJob { numbers: Some(numbers.clone()), ..RetryJob::default() })).await?;
                 self.next.remakes += 1;

@@ -1,5 +1,7 @@
 //! `tenure job retry`, and the search for missing outputs.
 
+use std::path::PathBuf;
+
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::{jobs, task};
 use api::text::counted;
@@ -12,7 +14,7 @@ use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::map::printer::FETCHES_MAX;
 use crate::tasks::options::AskedResources;
-use crate::tasks::outputs::{CommandOutput, OutputError, Outputs};
+use crate::tasks::outputs::{CommandOutput, OutputError, Outputs, ResultsFolder};
 
 /// Flags of `job retry`.
 #[derive(Debug, clap::Args)]
@@ -25,6 +27,9 @@ pub struct Retry {
     /// Run the tasks instead that are done, but whose output is missing or cut
     #[arg(long, conflicts_with = "lines")]
     missing: bool,
+    /// With --missing, leave out the lines whose output is saved in this folder
+    #[arg(long, value_name = "DIR", requires = "missing", conflicts_with = "lines")]
+    results: Option<PathBuf>,
     /// Include at-most-once tasks, although they may have run
     #[arg(long)]
     lost: bool,
@@ -39,7 +44,8 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
     let handle = JobHandle::new(&job, frame)?;
     let mut answer = RetriedJob { job, ..RetriedJob::default() };
     let left_out = if args.missing {
-        let left_out = retry_missing(&handle, &wanted, &mut answer).await;
+        let folder = args.results.as_deref().map(ResultsFolder::open).transpose()?;
+        let left_out = retry_missing(&handle, &wanted, folder.as_ref(), &mut answer).await;
         left_out
             .map_err(|error| error.cause(format!("retried before this error: {}", counted(answer.retried, "task"))))?
     } else if args.lines.is_empty() {
@@ -80,13 +86,18 @@ fn numbers_to_retry(tasks: &[Task], lost: bool) -> Result<Vec<u64>, Diagnostic> 
 }
 
 /// Retries the tasks without an output, and adds them to `sum`. Returns the number of those that may not run twice.
-async fn retry_missing(job: &JobHandle, wanted: &RetryJob, sum: &mut RetriedJob) -> Result<u64, Diagnostic> {
+async fn retry_missing(
+    job: &JobHandle,
+    wanted: &RetryJob,
+    folder: Option<&ResultsFolder>,
+    sum: &mut RetriedJob,
+) -> Result<u64, Diagnostic> {
     let outputs = Outputs::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
     let (mut next, mut left_out) = (Some(1), 0);
     while let Some(from) = next {
         let (page, mut numbers) = (job.tasks(from, PAGE).await?, Vec::<u64>::new());
         job.output.status(&format!("checking the outputs: {from} of {}", page.job.total));
-        for task in missing(page.tasks.iter(), &outputs).await? {
+        for task in missing(page.tasks.iter(), &outputs, folder).await? {
             if wanted.lost || may_run_twice(job, &task.id).await? {
                 numbers.extend(task.number);
             } else {
@@ -102,13 +113,19 @@ async fn retry_missing(job: &JobHandle, wanted: &RetryJob, sum: &mut RetriedJob)
     Ok(left_out)
 }
 
-/// Returns the tasks that are done, but whose whole output cannot be read.
+/// Returns the tasks that are done, but whose whole output is neither in the folder nor on a node that answers.
 pub(super) async fn missing<'a>(
     tasks: impl Iterator<Item = &'a Task>,
     outputs: &Outputs,
+    folder: Option<&ResultsFolder>,
 ) -> Result<Vec<&'a Task>, Diagnostic> {
     let check = |task: &'a Task| async move {
         let output = CommandOutput::of(task);
+        if let Some(folder) = folder
+            && folder.has_result(numbering::line_of(task).number, &output).await
+        {
+            return (task, Ok(()));
+        }
         (task, outputs.check(&output).await)
     };
     let done = tasks.filter(|task| task.state == TaskState::Done);

@@ -82,6 +82,9 @@ impl<'a> Upload<'a> {
             let change = ConfigureJob { id, set: settings, clear: Vec::new() };
             handle.answer(|| cluster.call(jobs::CONFIGURE, name, &change)).await?;
         }
+        if job.has_ended && job.is_closed {
+            frame.output.warning(&already_ended(&job));
+        }
         if (1..total).contains(&job.total) {
             frame.output.note(format!("resuming the upload after {} of {total} lines", job.total));
         }
@@ -144,6 +147,15 @@ impl<'a> Upload<'a> {
         let hint = format!("choose another name, or remove the job with `tenure job rm {}`", quoted(name));
         Ok(Diagnostic::new(Code::Conflict, format!("the job {name} exists with {what}")).cause(detail).hint(hint))
     }
+}
+
+/// Returns the warning for a repeated job, whose stored results would pass for those of a new run.
+fn already_ended(job: &Job) -> String {
+    let (name, when) = (quoted(&job.name), job.ended_at.as_ref().map(|date| format!(" at {date}")).unwrap_or_default());
+    format!(
+        "the job {name} had already ended{when}, and keeps its results; \
+         for a new run, use another name or `tenure job rm {name}`"
+    )
 }
 
 /// Returns the line of an item as a job stores it. A text that is too long ends with `...`.

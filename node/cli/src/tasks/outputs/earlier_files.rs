@@ -1,0 +1,110 @@
+//! The files that a folder of results had before a run. A reader of `*.out` would take them for results of the run.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::{fmt, fs, io};
+
+use api::text::counted;
+use sdk::handler::outputs::Stream;
+
+/// The files of earlier runs, without those that this run has confirmed as its own.
+#[derive(Debug, Default)]
+pub(super) struct EarlierFiles {
+    left: BTreeSet<FileName>,
+    /// The files `N.out` that have got another content.
+    replaced: BTreeSet<FileName>,
+}
+
+/// A name such as `7.out`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FileName {
+    pub(super) line: u64,
+    pub(super) ending: Ending,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Ending {
+    Out,
+    Failed,
+    Err,
+}
+
+impl EarlierFiles {
+    pub(super) fn list(folder: &Path) -> io::Result<Self> {
+        let mut files = Self::default();
+        for entry in fs::read_dir(folder)? {
+            files.left.extend(entry?.file_name().to_str().and_then(FileName::parse));
+        }
+        Ok(files)
+    }
+
+    pub(super) fn note_written(&mut self, name: FileName) {
+        if self.left.remove(&name) && name.ending == Ending::Out {
+            self.replaced.insert(name);
+        }
+    }
+
+    /// Forgets a file that was removed, or that belongs to this run.
+    pub(super) fn forget(&mut self, name: FileName) {
+        self.left.remove(&name);
+    }
+
+    /// Names the files that were replaced, and those from `first_line` on that are left.
+    pub(super) fn warnings(&self, folder: &Path, first_line: u64) -> Vec<String> {
+        let folder = folder.display();
+        let replaced = summary(self.replaced.iter())
+            .map(|(files, names)| format!("replaced {files} with another content in `{folder}`: {names}"));
+        let left = summary(self.left.iter().filter(|name| name.line >= first_line))
+            .map(|(files, names)| format!("`{folder}` still has {files} of another job or run: {names}"));
+        replaced.into_iter().chain(left).collect()
+    }
+}
+
+impl FileName {
+    fn parse(text: &str) -> Option<Self> {
+        let line = text.split_once('.')?.0.parse().ok()?;
+        let names = [Ending::Out, Ending::Failed, Ending::Err].map(|ending| Self { line, ending });
+        names.into_iter().find(|name| name.to_string() == text)
+    }
+
+    pub(super) fn stream(self) -> Stream {
+        if self.ending == Ending::Err { Stream::Stderr } else { Stream::Stdout }
+    }
+}
+
+impl fmt::Display for FileName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ending = match self.ending {
+            Ending::Out => "out",
+            Ending::Failed => "failed",
+            Ending::Err => "err",
+        };
+        write!(f, "{}.{ending}", self.line)
+    }
+}
+
+/// Returns the number of files in words, and their first names. Returns `None` if there are none.
+fn summary<'a>(mut names: impl Iterator<Item = &'a FileName>) -> Option<(String, String)> {
+    let first: Vec<String> = names.by_ref().take(NAMED_MAX).map(FileName::to_string).collect();
+    let others = names.count();
+    let more = if others > 0 { ", ..." } else { "" };
+    (!first.is_empty()).then(|| (counted(first.len() + others, "file"), first.join(", ") + more))
+}
+
+/// Maximum number of names in a warning.
+const NAMED_MAX: usize = 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_results_of_wanted_lines_are_named() {
+        let place = tempfile::tempdir().unwrap();
+        for name in ["1.out", "10.err", "9.failed", "07.out", "7.out.gz", "a.out"] {
+            fs::write(place.path().join(name), "").unwrap();
+        }
+        let warnings = EarlierFiles::list(place.path()).unwrap().warnings(Path::new("out"), 2);
+        assert_eq!(warnings, ["`out` still has 2 files of another job or run: 9.failed, 10.err"]);
+    }
+}
