@@ -35,6 +35,11 @@ fn a_large_output_survives_the_death_of_its_node_and_goes_with_its_record() {
         cluster.wait(other.send(Request::get(format!("/v1/tasks/{task}/stdout")).header("range", "bytes=7-"))).unwrap();
     assert_eq!((rest.status.as_u16(), rest.header("content-range")), (206, Some("bytes 7-5999999/6000000")));
     assert!(rest.body == expected[7..]);
+    for (tag, answer) in [(rest.header("etag").unwrap(), (206, 1)), ("\"other\"", (200, expected.len()))] {
+        let request = Request::get(format!("/v1/tasks/{task}/stdout")).header("range", "bytes=5999999-");
+        let reply = cluster.wait(other.send(request.header("if-range", tag))).unwrap();
+        assert_eq!((reply.status.as_u16(), reply.body.len()), answer);
+    }
     let library = cluster.library();
     assert!(cluster.wait(read(&library, &task)).unwrap() == expected);
     cluster

@@ -15,8 +15,10 @@ endpoints! {
 
 #[cfg(test)]
 fn ranges(operation: &mut crate::openapi::Operation<'_>) {
-    let about = "The output. `X-Offset` is the position of its first byte, and `X-Length` the length of the whole.";
+    let about = "The output. `X-Offset` is the position of its first byte, and `X-Length` the length of the whole. \
+                 `ETag` is the SHA-256 of the whole.";
     operation.header("Range", "`bytes=N-` continues a download at this position. Other forms are ignored.");
+    operation.header("If-Range", "The `ETag` of the first part. If the output has another one, `Range` is ignored.");
     operation.other(200, "application/octet-stream", about);
     operation.other(206, "application/octet-stream", "With `Range`: the rest of the output.");
     operation.empty(416, "With `Range`: no byte follows this position.");

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::state::TaskState;
+use protocol::text::hex;
 use protocol::{Attempt, TaskId};
 use sha2::{Digest as _, Sha256};
 
@@ -111,6 +112,15 @@ impl OutputReader {
         match &self.source {
             Source::Inline(bytes) => bytes.len() as u64,
             Source::File(file) => file.bytes,
+        }
+    }
+
+    /// Returns the hash of the whole output, as `sha256sum` prints it.
+    #[must_use]
+    pub fn sha256(&self) -> String {
+        match &self.source {
+            Source::Inline(bytes) => hex(&Sha256::digest(bytes)),
+            Source::File(file) => file.sha256.clone(),
         }
     }
 

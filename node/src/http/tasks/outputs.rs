@@ -31,7 +31,8 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery, stream: Stream) -> Answer {
     let (id, client) = (task_id(&id)?, state.client(&headers));
     let mut reader = state.answer(output_reader::open(&client, id, stream)).await.map_err(|error| about(id, error))?;
-    let (size, range) = (reader.size(), range_start(&headers).filter(|_| query == OutputQuery::default()));
+    let tag = format!("\"{}\"", reader.sha256());
+    let (size, range) = (reader.size(), range_start(&headers, &tag).filter(|_| query == OutputQuery::default()));
     if range.is_some_and(|start| start >= size) {
         return Ok((StatusCode::RANGE_NOT_SATISFIABLE, [("content-range", format!("bytes */{size}"))]).into_response());
     }
@@ -46,6 +47,7 @@ async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery
     let head = [
         ("content-type", "application/octet-stream".to_owned()),
         ("content-length", length.to_string()),
+        ("etag", tag),
         // Output that looks like a web page must not run in a user's browser.
         ("x-content-type-options", "nosniff".to_owned()),
         ("x-offset", offset.to_string()),
@@ -80,6 +82,10 @@ async fn rest(mut reader: OutputReader, state: &HttpState) -> Answer<Body> {
 }
 
 /// Returns the position in `Range: bytes=N-`, which `curl -C` and `wget -c` send. RFC 9110 allows to ignore a range.
-fn range_start(headers: &HeaderMap) -> Option<u64> {
+/// It demands that if `If-Range` is not the `tag` of this output, because the client has a part of another one.
+fn range_start(headers: &HeaderMap, tag: &str) -> Option<u64> {
+    if headers.get(header::IF_RANGE).is_some_and(|known| known != tag) {
+        return None;
+    }
     headers.get(header::RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok()
 }
