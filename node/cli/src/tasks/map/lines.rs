@@ -71,6 +71,13 @@ pub(super) fn unreadable(error: io::Error) -> Diagnostic {
     Diagnostic::new(Code::Usage, format!("the input cannot be read: {error}"))
 }
 
+/// Removes the byte order marks that joined files leave at the beginning of a line. Returns true if there was one.
+pub(super) fn strip_marks(text: &mut Vec<u8>) -> bool {
+    let marks = text.chunks(MARK).take_while(|chunk| *chunk == UTF8_MARK).count();
+    text.drain(..marks * MARK);
+    marks > 0
+}
+
 /// The input, divided at NUL or at line ends. UTF-16 becomes UTF-8.
 pub(super) struct Entries<R> {
     source: Fuse<io::Bytes<BufReader<Rejoined<R>>>>,
@@ -146,6 +153,7 @@ impl<R: Read> Entries<R> {
             let is_whole = text.len() <= LINE_MAX;
             self.number += 1;
             if !self.is_null {
+                strip_marks(&mut text);
                 if is_whole && text.last() == Some(&b'\r') {
                     text.pop();
                 }
@@ -196,8 +204,10 @@ impl<R: Read> Entries<R> {
     }
 }
 
+pub(super) const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
+
 /// The byte order marks of UTF-8 and UTF-16.
-const MARKS: [&[u8]; 3] = [&[0xef, 0xbb, 0xbf], &[0xff, 0xfe], &[0xfe, 0xff]];
+const MARKS: [&[u8]; 3] = [UTF8_MARK, &[0xff, 0xfe], &[0xfe, 0xff]];
 
 /// The length of the longest mark.
 const MARK: usize = 3;

@@ -73,10 +73,18 @@ impl Template {
             let (before, inner) = (&word[done..open], String::from_utf8_lossy(&word[open + 1..close]));
             let (column, part) = split(&inner, header);
             let is_variable = before.ends_with(b"$") && !inner.is_empty();
-            if !is_variable && ["#", "%"].contains(&&*inner) && header.iter().all(|name| name != column) {
+            if is_variable {
+                continue;
+            }
+            if ["#", "%"].contains(&&*inner) && header.iter().all(|name| name != column) {
                 self.hint.get_or_insert_with(|| unchanged(&inner, "for a unique name, use $TENURE_TASK in a shell"));
             }
-            let Some(needed) = Syntax::of(&inner, column, header).filter(|_| !is_variable) else { continue };
+            let Some(needed) = Syntax::of(&inner, column, header) else {
+                if syntax == Syntax::Names && may_mean_column(column, header) {
+                    self.hint.get_or_insert_with(|| unchanged(&inner, &known_columns(header)));
+                }
+                continue;
+            };
             if needed > syntax {
                 self.hint = self.hint.take().or_else(|| syntax.hint(needed, &inner));
             } else if syntax > Syntax::Line && before.ends_with(b"{") && word[close..].starts_with(b"}}") {
@@ -102,13 +110,13 @@ impl Template {
 impl Syntax {
     /// Returns the lowest level at which the text between two braces is a placeholder.
     fn of(inner: &str, column: &str, header: &[String]) -> Option<Self> {
-        let is_name = column.trim() == column && column.chars().all(|c| c.is_alphanumeric() || "_- ".contains(c));
+        let is_name = column.trim() == column && column.chars().all(is_plain);
         match () {
             () if inner.is_empty() => Some(Self::Line),
             () if column.is_empty() => Some(Self::Paths),
             () if column.bytes().all(|byte| byte.is_ascii_digit()) => Some(Self::Numbers),
             () if index_from_end(column).is_some() => Some(Self::Numbers),
-            () => (is_name || header.iter().any(|name| name == column)).then_some(Self::Names),
+            () => (is_name || header.iter().any(|name| is_spelling_of(column, name))).then_some(Self::Names),
         }
     }
 
@@ -173,15 +181,38 @@ pub(super) fn index(column: &str, header: &[String]) -> Result<usize, Diagnostic
     }
     let numbered = column.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
     first.or(numbered.filter(|index| header.is_empty() || *index < header.len())).ok_or_else(|| {
-        let known = if header.is_empty() {
-            "columns are counted from 1".to_owned()
-        } else {
-            format!("the first row has `{}`", header.join("`, `"))
-        };
         Diagnostic::new(Code::Usage, format!("the input has no column `{column}`"))
-            .cause(known)
+            .cause(known_columns(header))
             .hint("if the braces are meant as text, double them")
     })
+}
+
+fn known_columns(header: &[String]) -> String {
+    if header.is_empty() {
+        return "columns are counted from 1".to_owned();
+    }
+    format!("the first row has `{}`", header.join("`, `"))
+}
+
+/// Returns true if a text is a name, spelt right or wrong. Punctuation that the name lacks may belong to a program.
+fn is_spelling_of(text: &str, name: &str) -> bool {
+    text.trim() == text && text.chars().all(|c| is_plain(c) || name.contains(c)) && is_similar(text, name)
+}
+
+/// Returns true if a text may be a column as well as a part of a program, such as `row.id` or ` file `.
+fn may_mean_column(text: &str, header: &[String]) -> bool {
+    let bare = |text: &str| text.replace(|c: char| !c.is_alphanumeric(), "");
+    let is_dotted = text.split('.').all(|word| word.starts_with(char::is_alphanumeric) && word.chars().all(is_plain));
+    is_dotted || header.iter().map(|name| bare(name)).any(|name| !name.is_empty() && is_similar(&bare(text), &name))
+}
+
+/// Returns true if a text differs from a name in case, and in at most a quarter of its characters.
+fn is_similar(text: &str, name: &str) -> bool {
+    strsim::osa_distance(&text.to_lowercase(), &name.to_lowercase()) <= name.chars().count() / 4
+}
+
+fn is_plain(c: char) -> bool {
+    c.is_alphanumeric() || "_- ".contains(c)
 }
 
 /// Returns 0 for the column `-1`, and so on.
@@ -296,6 +327,23 @@ mod tests {
     fn the_braces_of_other_programs_stay() {
         let words = fill("${1} ${HOME} {a,b} {{print}} x{{2}}{1} {\"n\":{1}}", Syntax::Names, &["7"]);
         assert_eq!(words, ["${1}", "${HOME}", "{a,b}", "{print}", "x{2}7", "{\"n\":7}"]);
+    }
+
+    #[test]
+    fn a_misspelt_name_with_punctuation_is_no_text() {
+        let header = ["Sample.ID", "Price (€)", "file_name", ""].map(String::from);
+        let parse = |word: &str| Template::parse(&[word.into()], Syntax::Names, &header);
+        for wrong in ["{sample.id}", "{Sample.DI/.}", "{price(€)}"] {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+        let doubtful = ["{file.name}", "{ file_name }", "{run.id}", "{Price ($)}", "{\"Sample.ID\"}"];
+        let programs = ["{print $1}", "{id: .Sample.ID, n: .count}", "{1..3}", "{a.x,b.x}", "{n++}", "${sample.id}"];
+        for word in doubtful.into_iter().chain(programs) {
+            let template = parse(word).unwrap();
+            assert_eq!(template.command(&[]).unwrap()[0].0, word);
+            assert_eq!(template.hint.is_some(), doubtful.contains(&word), "{word}");
+        }
+        assert_eq!(parse("{{sample.id}}").unwrap().command(&[]).unwrap()[0].0, "{sample.id}");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use encoding_rs::Encoding;
 
+use super::encodings;
 use super::table::{Dialect, Quoting, is_separator};
 use crate::tasks::map::template::Syntax;
 
@@ -38,7 +39,7 @@ pub(crate) struct InputArgs {
     #[arg(long, requires = "table")]
     pub(super) header: bool,
     /// Convert the table to UTF-8 from this encoding, such as `windows-1252` or `shift_jis`
-    #[arg(long, requires = "table", value_parser = encoding, value_name = "NAME")]
+    #[arg(long, requires = "table", value_parser = encodings::find, value_name = "NAME")]
     encoding: Option<&'static Encoding>,
     /// Submit tasks of this kind instead of commands. The input of each is its line, or its row as JSON
     #[arg(long, conflicts_with_all = ["command", "folder", "paths"])]
@@ -83,11 +84,4 @@ fn separator(text: &str) -> Result<u8, String> {
         [byte] | [b'\\', byte] if is_separator(*byte) => Ok(*byte),
         _ => Err("use one ASCII punctuation mark other than `\"`, a space, or `\\t`".to_owned()),
     }
-}
-
-/// Finds an encoding in which the bytes of CR and LF always end a line.
-fn encoding(name: &str) -> Result<&'static Encoding, String> {
-    Encoding::for_label(name.as_bytes()).filter(|encoding| encoding.is_ascii_compatible()).ok_or_else(|| {
-        "use for example windows-1252, macintosh, shift_jis or gbk; UTF-16 is found by its byte order mark".to_owned()
-    })
 }

@@ -4,11 +4,14 @@
 
 mod args;
 mod dry_run;
+mod encodings;
+mod joins;
 mod payloads;
 mod table;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -16,6 +19,7 @@ use api::diagnostic::Diagnostic;
 use api::text::truncated;
 use api::types::{NewTask, Schedule};
 pub(crate) use args::InputArgs;
+use joins::{Join, Joins};
 use payloads::Payloads;
 use protocol::text::hex;
 use sdk::handler::exec;
@@ -110,7 +114,17 @@ impl Input {
             return Ok(());
         }
         let (payloads, mut has_warned) = (payloads(&args, folder, short_result, &table.header, &output)?, false);
+        let (mut joins, mut reported) = (Joins::new(&table.header), BTreeSet::new());
         while let Some(row) = table.next_row()? {
+            let join = joins.find(&row, table.is_at_new_file())?;
+            if let Some(join) = join
+                && reported.insert(join)
+            {
+                output.warning(&join.warning(row.line.number));
+            }
+            if join == Some(Join::Header) {
+                continue;
+            }
             let item = Item::new(row, &payloads);
             if !has_warned && item.refusal.is_none() && str::from_utf8(&item.text).is_err() {
                 output.warning(&format!("line {} is passed on unchanged, but {NOT_UTF8}", item.number));

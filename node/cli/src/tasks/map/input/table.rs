@@ -16,13 +16,15 @@ use api::diagnostic::{Code, Diagnostic};
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 use encoding_rs::Encoding;
 
-use crate::tasks::map::lines::{Entries, LINE_MAX, Line, unreadable};
+use crate::tasks::map::lines::{Entries, LINE_MAX, Line, UTF8_MARK, strip_marks, unreadable};
 
 /// A table that is read row by row.
 pub(super) struct Table<R> {
     lines: Lines<R>,
     parser: Reader,
     separator: u8,
+    /// The separator in a first line such as `sep=;`.
+    declared: Option<u8>,
     quoting: Quoting,
     /// The names of the columns, if they were read.
     pub(super) header: Vec<String>,
@@ -60,7 +62,7 @@ impl<R: Read> Table<R> {
         let declared = lines.read_declaration()?;
         let separator = dialect.separator.or(declared).map_or_else(|| lines.find_separator(), Ok)?;
         let parser = ReaderBuilder::new().delimiter(separator).quoting(dialect.quoting != Quoting::Off).build();
-        Ok(Self { lines, parser, separator, quoting: dialect.quoting, header: Vec::new() })
+        Ok(Self { lines, parser, separator, declared, quoting: dialect.quoting, header: Vec::new() })
     }
 
     /// Takes the next row as the header. Returns false if there is none.
@@ -78,7 +80,13 @@ impl<R: Read> Table<R> {
 
     /// Returns the next row that is not blank.
     pub(super) fn next_row(&mut self) -> Result<Option<Row>, Diagnostic> {
+        self.lines.is_after_mark = false;
         while let Some(first) = self.lines.next_filled()? {
+            match declaration(&first.text).filter(|_| self.declared.is_some() || self.is_at_new_file()) {
+                Some(separator) if separator == self.declared.unwrap_or(self.separator) => continue,
+                Some(_) => return Err(invalid(first.number, "it declares another separator").hint(ONE_BY_ONE)),
+                None => {}
+            }
             let mut row = self.read_row(first)?;
             row.line.refusal = self.refusal(&row)?;
             if !row.cells.iter().all(|cell| is_blank(cell)) {
@@ -86,6 +94,11 @@ impl<R: Read> Table<R> {
             }
         }
         Ok(None)
+    }
+
+    /// Returns true if the latest row follows a byte order mark within the input.
+    pub(super) fn is_at_new_file(&self) -> bool {
+        self.lines.is_after_mark
     }
 
     fn read_row(&mut self, mut line: Line) -> Result<Row, Diagnostic> {
@@ -144,26 +157,28 @@ struct Lines<R> {
     ahead: VecDeque<Line>,
     number: u64,
     is_after_cr: bool,
+    /// True if a byte order mark was skipped since the previous row.
+    is_after_mark: bool,
 }
 
 impl<R: Read> Lines<R> {
     fn new(source: R, encoding: Option<&'static Encoding>) -> Result<Self, Diagnostic> {
         let entries = Entries::new(source, false).map_err(unreadable)?;
         let encoding = encoding.filter(|_| !entries.has_mark);
-        Ok(Self { entries, encoding, ahead: VecDeque::new(), number: 0, is_after_cr: false })
+        if encoding.is_some_and(|encoding| !encoding.is_ascii_compatible()) {
+            return Err(invalid(1, "UTF-16 needs a byte order mark").hint("convert the table to UTF-8 with `iconv`"));
+        }
+        Ok(Self { entries, encoding, ahead: VecDeque::new(), number: 0, is_after_cr: false, is_after_mark: false })
     }
 
     /// Reads Excel's first line `sep=;`, if it is there, and returns its separator.
     fn read_declaration(&mut self) -> Result<Option<u8>, Diagnostic> {
         let Some(first) = self.next_filled()? else { return Ok(None) };
-        let bare: Vec<u8> = first.text.iter().filter(|byte| **byte != b'"').map(u8::to_ascii_lowercase).collect();
-        if let Some(&[separator, _]) = bare.strip_prefix(b"sep=")
-            && is_separator(separator)
-        {
-            return Ok(Some(separator));
+        let declared = declaration(&first.text);
+        if declared.is_none() {
+            self.ahead.push_back(first);
         }
-        self.ahead.push_back(first);
-        Ok(None)
+        Ok(declared)
     }
 
     /// Returns the usual separator that the first row has outside quotes. Later rows may not have been written yet.
@@ -195,13 +210,15 @@ impl<R: Read> Lines<R> {
         }
     }
 
+    /// Returns the line in which the next row begins.
     fn next_filled(&mut self) -> Result<Option<Line>, Diagnostic> {
-        loop {
-            match self.next_line()? {
-                Some(line) if is_blank(&line.text) => {}
-                line => return Ok(line),
+        while let Some(mut line) = self.next_line()? {
+            self.is_after_mark |= strip_marks(&mut line.text);
+            if !is_blank(&line.text) {
+                return Ok(Some(line));
             }
         }
+        Ok(None)
     }
 
     fn next_line(&mut self) -> Result<Option<Line>, Diagnostic> {
@@ -212,6 +229,7 @@ impl<R: Read> Lines<R> {
         let ends_crlf = self.is_after_cr && text.is_empty() && ending == Some(b'\n');
         self.number += u64::from(!ends_crlf);
         self.is_after_cr = ending == Some(b'\r');
+        self.encoding.take_if(|_| text.starts_with(UTF8_MARK));
         let mut text = self.decode(text)?;
         text.push(ending.unwrap_or(b'\n'));
         Ok(Some(Line { number: self.number, text, refusal: None }))
@@ -230,6 +248,13 @@ impl<R: Read> Lines<R> {
             None => Err(invalid(self.number, &format!("it is not {}", encoding.name())).hint("check --encoding")),
         }
     }
+}
+
+/// Returns the separator of a line such as `sep=;`.
+fn declaration(line: &[u8]) -> Option<u8> {
+    let bare: Vec<u8> = line.iter().filter(|byte| **byte != b'"').map(u8::to_ascii_lowercase).collect();
+    let &[separator, _] = bare.strip_prefix(b"sep=")? else { return None };
+    is_separator(separator).then_some(separator)
 }
 
 /// Returns the index of the first cell that has text after its closing quote, or blanks before its opening one.
@@ -262,7 +287,7 @@ fn is_blank(text: &[u8]) -> bool {
     text.iter().all(|byte| byte.is_ascii_whitespace() || *byte == END_OF_FILE)
 }
 
-fn invalid(number: u64, why: &str) -> Diagnostic {
+pub(super) fn invalid(number: u64, why: &str) -> Diagnostic {
     Diagnostic::new(Code::Usage, format!("cannot read line {number}: {why}"))
 }
 
@@ -271,6 +296,8 @@ fn unclosed(number: u64) -> Diagnostic {
 }
 
 pub(super) const NOT_UTF8: &str = "it is not UTF-8; name its encoding, for example --encoding windows-1252";
+
+pub(super) const ONE_BY_ONE: &str = "if files were joined, give them the same columns and separator, or run each alone";
 
 const QUOTING: &str = "quote the whole cell and double the quotes within it, or use --no-quotes with --tsv or --colsep";
 

@@ -75,6 +75,60 @@ fn a_table_is_the_same_however_it_was_saved() {
 }
 
 #[test]
+fn joined_files_give_the_rows_of_each() {
+    let mut random = StdRng::seed_from_u64(3);
+    for _ in 0..100 {
+        let (flags, header) =
+            *[("--csv -- a", ""), ("--csv --header -- a", "\"name\";sum\r\n")].choose(&mut random).unwrap();
+        let commands = |file: &[u8]| -> Vec<String> {
+            read(flags, file).iter().map(|item| item.split_once(' ').unwrap().1.to_owned()).collect()
+        };
+        let declaration = random_text(&mut random, &["sep=;\n"], 1);
+        let rows = ["\"Jones; Bo\";20\r\n", "x;\n", "\n", "\"a\n\u{feff}b\";1\n"];
+        let files = [(); 3].map(|()| {
+            random_text(&mut random, &["\u{feff}"], 1) + &declaration + header + &random_text(&mut random, &rows, 2)
+        });
+        let expected: Vec<_> = files.iter().flat_map(|file| commands(file.as_bytes())).collect();
+        let wide: Vec<u8> = format!("\u{feff}{}", files.concat()).encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(commands(files.concat().as_bytes()), expected, "{files:?}");
+        assert_eq!(commands(&wide), expected, "{files:?}");
+    }
+    assert_eq!(read("-- echo", "a\n\u{feff}b\n".as_bytes()), ["1 echo a", "2 echo b"]);
+    assert_eq!(read("--csv --encoding latin-1 -- echo", b"\xe9\n\xef\xbb\xbf\xc3\xa9"), ["1 echo é", "2 echo é"]);
+}
+
+#[test]
+fn a_joined_file_with_other_columns_ends_the_input() {
+    for (file, why) in [
+        ("from,to\nto,from\n1,2", "it is a header that differs from the first"),
+        ("from,to\n\u{feff}from,via\n1,2", "it is a header that differs from the first"),
+        ("from,to\n\u{feff}sep=;\n1;2", "it declares another separator"),
+    ] {
+        assert_eq!(read("--csv --header -- echo", file.as_bytes()), [format!("cannot read line 2: {why}")]);
+    }
+}
+
+#[test]
+fn a_row_that_may_be_data_runs_with_a_warning() {
+    for (file, expected) in [
+        ("word\nword", Some(Join::PossibleHeader)),
+        ("0,1\n0,1", Some(Join::PossibleHeader)),
+        ("x,y\ny,x", None),
+        ("from,to\n\u{feff}1,2", None),
+        ("from,to\n1,2\n\u{feff}1;2", Some(Join::OtherWidth)),
+        ("word\na\u{feff}b", Some(Join::WithinRow)),
+    ] {
+        let mut table = Table::open(file.as_bytes(), Dialect::default()).unwrap();
+        table.read_header().unwrap();
+        let (mut joins, mut found) = (Joins::new(&table.header), None);
+        while let Some(row) = table.next_row().unwrap() {
+            found = joins.find(&row, table.is_at_new_file()).unwrap();
+        }
+        assert_eq!(found, expected, "{file:?}");
+    }
+}
+
+#[test]
 fn no_text_of_any_file_is_lost_without_an_error() {
     let mut random = StdRng::seed_from_u64(2);
     for _ in 0..500 {
@@ -138,6 +192,8 @@ fn legacy_encodings_are_converted_on_request() {
     for file in [&b"caf\xe9\n\x80"[..], "\u{feff}café\n€".as_bytes()] {
         assert_eq!(read("--csv --header --encoding windows-1252 -- echo {café}", file), ["2 echo '€'"]);
     }
+    assert_eq!(read("--csv --encoding utf-16 -- echo", b"\xff\xfea\0"), ["1 echo a"]);
+    assert_eq!(read("--csv --encoding utf-16 -- echo", b"a\0"), ["cannot read line 1: UTF-16 needs a byte order mark"]);
     // The second byte of this letter is that of `|`.
     let found = read("--colsep | --encoding shift_jis -- echo", b"\x83\x7c|a\n\x83");
     assert_eq!(found, ["1 echo ポ a", "cannot read line 2: it is not Shift_JIS"]);

@@ -1,0 +1,75 @@
+//! The rows at which a further file begins, in a table that was joined with `cat *.csv`.
+//!
+//! A repeated header must not run as a row. But data may equal a header such as `word` or `x,y`. So a row counts as a
+//! header only after a byte order mark, or if at least two names are words.
+
+use std::collections::BTreeSet;
+
+use api::diagnostic::Diagnostic;
+
+use super::table::{ONE_BY_ONE, Row, invalid};
+use crate::tasks::map::lines::UTF8_MARK;
+
+/// The search for joins in the rows of one table.
+pub(super) struct Joins {
+    header: Vec<String>,
+    /// The names of the header that have several letters.
+    words: BTreeSet<String>,
+    /// The number of cells in the previous row.
+    width: Option<usize>,
+}
+
+/// A sign that files were joined at a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Join {
+    /// The row is a header, and does not run.
+    Header,
+    PossibleHeader,
+    OtherWidth,
+    WithinRow,
+}
+
+impl Joins {
+    pub(super) fn new(header: &[String]) -> Self {
+        let header = names(header.iter().map(String::as_bytes));
+        let words = header.iter().filter(|name| name.matches(char::is_alphabetic).count() > 1).cloned().collect();
+        Self { header, words, width: None }
+    }
+
+    /// Examines the next row. A header with other columns is an error, because later cells would get the wrong names.
+    pub(super) fn find(&mut self, row: &Row, is_new_file: bool) -> Result<Option<Join>, Diagnostic> {
+        let cells = names(row.cells.iter().map(Vec::as_slice));
+        let has_other_width = self.width.replace(row.cells.len()).is_some_and(|width| width != row.cells.len());
+        let is_in_row = |word: &String| cells.contains(word);
+        let has_all_words = self.words.len() > 1 && self.words.iter().all(is_in_row);
+        if !self.header.is_empty() && cells == self.header {
+            return Ok(Some(if is_new_file || has_all_words { Join::Header } else { Join::PossibleHeader }));
+        }
+        if has_all_words || (is_new_file && self.words.iter().any(is_in_row)) {
+            return Err(invalid(row.line.number, "it is a header that differs from the first").hint(ONE_BY_ONE));
+        }
+        if row.line.text.windows(UTF8_MARK.len()).any(|bytes| bytes == UTF8_MARK) {
+            return Ok(Some(Join::WithinRow));
+        }
+        Ok((is_new_file && has_other_width).then_some(Join::OtherWidth))
+    }
+}
+
+impl Join {
+    pub(super) fn warning(self, line: u64) -> String {
+        let what = match self {
+            Self::Header => "repeats the header; all such lines are skipped",
+            Self::PossibleHeader => "equals the header, but runs because it may be data",
+            Self::OtherWidth => "begins a file with another number of columns, or with another separator",
+            Self::WithinRow => "contains a byte order mark; if files were joined, one lacks its last line end",
+        };
+        format!("line {line} {what}")
+    }
+}
+
+/// Returns cells as names to compare: trimmed, in lower case, and without empty ones at the end.
+fn names<'a>(cells: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
+    let mut names: Vec<String> = cells.map(|cell| String::from_utf8_lossy(cell).trim().to_lowercase()).collect();
+    names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
+    names
+}
