@@ -12,7 +12,6 @@
 mod history;
 mod recorder;
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +32,7 @@ use sdk::actors::{DurableActor, durable};
 use sdk::client::Client;
 use sdk::error::{Error, StartError};
 use sdk::handler::gpus;
-use sdk::handler::task::{RawHandler, TaskHandler, Typed};
+use sdk::handler::task::TaskHandler;
 use sdk::start;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -41,6 +40,7 @@ use tokio::task::JoinHandle;
 use crate::node::{Local, builder};
 use crate::start_errors;
 use crate::tasks::executor::Handlers;
+use crate::tasks::registry::Registry;
 
 /// A cluster in this process. Its nodes are numbered from zero.
 ///
@@ -81,7 +81,7 @@ pub struct Builder {
     slots: u32,
     resources: Resources,
     profile: Profile,
-    handlers: BTreeMap<String, Arc<dyn RawHandler>>,
+    handlers: Registry,
     hosted: Vec<Hosted>,
 }
 
@@ -112,7 +112,7 @@ impl TestCluster {
             slots: 4,
             resources: Resources::default(),
             profile: Profile::DEV,
-            handlers: BTreeMap::new(),
+            handlers: Registry::default(),
             hosted: Vec::new(),
         }
     }
@@ -283,7 +283,7 @@ impl TestCluster {
             label: name.clone(),
             slots: *slots,
             resources: resources.clone(),
-            kinds: handlers.keys().cloned().collect(),
+            kinds: handlers.by_kind().keys().cloned().collect(),
             ..WorkerOffer::default()
         };
         let clock = Clock::rated();
@@ -308,7 +308,7 @@ impl TestCluster {
             clock: clock.clone(),
         };
         let runtime = tokio::runtime::Handle::current();
-        let handlers = Handlers::new(NAME.to_owned(), handlers.clone(), runtime);
+        let handlers = Handlers::new(NAME.to_owned(), handlers.by_kind().clone(), runtime);
         let client_of_handlers = handlers.client();
         let handlers = Arc::new(Recorded::new(handlers, index, &self.recorder));
         let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
@@ -347,13 +347,16 @@ impl Builder {
     }
 
     /// Runs tasks of this kind on every node. `H` is the name of a function with [`#[task]`](macro@crate::task).
-    pub fn task<H: TaskHandler + Default>(self) -> Self {
-        self.register(H::default())
+    ///
+    /// [`Self::start`] refuses two different functions with one name, such as `mail::send` and `sms::send`.
+    pub fn task<H: TaskHandler + Default>(mut self) -> Self {
+        self.handlers.task::<H>();
+        self
     }
 
-    /// Runs tasks of this handler's kind on every node.
+    /// Runs tasks of this handler's kind on every node. It replaces an earlier handler of that kind, with a warning.
     pub fn register<H: TaskHandler>(mut self, handler: H) -> Self {
-        self.handlers.insert(H::NAME.to_owned(), Arc::new(Typed(handler)));
+        self.handlers.register(handler);
         self
     }
 
@@ -384,6 +387,7 @@ impl Builder {
             let why = format!("a test cluster has 1 to {NODES_MAX} nodes, not {}", self.nodes);
             return Err(StartError::new(Diagnostic::new(Code::Config, why)));
         }
+        self.handlers.check().map_err(StartError::new)?;
         Hosted::check(&self.hosted).map_err(StartError::new)?;
         let folder = tempfile::tempdir().map_err(start_errors::thread)?;
         let (hub, members, recorder) = (Hub::new(), Vec::new(), Arc::default());

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::future::IntoFuture as _;
 use std::sync::atomic::{AtomicU32, Ordering};
 

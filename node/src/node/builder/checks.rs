@@ -54,7 +54,7 @@ impl Builder {
             let data = self.folder().map(Path::to_owned);
             let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own, data)
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
-            self.handlers.insert(exec::KIND.to_owned(), Arc::new(handler.storing_in(outputs.clone())));
+            self.handlers.register_raw(exec::KIND.to_owned(), handler.storing_in(outputs.clone()));
         }
         Ok(Plan {
             cluster: self.cluster,
@@ -70,7 +70,7 @@ impl Builder {
             offer,
             gpu_ids,
             profile: self.profile,
-            handlers: self.handlers,
+            handlers: self.handlers.by_kind().clone(),
             hosted: self.hosted,
             outputs,
             keyring,
@@ -120,6 +120,7 @@ impl Builder {
 
     fn check_limits(&self) -> Result<(), Diagnostic> {
         parse::cluster(&self.cluster).map_err(wrong)?;
+        self.handlers.check()?;
         Hosted::check(&self.hosted)?;
         if self.slots > SLOTS_MAX {
             return Err(wrong(format!("{} slots are more than the {SLOTS_MAX} allowed", self.slots)));
@@ -195,7 +196,8 @@ impl Builder {
         if label.len() > NAME_MAX {
             return Err(wrong(format!("the name `{label}` is longer than {NAME_MAX} bytes")));
         }
-        let kinds = self.handlers.keys().cloned().chain(self.exec.is_some().then(|| exec::KIND.to_owned())).collect();
+        let kinds =
+            self.handlers.by_kind().keys().cloned().chain(self.exec.is_some().then(|| exec::KIND.to_owned())).collect();
         let zone_label = self.zone_label.as_deref().filter(|key| *key != WorkerOffer::ZONE).map(Box::from);
         let offer = WorkerOffer {
             label,

@@ -7,7 +7,6 @@ mod resources;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use actors::{HistorySettings, Storage};
@@ -21,11 +20,12 @@ use sdk::actors::host::Hosted;
 use sdk::actors::singleton;
 use sdk::actors::{DurableActor, durable};
 use sdk::error::StartError;
-use sdk::handler::task::{RawHandler, TaskHandler, Typed};
+use sdk::handler::task::{RawHandler, TaskHandler};
 use sdk::handler::task_logs;
 use security::TlsFiles;
 
 use crate::node::Node;
+use crate::tasks::registry::Registry;
 use crate::zookeeper::ZooKeeperPort;
 
 /// Settings of a node that is about to start. Created by [`Node::builder`].
@@ -66,7 +66,7 @@ pub struct Builder {
     resources: BTreeMap<String, u64>,
     gpu_ids: Option<Vec<String>>,
     profile: Profile,
-    handlers: BTreeMap<String, Arc<dyn RawHandler>>,
+    handlers: Registry,
     hosted: Vec<Hosted>,
     exec: Option<Wrapping>,
     secret: Option<PathBuf>,
@@ -105,7 +105,6 @@ impl Node {
 
 impl Builder {
     pub(crate) fn new(cluster: String) -> Self {
-        let builtin = crate::tasks::builtin::always().into_iter().map(|(kind, handler)| (kind.to_owned(), handler));
         let slots = std::thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(1));
         Self {
             cluster,
@@ -122,7 +121,7 @@ impl Builder {
             resources: BTreeMap::new(),
             gpu_ids: None,
             profile: Profile::LAN,
-            handlers: builtin.collect(),
+            handlers: Registry::with_builtin(),
             hosted: Vec::new(),
             exec: None,
             secret: None,
@@ -254,11 +253,14 @@ impl Builder {
     }
 
     /// Runs tasks of this kind. `H` is the name of a function with [`#[task]`](macro@crate::task).
-    pub fn task<H: TaskHandler + Default>(self) -> Self {
-        self.register(H::default())
+    ///
+    /// [`Self::start`] refuses two different functions with one name, such as `mail::send` and `sms::send`.
+    pub fn task<H: TaskHandler + Default>(mut self) -> Self {
+        self.handlers.task::<H>();
+        self
     }
 
-    /// Runs tasks of this handler's kind.
+    /// Runs tasks of this handler's kind. It replaces an earlier handler of that kind, with a warning.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -280,7 +282,7 @@ impl Builder {
     /// # Ok(()) }
     /// ```
     pub fn register<H: TaskHandler>(mut self, handler: H) -> Self {
-        self.handlers.insert(H::NAME.to_owned(), Arc::new(Typed(handler)));
+        self.handlers.register(handler);
         self
     }
 
@@ -304,7 +306,7 @@ impl Builder {
     /// # Ok(()) }
     /// ```
     pub fn register_raw(mut self, kind: impl Into<String>, handler: impl RawHandler) -> Self {
-        self.handlers.insert(kind.into(), Arc::new(handler));
+        self.handlers.register_raw(kind.into(), handler);
         self
     }
 
@@ -516,7 +518,7 @@ impl std::fmt::Debug for Builder {
         f.debug_struct("Builder")
             .field("cluster", &self.cluster)
             .field("listen", &self.listen)
-            .field("kinds", &self.handlers.keys())
+            .field("kinds", &self.handlers.by_kind().keys())
             .finish_non_exhaustive()
     }
 }
