@@ -7,12 +7,13 @@ use api::types::{NewTask, TaskState};
 use serde_json::{Value, json};
 
 use crate::command_line::{ask, err, out};
-use crate::support::{BINARY, Running, TIMEOUT, TestCluster, command};
+use crate::support::{BINARY, Running, TIMEOUT, TestCluster, command, shell};
 
 #[test]
 fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
     let cluster = TestCluster::of_any_size();
     a_script_that_is_killed_repeats_no_stored_step(&cluster);
+    retries_and_replays_keep_the_failures_that_steps_were_built_on(&cluster);
     the_step_of_an_outside_worker_is_undone(&cluster);
     an_undo_command_has_the_variables_of_its_task_and_fails_at_others(&cluster);
     the_command_of_a_step_gets_a_signal_once(&cluster);
@@ -32,8 +33,8 @@ fetched=$(echo in | "$TENURE" step fetch -- sh -c '
     cat; printf "\377"')
 "$TENURE" step flaky -- sh -c 'exit 7' || { [ $? = 7 ] && "$TENURE" step flaky -- true; } || exit 10
 "$TENURE" step flaky -- true && exit 11
-"$TENURE" step outer -- "$TENURE" step inner -- true && exit 12
-"$TENURE" step stopped -- sh -c 'trap "exit 0" TERM; kill $PPID; while :; do sleep 0.05; done' && exit 13
+"$TENURE" step outer --rerun -- "$TENURE" step inner -- true && exit 12
+"$TENURE" step stopped --rerun -- sh -c 'trap "exit 0" TERM; kill $PPID; while :; do sleep 0.05; done' && exit 13
 "$TENURE" step large -- sh -c 'echo large >> "$RUNS"; head -c 300000 /dev/zero' > /dev/null && exit 14
 "$TENURE" step unread -- sh -c 'echo unread >> "$RUNS"; seq 40000' | head -n 1
 "$TENURE" step load -- sh -c 'echo load >> "$RUNS"; [ "${TENURE_ATTEMPT#*#}" != 1 ] || kill -s KILL -- -$SCRIPT'
@@ -62,6 +63,30 @@ fn a_script_that_is_killed_repeats_no_stored_step(cluster: &TestCluster) {
         let is_named = err(&outside).lines().last().is_some_and(|line| line.contains(cause));
         assert!(outside.status.code() == Some(2) && is_named, "{}", err(&outside));
     }
+}
+
+/// A script without `set -e` that needs three attempts. The command of `step NAME N` succeeds from its run N on.
+const FALLBACKS: &str = r#"
+step() { "$TENURE" step $1 -- sh -c 'echo $0 | tee -a "$RUNS"; [ $(grep -cx $0 "$RUNS") -ge $1 ] || exit 7' "$@"; }
+until step poll 2; do :; done
+step fetch 2 || { step login 1; step fetch 2; }
+step card 4 || step card 4 || { echo "exit $?"; step wallet 1; }
+step card 4 || step voucher 1
+step pack 3
+step ship 3
+"#;
+
+fn retries_and_replays_keep_the_failures_that_steps_were_built_on(cluster: &TestCluster) {
+    let runs = cluster.ledger("fallbacks");
+    let script = format!("export TENURE='{BINARY}' RUNS='{}'{FALLBACKS}", runs.path().display());
+    let task = cluster.submit(NewTask { retries: Some(1), ..shell(&script) });
+    assert_eq!(cluster.ended(&task).state, TaskState::Failed);
+    let (client, id) = (cluster.library(), api::parse::task(&task).expect("it is an id"));
+    let replay = cluster.wait(client.replay_tasks(&[id])).expect("it has failed")[0].task;
+    let printed = out(&ask(cluster, &["task", "wait", &replay.to_string()]));
+    assert_eq!(printed.replace('\n', " "), "poll fetch card card exit 7 wallet card voucher pack ship");
+    let once = "poll poll fetch login fetch card card wallet card voucher";
+    assert_eq!(runs.lines().join(" "), format!("{once}{}", " pack ship".repeat(3)));
 }
 
 fn the_step_of_an_outside_worker_is_undone(cluster: &TestCluster) {

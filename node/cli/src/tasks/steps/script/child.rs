@@ -23,7 +23,7 @@ use crate::shell::signals::Interrupts;
 pub(super) enum End {
     Succeeded(Printed),
     /// It has failed, could not be started, or was told to stop.
-    Failed(Exit),
+    Failed(Exit, Printed),
 }
 
 /// The stdout of a command.
@@ -55,7 +55,10 @@ pub(super) async fn run(
         Ok(child) => child,
         Err(error) => {
             output.warning(&format!("cannot start `{}`: {error}", program.display()));
-            return Ok(End::Failed(Exit(if error.kind() == ErrorKind::NotFound { 127 } else { 126 })));
+            return Ok(End::Failed(
+                Exit(if error.kind() == ErrorKind::NotFound { 127 } else { 126 }),
+                Printed::default(),
+            ));
         }
     };
     let printer = output.clone();
@@ -63,18 +66,18 @@ pub(super) async fn run(
     let mut relayed = tokio::task::spawn_blocking(move || relay(reader, |bytes| printer.try_bytes(bytes)));
     let (exit, interrupt) = wait(&mut child, interrupts).await?;
     if let Some(interrupt) = interrupt {
-        let _ = timeout(LAST_OUTPUT, relayed).await;
+        let printed = timeout(LAST_OUTPUT, relayed).await.ok().and_then(|joined| joined.ok()?.ok());
         // Many programs exit with 0 when they were asked to end.
-        return Ok(End::Failed(if exit == Exit::OK { interrupt } else { exit }));
+        return Ok(End::Failed(if exit == Exit::OK { interrupt } else { exit }, printed.unwrap_or_default()));
     }
     let mut is_noted = false;
     loop {
         tokio::select! {
             biased;
-            interrupt = interrupts.next() => return Ok(End::Failed(interrupt)),
+            interrupt = interrupts.next() => return Ok(End::Failed(interrupt, Printed::default())),
             printed = &mut relayed => {
                 let printed = printed.map_err(io::Error::other)??;
-                return Ok(if exit == Exit::OK { End::Succeeded(printed) } else { End::Failed(exit) });
+                return Ok(if exit == Exit::OK { End::Succeeded(printed) } else { End::Failed(exit, printed) });
             }
             () = sleep(QUIET), if !is_noted => {
                 is_noted = true;

@@ -39,13 +39,17 @@ impl<'a> Record<'a> {
         Ok(Self { cluster: frame.cluster()?.also(scope.nodes.iter().cloned()), scope, name, frame })
     }
 
-    /// Returns the step if an earlier attempt has finished it.
-    pub(super) async fn finished(&self) -> Result<Option<Step>, Diagnostic> {
-        let query = StepsQuery { name: Some(self.name.to_owned()), ..StepsQuery::default() };
+    /// Returns any step of the task, if an attempt has reached it.
+    pub(super) async fn read(&self, name: &str) -> Result<Option<Step>, Diagnostic> {
+        let query = StepsQuery { name: Some(name.to_owned()), ..StepsQuery::default() };
         let page = self.ask(Some(BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await;
         // An early signal or skip with this name gives way to the step.
-        let reached = page.map_err(with_token_hint)?.steps.pop().filter(|step| step.is_reached);
-        let Some(step) = reached else { return Ok(None) };
+        Ok(page.map_err(with_token_hint)?.steps.pop().filter(|step| step.is_reached))
+    }
+
+    /// Returns the step if an earlier attempt has finished it.
+    pub(super) async fn finished(&self) -> Result<Option<Step>, Diagnostic> {
+        let Some(step) = self.read(self.name).await? else { return Ok(None) };
         if step.kind != StepKind::Run {
             let why = format!("{} has a step `{}` of the kind `{}` already", self.scope.task, step.name, step.kind);
             return Err(Diagnostic::new(Code::Conflict, why).hint("give this step another name"));
@@ -100,6 +104,13 @@ impl<'a> Record<'a> {
         store.error = Some(format!("its command has succeeded, but {why}"));
         let failed = self.ask(None, STORE.request(&self.scope.task, &store)).await;
         failed.map(|changed| changed.step).map_err(unstored)
+    }
+
+    /// Stores the value of another step, without which this one must not be stored.
+    pub(super) async fn store_other(&self, name: String, value: &[u8]) -> Result<(), Diagnostic> {
+        let mut store = StoreStep::default();
+        (store.fence, store.name, (store.output, store.output_encoding)) = (self.scope.fence, name, shown(value));
+        self.ask(None, STORE.request(&self.scope.task, &store)).await.map(drop).map_err(unstored)
     }
 
     /// Repeats a request while the cluster does not answer, is full or is too old. The worker stops this process when
