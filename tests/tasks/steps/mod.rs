@@ -3,6 +3,7 @@
 mod children;
 mod code;
 mod nodes;
+mod restarts;
 mod waits;
 
 use std::sync::Mutex;

@@ -1,13 +1,14 @@
 //! Task effects: changes of keys and counters that are written together with the result of an attempt.
 
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use protocol::state::TaskEffect;
 use protocol::state::bounds::{MAX_EFFECTS, MAX_KEY};
 use protocol::wire::MAX_VALUE;
 
+use crate::handler::slot::Slot;
 use crate::handler::task_error::TaskError;
 
 /// Changes of keys and counters that an attempt writes together with its result.
@@ -37,6 +38,13 @@ use crate::handler::task_error::TaskError;
 pub struct Effects {
     /// `None` after the attempt has ended.
     gathered: Mutex<Option<Vec<TaskEffect>>>,
+    /// The effects of the step whose code runs.
+    step: Mutex<Weak<Self>>,
+}
+
+tokio::task_local! {
+    /// Set while the code of a step is polled.
+    static IN_STEP: ();
 }
 
 /// The reason why an effect was refused. Earlier effects of the attempt are kept.
@@ -114,11 +122,29 @@ impl Effects {
     /// Returns all effects. Later ones are refused.
     #[doc(hidden)]
     pub fn take(&self) -> Vec<TaskEffect> {
-        self.lock().take().unwrap_or_default()
+        lock(&self.gathered).take().unwrap_or_default()
+    }
+
+    /// Runs the code of a step, and passes the effects that it adds here on to `step`. Later attempts skip that code, so
+    /// they would be lost otherwise.
+    pub(crate) async fn divert<T>(&self, step: &Arc<Self>, code: impl Future<Output = T>) -> T {
+        *lock(&self.step) = Arc::downgrade(step);
+        let returned = IN_STEP.scope((), code).await;
+        *lock(&self.step) = Weak::new();
+        returned
+    }
+
+    /// Returns the effects of the step that the caller is part of. Threads and spawned tasks count as part of it. A
+    /// future that the handler polls beside the step does not, because each attempt runs it.
+    fn step_of_caller(&self) -> Option<Arc<Self>> {
+        lock(&self.step).upgrade().filter(|_| IN_STEP.try_with(|()| ()).is_ok() || Slot::current_holder().is_none())
     }
 
     fn gather(&self, effect: TaskEffect) -> Result<&Self, EffectError> {
-        let mut gathered = self.lock();
+        if let Some(step) = self.step_of_caller() {
+            return step.gather(effect).map(|_| self);
+        }
+        let mut gathered = lock(&self.gathered);
         let gathered = gathered.as_mut().ok_or(EffectError::Ended)?;
         let name = effect.name().len();
         if name == 0 || name > MAX_KEY {
@@ -137,16 +163,16 @@ impl Effects {
         gathered.push(effect);
         Ok(self)
     }
+}
 
-    fn lock(&self) -> MutexGuard<'_, Option<Vec<TaskEffect>>> {
-        // No code can panic while it holds this lock.
-        self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code can panic while it holds one of these locks.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Default for Effects {
     fn default() -> Self {
-        Self { gathered: Mutex::new(Some(Vec::new())) }
+        Self { gathered: Mutex::new(Some(Vec::new())), step: Mutex::default() }
     }
 }
 

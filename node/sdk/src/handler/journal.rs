@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Poll;
 
 use bytes::Bytes;
@@ -27,6 +27,8 @@ use crate::handler::task_error::TaskError;
 pub(crate) struct Journal {
     halt: OnceLock<TaskError>,
     names: Mutex<Names>,
+    /// Set when the attempt has warned of a value that is read in another order.
+    pub(crate) order_warning: OnceLock<()>,
     /// The first of a list that only grows, so the code of a step can borrow its context for as long as the attempt's.
     contexts: OnceLock<Box<StepCx>>,
 }
@@ -65,7 +67,7 @@ pub(crate) enum Misuse {
 /// ```
 pub struct StepCx {
     once_key: String,
-    effects: Effects,
+    pub(crate) effects: Arc<Effects>,
     next: OnceLock<Box<StepCx>>,
 }
 
@@ -145,7 +147,7 @@ impl Journal {
         while let Some(earlier) = place.get() {
             place = &earlier.next;
         }
-        place.get_or_init(|| Box::new(StepCx { once_key, effects: Effects::default(), next: OnceLock::new() }))
+        place.get_or_init(|| Box::new(StepCx { once_key, effects: Arc::default(), next: OnceLock::new() }))
     }
 
     fn names(&self) -> MutexGuard<'_, Names> {

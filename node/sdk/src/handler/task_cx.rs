@@ -219,7 +219,8 @@ impl TaskCx {
     /// [`TaskCx::once_key`].
     ///
     /// An attempt that ends at a wait, such as a [sleep](Self::sleep), has no result, and so its effects are dropped.
-    /// The code of a [step](Self::step) has effects of its own, which are written with its value.
+    /// Those that the code of a [step](Self::step) adds belong to that step, and are written with its value. So do those
+    /// that a thread or a spawned task adds meanwhile.
     #[must_use]
     pub fn effects(&self) -> &Effects {
         &self.shared.effects

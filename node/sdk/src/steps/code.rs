@@ -10,6 +10,7 @@ use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, TaskDefinit
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::order;
 use super::turn::{Turn, is_finished, lost_right, undo_task};
 use crate::error::Error;
 use crate::handler::journal::StepCx;
@@ -70,7 +71,9 @@ impl TaskCx {
     ///   occurs once in a task. A task has at most 1,000 steps.
     /// * Await one step at a time, in the handler itself: none inside another step, and none in a spawned task.
     /// * Code outside of steps runs again in each attempt. So clocks and random numbers belong inside steps.
-    ///   [`TaskCx::effects`] count only in the attempt that returns the result; in a step, use [`StepCx::effects`].
+    ///   Its [effects](TaskCx::effects) count only in the attempt that returns the result.
+    /// * A `HashSet` or a `HashMap` has another order in each attempt, also as a stored value. The log of the task warns
+    ///   of that. If the order matters, use a `BTreeSet`, a `BTreeMap` or a `Vec`.
     /// * In a full cluster, the attempt holds the value of a step until there is room, and says so in its output.
     /// * A step that ends the attempt does not return. The future of the handler is dropped there, which the handler
     ///   cannot catch. A wait does this, and so does each case in the table.
@@ -143,7 +146,11 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> IntoFuture for Step<'a, T>
                 None => run(&turn, code, undo).await,
             };
             let result = match record.outcome {
-                Some(StepOutcome::Value(value)) => Ok(turn.decode::<T>("the stored value", &value).await),
+                Some(StepOutcome::Value(value)) => {
+                    let decoded = turn.decode::<T>("the stored value", &value).await;
+                    order::check(&turn, &decoded, &value);
+                    Ok(decoded)
+                }
                 Some(StepOutcome::Error(message)) => Err(TaskError::fatal(message)),
                 _ => turn.pause_at("the stored step", &"it has neither a value nor an error").await,
             };
@@ -178,7 +185,7 @@ async fn run<'a, T: Serialize + Send>(
         return turn.halt(lost_right()).await;
     }
     let (step, began) = (cx.journal().add_context(cx.once_key_of(&turn.name)), Instant::now());
-    let returned = code(step).await.map(encode);
+    let returned = cx.effects().divert(&step.effects, async { code(step).await }).await.map(encode);
     let (took, effects) = (began.elapsed(), step.effects().take());
     let action = match returned {
         Ok(encoded) => StepAction::Store { fence, value: turn.accept(encoded).await.into(), effects, took },

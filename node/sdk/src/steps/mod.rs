@@ -11,6 +11,7 @@
 
 mod children;
 mod code;
+mod order;
 mod requests;
 mod turn;
 mod waits;

@@ -1,0 +1,46 @@
+//! The warning about a stored value that is read in another order.
+//!
+//! Each `HashSet` and `HashMap` draws its own order, and no decoder can set it. Most handlers do not depend on that
+//! order, so such a value is not refused.
+
+use serde::Serialize;
+
+use super::turn::{Turn, quoted};
+
+/// Warns in the log of the task if the value has another order than its stored form, at most once per attempt.
+pub(super) fn check(turn: &Turn<'_>, value: &impl Serialize, stored: &[u8]) {
+    let warning = &turn.cx.journal().order_warning;
+    if warning.get().is_none() && is_reordered(value, stored) && warning.set(()).is_ok() {
+        turn.cx.log(format!(
+            "warning: the value of the step {} is read in another order than it was stored; if later code depends on \
+             the order, use a BTreeSet or a BTreeMap instead of a HashSet or a HashMap",
+            quoted(&turn.name)
+        ));
+    }
+}
+
+/// Returns true if the JSON of the value has the stored bytes in another order.
+fn is_reordered(value: &impl Serialize, stored: &[u8]) -> bool {
+    serde_json::to_vec(value).is_ok_and(|read| read != stored && histogram(&read) == histogram(stored))
+}
+
+fn histogram(bytes: &[u8]) -> [usize; 256] {
+    let mut counts = [0; 256];
+    bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeSet, HashSet};
+
+    use super::*;
+
+    #[test]
+    fn only_another_order_is_reported() {
+        let stored = serde_json::to_vec(&Vec::from_iter(0..50)).unwrap();
+        assert!(is_reordered(&(0..50).collect::<HashSet<_>>(), &stored));
+        assert!(!is_reordered(&BTreeSet::from_iter(0..50), &stored));
+        assert!(!is_reordered(&BTreeSet::from_iter(0..51), &stored), "new code may add to a value");
+    }
+}
