@@ -14,6 +14,7 @@ import children
 import group
 import history
 import job_faults
+import job_results
 import large_job
 import large_output
 import map_job
@@ -34,6 +35,7 @@ LOADS = {
     "large-output": large_output,
     "map": map_job,
     "job-faults": job_faults,
+    "job-results": job_results,
     "large-job": large_job,
     "mixed-sizes": mixed_sizes,
     "schedules": schedules,

@@ -14,7 +14,7 @@ COUNTS = ("total", "waiting", "done", "cancelled")
 
 
 class Job:
-    """A job that has the numbers from 1 as its lines."""
+    """A job whose lines are in the file `source`: the numbers from 1, unless the caller writes others."""
 
     def __init__(self, cluster: Workers, name: str, lines: int, arguments: list[str]) -> None:
         self.cluster, self.name = cluster, name

@@ -64,18 +64,20 @@ def add_options(parser: ArgumentParser) -> None:
 
 
 def measure(options: Namespace) -> Iterator[dict[str, object]]:
-    files = list(itertools.islice(readable_files(options.folder), options.files))
-    if len(files) < options.files:
-        raise SystemExit(f"`{options.folder}` has only {len(files)} readable files")
+    files = readable_files(options.folder, options.files)
     yield {"job": "sha256sum", **compare(options, files, ["sha256sum"])}
     size = options.output_kb * 1000
     numbers = [b"%d" % start for start in range(0, options.total_mib << 20, size)]
     yield {"job": "large outputs", **compare(options, numbers, ["sh", "-c", f'seq "$0" inf | head -c {size}'])}
 
 
-def readable_files(folder: Path) -> Iterator[bytes]:
+def readable_files(folder: Path, count: int) -> list[bytes]:
     paths = (Path(parent, name) for parent, _, names in os.walk(folder.resolve()) for name in names)
-    return (bytes(path) for path in paths if not path.is_symlink() and path.is_file() and os.access(path, os.R_OK))
+    readable = (bytes(path) for path in paths if not path.is_symlink() and path.is_file() and os.access(path, os.R_OK))
+    files = list(itertools.islice(readable, count))
+    if len(files) < count:
+        raise SystemExit(f"`{folder}` has only {len(files)} readable files")
+    return files
 
 
 def compare(options: Namespace, lines: list[bytes], command: list[str]) -> dict[str, object]:
