@@ -6,7 +6,6 @@ children in the order of the submission.
 
 from __future__ import annotations
 
-import inspect
 import json
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -44,7 +43,7 @@ def _meaning(payload: bytes, function: TaskFunction[Any, Any] | None) -> Hashabl
         # A stored input may not fit the function any more, and a decorator may supply arguments.
         with suppress(Exception):
             args, kwargs = function._arguments(payload)
-            text = json_text(to_json(inspect.signature(function.function).bind_partial(*args, **kwargs).arguments))
+            text = json_text(to_json(function._parameters._signature.bind_partial(*args, **kwargs).arguments))
     try:
         return json.dumps(json.loads(text, object_hook=_sorted))
     except ValueError:
