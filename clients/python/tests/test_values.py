@@ -9,6 +9,7 @@ import pickle
 import random
 import sys
 import unittest
+import warnings
 from dataclasses import InitVar, dataclass, field
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -20,8 +21,9 @@ from zoneinfo import ZoneInfo
 
 from mock_cluster import MockCluster
 
-import tenure
+import tenure.testing
 from tenure._forms.arguments import Parameters
+from tenure._forms.names import headers_for, names_in
 from tenure._forms.values import dumps, from_json
 
 
@@ -166,8 +168,39 @@ class Values(unittest.TestCase):
 
 class Arguments(unittest.TestCase):
     def arrives(self, at_caller: Any, at_worker: Any, *args: Any, **kwargs: Any) -> Any:
-        args, kwargs = Parameters(at_worker).decode(Parameters(at_caller).encode(args, kwargs).encode())
+        caller = Parameters(at_caller)
+        names = names_in(headers_for("a(b)", caller.names(kwargs)), "a(b)")
+        args, kwargs = Parameters(at_worker).decode(caller.encode(args, kwargs).encode(), names)
         return at_worker(*args, **kwargs)
+
+    def test_after_any_change_of_the_signature_a_named_call_acts_as_in_python(self) -> None:
+        def function(dice: random.Random) -> Any:
+            parameters = [f"{name}={dice.choice(['0', '...'])}" for name in dice.sample("abcd", dice.randrange(5))]
+            parameters.insert(dice.randrange(5), dice.choice(["*rest", ""]))
+            return eval(f"lambda {', '.join(filter(None, parameters))}: locals()")
+
+        for seed in range(3000):
+            dice = random.Random(seed)
+            old, new, args = function(dice), function(dice), range(7, dice.randrange(7, 10))
+            kwargs = {name: dice.choice([name, [1, 2], None]) for name in dice.sample("abcd", dice.randrange(1, 3))}
+            try:
+                old(*args, **kwargs)
+                expected = new(*args, **kwargs)
+            except TypeError:
+                self.assertRaises((TypeError, ValueError), self.arrives, old, new, *args, **kwargs)
+            else:
+                assert self.arrives(old, new, *args, **kwargs) == expected, seed
+
+    def test_the_names_reach_a_worker_but_not_its_function(self) -> None:
+        old = tenure.task(name="purge")(lambda account, dry_run=False: 0)
+        new = tenure.task(name="purge")(lambda account, all=0, dry_run=0: [all, dry_run, tenure.current().headers])
+        with tenure.testing.cluster() as client:
+            task = client.submit(old, 7, dry_run=1, headers={"a": "b"})
+            client.job("old").add([old.with_args(7, 1)])  # Release 0.8.0 sends the same for a named argument.
+            client.job("old").add([old.with_args(7, dry_run=1)])
+            with tenure.testing._running(tenure.Worker([new])):
+                assert task.result(60) == [0, 1, {"a": "b"}]
+        assert not names_in(headers_for("parent", {0: "a"}), "child")
 
     def test_every_call_that_fits_arrives_as_it_was_made(self) -> None:
         nothing = object()
@@ -226,6 +259,25 @@ class Names(unittest.TestCase):
         space = {"__name__": module, "task": tenure.task}
         exec(compile(f"@{mark}\ndef send(): pass", f"{module}.py", "exec"), space)
         return space["send"]
+
+    def test_a_caller_warns_of_two_functions_with_one_chosen_name(self) -> None:
+        mail, _ = (self.send_of(module, "task(name='chosen')") for module in ("mail", "sms"))
+        warns = self.assertWarnsRegex(RuntimeWarning, "mail.send and sms.send")
+        with MockCluster() as cluster, tenure.Client(cluster.nodes) as client, warns:
+            client.submit(mail)
+
+    def test_a_new_definition_gets_warnings_while_a_worker_has_the_old_one(self) -> None:
+        def define(number: int) -> Any:
+            return tenure.task(name="cell")(lambda: number)
+
+        with warnings.catch_warnings():
+            warnings.simplefilter("error", RuntimeWarning)
+            with tenure.testing.cluster(define(1)) as client:
+                client.submit(define(1))
+                with self.assertWarnsRegex(RuntimeWarning, "runs `cell` with another function"):
+                    new = define(2)
+                self.assertRaises(RuntimeWarning, client.submit, new)
+            define(3)
 
     def test_two_functions_of_one_name_are_refused_by_callers_and_by_workers(self) -> None:
         billing, newsletter = self.send_of("billing"), self.send_of("newsletter")

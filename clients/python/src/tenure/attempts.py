@@ -15,6 +15,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from ._fork import PerProcess, process
+from ._forms.names import own_headers
 from ._forms.values import dumps, from_json
 from .errors import TenureError
 from .steps.methods import StepMethods
@@ -84,7 +85,7 @@ class Attempt(StepMethods):
         #: The kind of the task.
         self.kind = kind
         #: The headers with which the task was submitted.
-        self.headers: Mapping[str, str] = headers or {}
+        self.headers: Mapping[str, str] = own_headers(headers or {})
         #: The id of the task that has submitted this one, if a task has.
         self.parent = parent
         #: The planned time of the run, if a schedule has submitted the task.

@@ -14,12 +14,13 @@ from functools import update_wrapper
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from weakref import WeakValueDictionary
 
-from ._calls.decorators import wrapped_by
+from ._calls.decorators import is_same_code, wrapped_by
 from ._calls.options import DECLARED, TaskOptions, fields_of, given
 from ._calls.retries import Errors, classes_of
 from ._calls.signatures import takes
 from ._forms.arguments import Parameters
 from ._forms.fields import check_options
+from ._forms.names import Names
 from ._forms.values import module_name
 from .attempts import Attempt, Fatal, Stopped, current
 
@@ -61,11 +62,15 @@ class TaskFunction(Generic[P, R]):
         # `functools.wraps` copies the attributes of an object to a decorator above it, but not its methods.
         vars(self)["with_args"] = type(self).with_args.__get__(self)
         self._origin = _Origin.of(function)
-        #: True if the application has chosen the name, or if a worker of this process runs the function.
-        self._owns_kind = name is not None
-        if name is None:
-            _DEFINED.setdefault(self.kind, {})[self._origin.module] = self._origin
+        #: The function without the decorators above the task.
+        self._marked = function
+        self._has_chosen_kind = name is not None
+        #: True if a worker of this process runs the function.
+        self._owns_kind = False
+        if name is None or self._origin.has_path:
+            _DEFINED.setdefault(self.kind, {})[self._origin.module, self._origin.name] = self._origin
         MARKED[id(self)] = self
+        self._warn_if_displaced()
 
     def _set_function(self, function: Callable[P, R]) -> None:
         self.function = function
@@ -138,17 +143,33 @@ class TaskFunction(Generic[P, R]):
 
     def _claim_kind(self, nodes: tuple[str, ...]) -> None:
         """Refuse a task for this cluster if its workers cannot tell this function from another one."""
+        self._warn_if_displaced()
         if self._owns_kind:
             return
-        first = _SUBMITTED.setdefault((nodes, self.kind), self._origin)
-        if first.is_namesake(self._origin):
-            raise _same_kind(self.kind, first, self._origin)
-        for other in filter(self._origin.is_namesake, tuple(_DEFINED.get(self.kind, {}).values())):
+        if not self._has_chosen_kind:  # With a chosen kind, one function may be a stub of the other.
+            first = _SUBMITTED.setdefault((nodes, self.kind), self._origin)
+            if first.is_namesake(self._origin):
+                raise _same_kind(self.kind, first, self._origin)
+        for other in filter(self._origin.is_rival, tuple(_DEFINED.get(self.kind, {}).values())):
             warnings.warn(str(_same_kind(self.kind, self._origin, other)), RuntimeWarning, stacklevel=5)
 
-    def _arguments(self, payload: bytes) -> tuple[list[Any], dict[str, Any]]:
+    def _warn_if_displaced(self) -> None:
+        """Warn if a worker of this process has another function for this kind, such as an earlier definition."""
+        for functions in tuple(SERVED.values()):
+            if self._differs_from(served := functions.get(self.kind, self)):
+                warnings.warn(
+                    f"a worker of this process runs `{self.kind}` with another function: {served._origin}, "
+                    f"not {self._origin}; start a new worker, or rename one of them",
+                    RuntimeWarning,
+                    stacklevel=1,
+                )
+
+    def _differs_from(self, other: TaskFunction[Any, Any]) -> bool:
+        return not is_same_code(self._marked, other._marked) and not self._origin.is_same(other._origin)
+
+    def _arguments(self, payload: bytes, names: Names | None = None) -> tuple[list[Any], dict[str, Any]]:
         try:
-            return self._parameters.decode(payload)
+            return self._parameters.decode(payload, names)
         except (ValueError, RecursionError) as error:
             raise Fatal(f"the input does not fit `{self.kind}`: {error}") from error
 
@@ -251,6 +272,18 @@ class _Origin:
         file, line = (os.path.realpath(code.co_filename), code.co_firstlineno) if code else (module, 0)
         return _Origin(module, getattr(inner, "__qualname__", repr(inner)), file, line)
 
+    def __str__(self) -> str:
+        return f"{self.module}.{self.name} (line {self.line})"
+
+    @property
+    def has_path(self) -> bool:
+        """True unless the function was made in a call, which another process may not repeat."""
+        return "<" not in self.name
+
+    def is_rival(self, other: _Origin) -> bool:
+        """Return true if the other function is in another module or class, or has another name."""
+        return self.is_namesake(other) or (self.name != other.name and self.has_path and other.has_path)
+
     def is_namesake(self, other: _Origin) -> bool:
         """Return true if the other function is in another module, and so is no version of this one."""
         return self.module != other.module and self.file != other.file
@@ -274,10 +307,13 @@ MARKED: WeakValueDictionary[int, TaskFunction[Any, Any]] = WeakValueDictionary()
 #: The functions that each process of a worker calls first.
 START_HOOKS: list[Callable[[], object]] = []
 
-#: The origins of the functions whose kinds are their own names, by kind and module.
-_DEFINED: dict[str, dict[str, _Origin]] = {}
+#: The functions of each :class:`tenure.Worker` that has not ended, by the id of the worker and by kind.
+SERVED: dict[int, Mapping[str, TaskFunction[Any, Any]]] = {}
 
-#: The origin of the first such function that was submitted, by cluster and kind.
+#: The origins of the functions by kind, and then by module and name.
+_DEFINED: dict[str, dict[tuple[str, str], _Origin]] = {}
+
+#: The origin of the first function that was submitted under its own name, by cluster and kind.
 _SUBMITTED: dict[tuple[tuple[str, ...], str], _Origin] = {}
 
 __all__ = ["Attempt", "Call", "Fatal", "Stopped", "TaskFunction", "current", "on_process_start", "task"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import weakref
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
@@ -15,7 +16,7 @@ from ._worker.reports import Notes
 from ._worker.signals import draining
 from ._worker.supervisor import SLOTS, Supervisor, process_plan
 from .client import Client
-from .tasks import by_kind
+from .tasks import SERVED, by_kind
 
 
 class Worker:
@@ -64,6 +65,8 @@ class Worker:
             )
         http, notes = (client or Client())._http, Notes(event=note, routine=lambda line: None)
         self._supervisor = Supervisor(plan, lambda _: http, notes, ttl=ttl, name=name, labels=labels or {}, offer=offer)
+        SERVED[id(self)] = known
+        self._forget = weakref.finalize(self, SERVED.pop, id(self))
 
     def stop(self) -> None:
         """Take no more tasks. :meth:`run` returns when those that run have ended."""
@@ -76,5 +79,8 @@ class Worker:
         """
         if modules.is_loading:
             raise RuntimeError('child processes import this module; run the worker under `if __name__ == "__main__":`')
-        with draining(self.stop, owns_process=False):
-            self._supervisor.run()
+        try:
+            with draining(self.stop, owns_process=False):
+                self._supervisor.run()
+        finally:
+            self._forget()

@@ -10,12 +10,14 @@ import unittest
 import warnings
 from datetime import datetime, timedelta
 from typing import Any
+from unittest import mock
 
 from mock_cluster import MockCluster
 from real_cluster import TESTS
 
 import tenure
 from tenure._calls.options import FIELDS, SubmitOptions, TaskOptions, fields_of
+from tenure._http import transport
 
 SCHEMAS = json.loads((TESTS.parents[2] / "node/api/src/openapi/openapi.json").read_text())["components"]["schemas"]
 
@@ -111,11 +113,46 @@ class Options(unittest.TestCase):
         for function in (lambda headers=None: 0, lambda **more: 0, wrap(lambda **more: print(more))):
             with self.assertWarnsRegex(RuntimeWarning, "`headers` goes to the function"):
                 new = self.sent(tenure.task(name="fetch")(function), headers={"a": "text"})
-            assert "headers" not in new and "text" in new["payload_text"]
+            assert "a" not in new.get("headers", ()) and "text" in new["payload_text"]
         assert "headers" in self.sent(tenure.task(name="fetch")(wrap(lambda *args: 0)), headers={"a": "b"})
         with self.assertWarns(RuntimeWarning):
             plan = self.scheduled(tenure.task(name="sum")(lambda start: 0), every=1, start=5)
         assert plan["task"]["payload_text"] == "5"
+
+    def test_an_option_that_kwargs_or_a_decorator_would_take_gets_a_warning(self) -> None:
+        for function in (lambda **more: 0, functools.wraps(lambda: 0)(lambda timeout=1: 0)):
+            with self.assertWarnsRegex(RuntimeWarning, "`timeout` sets an option"):
+                self.sent(tenure.task(name="fetch")(function), timeout=5)
+
+    def test_a_decorator_that_only_passes_arguments_on_takes_no_option(self) -> None:
+        def passing(inner: Any) -> Any:
+            return functools.wraps(inner)(lambda *args, **kwargs: inner(*args, **kwargs))
+
+        def taking(inner: Any) -> Any:
+            return functools.wraps(inner)(lambda *args, **kwargs: kwargs.pop("backoff") and inner(*args, **kwargs))
+
+        def delegating(inner: Any) -> Any:
+            return functools.wraps(inner)(lambda *args, **kwargs: print(inner, *args, **kwargs))
+
+        plain = tenure.task(name="plain")(passing(passing(lambda: 0)))
+        with warnings.catch_warnings():
+            warnings.simplefilter("error", RuntimeWarning)
+            assert self.sent(plain, backoff=30, retries=1)["backoff_ms"] == 30_000
+            assert self.scheduled(plain, every=1, deadline=MINUTE)["task"]["deadline_in_ms"] == 60_000
+        for function in (taking(lambda: 0), delegating(lambda: 0), lambda backoff: 0):
+            with self.assertWarnsRegex(RuntimeWarning, "`backoff` goes to the function"):
+                self.sent(tenure.task(name="plain")(passing(function)), backoff=30)
+
+    def test_a_cluster_without_headers_gets_named_arguments_by_position(self) -> None:
+        def old_node(*request: Any, exchange: Any = transport.exchange) -> Any:
+            refusal = b'{"type": "about:blank#invalid", "code": "invalid", "detail": "unknown field `headers`"}'
+            answer = mock.Mock(status=400, headers={"content-type": "application/problem+json"}, body=refusal)
+            return answer if b'"headers"' in request[-1] else exchange(*request)
+
+        pair = tenure.task(name="pair")(lambda left, right: 0)
+        with mock.patch.object(transport, "exchange", old_node):
+            assert self.sent(pair, right=2, left=1)["payload"] == [1, 2]
+            self.assertRaises(tenure.Invalid, self.sent, pair, 1, right=2, headers={"a": "b"})
 
     def test_the_names_of_our_own_parameters_are_free(self) -> None:
         named = {"kind": 1, "name": 2, "function": 3}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 import inspect
 from collections.abc import Iterator
 from contextlib import suppress
@@ -24,6 +25,37 @@ def wrapped_by(wrapper: object, cls: type[T]) -> Iterator[T]:
             layers.extend(filter(callable, _held_by(layer)))
 
 
+def only_passes_on(wrapper: Any) -> bool:
+    """Return true if a wrapper certainly uses named arguments only in ``wrapped(*args, **kwargs)``.
+
+    Its signature does not show if it takes one for itself, so this reads its bytecode. Unknown code gives false.
+    """
+    if type(wrapper) is not FunctionType:
+        return False
+    code = wrapper.__code__
+    named, args, kwargs = inspect.getargs(code)
+    if named or not args or not kwargs or kwargs in code.co_cellvars:
+        return False
+    wrapped = vars(wrapper).get("__wrapped__")
+    callees = [name for name, value in zip(code.co_freevars, _enclosed(wrapper)) if value is wrapped]
+    # The operands of: load the callee, load `args`, build an empty dictionary, load `kwargs`, merge.
+    calls = [[callee, args, 0, kwargs, 1] for callee in callees]
+    operands = [one.argval for one in dis.get_instructions(code) if one.opname != "PUSH_NULL"]
+    uses = [at for at, one in enumerate(operands) if kwargs in (one if isinstance(one, tuple) else [one])]
+    return bool(uses) and all(operands[at - 3 : at + 2] in calls for at in uses)
+
+
+def is_same_code(first: object, second: object) -> bool:
+    """Return true for one function, and for two with equal code that enclose the same objects."""
+    if first is second or type(first) is not FunctionType or type(second) is not FunctionType:
+        return first is second
+    held = [
+        [*map(id, (one.__globals__, *_enclosed(one), *(one.__defaults__ or ()), *(one.__kwdefaults__ or {}).values()))]
+        for one in (first, second)
+    ]
+    return first.__code__ == second.__code__ and held[0] == held[1]
+
+
 def _held_by(wrapper: Any) -> list[object]:
     if type(wrapper) is not FunctionType and inspect.getattr_static(wrapper, "_self_wrapper", None):
         return [wrapper.__wrapped__]  # The package `wrapt` keeps it outside of the attributes.
@@ -39,8 +71,10 @@ def _held_by(wrapper: Any) -> list[object]:
 def _enclosed(function: object) -> Iterator[object]:
     if type(function) is FunctionType:
         for cell in function.__closure__ or ():
-            with suppress(ValueError):  # Its variable has no value yet.
+            try:
                 yield cell.cell_contents
+            except ValueError:  # Its variable has no value yet.
+                yield None
 
 
 #: The number of objects after which a search ends. They may hold each other.

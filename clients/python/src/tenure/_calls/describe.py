@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import Any
 
 from .._forms import arguments
+from .._forms.names import headers_for
 from ..tasks import Call, as_task, task_of
 from .hooks import SUBMIT_HOOKS, Submission, Way
 from .options import fields_of, given, merged
@@ -32,6 +33,7 @@ def describe(
     shown = shown or call
     for hook in SUBMIT_HOOKS:
         hook(Submission(new["kind"], shown.args, shown.kwargs, headers, way))
+    headers = {**headers, **new.get("headers", {})}
     if way == "task":
         # A token may allow only names with a certain beginning, which the kind has.
         new["once_key"] = f"{new['kind'][:400]}#{uuid.uuid4().hex}"
@@ -39,7 +41,7 @@ def describe(
 
 
 def resolve(call: Call[Any], nodes: tuple[str, ...]) -> tuple[dict[str, Any], Mapping[str, Any]]:
-    """Return the fields with the kind and the input of a task, and the options of its decorator."""
+    """Return the fields with the kind and the arguments of a task, and the options of its decorator."""
     if isinstance(call.kind, str):
         # The worker may be in any language, and a single list may stand for its arguments.
         text = arguments.encode(call.args, call.kwargs)
@@ -47,7 +49,8 @@ def resolve(call: Call[Any], nodes: tuple[str, ...]) -> tuple[dict[str, Any], Ma
     function = as_task(call.kind)
     function._claim_kind(nodes)
     text = function._parameters.encode(call.args, call.kwargs)
-    return {"kind": function.kind, "payload_text": text}, function._options()
+    names = headers_for(function.kind, function._parameters.names(call.kwargs))
+    return {"kind": function.kind, "payload_text": text, **({"headers": names} if names else {})}, function._options()
 
 
 def call_of(kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call[Any]:

@@ -6,6 +6,8 @@ pass, and named ones of a decorated function, are ``{"$tenure": "call", "args": 
 So a list can be one argument or several, and ``null`` one or none. Workers of release 0.3.0 and of other languages must
 read the same JSON, so the difference is in the white space after it: ``MARK``, and then ``GIVEN`` or ``DEFAULT`` for
 each value. A default is sent only because a worker of release 0.3.0 needs a value for each parameter.
+
+A named argument has the position of its parameter, and its name travels beside the input: see :mod:`.names`.
 """
 
 from __future__ import annotations
@@ -16,6 +18,8 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from .._calls.decorators import only_passes_on
+from .names import Names
 from .text import json_text
 from .values import TAG, from_json, to_json
 
@@ -26,10 +30,10 @@ class Parameters:
     """The parameters of a function."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
+        self._function = function
         self._signature = _signature(function)
         # A decorator may supply some arguments.
-        outer = function if inspect.isfunction(function) else function.__call__  # type: ignore[operator]
-        self._outer = _signature(outer, follow_wrapped=False) if hasattr(function, "__wrapped__") else None
+        self._outer = _own_signature(function) if hasattr(function, "__wrapped__") else None
         by_place = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
         self._positional = [one for one in self._signature.parameters.values() if one.kind in by_place]
 
@@ -50,16 +54,25 @@ class Parameters:
             to_json(bound.args), "".join(GIVEN if one.name in given else DEFAULT for one in self._positional)
         )
 
-    def decode(self, payload: bytes) -> tuple[list[Any], dict[str, Any]]:
+    def names(self, kwargs: Mapping[str, Any]) -> Names:
+        """Return the names of the arguments that :meth:`encode` may turn into positional ones."""
+        if not kwargs or self._outer is not None:
+            return {}
+        places = enumerate(self._positional)
+        return {place: one.name for place, one in places if one.name in kwargs and one.kind is not one.POSITIONAL_ONLY}
+
+    def decode(self, payload: bytes, names: Names | None = None) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments for an input. Raises :class:`ValueError` if it does not fit."""
         data = json.loads(payload or b"null")
         if isinstance(data, dict) and data.get(TAG) == "call":
-            args, kwargs = from_json([data.get("args", []), data.get("kwargs", {})], payload)
-            if not isinstance(args, list) or not isinstance(kwargs, dict):
+            values, kwargs = from_json([data.get("args", []), data.get("kwargs", {})], payload)
+            if not isinstance(values, list) or not isinstance(kwargs, dict):
                 raise ValueError("`args` must be a list, and `kwargs` an object")
+            given = dict(enumerate(values))
         else:
-            value = from_json(data, payload)
-            args, kwargs = self._by_marks(value, payload) or (self._unmarked(value) if payload else [], {})
+            given, kwargs = self._given(from_json(data, payload), payload, names), {}
+        args, named = self._split(given, names or {})
+        kwargs = {**named, **kwargs}
         try:
             self._bind(args, kwargs)
         except TypeError as error:
@@ -67,16 +80,16 @@ class Parameters:
         return args, kwargs
 
     def has_name(self, name: str, count: int) -> bool:
-        """Return true if a parameter with this name is left after ``count`` positional arguments."""
-        one = self._signature.parameters.get(name)
-        is_named = one is not None and one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY)
-        return is_named and all(filled.name != name for filled in self._positional[:count])
+        """Return true if the signatures show that this named argument fits after ``count`` positional ones."""
+        if any(one.name == name and one.kind is not one.POSITIONAL_ONLY for one in self._positional[:count]):
+            return False
+        outer = self._outer.parameters if self._outer else ()
+        return name in outer or _accepts(self._signature, name)
 
     def takes_name(self, name: str, count: int = 0) -> bool:
-        """Return true if the function or a decorator takes this named argument after ``count`` positional ones."""
-        outer = list(self._outer.parameters.values()) if self._outer else []
-        takes_any = any(one.kind is one.VAR_KEYWORD for one in (*self._signature.parameters.values(), *outer))
-        return takes_any or self.has_name(name, count) or any(one.name == name for one in outer)
+        """Return true if the function or a decorator may take this named argument after ``count`` positional ones."""
+        reader = inspect.unwrap(self._function, stop=lambda layer: not only_passes_on(layer))
+        return self.has_name(name, count) or (hasattr(reader, "__wrapped__") and _accepts(_own_signature(reader), name))
 
     def _bind(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> inspect.BoundArguments | None:
         """Return the arguments by parameter, or ``None`` if they fill all by position or fit only a decorator."""
@@ -90,18 +103,31 @@ class Parameters:
         self._outer.bind(*args, **kwargs)
         return None
 
-    def _by_marks(self, value: Any, payload: bytes) -> tuple[list[Any], dict[str, Any]] | None:
-        """Return the arguments that the caller has given, if the input has our marks."""
+    def _given(self, value: Any, payload: bytes, names: Names | None) -> dict[int, Any]:
+        """Return the values that the caller has given, by their positions."""
         ending = payload[len(payload.rstrip(b" \t")) :].decode()
         marks = ending[len(MARK) :]
         values = [value] if len(marks) == 1 else [] if value is None else value
-        if not ending.startswith(MARK) or not isinstance(values, list) or len(values) != len(marks):
-            return None
-        count = len(marks.partition(DEFAULT)[0])
-        if GIVEN in marks[max(count, len(self._positional)) :]:
-            raise ValueError("too many positional arguments")
-        later = zip(self._positional[count:], values[count:], marks[count:])
-        return values[:count], {parameter.name: item for parameter, item, mark in later if mark == GIVEN}
+        if ending.startswith(MARK) and isinstance(values, list) and len(values) == len(marks):
+            return {place: values[place] for place, mark in enumerate(marks) if mark == GIVEN}
+        if names:  # The caller is this package, which leaves only a single value unmarked.
+            return {0: value}
+        return dict(enumerate(self._unmarked(value))) if payload else {}
+
+    def _split(self, given: Mapping[int, Any], names: Names) -> tuple[list[Any], dict[str, Any]]:
+        """Return the positional and the named arguments. A value behind a gap goes to the parameter at its position."""
+        args: list[Any] = []
+        kwargs = {}
+        for place, value in given.items():
+            if place in names:
+                kwargs[names[place]] = value
+            elif place == len(args):
+                args.append(value)
+            elif place < len(self._positional):
+                kwargs[self._positional[place].name] = value
+            else:
+                raise ValueError("too many positional arguments")
+        return args, kwargs
 
     def _unmarked(self, value: Any) -> list[Any]:
         """Return the arguments from release 0.3.0, from another language, or for a task that was given by its name."""
@@ -137,6 +163,17 @@ def encode(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
 
 def _marked(values: list[Any], marks: str) -> str:
     return json_text(values[0] if len(values) == 1 else values or None) + MARK + marks
+
+
+def _accepts(signature: inspect.Signature, name: str) -> bool:
+    return any(
+        one.kind is one.VAR_KEYWORD or (one.name == name and one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY))
+        for one in signature.parameters.values()
+    )
+
+
+def _own_signature(wrapper: Any) -> inspect.Signature:
+    return _signature(wrapper if inspect.isfunction(wrapper) else wrapper.__call__, follow_wrapped=False)
 
 
 def _signature(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:

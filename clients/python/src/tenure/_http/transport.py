@@ -15,15 +15,17 @@ import ssl
 import threading
 import time
 import weakref
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, ClassVar, NamedTuple
 from urllib.parse import quote
 
 from .._clock import now
+from .._compat import is_unknown_field, needs_upgrade
 from .._find import Place
 from .._fork import PerProcess, process
+from .._forms.names import without_names
 from .._forms.text import json_text
 from .._tokens import Hidden
 from ..errors import TenureError, Unavailable, of_problem
@@ -132,11 +134,13 @@ class Transport:
 
     #: The cluster of ``tenure.testing``, while there is one.
     test_place: ClassVar[Place | None] = None
+    #: Functions that may refuse a request which submits or changes work.
+    guards: ClassVar[list[Callable[[Transport], None]]] = []
 
     def __init__(self, place: Place, timeout: float = 10.0, *, is_default: bool = False) -> None:
         self._place = place
         #: True if the application has named no cluster.
-        self._is_default = is_default
+        self.is_default = is_default
         self.timeout = timeout
         #: The place of the node that is asked first: usually the one that answered last.
         self._first = 0
@@ -150,7 +154,7 @@ class Transport:
 
     @property
     def place(self) -> Place:
-        return (Transport.test_place if self._is_default else None) or self._place
+        return (Transport.test_place if self.is_default else None) or self._place
 
     def close(self) -> None:
         """Close the connections that nobody uses, and later the others."""
@@ -158,6 +162,11 @@ class Transport:
         with own.lock:
             self._is_closed = True
             _close_all(own.idle, process())
+
+    def check_guards(self) -> None:
+        """Raise an error if this process must not give work to the cluster."""
+        for guard in Transport.guards:
+            guard(self)
 
     def send(
         self,
@@ -189,6 +198,8 @@ class Transport:
         failure: TenureError | None = None
         # The refusal of a later try must not hide that an earlier one may have worked.
         is_write, maybe_applied = method != "GET", False
+        if is_write and path.startswith(WORK_PATHS):
+            self.check_guards()
         if is_write and path.startswith(("/v1/tasks", "/v1/jobs")):
             headers = {**parent_header(), **(headers or {})}
         pause, is_first_round = 0.02, True
@@ -288,8 +299,8 @@ class Transport:
         """Ask one node once. Raises ``Unreached``, or the error that it has answered."""
         asked = now()
         sent = {"Host": _host(node), "X-Timeout-Ms": str(max(1, int((span - wait) * 750))), **headers}
+        content = json_text(body).encode() if isinstance(body, dict) else body
         if isinstance(body, dict):
-            body = json_text(body).encode()
             sent["Content-Type"] = "application/json"
         connection, is_private = self._connection(node, span)
         if self.place.token and is_private:
@@ -305,7 +316,7 @@ class Transport:
         try:
             try:
                 hangup.use(connection.sock)
-                response = exchange(line, method, path, sent, body or b"")
+                response = exchange(line, method, path, sent, content or b"")
             finally:
                 hangup.use(None)
         except OSError as error:
@@ -326,7 +337,10 @@ class Transport:
         reply = Reply(response.status, response.headers, response.body, node, asked)
         if reply.status >= 400:
             problem = reply.json()
-            raise of_problem(reply.status, problem if isinstance(problem, dict) else {})
+            refusal = of_problem(reply.status, problem if isinstance(problem, dict) else {})
+            if (is_unknown_field(refusal) or needs_upgrade(refusal)) and (older := without_names(body)) != body:
+                return self._ask(node, method, path, older, headers, span, wait, hangup)
+            raise refusal
         return reply
 
     def _connection(self, node: str, span: float) -> tuple[http.client.HTTPConnection, bool]:
@@ -432,6 +446,9 @@ def with_query(path: str, parameters: Mapping[str, object]) -> str:
     query = "&".join(name if value is True else f"{name}={escape(str(value))}" for name, value in given.items())
     return f"{path}?{query}" if query else path
 
+
+#: The beginnings of the paths at which a write can make a handler run.
+WORK_PATHS = ("/v1/tasks", "/v1/jobs", "/v1/schedules", "/v1/actors", "/v1/dead-letters")
 
 #: The least and the most time in seconds that a repeatable request stays with a silent node.
 SHARE_MIN = 0.1

@@ -17,6 +17,7 @@ from typing import Any
 from .._calls.hooks import around, around_async
 from .._calls.retries import MESSAGE_MAX, message_of, verdict
 from .._fork import ending_children
+from .._forms.names import names_in
 from .._forms.text import sendable
 from .._forms.values import dumps
 from .._tokens import masked
@@ -119,7 +120,7 @@ class Job:
         if self.start.may_repeat and self.function._declared.get("at_most_once"):
             text = "%s may run twice: the decorator of `%s` has at_most_once, but the submission has not"
             logging.getLogger("tenure").warning(text, self.start.task, self.start.kind)
-        args, kwargs = self.function._arguments(self.start.payload)
+        args, kwargs = self.function._arguments(self.start.payload, names_in(self.start.headers or {}, self.start.kind))
         return partial(self.function.function, *args, **kwargs)
 
     def _await(self, result: Awaitable[Any], loop: asyncio.AbstractEventLoop) -> Any:

@@ -41,7 +41,7 @@ def find(
 ) -> dict[str, TaskFunction[Any, Any]]:
     """Return the tasks of these kinds. By default these are the tasks of the named modules, or all if they have none.
 
-    The named modules win a clash of kinds.
+    The named modules win a clash of kinds, and ``note`` gets the function that has lost.
     """
     gc.collect()  # This drops the tasks whose names were defined again.
     marked, own = _grouped(_marked()), _grouped(functions_of(*named))
@@ -55,6 +55,9 @@ def find(
             if kinds or kind in own:
                 raise Unusable(error) from None
             note(f"leaves out `{kind}`: {error}")
+    for kind, chosen in found.items():
+        for other in filter(chosen._differs_from, marked.get(kind, ())):
+            note(f"has two tasks of the kind `{kind}`, and uses {chosen._origin}, not {other._origin}; rename one")
     if missing := sorted(set(kinds or ()) - set(found)):
         raise Unusable(f"these modules have no task `{missing[0]}`")
     if not found:
@@ -69,7 +72,7 @@ def functions_of(*modules: ModuleType) -> list[TaskFunction[Any, Any]]:
     # `isinstance` would make a lazy object of a framework load itself.
     named = [one for module in modules for one in list(vars(module).values()) if issubclass(type(one), TaskFunction)]
     taken, homes = {one.kind for one in named}, tuple(f"{module.__name__}." for module in modules)
-    defined = _grouped(one for one in _marked() if f"{one.__module__}.".startswith(homes) and _has_path(one))
+    defined = _grouped(one for one in _marked() if f"{one.__module__}.".startswith(homes) and one._origin.has_path)
     return named + [group[0] for kind, group in defined.items() if kind not in taken and len(group) == 1]
 
 
@@ -88,11 +91,6 @@ def _marked() -> list[TaskFunction[Any, Any]]:
     return [function._as_defined() for function in list(MARKED.values())]
 
 
-def _has_path(function: TaskFunction[Any, Any]) -> bool:
-    """Return true unless a task was made in a call, which another process may not repeat."""
-    return "<" not in function._origin.name
-
-
 def _grouped(functions: Iterable[TaskFunction[Any, Any]]) -> dict[str, list[TaskFunction[Any, Any]]]:
     groups: dict[str, list[TaskFunction[Any, Any]]] = {}
     for function in functions:
@@ -106,7 +104,7 @@ def _home(function: TaskFunction[Any, Any]) -> str | None:
         module = sys.modules.get(name)
         if isinstance(module, ModuleType) and function in map(task_of, list(vars(module).values())):
             return name
-    is_in_class = "." in function._origin.name and _has_path(function)
+    is_in_class = "." in function._origin.name and function._origin.has_path
     return function.__module__ if is_in_class else None
 
 
