@@ -18,6 +18,37 @@ from tenure._worker.cores import quotas
 
 IMPORT = f"import sys, tenure; sys.path.append({str(TESTS)!r}); import jobs; from workers import shop\n"
 
+CONTEXT = """
+import contextvars, decimal, threading, tenure
+
+setters, together = contextvars.ContextVar("setters"), threading.Barrier(3)
+setters.set("import")
+
+@tenure.on_process_start
+async def first():
+    setters.set(setters.get() + " async")
+
+@tenure.on_process_start
+def second():
+    setters.set(setters.get() + " sync")
+    decimal.getcontext().prec = 5
+
+def swap():
+    seen = f"{setters.get()} {decimal.getcontext().prec}"
+    setters.set("task")
+    decimal.getcontext().prec = 9
+    return seen
+
+@tenure.task
+def in_thread(_):
+    together.wait(60)
+    return swap()
+
+@tenure.task
+async def in_loop(_):
+    return swap()
+"""
+
 
 class Surroundings(RealCluster):
     def setUp(self) -> None:
@@ -30,6 +61,12 @@ class Surroundings(RealCluster):
     def fails(self, text: str, kind: str, *args: object) -> None:
         with self.assertRaisesRegex(tenure.TaskFailed, text):
             self.client.submit(kind, *args, retries=0).result(60)
+
+    def test_each_attempt_begins_with_the_context_of_the_start(self) -> None:
+        (self.folder / "app.py").write_text(CONTEXT)
+        self.worker("--slots", "3")
+        for kind in ("in_thread", "in_loop"):
+            assert set(self.client.map(kind, range(6))) == {"import async sync 5"}
 
     def test_threads_work_for_their_own_attempt_or_get_an_error(self) -> None:
         self.worker()
@@ -124,6 +161,7 @@ class Surroundings(RealCluster):
         assert "both tasks of the kind `same`" in self.said()
         self.worker("other", "--kind", "same", "--kind", "wrapped")
         self.until(lambda: "runs same, wrapped for" in self.said())
+        assert "uses other.same (line 2), not jobs.same" in self.said()
 
     def test_a_task_that_is_only_imported_is_named_and_left_out(self) -> None:
         (self.folder / "gpu.py").write_text("import tenure\n@tenure.task\ndef train(): pass")

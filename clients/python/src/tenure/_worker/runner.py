@@ -14,7 +14,7 @@ import time
 import traceback
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from functools import partial
 from queue import SimpleQueue
 from typing import Any
@@ -34,6 +34,7 @@ from ..steps._cluster import ClusterStore
 from ..steps._workflow import Workflow
 from ..tasks import START_HOOKS, TaskFunction
 from . import green, threads
+from .context import await_hook, copy_for_attempt
 from .job import Job
 from .loop import LoopThread
 from .messages import (
@@ -74,6 +75,8 @@ class Runner:
         self._functions = functions
         self._notes: list[str] = []
         self._process = process()
+        #: The context variables after the imports and the hooks.
+        self._context = Context()
         self._loop: LoopThread | None = None
         self._starting_loop = threading.Lock()
         #: The ``async`` functions that wait. True for the first ``async_max``, which have lent their slots.
@@ -96,6 +99,7 @@ class Runner:
                 self.channel.send(Broken(reason))
             else:
                 self.prepared()
+                self._context = copy_context()
                 threads.pass_attempts_on()
                 RUNNERS[self] = self.owns_process
                 threading.Thread(target=self._listen, name="tenure-orders", daemon=True).start()
@@ -153,7 +157,7 @@ class Runner:
                 if reason := green.obstacle():
                     return reason
                 if inspect.iscoroutine(called := hook()):
-                    asyncio.run_coroutine_threadsafe(called, self._event_loop()).result()
+                    await_hook(called, self._event_loop())
             _renew_django_connections()  # A hook may have set Django up.
         except BaseException:
             return traceback.format_exc()
@@ -195,7 +199,7 @@ class Runner:
                 target=self._work_after, args=(holders, job), name="tenure-task", daemon=threads.DAEMON
             ).start()
         elif job.function is not None and job.function._is_async:
-            self._event_loop().call_soon_threadsafe(self._start_async, job)
+            self._event_loop().call_soon_threadsafe(self._start_async, job, context=copy_for_attempt(self._context))
         elif self._is_first_idle:
             self._is_first_idle = False
             self._first.put(job)
@@ -208,13 +212,16 @@ class Runner:
 
     def _work(self, queue: SimpleQueue[Job | None]) -> None:
         while not self._is_ending and (job := queue.get()) is not None:
-            outcome = copy_context().run(job.call, self._event_loop)
+            outcome = self._call(job)
             # The next attempt may come as soon as the supervisor knows of this end.
             if queue is self._first:
                 self._is_first_idle = True
             else:
                 self._idle.append(queue)
             self._finish(outcome)
+
+    def _call(self, job: Job) -> Outcome:
+        return copy_for_attempt(self._context).run(job.call, self._event_loop)
 
     def _holders_of_gpus(self, job: Job) -> set[int]:
         """Return the fences of the other functions that have a GPU of this job. A thread can outlast its attempt."""
@@ -225,7 +232,7 @@ class Runner:
         job.attempt.log("waits for its GPUs, which the function of a stopped attempt still holds")
         while not job.attempt.stopped.wait(WORK_PAUSE):
             if not any(fence in self.jobs for fence in holders):
-                self._finish(copy_context().run(job.call, self._event_loop))
+                self._finish(self._call(job))
                 return
         self._finish(job.failed(Stopped()))
 
