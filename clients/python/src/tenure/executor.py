@@ -43,7 +43,7 @@ class Executor(BaseExecutor):
     def __init__(self, *, client: Client | None = None, resources: Resources | None = None) -> None:
         self._options = {"resources": amounts_of(resources)} if resources else {}
         used, first = client or Client(), process()
-        self._nodes = used.nodes
+        self._http, self._nodes = used._http, used.nodes
         self._is_closed = False
         self._sender = PerProcess(lambda: Sender(used, own_client=client is None, is_forked=process() != first))
         self._sender.get().start()
@@ -191,6 +191,7 @@ class Executor(BaseExecutor):
             raise
 
     def _add(self, call: Call[Any]) -> TaskFuture[Any]:
+        self._http.check_guards()  # The request is sent later, perhaps after the end of a test.
         new = describe(call, self._nodes, self._options)
         if self._is_closed:
             raise RuntimeError(CLOSED)

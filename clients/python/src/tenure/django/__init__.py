@@ -3,6 +3,10 @@
 The tasks of ``django.tasks`` and of its backport then go to the cluster, and ``manage.py tenure_worker`` runs them.
 """
 
+from .._http import Transport
+from ._guard import guard_real_cluster
 from ._submit import client, submit_on_commit, task_of
+
+Transport.guards.append(guard_real_cluster)
 
 __all__ = ["client", "submit_on_commit", "task_of"]

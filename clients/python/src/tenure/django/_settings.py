@@ -40,7 +40,7 @@ class Settings:
         """True if tasks run without a cluster. A test must not reach workers that use the real database."""
         if Transport.test_place is not None:
             return False
-        return _is_testing() if self.IMMEDIATE is None else self.IMMEDIATE
+        return is_testing() if self.IMMEDIATE is None else self.IMMEDIATE
 
 
 def configured() -> Settings:
@@ -60,6 +60,6 @@ def _check_names(setting: str, given: object, known: Iterable[str]) -> None:
             raise ImproperlyConfigured(f"{setting} has the unknown key {name!r}; use one of {', '.join(known)}")
 
 
-def _is_testing() -> bool:
+def is_testing() -> bool:
     """Return true after ``setup_test_environment``, which ``manage.py test`` and pytest-django call."""
     return hasattr(getattr(sys.modules.get("django.test.utils"), "_TestState", None), "saved_data")

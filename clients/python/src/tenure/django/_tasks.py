@@ -14,10 +14,12 @@ from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
+from .._calls.decorators import is_same_code
 from .._forms.arguments import Parameters
 from .._worker.job import output_of
 from ..attempts import Fatal, Settling, current
@@ -30,6 +32,32 @@ from ._settings import configured
 #: Django's tasks by their import paths.
 DECLARED: dict[str, Any] = {}
 
+_TASK_CLASSES = tuple(interface.Task for interface in INTERFACES)
+
+
+def declare(task: Any) -> None:
+    """Note a task under its path. Of several with one path, the one that an import of the path gives counts."""
+    path = task.module_path
+    known = DECLARED.setdefault(path, task)
+    module, _, name = path.rpartition(".")
+    imported: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)
+    if _is_task(imported) and imported.module_path == path and imported.func is not known.func:
+        DECLARED[path] = imported
+        function_of.cache_clear()
+
+
+def refuse_replaced(task: Any) -> None:
+    """Raise ``ImproperlyConfigured`` if a worker would run another function for this declared task."""
+    if not is_same_code(task.func, DECLARED[task.module_path].func):
+        raise ImproperlyConfigured(
+            f"two tasks have the path `{task.module_path}`, and workers run the other one; rename one of the functions"
+        )
+
+
+def _is_task(value: object) -> bool:
+    # `isinstance` would make a lazy object load itself.
+    return issubclass(type(value), _TASK_CLASSES)
+
 
 def discover() -> None:
     """Import the module ``tasks`` of each app, and the URLs with their views, and declare all tasks that exist."""
@@ -37,12 +65,11 @@ def discover() -> None:
     if urls := getattr(settings, "ROOT_URLCONF", None):
         import_module(urls)
     # The backend declares its own tasks. Those of other backends can come to it with `using(backend=…)`.
-    classes = tuple(interface.Task for interface in INTERFACES)
     for module in list(sys.modules.values()):
-        # `isinstance` would make a lazy module or object load itself.
+        # `isinstance` would make a lazy module load itself.
         for value in list(vars(module).values()) if type(module) is ModuleType else ():
-            if issubclass(type(value), classes):
-                DECLARED.setdefault(value.module_path, value)
+            if _is_task(value):
+                declare(value)
 
 
 def make_functions() -> None:

@@ -25,7 +25,7 @@ from ._interfaces import INTERFACES, Interface, interface_of
 from ._results import envelope_of, new_result, stored_result
 from ._settings import configured
 from ._submit import client, once_key_of, run_here, send
-from ._tasks import DECLARED, announce, discover, function_of, labels_of
+from ._tasks import DECLARED, announce, declare, discover, function_of, labels_of, refuse_replaced
 
 if not INTERFACES:
     raise ImproperlyConfigured("this version of Django has no `django.tasks`; install the package django-tasks")
@@ -59,11 +59,12 @@ class TenureBackend(_Base):
     def validate_task(self, task: Any) -> None:
         """Check a task, and declare it. Django calls this for each task that it makes."""
         interface_of(task).Backend.validate_task(self, task)
-        DECLARED.setdefault(task.module_path, task)
+        declare(task)
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Submit a task when the transaction on the default database commits, or at once without one."""
         self.validate_task(task)
+        refuse_replaced(task)
         envelope = envelope_of(task, uuid.uuid4().hex, args, kwargs)
         result, call = new_result(task, envelope), function_of(task.module_path).with_args(envelope)
         needs = configured().options_of(task.module_path).get("needs") or {}

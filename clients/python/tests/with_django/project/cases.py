@@ -29,6 +29,19 @@ def unknown_to_workers():
     pass
 
 
+@tasks.interface.task
+def twice():
+    return "first"
+
+
+replaced = twice
+
+
+@tasks.interface.task
+def twice():
+    return "second"
+
+
 def finished(result):
     end = time.monotonic() + 60
     while not result.is_finished:
@@ -53,6 +66,35 @@ class WithoutCluster(TestCase):
         with tenure.django.testing.signals(answer="yes"), self.captureOnCommitCallbacks(execute=True):
             results = tasks.approve.enqueue(), tasks.approve_async.enqueue()
         self.assertEqual([result.return_value for result in results], [["yes", 1], "yes"])
+
+    def test_the_last_definition_of_a_path_runs(self):
+        with self.captureOnCommitCallbacks(execute=True):
+            result = twice.enqueue()
+        self.assertEqual(result.return_value, "second")
+        self.assertRaisesRegex(ImproperlyConfigured, "two tasks have the path `cases.twice`", replaced.enqueue)
+
+    def test_no_task_reaches_a_real_cluster(self):
+        routes = [
+            lambda client: client.submit(tasks.note, 1),
+            lambda client: list(client.map(tasks.note, [1])),
+            lambda client: client.job("a").add(tasks.note, [1]),
+            lambda client: client.job("a").retry(),
+            lambda client: client.schedule("a", tasks.note, 1, every=1),
+            lambda client: client.schedules.run("a"),
+            lambda client: client.task("t1").signal("a", 1),
+            lambda client: client.actor("a", "b").call(1),
+            lambda client: asyncio.run(tenure.AsyncClient(client).submit(tasks.note, 1)),
+            lambda client: tenure.Executor(client=client).submit(tasks.note, 1),
+        ]
+        with tenure.testing.cluster() as real, mock.patch("tenure._http.Transport.test_place", None):
+            for client, setting in ((tenure.Client(), {}), (real, {"IMMEDIATE": True})):
+                for route in routes:
+                    with override_settings(TENURE=setting):
+                        self.assertRaisesRegex(tenure.TenureError, "a test must not", route, client)
+            self.assertEqual([*real.tasks(), *real.jobs(), *real.schedules.list()], [])
+            self.assertWarnsRegex(RuntimeWarning, "a test gives work", real.submit, tasks.note, 1)
+            with override_settings(TENURE={"IMMEDIATE": False}):
+                tenure.Client().submit(tasks.note, 1)
 
     def test_a_wait_is_no_attempt(self):
         events = ["assigned", "assigned", "failed", "assigned", "assigned"]

@@ -1,0 +1,27 @@
+"""The guard that keeps the tasks of a test from real workers, which use the real database."""
+
+from __future__ import annotations
+
+import warnings
+
+from .._http import Transport
+from ..errors import TenureError
+from ._settings import configured, is_testing
+
+
+def guard_real_cluster(http: Transport) -> None:
+    """Raise an error if a test is about to submit or change work outside of its test cluster."""
+    nodes, test_place = http.place.nodes, Transport.test_place
+    if not is_testing() or (test_place and set(nodes) <= set(test_place.nodes)):
+        return
+    immediate, addresses = configured().IMMEDIATE, ", ".join(nodes)
+    if immediate or (immediate is None and http.is_default):
+        raise TenureError(f"a test must not give work to the cluster at {addresses}", code="usage", hint=HINT)
+    if immediate is None:  # The test may have started the cluster that it names.
+        warnings.warn(f"a test gives work to the cluster at {addresses}; {HINT}", RuntimeWarning, stacklevel=1)
+
+
+HINT = (
+    "use tenure.django.submit_on_commit or tenure.django.testing.cluster(); "
+    "if that cluster is meant for tests, set TENURE['IMMEDIATE'] to False"
+)
