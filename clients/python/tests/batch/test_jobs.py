@@ -46,6 +46,9 @@ class Jobs(RealCluster):
         with mock.patch("tenure.batch.jobs.PAGE", 3):
             assert list(job.results(60)) == inputs
             assert [task.number for task in job.tasks()] == list(range(1, 11))
+        with self.assertLogs("tenure") as logs:
+            self.client.job(job.name).add("same", inputs, close=True)
+        assert "had already ended (done)" in logs.output[0]
         assert len(list(self.client.tasks())) == 10
 
         for other, options in ((inputs[::-1], {}), (inputs[:9], {}), (inputs * 2, {}), (inputs, {"retries": 9})):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
@@ -82,9 +83,10 @@ class Job:
         calls = uploads.calls_of(kind, inputs)
         tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, shared) for call in calls)
         with self._adding:
+            found = None
             if self._signature is None:
                 sample, total = uploads.sample_of(tasks, options)
-                self._open(signature, settings["set"], sample, total)
+                found = self._open(signature, settings["set"], sample, total)
                 tasks = chain(sample, tasks)
             elif signature != self._signature:
                 raise ValueError(f"all tasks of the job `{self.name}` need the options of its first `add`")
@@ -96,6 +98,8 @@ class Job:
                 self._post("settings", settings)
             if closes:
                 self._post("close", {"total": numbers.stop - 1})
+            if found and found.has_ended:
+                logging.getLogger("tenure").warning(HAD_ENDED, self.name, found.state)
             self._added += len(numbers)
             return numbers
 
@@ -182,10 +186,11 @@ class Job:
             self._reset()
         return existed
 
-    def _open(self, signature: str, settings: Mapping[str, Any], sample: list[NewTask], total: int | None) -> None:
+    def _open(self, signature: str, settings: Mapping[str, Any], sample: list[NewTask], total: int | None) -> JobStatus:
         new = {"signature": signature, "description": sample[0]["kind"] if sample else "", "settings": settings}
-        self._write("PUT", self._path, new if total is None else {**new, **uploads.announced(sample, total)})
+        status = self._write("PUT", self._path, new if total is None else {**new, **uploads.announced(sample, total)})
         self._signature, self._total = signature, total
+        return status
 
     def _upload(self, first: int, tasks: Iterable[NewTask]) -> range:
         end = first
@@ -270,6 +275,8 @@ def _obstacle(job: Mapping[str, Any]) -> str:
 def _has_news(page: Mapping[str, Any]) -> bool:
     return bool(page["tasks"]) or not page.get("next")
 
+
+HAD_ENDED = "the job `%s` had already ended (%s), so `add` ran nothing; to start over, call remove() first"
 
 #: The greatest number of tasks in one answer.
 PAGE = 1000
