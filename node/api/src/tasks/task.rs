@@ -278,7 +278,11 @@ pub struct Recorded {
     pub fresh: bool,
     /// The once key of the task, if it has one.
     pub once_key: Option<String>,
-    /// A warning, if the task was recorded earlier with another payload.
+    /// The kind of the earlier task, if `fresh` is false and the node finds its record. If it is not the submitted kind,
+    /// the result of that task does not answer this request. It is `(hidden)` if the token may not see it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// A warning, if the task was recorded earlier with another kind or payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
@@ -303,6 +307,12 @@ pub struct RecordedTask {
     pub id: String,
     /// True if this request recorded the task. False if an earlier one did, with the same once key.
     pub fresh: bool,
+    /// The kind of the earlier task, as in the answer to a single submission.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// A warning, if the task was recorded earlier with another kind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// The cancellation of a task.
@@ -491,6 +501,12 @@ pub struct Task {
     /// The beginning of the command or the input. Only in the list of a job's tasks, and not for observers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
+    /// The whole input. Only in the list of a job's tasks, with `inputs`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub input: Option<String>,
+    /// The encoding of `input`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub input_encoding: Option<Encoding>,
     /// The number of the line from which the task was made, if its job has lines. Only in the list of a job's tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<u64>,
