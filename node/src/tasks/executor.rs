@@ -246,8 +246,14 @@ async fn attend(
     limit: Duration,
     at_once: CancellationToken,
 ) -> End {
-    let work =
-        AssertUnwindSafe(slot.clone().scope(async { until_halted(cx, handler.run(cx, payload)).await })).catch_unwind();
+    let handle = async {
+        let returned = until_halted(cx, handler.run(cx, payload)).await;
+        if let Err(error) = &returned {
+            sdk::steps::blame_for(cx, error).await;
+        }
+        returned
+    };
+    let work = AssertUnwindSafe(slot.clone().scope(handle)).catch_unwind();
     let deadline = async {
         cx.cancelled().await;
         let hurry = async {

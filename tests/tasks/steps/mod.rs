@@ -3,6 +3,7 @@
 mod children;
 mod code;
 mod nodes;
+mod replays;
 mod restarts;
 mod waits;
 

@@ -194,7 +194,7 @@ def _running(worker: Worker) -> Iterator[None]:
 
 
 #: The cluster version that this package is made for.
-VERSION = 8
+VERSION = 9
 
 #: Time in seconds in which the cluster must start, and end.
 TIMEOUT = 60.0

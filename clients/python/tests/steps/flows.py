@@ -347,3 +347,24 @@ def nap() -> str:
     run = tenure.current()
     run.sleep("nap", 0.05)
     return run.signal("never", 0.05, default="late")
+
+
+@tenure.task(retries=0)
+def detour(case: str) -> None:
+    """Goes on after its card is refused, and apologizes if it cannot ship. Each step fails in its first run."""
+    run = tenure.current()
+
+    def fail_once(name: str, error: type[Exception]) -> None:
+        SEEN[case].append(name)
+        if SEEN[case].count(name) == 1:
+            raise error(name)
+
+    try:
+        run.step("card", fail_once, "card", tenure.Fatal)
+    except tenure.StepFailed:
+        run.step("wallet", fail_once, "wallet", OSError)
+    try:
+        run.step("ship", fail_once, "ship", tenure.Fatal)
+    except tenure.StepFailed:
+        run.step("apology", SEEN[case].append, "apology")
+        raise

@@ -101,6 +101,9 @@ class MockSteps(MockCluster):
                 self.counters[effect["add"]] = self.counters.get(effect["add"], 0) + effect["by"]
         return step
 
+    def on_blame(self, task: Document, name: str, body: Document) -> Document:
+        return self.open(task, name, "run", "children")
+
     def on_wait(self, task: Document, name: str, body: Document) -> Document:
         kind = "sleep" if body["for"] == "time" else "signal"
         step = self.open(task, name, kind, "sleep")

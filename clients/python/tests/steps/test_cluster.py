@@ -32,6 +32,15 @@ class InThreads(Real, cases.InThreads):
         with mock.patch("tenure.steps._commands.pieces", side_effect=tenure.NotFound("n1 is away", code="not-found")):
             self.check_pause(self.client.submit(flows.count_lines, ["seq 200000"]), "all", "n1 is away")
 
+    def test_a_replay_repeats_only_the_step_that_ended_its_task(self) -> None:
+        task = self.client.submit(flows.detour, "detour")
+        for step in ("wallet", "ship"):
+            self.fails(task, step)
+            answer = self.client._http.send("POST", "/v1/tasks:replay", {"tasks": [task.id]}).json()
+            task = self.client.task(answer["tasks"][0]["replay"])
+        task.result(60)
+        assert flows.SEEN["detour"] == ["card", "wallet", "wallet", "ship", "apology", "ship"]
+
     def test_a_sleep_and_a_timeout_end_by_themselves(self) -> None:
         assert self.client.submit(flows.nap).result(60) == "late"
 

@@ -22,6 +22,7 @@ FULL = (507, {"code": "quota", "detail": "the cluster is full"})
 BODIES = {
     "undo": "NewStepUndo",
     "store": "StoreStep",
+    "blame": "BlameStep",
     "wait": "NewStepWait",
     "children": "NewStepChildren",
     "skip": "SkipStep",

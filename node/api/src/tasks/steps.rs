@@ -27,7 +27,7 @@ endpoints! {
     /// Store the value or the error of a step. The first one stays.
     STORE: Endpoint<Name, Body<StoreStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/store", "storeStep", repeatable;
 
-    /// Name the step with whose error the attempt is about to fail. A replay runs it again.
+    /// Name the step that is to blame if the attempt fails now. A replay runs it again.
     BLAME: Endpoint<Name, Body<BlameStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/blame", "blameStep", repeatable;
 
     /// Begin a sleep, or the wait for a signal. The first request fixes its end.
@@ -304,7 +304,7 @@ pub struct NewStepChildren {
     pub undo: Option<NewTask>,
 }
 
-/// The step with whose error an attempt fails.
+/// The step that is to blame if an attempt fails: one whose code is about to run, or whose stored error ends it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]

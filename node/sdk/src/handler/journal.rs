@@ -16,7 +16,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use protocol::state::StepRecord;
+use protocol::state::{StepKind, StepOutcome, StepRecord};
 
 use crate::handler::effects::Effects;
 use crate::handler::task_cx::TaskCx;
@@ -41,6 +41,8 @@ struct Names {
     used: BTreeSet<String>,
     /// The step that is in progress.
     open: Option<String>,
+    /// True if the last step has ended with an error, a timeout or a failed child.
+    has_setback: bool,
 }
 
 /// The reason why a step cannot begin.
@@ -119,6 +121,15 @@ impl Journal {
     /// Notes the end of the step that is in progress.
     pub(crate) fn leave(&self) {
         self.names().open = None;
+    }
+
+    pub(crate) fn note_outcome(&self, kind: StepKind, outcome: &StepOutcome) {
+        let is_good = matches!(outcome, StepOutcome::Value(_) | StepOutcome::Joined { failed: 0 });
+        self.names().has_setback = !is_good && kind != StepKind::Sleep;
+    }
+
+    pub(crate) fn has_setback(&self) -> bool {
+        self.names().has_setback
     }
 
     pub(crate) fn has_open_step(&self) -> bool {

@@ -22,11 +22,13 @@ use protocol::state::Suspension;
 /// Any error type converts into a retryable failure, so `?` works in handlers. For a permanent failure, use
 /// [`TaskError::fatal`]. `TaskError` itself does not implement `Error`, because this conversion would then be
 /// ambiguous.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct TaskError {
     message: String,
     next: Next,
     output: Bytes,
+    /// The step that has stored this error. It makes no difference to a comparison.
+    step: Option<Box<str>>,
 }
 
 /// The next attempt that an error asks for.
@@ -43,7 +45,7 @@ impl TaskError {
     /// Creates a retryable failure: another attempt may succeed.
     #[must_use]
     pub fn retry(message: impl Into<String>) -> Self {
-        Self { message: message.into(), next: Next::AfterBackoff, output: Bytes::new() }
+        Self { message: message.into(), next: Next::AfterBackoff, output: Bytes::new(), step: None }
     }
 
     /// Creates a retryable failure whose next attempt waits for `delay`, at most 30 days, instead of the backoff. It
@@ -107,6 +109,21 @@ impl TaskError {
     #[doc(hidden)]
     pub fn into_output(self) -> Bytes {
         self.output
+    }
+
+    /// Returns the stored error of a step.
+    pub(crate) fn stored(step: &str, message: String) -> Self {
+        Self { step: Some(step.into()), ..Self::fatal(message) }
+    }
+
+    pub(crate) fn step(&self) -> Option<&str> {
+        self.step.as_deref()
+    }
+}
+
+impl PartialEq for TaskError {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.message, &self.next, &self.output) == (&other.message, &other.next, &other.output)
     }
 }
 

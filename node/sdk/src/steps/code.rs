@@ -10,6 +10,7 @@ use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, TaskDefinit
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::blame::blame;
 use super::order;
 use super::turn::{Turn, is_finished, lost_right, undo_task};
 use crate::error::Error;
@@ -141,17 +142,20 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> IntoFuture for Step<'a, T>
         Box::pin(async move {
             let Self { cx, name, code, undo } = self;
             let (turn, known) = Turn::begin(cx, name, StepKind::Run).await?;
+            if known.is_none() && undo.is_none() && cx.journal().has_setback() {
+                blame(cx, &turn.name).await;
+            }
             let record = match known.filter(is_finished) {
                 Some(record) => record,
                 None => run(&turn, code, undo).await,
             };
-            let result = match record.outcome {
-                Some(StepOutcome::Value(value)) => {
+            let result = match turn.outcome(record.outcome).await {
+                StepOutcome::Value(value) => {
                     let decoded = turn.decode::<T>("the stored value", &value).await;
                     order::check(&turn, &decoded, &value);
                     Ok(decoded)
                 }
-                Some(StepOutcome::Error(message)) => Err(TaskError::fatal(message)),
+                StepOutcome::Error(message) => Err(TaskError::stored(&turn.name, message)),
                 _ => turn.pause_at("the stored step", &"it has neither a value nor an error").await,
             };
             turn.end();

@@ -9,6 +9,7 @@
 //! * A step returns only what the cluster has stored. So its first run and all later ones return the same.
 //! * An attempt without steps makes no request for them.
 
+mod blame;
 mod children;
 mod code;
 mod order;
@@ -16,6 +17,8 @@ mod requests;
 mod turn;
 mod waits;
 
+#[doc(hidden)]
+pub use self::blame::blame_for;
 pub use self::children::{Child, ChildError, Children};
 pub use self::code::Step;
 pub use self::waits::Signal;

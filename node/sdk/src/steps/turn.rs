@@ -28,6 +28,7 @@ use crate::tasks::submit::PAUSE;
 pub(super) struct Turn<'a> {
     pub(super) cx: &'a TaskCx,
     pub(super) name: String,
+    kind: StepKind,
 }
 
 impl<'a> Turn<'a> {
@@ -43,7 +44,7 @@ impl<'a> Turn<'a> {
             let why = format!("the handler itself must await the step {}, and not a spawned task", quoted(&name));
             return Err(TaskError::fatal(why));
         }
-        let turn = Self { cx, name };
+        let turn = Self { cx, name, kind };
         let is_first = match turn.enter() {
             Ok(is_first) => is_first,
             Err(error) => turn.halt(error).await,
@@ -88,7 +89,10 @@ impl<'a> Turn<'a> {
     /// Returns the outcome of the step. If it has none yet, the task sleeps until it has one.
     pub(super) async fn outcome(&self, outcome: Option<StepOutcome>) -> StepOutcome {
         match outcome {
-            Some(outcome) => outcome,
+            Some(outcome) => {
+                self.cx.journal().note_outcome(self.kind, &outcome);
+                outcome
+            }
             None => self.halt(TaskError::suspended(Suspension::Wait(self.name.clone()))).await,
         }
     }

@@ -203,6 +203,7 @@ impl Task {
         let is_new = step.outcome.is_none();
         if is_new {
             (step.has_begun, step.outcome) = (true, Some(outcome));
+            self.blamed.retain(|blamed| blamed != name);
             self.failures = 0;
         }
         Some(is_new)

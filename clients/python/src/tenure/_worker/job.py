@@ -56,6 +56,8 @@ class Job:
                 output = output_of(self._await(result, loop()) if inspect.isawaitable(result) else result)
             return self._outcome(output)
         except BaseException as error:
+            if self.attempt._steps is not None:
+                self.attempt._steps.blame_for(error)
             return self.failed(error)
         finally:
             self._name_shared_threads()
@@ -73,6 +75,8 @@ class Job:
                     output = output_of(result)
             return self._outcome(output)
         except BaseException as error:
+            if self.attempt._steps is not None:
+                await self.attempt._steps.blame_for_async(error)
             return self.failed(error)
         finally:
             self._name_shared_threads()

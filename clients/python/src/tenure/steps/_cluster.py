@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import chain
 from typing import Any
 
@@ -46,6 +47,12 @@ class ClusterStore:
 
     def save(self, name: str, outcome: dict[str, Any]) -> Record:
         return self._change(name, "run", "store", outcome)
+
+    def blame(self, name: str) -> None:
+        # An older cluster refuses this, and its replays run all failed steps again.
+        with suppress(TenureError):
+            body = {"fence": self._attempt.fence, "name": name}
+            self._connect().send("POST", f"{self._path}/blame", body, repeatable=True)
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
         return self._change(name, kind, "wait", {"for": "time" if kind == "sleep" else kind, **end})

@@ -46,6 +46,9 @@ class LocalStore:
         self._attempt.effects += outcome.get("effects", ())
         return _record(name, "failed" if "error" in outcome else "done", **outcome)
 
+    def blame(self, name: str) -> None:
+        """Do nothing, because these steps have no replay."""
+
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
         has_signal = kind == "signal" and name in SIGNALS
         return _record(name, "done", output=SIGNALS[name]) if has_signal else _record(name, "elapsed")

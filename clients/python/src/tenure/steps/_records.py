@@ -27,6 +27,9 @@ class Store(Protocol):
     def save(self, name: str, outcome: dict[str, Any]) -> Record:
         """Store the output and the effects of a step's code, or its error."""
 
+    def blame(self, name: str) -> None:
+        """Name the step that a replay runs again if the attempt fails now."""
+
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
         """Begin a ``sleep`` or the wait for a ``signal``."""
 

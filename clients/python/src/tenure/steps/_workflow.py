@@ -15,7 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from datetime import datetime, timedelta
 from functools import partial
@@ -55,12 +55,14 @@ class Workflow:
         self._opening = threading.Lock()
         #: The number of imported modules when the code of the last step began.
         self._module_count = 0
+        #: True if a step has had an error, a timeout or a failed child, and no code of a step has begun since.
+        self._has_setback = False
 
     # ---- code ----
 
     def step(self, name: str, function: Any, args: Any, kwargs: Any, undo: Call[Any] | None) -> Any:
         with self._operation(name):
-            record, raised = self._finished(name, "run") or self._add_undo(name, undo), None
+            record, raised = self._finished(name, "run") or self._announce(name, undo), None
             if record is None:
                 with self._running(name) as step:
                     step.value = function(*args, **kwargs)
@@ -70,16 +72,19 @@ class Workflow:
     async def step_async(self, name: str, function: Any, args: Any, kwargs: Any, undo: Call[Any] | None) -> Any:
         with self._operation(name):
             record, raised = await self._finished_async(name, "run"), None
-            if record is None and undo is not None:
-                record = await _in_thread(self._add_undo, name, undo)
+            if record is None and (undo is not None or self._has_setback):
+                record = await _in_thread(self._announce, name, undo)
             if record is None:
                 with self._running(name) as step:
                     step.value = await _awaited(partial(function, *args, **kwargs))
                 record, raised = await _in_thread(self._store.save, name, self._outcome(step)), step.error
             return _step_value(record, function, raised)
 
-    def _add_undo(self, name: str, undo: Call[Any] | None) -> Record | None:
-        """Record an undo task, if there is one. Returns the step if it has ended."""
+    def _announce(self, name: str, undo: Call[Any] | None) -> Record | None:
+        """Record an undo task, or that the function went on after a setback. Returns the step if it has ended."""
+        if self._has_setback and undo is None and name not in self._read():
+            self._store.blame(name)
+        self._has_setback = False
         record = None if undo is None else self._store.add_undo(name, checked(undo, "`undo`"))
         return record if record and has_ended(record) else None
 
@@ -124,11 +129,13 @@ class Workflow:
     def signal(self, name: str, timeout: float | timedelta | None, wanted: Any, default: Any) -> Any:
         with self._operation(name):
             record = self._finished(name, "signal") or self._wait(name, "signal", timeout)
+            self._has_setback = record["state"] == "elapsed"
             return _signal_value(record, wanted, default)
 
     async def signal_async(self, name: str, timeout: float | timedelta | None, wanted: Any, default: Any) -> Any:
         with self._operation(name):
             record = await self._finished_async(name, "signal") or await _in_thread(self._wait, name, "signal", timeout)
+            self._has_setback = record["state"] == "elapsed"
             return _signal_value(record, wanted, default)
 
     def _wait(self, name: str, kind: str, end: float | timedelta | datetime | None) -> Record:
@@ -146,18 +153,38 @@ class Workflow:
 
     def map(self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
         with self._operation(name):
-            return self._children(name).map(kind, inputs, undo, options)
+            return self._map(name, kind, inputs, undo, options)
 
     async def map_async(
         self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> list[Any]:
         with self._operation(name):
-            return await _in_thread(lambda: self._children(name).map(kind, inputs, undo, options))
+            return await _in_thread(self._map, name, kind, inputs, undo, options)
+
+    def _map(self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
+        outcomes = self._children(name).map(kind, inputs, undo, options)
+        self._has_setback = any(isinstance(outcome, StepFailed) for outcome in outcomes)
+        return outcomes
 
     def _children(self, name: str) -> Children:
         return Children(self._store, name, self._known(name, "children"))
 
     # ---- all operations ----
+
+    def blame_for(self, error: BaseException) -> None:
+        """Name the step whose stored error ends the attempt, by itself or as the cause of another error."""
+        if (name := self._source_of(error)) is not None:
+            self._store.blame(name)
+
+    async def blame_for_async(self, error: BaseException) -> None:
+        if (name := self._source_of(error)) is not None:
+            # The error must be reported even if the attempt is stopped meanwhile.
+            with suppress(asyncio.CancelledError):
+                await _in_thread(self._store.blame, name)
+
+    def _source_of(self, error: BaseException) -> str | None:
+        failure = error if isinstance(error, StepFailed) else error.__cause__
+        return failure.step if isinstance(failure, StepFailed) and failure.step in self._names else None
 
     @contextmanager
     def _operation(self, name: str) -> Iterator[None]:
@@ -169,6 +196,7 @@ class Workflow:
             finally:
                 self._open = None
         except StepFailed:
+            self._has_setback = True
             raise
         except BaseException as error:
             self._end(error)

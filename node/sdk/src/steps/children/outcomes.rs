@@ -35,6 +35,7 @@ pub struct ChildError {
     pub task: TaskId,
     /// The way in which it has ended.
     pub end: TaskEnd,
+    step: String,
 }
 
 impl fmt::Display for ChildError {
@@ -45,7 +46,7 @@ impl fmt::Display for ChildError {
 
 impl From<ChildError> for TaskError {
     fn from(error: ChildError) -> Self {
-        Self::fatal(error.to_string())
+        Self::stored(&error.step, error.to_string())
     }
 }
 
@@ -64,7 +65,7 @@ pub(super) async fn read<T: Send>(
         let decoded = outcome(child.state).and_then(decode);
         let ended = match decoded {
             Ok(output) => Ok(output),
-            Err(Error::Task(end)) => Err(ChildError { task, end }),
+            Err(Error::Task(end)) => Err(ChildError { task, end, step: turn.name.clone() }),
             Err(error) => turn.pause_at(&format!("the result of the child {task}"), &error).await,
         };
         outcomes.push(ended);

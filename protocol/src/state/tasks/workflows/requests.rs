@@ -85,8 +85,8 @@ pub enum StepAction {
         /// The time for which the code has run.
         took: Duration,
     },
-    /// Records that the attempt is about to fail with the error of this step, whether that is stored or allows a retry.
-    /// A replay runs the step again, and keeps the outcomes before it.
+    /// Records that the step is to blame if the attempt fails: its code is about to run, or the handler has returned its
+    /// stored error. A replay runs it again, and keeps the outcomes before it. A new outcome ends the blame.
     Blame {
         /// The fence of the attempt.
         fence: Fence,

@@ -116,7 +116,7 @@ impl Tasks {
         }
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         stored.record.began.get_or_insert(ClusterTime(step.time.0.saturating_sub(took_ms)));
-        (stored.record.attempt, stored.record.error_detail) = (attempt, error_detail);
+        (stored.record.attempt, stored.record.error_detail, stored.record.blamed_by) = (attempt, error_detail, None);
         stored.record.end(outcome, step.time);
         self.workflows.admit(target, &stored.record)?;
         check_result(&[], effects).map_err(Refused::Invalid)?;
@@ -126,7 +126,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Records that the live attempt fails with the error of a step.
+    /// Records the step that is to blame if the live attempt fails.
     fn blame(&mut self, target: Target<'_>, fence: Fence, now: ClusterTime) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         let reached = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_some());

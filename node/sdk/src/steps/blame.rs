@@ -1,0 +1,27 @@
+//! The requests from which a replay learns whether the handler has caught an error (W9 in `docs/internals/rules.md`).
+//!
+//! Without them, the cluster takes the last stored step for the one that ended the task.
+
+use protocol::client::Work;
+use protocol::state::{Operation, StepAction};
+
+use crate::client::{ClientInternals as _, until_answered};
+use crate::handler::task_cx::TaskCx;
+use crate::handler::task_error::TaskError;
+
+/// Blames the step whose stored error a handler has returned, if it is one.
+pub async fn blame_for(cx: &TaskCx, error: &TaskError) {
+    if let Some(step) = error.step() {
+        // All attempts have this future, and few come here.
+        Box::pin(blame(cx, step)).await;
+    }
+}
+
+/// Names the step that is to blame if the attempt fails now. A refusal changes nothing for this attempt.
+pub(super) async fn blame(cx: &TaskCx, step: &str) {
+    let operation =
+        Operation::Step { task: cx.task(), name: step.into(), action: StepAction::Blame { fence: cx.fence() } };
+    if cx.client().speaks(operation.since()).await.unwrap_or(true) {
+        let _ = until_answered(cx.client(), Work::Write(operation)).await;
+    }
+}

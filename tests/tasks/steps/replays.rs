@@ -1,0 +1,44 @@
+//! Tests of the branches that the replay of a handler takes.
+
+use tenure::prelude::*;
+use tenure::testing::Builder;
+
+use super::{note, notes, with_one_slot};
+
+/// Goes on after its card is refused, and apologizes if it cannot ship.
+#[task]
+async fn detour(cx: &TaskCx, case: String) -> Result<(), TaskError> {
+    let case = &case;
+    let fail_once = |name: &'static str, error: TaskError| {
+        cx.step(name, move |_| async move { if note(case, name) == 1 { Err(error) } else { Ok(()) } })
+    };
+    if fail_once("card", TaskError::fatal("no")).await.is_err() {
+        fail_once("wallet", TaskError::retry("no")).await?;
+    }
+    let shipped = fail_once("ship", TaskError::fatal("no")).await;
+    if shipped.is_err() {
+        cx.step("apology", |_| async { Ok(note(case, "apology")) }).await?;
+    }
+    shipped
+}
+
+#[test]
+fn a_replay_repeats_the_step_that_ended_its_task_or_the_named_one() {
+    with_one_slot(Builder::task::<detour>, async |client| {
+        let mut task = client.submit::<detour>("detour".into()).retries(0).await.unwrap().id();
+        for _ in 0..2 {
+            client.task(task).result().await.unwrap_err();
+            task = client.replay_tasks(&[task]).await.unwrap()[0].task;
+        }
+        client.task(task).result().await.unwrap();
+        assert_eq!(notes("detour"), ["card", "wallet", "wallet", "ship", "apology", "ship"]);
+
+        let task = client.submit::<detour>("named".into()).retries(0).await.unwrap().id();
+        client.task(task).result().await.unwrap_err();
+        let misspelt = client.replay_tasks_from_step(&[task], "cart").await.unwrap_err();
+        assert!(misspelt.to_string().contains("has not come to a step"), "{misspelt}");
+        let replay = client.replay_tasks_from_step(&[task], "card").await.unwrap()[0].task;
+        client.task(replay).result().await.unwrap_err();
+        assert_eq!(notes("named"), ["card", "wallet", "card", "ship", "apology"]);
+    });
+}
