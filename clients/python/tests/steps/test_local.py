@@ -111,6 +111,32 @@ class StoredErrors(unittest.TestCase):
             assert not isinstance(failure, Local) and type(failure.__cause__).__name__ == "Local"
             assert not hasattr(failure, "cards") and "raise error" in traceback.format_exc()
 
+    def test_the_cause_has_the_attributes_whose_names_a_failure_needs(self) -> None:
+        error = ValueError("no")
+        vars(error).update(message="no", step="3ds", code=402, hint="call")
+        failure = self.stored(error)
+        assert (failure.message, failure.step, failure.code, failure.hint) == ("ValueError: no", "a", 402, "call")
+        assert vars(failure.__cause__) == vars(error)
+
+    def test_a_part_of_an_unknown_class_is_left_out(self) -> None:
+        error = KeyError(APPROVAL)
+        vars(error).update(approval=APPROVAL, status=402)
+        copy = load_error(dump_error(error).replace("steps.flows", "absent"))
+        assert isinstance(copy, KeyError) and copy.status == 402 and not hasattr(copy, "approval")
+
+    @unittest.skipUnless(importlib.util.find_spec("pydantic"), "needs pydantic")
+    def test_a_validation_error_keeps_its_class_and_entries(self) -> None:
+        import pydantic
+
+        for count in (1, 1000):
+            with self.assertRaises(pydantic.ValidationError) as raised:
+                pydantic.TypeAdapter(list[int]).validate_python(["x"] * count)
+            entries = raised.exception.errors(include_url=False, include_input=False)[:50]
+            failure = self.stored(raised.exception)
+            assert isinstance(failure, tenure.StepFailed) and failure.step == "a"
+            for copy in (failure, failure.__cause__):
+                assert isinstance(copy, pydantic.ValidationError) and copy.errors(include_input=False) == entries
+
     def test_a_failure_ends_no_loop_and_a_group_keeps_its_members(self) -> None:
         assert not isinstance(self.stored(StopIteration()), StopIteration)
         if sys.version_info >= (3, 11):

@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import Any, NoReturn
 
 from .._tokens import masked
+from . import models
 from .text import json_text
 from .values import TAG, find_class, from_json, is_imported, name_of, to_json
 
@@ -52,7 +53,7 @@ def attributes_of(error: BaseException) -> dict[str, Any]:
 
 def instance_of(cls: Any, args: Any, attributes: dict[str, Any]) -> Any:
     """Return an error without calling its ``__init__``, which may take other arguments than ``args``."""
-    error = cls.__new__(cls, *args)
+    error = models.validation_error(cls, *args) if models.is_validation_error(cls) else cls.__new__(cls, *args)
     for name, value in {**attributes, "args": args}.items():
         with suppress(AttributeError):  # It is read-only.
             BaseException.__setattr__(error, name, value)
@@ -88,19 +89,26 @@ def _described(error: BaseException, depth: int, part_max: int) -> dict[str, Any
     context = None if error.__suppress_context__ else error.__context__
     causes = {name: it for name, it in zip(_CAUSES, (error.__cause__, context)) if it is not None}
     classes = (cls for cls in type(error).__mro__ if issubclass(cls, BaseException))
+    args = models.error_args(error) if models.is_validation_error(type(error)) else error.args
     return {
         "name": name_of(type(error)),
         "classes": [name_of(cls) for cls in classes if find_class(name_of(cls)) is cls],
         "text": _text(error)[:part_max],
-        "args": [part(value) or {"value": _text(value)[:part_max]} for value in error.args[:part_max]],
+        "args": [part(value) or {"value": _text(value)[:part_max]} for value in args[:part_max]],
         "attributes": {name: form for name, it in {**attributes_of(error), **causes}.items() if (form := part(it))},
     }
 
 
 def _restored(form: dict[str, Any]) -> BaseException:
-    args = [*map(_restored_part, form["args"])]
-    parts = form["attributes"].items()
-    attributes = {name: _restored_part(part) for name, part in parts if _is_attribute(name) or name in _CAUSES}
+    # This process may lack the class of a part, which most handlers never read.
+    args, attributes = [None] * len(form["args"]), {}
+    for place, part in enumerate(form["args"]):
+        with suppress(ValueError):
+            args[place] = _restored_part(part)
+    for name, part in form["attributes"].items():
+        if _is_attribute(name) or name in _CAUSES:
+            with suppress(ValueError):
+                attributes[name] = _restored_part(part)
     for name in form["classes"]:
         cls = find_class(name)
         if cls is None or BaseException not in cls.__mro__:

@@ -54,6 +54,27 @@ def with_stable_sets(value: Any) -> Any:
     return value
 
 
+def is_validation_error(cls: type) -> bool:
+    """Return true for a subclass of ``pydantic.ValidationError``, which keeps its content outside of ``args``."""
+    return getattr(sys.modules.get("pydantic_core"), "ValidationError", None) in cls.__mro__
+
+
+def error_args(error: Any) -> tuple[Any, ...]:
+    """Return the title and the first entries of a validation error. Their inputs may be large or secret."""
+    return error.title, *([it["type"], it["msg"], *it["loc"]] for it in error.errors()[:ENTRIES_MAX])
+
+
+def validation_error(cls: Any, title: str = "", *entries: Any) -> Any:
+    """Return the error for a result of :func:`error_args`, without the entries that were cut to a text."""
+    custom = sys.modules["pydantic_core"].PydanticCustomError
+    details = [{"type": custom(*it[:2]), "loc": tuple(it[2:]), "input": None} for it in entries if type(it) is list]
+    return cls.from_exception_data(title, details)
+
+
 def _fields(model: Any) -> dict[str, Any]:
     declared = {name: value for name, value in vars(model).items() if name in type(model).model_fields}
     return {**declared, **(model.model_extra or {})}
+
+
+#: The number of entries of a validation error that fit into a stored error.
+ENTRIES_MAX = 50

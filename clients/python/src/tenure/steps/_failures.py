@@ -36,6 +36,7 @@ def failure_of(record: Record, raised: BaseException | None = None) -> StepFaile
 def _with_class_of(cause: BaseException, plain: StepFailed, record: Record) -> StepFailed:
     """Return a failure that also has the class and the attributes of its cause, or else its nearest usable base."""
     defaults = {name: value for name, value in vars(plain).items() if not hasattr(type(cause), name)}
+    # A handler of `StepFailed` relies on these, whatever the code has raised.
     own = {"message": plain.message, "step": plain.step, "_stored_text": plain.message, "_record": record}
     for cls in type(cause).__mro__:
         if Exception in cls.__mro__ and not any(base.__name__ in _UNMIXED for base in cls.__mro__):
@@ -50,6 +51,9 @@ class _Mixed(Detached):
 
     # These hide properties of the other class.
     message = step = ""
+
+    def __init__(self, *args: object) -> None:
+        """Do nothing. pydantic makes its error by calling the class."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return failure_of, (self._record,)
