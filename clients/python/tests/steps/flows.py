@@ -264,6 +264,19 @@ def reordered(items: list[int]) -> list[int]:
     return sorted(item for outcome in outcomes for item in outcome)
 
 
+@tenure.task
+def route(source: str, target: str, count: int = 1) -> str:
+    return source + target
+
+
+@tenure.task(retries=0)
+def routes(pairs: list[str]) -> list[str]:
+    run, calls = tenure.current(), [route.with_args(source=source, target=target) for source, target in pairs]
+    outcomes = [run.call("one", calls[0]), *run.map("all", calls)]
+    run.sleep("rest", DAY)
+    return outcomes
+
+
 @tenure.task(retries=0)
 def drifting(way: str) -> None:
     """Give another input, or another number of inputs, in each attempt."""

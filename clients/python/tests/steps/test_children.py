@@ -7,6 +7,7 @@ import json
 import random
 import unittest
 from collections import Counter
+from contextvars import Context
 from typing import Annotated, Any, Literal, NamedTuple, NewType, Optional, TypedDict, Union
 
 import tenure
@@ -54,7 +55,7 @@ def move(source: Any, target: Any = None) -> None:
 
 
 def places(stored: list[str], *calls: tenure.Call[Any]) -> list[int | None]:
-    return places_of([{"kind": "move", "input": text} for text in stored], calls)
+    return places_of([{"id": "t1", "kind": "move", "input": text} for text in stored], calls, lambda _: {})
 
 
 class Results(unittest.TestCase):
@@ -69,6 +70,12 @@ class Results(unittest.TestCase):
 
 
 class Inputs(unittest.TestCase):
+    def test_a_set_is_submitted_in_a_fixed_order_and_answered_in_its_own(self) -> None:
+        ran: list[str] = []
+        child, items = tenure.task(name="echo-member")(lambda item: ran.append(item) or item), set("abcdefghijkl")
+        assert Context().run(lambda: tenure.current().map("all", child, items)) == list(items)
+        assert ran == sorted(items)
+
     def test_the_way_in_which_arguments_are_given_does_not_count(self) -> None:
         stored = ["[1, 2]    ", '{"$tenure": "call", "args": [2], "kwargs": {"target": 1}}', "[3, null]   \t"]
         calls = move.with_args(source=3), move.with_args(2, 1), move.with_args(target=2, source=1)

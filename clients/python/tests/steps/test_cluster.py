@@ -7,6 +7,7 @@ from unittest import mock
 
 import tenure.testing
 from steps import cases, flows
+from tenure._forms.arguments import Parameters
 
 
 class Real:
@@ -40,6 +41,15 @@ class InThreads(Real, cases.InThreads):
             task = self.client.task(answer["tasks"][0]["replay"])
         task.result(60)
         assert flows.SEEN["detour"] == ["card", "wallet", "wallet", "ship", "apology", "ship"]
+
+    def test_named_arguments_find_their_children_after_the_parameters_have_changed_places(self) -> None:
+        deployed = mock.patch.object(flows.route, "_parameters", Parameters(lambda target, source, count=1: None))
+        for pairs in (["ab"], ["ab", "ba"]):
+            task = self.client.submit(flows.routes, pairs)
+            self.await_wait(task, "rest")
+            with deployed, mock.patch("tenure.steps._children.logging") as logging:
+                task.skip("rest")
+                assert task.result(60) == ["ab", *pairs] and not logging.mock_calls
 
     def test_a_sleep_and_a_timeout_end_by_themselves(self) -> None:
         assert self.client.submit(flows.nap).result(60) == "late"

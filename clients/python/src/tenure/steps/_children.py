@@ -13,7 +13,7 @@ from .._forms.results import retyped
 from .._forms.text import printable
 from ..errors import TaskFailed
 from ..tasks import Call
-from ._inputs import places_of
+from ._inputs import in_fixed_order, places_of
 from ._records import ANNOTATION, Record, Store, as_type, checked, has_ended, reading, unless_pending
 from .errors import ChildFailed, Suspended
 
@@ -32,14 +32,16 @@ class Children:
     def map(self, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
         """Return for each input the outcome of its own child."""
         calls = _calls_of(kind, inputs)
-        children = self._join(calls, undo, options)
+        # The once key of a child has its position.
+        is_set = isinstance(kind if inputs is None else inputs, (set, frozenset))
+        children = self._join(in_fixed_order(calls) if is_set else calls, undo, options)
         by_place = dict(zip(self._places(children, calls), children))
         return [_child_outcome(self._name, by_place[place], call.kind) for place, call in enumerate(calls)]
 
     def call(self, call: Call[Any], undo: Call[Any] | None, options: Mapping[str, Any]) -> Any:
         """Return the result of one child. The name identifies it, so its input may have the current time."""
         (child,) = self._join([checked(call, "a child")], undo, options)
-        if places_of([child], [call]) == [None]:
+        if places_of([child], [call], self._headers_of) == [None]:
             text = "the step `%s` returns the outcome of %s, although the code now gives another child"
             logging.getLogger("tenure").warning(text, self._name, _shown(child))
         outcome = _child_outcome(self._name, child, call.kind)
@@ -62,10 +64,13 @@ class Children:
 
     def _places(self, children: Sequence[Child], calls: Sequence[Call[Any]]) -> list[int | None]:
         """Return the position of the call of each child. The task pauses if a child has none."""
-        places = places_of(children, calls)
+        places = places_of(children, calls, self._headers_of)
         if None in places:
             raise self._other_children(f"a child that the code no longer gives: {_shown(children[places.index(None)])}")
         return places
+
+    def _headers_of(self, child: str) -> Mapping[str, str]:
+        return self._store.headers_of(self._name, child)
 
     def _other_children(self, difference: str) -> Suspended:
         remedy = "give it the same inputs in each attempt, or cancel the task"
@@ -79,8 +84,6 @@ def _shown(child: Child) -> str:
 
 def _calls_of(kind: Any, inputs: Any) -> list[Call[Any]]:
     items = kind if inputs is None else inputs
-    if isinstance(items, (set, frozenset)):
-        raise TypeError("a set has another order in each attempt; give `map` sorted(…)")
     if isinstance(items, (str, bytes, Mapping)) or not isinstance(items, Iterable):
         raise TypeError(
             f"`map` takes a function and a list of inputs, or a list of calls, not `{type(items).__name__}`"

@@ -77,6 +77,9 @@ class ClusterStore:
         except TenureError as error:
             raise _pause(record["name"], "the children cannot be read", error) from None
 
+    def headers_of(self, name: str, child: str) -> Mapping[str, str]:
+        return self._get(name, f"/v1/tasks/{child}/input").get("headers") or {}
+
     def _members(self, children: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         path, first = f"/v1/jobs/{escape(children['job'])}/tasks", min(1, children["total"])
         while first:

@@ -7,26 +7,47 @@ children in the order of the submission.
 from __future__ import annotations
 
 import json
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
 from .._calls.describe import resolve
 from .._forms.fields import decoded
+from .._forms.names import Names, names_in
 from .._forms.text import json_text
-from .._forms.values import TAG, to_json
+from .._forms.values import TAG, to_json, with_sorted_sets
 from ..tasks import Call, TaskFunction, task_of
 
 
-def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]]) -> list[int | None]:
-    """Return the position of the call of each stored child, or ``None`` if it has none."""
+def in_fixed_order(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
+    """Return the calls in an order that is the same in every process."""
+    return sorted(calls, key=lambda call: _sent(call)[0])
+
+
+def places_of(
+    children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]], headers_of: Callable[[str], Mapping[str, str]]
+) -> list[int | None]:
+    """Return the position of the call of each stored child, or ``None``. ``headers_of`` costs a request."""
     stored = [(child["kind"], decoded(child, "input")) for child in children]
-    given = [(new["kind"], new["payload_text"].encode()) for new, _ in (resolve(call, ()) for call in calls)]
-    # Most inputs have the same bytes in each attempt, and need no decoding.
-    if None not in (places := _places(stored, given)):
+    sent = [*map(_sent, calls)]
+    given, named_kinds = [it for it, _ in sent], {kind for (kind, _), names in sent if names}
+    # Most inputs have the same bytes in each attempt, and need no decoding. But after a change in the order of the
+    # parameters, a call with named arguments may have the bytes of another one.
+    if (not named_kinds or stored == given[: len(stored)]) and None not in (places := _places(stored, given)):
         return places
     functions = {kind: task_of(call.kind) for (kind, _), call in zip(given, calls)}
-    return _places(*([(kind, _meaning(it, functions.get(kind))) for kind, it in side] for side in (stored, given)))
+    stored_names = (names_in(headers_of(it["id"]), it["kind"]) if it["kind"] in named_kinds else {} for it in children)
+
+    def meanings(inputs: Iterable[tuple[tuple[str, bytes], Names]]) -> list[Hashable]:
+        return [(kind, _meaning(payload, names, functions.get(kind))) for (kind, payload), names in inputs]
+
+    return _places(meanings(zip(stored, stored_names)), meanings(sent))
+
+
+def _sent(call: Call[Any]) -> tuple[tuple[str, bytes], Names]:
+    """Return the kind and the input of the child for a call, and the names of its arguments."""
+    new, _ = resolve(call, ())
+    return (new["kind"], with_sorted_sets(new["payload_text"]).encode()), names_in(new.get("headers", {}), new["kind"])
 
 
 def _places(stored: Iterable[Hashable], given: Sequence[Hashable]) -> list[int | None]:
@@ -36,13 +57,13 @@ def _places(stored: Iterable[Hashable], given: Sequence[Hashable]) -> list[int |
     return [free[key].pop() if free.get(key) else None for key in stored]
 
 
-def _meaning(payload: bytes, function: TaskFunction[Any, Any] | None) -> Hashable:
+def _meaning(payload: bytes, names: Names, function: TaskFunction[Any, Any] | None) -> Hashable:
     """Return a form of an input without the order of keys and sets, and without the way in which it gives arguments."""
     text: str | bytes = payload
     if function is not None:
         # A stored input may not fit the function any more, and a decorator may supply arguments.
         with suppress(Exception):
-            args, kwargs = function._arguments(payload)
+            args, kwargs = function._arguments(payload, names)
             text = json_text(to_json(function._parameters._signature.bind_partial(*args, **kwargs).arguments))
     try:
         return json.dumps(json.loads(text, object_hook=_sorted))

@@ -41,6 +41,9 @@ class Store(Protocol):
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
         """Return the status of each child, with its ``input``. After the step's end, outputs are whole."""
 
+    def headers_of(self, name: str, child: str) -> Mapping[str, str]:
+        """Return the headers of the child with this id."""
+
 
 def check_kind(record: Record, kind: str) -> None:
     """Pause the task if a step is stored with another kind. An early signal or skip gives way to any step."""
