@@ -45,11 +45,17 @@ impl Joins {
         if !self.header.is_empty() && cells == self.header {
             return Ok(Some(if is_new_file || has_all_words { Join::Header } else { Join::PossibleHeader }));
         }
-        if has_all_words || (is_new_file && self.words.iter().any(is_in_row)) {
+        // Another file may have another separator, too.
+        let parts = names(row.cells.iter().flat_map(|cell| cell.split(|byte| b",;\t".contains(byte))));
+        let known = self.words.iter().filter(|word| parts.contains(word) || is_in_row(word)).count();
+        if has_all_words || (is_new_file && known > 0) || (known > 1 && known == parts.len()) {
             return Err(invalid(row.line.number, "it is a header that differs from the first").hint(ONE_BY_ONE));
         }
         if row.line.text.windows(UTF8_MARK.len()).any(|bytes| bytes == UTF8_MARK) {
             return Ok(Some(Join::WithinRow));
+        }
+        if known > 0 && 2 * known >= parts.len() {
+            return Ok(Some(Join::PossibleHeader));
         }
         Ok((is_new_file && has_other_width).then_some(Join::OtherWidth))
     }
@@ -59,7 +65,7 @@ impl Join {
     pub(super) fn warning(self, line: u64) -> String {
         let what = match self {
             Self::Header => "repeats the header; all such lines are skipped",
-            Self::PossibleHeader => "equals the header, but runs because it may be data",
+            Self::PossibleHeader => "looks like a header, but runs because it may be data",
             Self::OtherWidth => "begins a file with another number of columns, or with another separator",
             Self::WithinRow => "contains a byte order mark; if files were joined, one lacks its last line end",
         };

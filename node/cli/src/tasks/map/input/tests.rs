@@ -100,6 +100,8 @@ fn joined_files_give_the_rows_of_each() {
 #[test]
 fn a_joined_file_with_other_columns_ends_the_input() {
     for (file, why) in [
+        ("id,from,to\nfrom,to\n1,2", "it is a header that differs from the first"),
+        ("from,to\nfrom;to\n1;2", "it is a header that differs from the first"),
         ("from,to\nto,from\n1,2", "it is a header that differs from the first"),
         ("from,to\n\u{feff}from,via\n1,2", "it is a header that differs from the first"),
         ("from,to\n\u{feff}sep=;\n1;2", "it declares another separator"),
@@ -113,6 +115,7 @@ fn a_row_that_may_be_data_runs_with_a_warning() {
     for (file, expected) in [
         ("word\nword", Some(Join::PossibleHeader)),
         ("0,1\n0,1", Some(Join::PossibleHeader)),
+        ("from,to\nfrom,via", Some(Join::PossibleHeader)),
         ("x,y\ny,x", None),
         ("from,to\n\u{feff}1,2", None),
         ("from,to\n1,2\n\u{feff}1;2", Some(Join::OtherWidth)),
