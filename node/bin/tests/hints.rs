@@ -34,6 +34,7 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/bin/doctor", &["doctor"]),
     ("node/bin/data/recover.rs", &["node recover"]),
     ("node/bin/data/backup.rs", &["backup restore"]),
+    ("node/bin/help/timeouts.rs", &["submit", "map", "schedule add", "schedule import"]),
     ("node/bin/help", &[""]),
     ("node/bin", &["node"]),
     ("node/src/http/access/protection.rs", &["node"]),

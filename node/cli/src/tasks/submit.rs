@@ -181,7 +181,7 @@ async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exi
     presence.end().await;
     result.map_err(|error| match error.code {
         Code::Timeout if !goes_on => {
-            error.hint("to let the task continue after a timeout, leave out --wait or add a --key")
+            error.hint("to let the task continue, leave out --wait or add a --key; to limit it, use --attempt-timeout")
         }
         _ => error,
     })

@@ -226,7 +226,8 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         End::Itself(Ok(())) => Ok(counts.finish(&frame.output)),
         End::Itself(Err(error)) => Err(counts.broken_off(error)),
         End::Interrupted(exit) => Ok(exit),
-        End::Expired => Err(Diagnostic::new(Code::Timeout, "stopped by --timeout before all lines were done")),
+        End::Expired => Err(Diagnostic::new(Code::Timeout, "stopped by --timeout before all lines were done")
+            .hint("to limit each line, use --attempt-timeout")),
     }
 }
 

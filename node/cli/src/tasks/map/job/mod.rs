@@ -171,7 +171,10 @@ async fn until_stopped(
             frame.output.note(advice());
             Ok(exit)
         }
-        () = expiry(frame.timeout) => Err(Diagnostic::new(Code::Timeout, "stopped by --timeout").hint(advice())),
+        () = expiry(frame.timeout) => {
+            let why = "stopped by --timeout, which limits no line as `tenure map --attempt-timeout` does";
+            Err(Diagnostic::new(Code::Timeout, why).hint(advice()))
+        }
     }
 }
 
