@@ -68,6 +68,7 @@ fn data_of_format_13_opens_whole() {
     for part in Part::both(cluster) {
         part.check_files();
         part.check_state();
+        part.finish_undo(0);
     }
 }
 
@@ -83,6 +84,7 @@ fn a_backup_of_format_13_is_restored_whole() {
     for part in Part::both(cluster) {
         part.shows(&part.task("pay"), json!({ "/is_held": true }));
         part.check_state();
+        part.finish_undo(1);
     }
 }
 
@@ -116,7 +118,6 @@ impl<'a> Part<'a> {
         self.finish_job();
         self.finish_sleeper();
         self.finish_parent();
-        self.finish_undo();
     }
 
     fn check_tasks(&self) {
@@ -177,12 +178,17 @@ impl<'a> Part<'a> {
         self.shows(&parent, json!({ "/state": "done" }));
     }
 
-    /// Runs the two undo tasks that follow a failed one.
-    fn finish_undo(&self) {
+    /// Runs the two undo tasks that follow a failed one. `held` is 1 if each waits for an operator, and otherwise 0.
+    fn finish_undo(&self, held: u64) {
+        let complete = |kind: &str| {
+            let released = self.post("/v1/held-tasks:release", &json!({ "kind": format!("{}.{kind}", self.name) }));
+            assert_eq!(released["count"], held, "{kind}");
+            self.complete(kind)
+        };
         self.shows(&self.task("trip"), json!({ "/state": "failed", "/is_closing": true }));
         self.shows(&self.step("trip", "car"), json!({ "/steps/0/has_failed_undo": true }));
-        assert_eq!(self.complete("hotel")["undoes_step"], true);
-        let undo = self.complete("flight");
+        assert_eq!(complete("hotel")["undoes_step"], true);
+        let undo = complete("flight");
         self.shows(&self.step("trip", "flight"), json!({ "/steps/0/undone_by": undo["id"] }));
     }
 

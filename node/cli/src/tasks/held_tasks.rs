@@ -94,6 +94,9 @@ async fn decide(
         Format::Name => output.line(total.count.to_string()),
         Format::Table | Format::Wide => output.line(format!("{done} tasks: {}", total.count)),
     }
+    if total.count > 0 {
+        output.note("look at `tenure task held ls` again: the next undo task or date may be held, too");
+    }
     match (named.len() as u64).saturating_sub(total.count) {
         0 => Ok(()),
         others => Err(Diagnostic::new(Code::Conflict, format!("named tasks that were not held: {others}"))

@@ -24,9 +24,11 @@ impl Tasks {
         parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
     }
 
-    /// Returns the hash without the date, which a restored cluster has anew. Backups of version 3 have it in their hash.
+    /// Returns the hash without the date and the marks that a restored cluster has anew. Backups of version 3 have the
+    /// date in their hash.
     pub(in crate::state) fn lasting_digest(&self) -> u64 {
-        self.digest().wrapping_sub(if self.version < Version::V4 { 0 } else { self.plans.date_digest() })
+        let date = if self.version < Version::V4 { 0 } else { self.plans.date_digest() };
+        self.digest().wrapping_sub(date).wrapping_sub(self.doubts.succession_digest())
     }
 
     /// Returns the hash of the last task id and of all counts.

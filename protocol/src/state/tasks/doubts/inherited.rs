@@ -7,12 +7,19 @@ use std::collections::BTreeMap;
 
 use super::{Doubt, Doubts};
 use crate::state::compat::PackedOptions;
+use crate::state::digest::{Tag, fingerprint};
 use crate::state::tasks::Tasks;
 use crate::state::{Delivery, TaskSpec};
 use crate::types::TaskId;
 use crate::version::Version;
 
 impl Doubts {
+    /// Returns the part of the hash that only marks successions.
+    pub(in crate::state::tasks) fn succession_digest(&self) -> u64 {
+        let marks = self.all.range((Doubt::AllSteps, TaskId(0))..=(Doubt::AllSteps, TaskId(u64::MAX)));
+        marks.map(|mark| fingerprint(Tag::Doubt, mark)).fold(0, u64::wrapping_add)
+    }
+
     /// Returns the last task id from before the last succession.
     fn last_inherited(&self) -> Option<TaskId> {
         let &(doubt, task) = self.all.get_prev(&(Doubt::AllSteps, TaskId(u64::MAX)))?;
@@ -61,10 +68,12 @@ impl Tasks {
 
     /// Returns the doubt about the task that repeats this one.
     pub(in crate::state::tasks) fn doubt_of_replay(&self, ended: TaskId) -> Option<Doubt> {
-        if self.doubts.has(Doubt::Replay, ended) {
+        let is_inherited = self.is_inherited(ended);
+        // An operator drops the undo tasks of work that stands. A replay would repeat that work with new keys.
+        if self.doubts.has(Doubt::Replay, ended) || (is_inherited && self.workflows.has_failed_undo(ended)) {
             Some(Doubt::Start)
         } else {
-            self.is_inherited(ended).then_some(Doubt::Steps)
+            is_inherited.then_some(Doubt::Steps)
         }
     }
 }

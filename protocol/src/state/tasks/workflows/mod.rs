@@ -126,6 +126,11 @@ impl Workflows {
         self.failed_undos.contains_key(&task)
     }
 
+    /// Returns true if the undo task of a step of this task has ended without a result.
+    pub(super) fn has_failed_undo(&self, task: TaskId) -> bool {
+        self.steps_after(task, "").any(|stored| stored.record.has_failed_undo)
+    }
+
     /// Returns true if a task sleeps, pauses or is closing.
     pub(super) fn has_standing(&self, task: TaskId) -> bool {
         self.standings.contains_key(&task)

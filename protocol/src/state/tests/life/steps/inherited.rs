@@ -33,6 +33,10 @@ fn each_undo_task_is_held_whether_its_task_ends_before_or_after_the_backup() {
             assert!(world.decide(verdict, by));
             assert_eq!(world.state.is_queued(by), verdict == HeldVerdict::Release);
         }
+        let (by, fence) = world.grant_next(world.steps(id)[0].undone_by.unwrap());
+        world.finish(by, fence, done(""));
+        let replay = world.replay(id);
+        assert_eq!(world.held(), [replay], "the charge was not refunded");
     }
 }
 
