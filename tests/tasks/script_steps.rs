@@ -14,6 +14,7 @@ fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
     let cluster = TestCluster::of_any_size();
     a_script_that_is_killed_repeats_no_stored_step(&cluster);
     retries_and_replays_keep_the_failures_that_steps_were_built_on(&cluster);
+    an_operator_is_told_of_a_kept_failure_and_runs_its_step_again(&cluster);
     the_step_of_an_outside_worker_is_undone(&cluster);
     an_undo_command_has_the_variables_of_its_task_and_fails_at_others(&cluster);
     the_command_of_a_step_gets_a_signal_once(&cluster);
@@ -87,6 +88,21 @@ fn retries_and_replays_keep_the_failures_that_steps_were_built_on(cluster: &Test
     assert_eq!(printed.replace('\n', " "), "poll fetch card card exit 7 wallet card voucher pack ship");
     let once = "poll poll fetch login fetch card card wallet card voucher";
     assert_eq!(runs.lines().join(" "), format!("{once}{}", " pack ship".repeat(3)));
+}
+
+fn an_operator_is_told_of_a_kept_failure_and_runs_its_step_again(cluster: &TestCluster) {
+    let runs = cluster.ledger("alerts");
+    let function = FALLBACKS.lines().nth(1).expect("it comes first");
+    let variables = format!("export TENURE='{BINARY}' RUNS='{}'", runs.path().display());
+    let script = format!("{variables}; {function}; step dump 2 || {{ step alert 1; exit 1; }}");
+    let task = cluster.submit(NewTask { retries: Some(0), ..shell(&script) });
+    assert_eq!(cluster.ended(&task).state, TaskState::Failed);
+    let kept = ask(cluster, &["task", "replay", &task, "-o", "name"]);
+    assert!(err(&kept).contains("keeps the failure of `dump`"), "{}", err(&kept));
+    assert_eq!(cluster.ended(&out(&kept)).state, TaskState::Failed);
+    let again = ask(cluster, &["task", "replay", &out(&kept), "--from-step", "dump", "-o", "name"]);
+    assert_eq!(cluster.ended(&out(&again)).state, TaskState::Done);
+    assert_eq!(runs.lines(), ["dump", "alert", "dump"]);
 }
 
 fn the_step_of_an_outside_worker_is_undone(cluster: &TestCluster) {

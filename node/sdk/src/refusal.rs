@@ -78,10 +78,13 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, method, .. }: &Refu
             format!("{} cannot be replayed until its children have stopped and its steps are undone", TaskId(*number))
         }
         RefusalCode::REPLAYED_STEP => {
-            format!("{0} has not come to a step with this name; see `tenure task steps {0}`", TaskId(*number))
+            format!(
+                "{0} has stored no step with this name; `tenure task steps {0}` lists those that it has",
+                TaskId(*number)
+            )
         }
         RefusalCode::REPLAYED_UNDONE => {
-            format!("the steps of {} are undone, so its replay runs all of them; name no step", TaskId(*number))
+            format!("{} had steps with undo tasks, so its replay runs all steps; name none", TaskId(*number))
         }
         RefusalCode::CLAIMED_STEPS => {
             "only the cluster sets the options `has_steps`, `resumes`, `is_child`, `child_key`, `key_round`, \

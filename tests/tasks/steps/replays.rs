@@ -36,7 +36,7 @@ fn a_replay_repeats_the_step_that_ended_its_task_or_the_named_one() {
         let task = client.submit::<detour>("named".into()).retries(0).await.unwrap().id();
         client.task(task).result().await.unwrap_err();
         let misspelt = client.replay_tasks_from_step(&[task], "cart").await.unwrap_err();
-        assert!(misspelt.to_string().contains("has not come to a step"), "{misspelt}");
+        assert!(misspelt.to_string().contains("has stored no step"), "{misspelt}");
         let replay = client.replay_tasks_from_step(&[task], "card").await.unwrap()[0].task;
         client.task(replay).result().await.unwrap_err();
         assert_eq!(notes("named"), ["card", "wallet", "card", "ship", "apology"]);

@@ -13,6 +13,7 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::options::AskedResources;
+use crate::tasks::steps;
 use crate::tasks::task::{Conditions, get};
 use crate::tasks::task_list::{Filter, Selection, list};
 use crate::tasks::{dead_groups, states};
@@ -114,9 +115,13 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diagnostic> {
     let (amounts, mut has_old_replays) = (args.resources.amounts()?, false);
     let (cluster, output) = (frame.cluster()?, &frame.output);
+    if let (Some(name), [task]) = (&mut args.from_step, &args.chosen.tasks[..]) {
+        *name = steps::replays::stored_name(&cluster, *task, name).await;
+    }
+    let mut first_replays = Vec::new();
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
     for mut request in args.chosen.requests() {
         request.resources.clone_from(&amounts);
@@ -124,6 +129,8 @@ pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnost
         loop {
             let part = cluster.call(dead_tasks::REPLAY, (), &request).await?;
             has_old_replays |= part.tasks.iter().any(|task| !task.fresh);
+            let room = COMMENTED_MAX - first_replays.len();
+            first_replays.extend(part.tasks.iter().filter(|task| task.fresh).take(room).cloned());
             replays.page(&part.tasks, |task| &task.replay, row);
             for LeftOutTask { id, needs, is_child, is_closing } in &part.left_out {
                 output.note(if *is_child {
@@ -139,6 +146,9 @@ pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnost
         }
     }
     replays.end(json!({}));
+    for task in &first_replays {
+        steps::replays::comment(&cluster, task, output).await;
+    }
     let changed = args.from_step.map(|_| "steps").or((!amounts.is_empty()).then_some("amounts"));
     if let Some(what) = changed.filter(|_| has_old_replays) {
         output.warning(&format!(
@@ -210,3 +220,6 @@ impl Chosen {
 
 /// Number of tasks that one request names.
 const NAMED: usize = 100;
+
+/// The number of replays whose steps one command reads.
+const COMMENTED_MAX: usize = 10;

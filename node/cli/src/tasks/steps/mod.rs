@@ -1,5 +1,6 @@
 //! The steps of tasks: `tenure step` for shell scripts, the verbs that end a wait, and the views of steps.
 
+pub(super) mod replays;
 pub mod script;
 pub mod signals;
 pub(super) mod standing;

@@ -66,7 +66,7 @@ pub(super) fn progress(children: &StepChildren) -> String {
 }
 
 /// Reads all steps of a task. The node sorts them by name, so none can be printed before the last page.
-async fn read(cluster: &Cluster, task: &str) -> Result<Vec<Document<Step>>, Diagnostic> {
+pub(super) async fn read(cluster: &Cluster, task: &str) -> Result<Vec<Document<Step>>, Diagnostic> {
     let (mut all, mut after) = (Vec::new(), None);
     for _ in 0..MAX_TASK_STEPS {
         let query = StepsQuery { after, ..StepsQuery::default() };

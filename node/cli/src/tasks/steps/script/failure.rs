@@ -95,6 +95,11 @@ fn step_name(name: &str, series: u32) -> String {
     format!("{}{suffix}", &name[..name.floor_char_boundary(MAX_STEP_NAME - suffix.len())])
 }
 
+/// Returns the name of the step whose failures a step with this name holds.
+pub(crate) fn failed_step(name: &str) -> Option<&str> {
+    Some(name.strip_suffix(')')?.rsplit_once(" (failure ")?.0)
+}
+
 /// Returns 16 hexadecimal digits that stand for a name.
 pub(super) fn digest(name: &str) -> String {
     format!("{:016x}", Sha256::digest(name).iter().take(8).fold(0, |sum, byte| (sum << 8) | u64::from(*byte)))

@@ -30,6 +30,7 @@ use protocol::state::bounds::MAX_STEP_VALUE;
 use sdk::handler::exec::{STEP_KEY, StepFiles};
 
 use self::child::{End, Printed};
+pub(super) use self::failure::failed_step;
 use self::failure::{Failure, Position};
 use self::order::Event;
 use self::record::{Record, Success};
@@ -112,7 +113,8 @@ impl Run<'_> {
         {
             let _ = self.output.try_bytes(&failure.stdout());
             self.output.note(format!(
-                "step `{name}` fails as in an earlier attempt, because later steps have followed; --rerun would run it"
+                "step `{name}` fails as in an earlier attempt, because later steps have followed; \
+                 `tenure step --rerun` keeps no failure"
             ));
             return Ok(Outcome::FailedBefore(failure));
         }
