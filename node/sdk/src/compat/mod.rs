@@ -8,6 +8,7 @@ pub mod parents;
 pub(crate) mod remedies;
 pub(crate) mod report_keys;
 pub mod search;
+pub mod steps;
 #[cfg(feature = "otel")]
 pub(crate) mod traces;
 pub(crate) mod wording;

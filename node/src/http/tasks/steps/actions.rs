@@ -30,7 +30,7 @@ pub(super) struct Report {
     #[serde(default)]
     effects: Vec<Box<RawValue>>,
     error: Option<String>,
-    pub(super) error_detail: Option<String>,
+    error_detail: Option<String>,
     took_ms: Option<u64>,
 }
 

@@ -18,7 +18,6 @@ use api::types::{
 };
 use axum::http::HeaderMap;
 use protocol::state::{Calendar, Operation, Query, StepAction, StepPage, StepQuery, StepRecord};
-use protocol::version::Version;
 use protocol::{Fence, TaskId};
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
@@ -66,11 +65,9 @@ async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStep
 
 async fn store(state: HttpState, headers: HeaderMap, id: Name, body: Body<StoreStep>) -> Answer<ChangedStep> {
     let body = body::counted(body, &shapes::STEP_OUTCOME)?.read_as();
-    let mut report: Report = read(body, r#"{"fence": 7, "name": "charge", "output": "payment 42"}"#)?;
-    if report.error_detail.is_some() && !state.answer(state.client(&headers).speaks(Version::V9)).await? {
-        report.error_detail = None;
-    }
+    let report: Report = read(body, r#"{"fence": 7, "name": "charge", "output": "payment 42"}"#)?;
     let (name, action) = (report.name.clone(), actions::store(report)?);
+    let action = state.answer(sdk::compat::steps::fitting(&state.client(&headers), action)).await?;
     for_attempt(&state, &headers, (id, name), action).await
 }
 
