@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 126] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 128] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -69,6 +69,8 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 126] = [
     // The samples of the other actions have a task or an effect.
     ("RequestBody::Write::Step", Submitter, Refused),
     ("RequestBody::Write::Step::Fail", Submitter, LookedUp),
+    ("RequestBody::Write::Step::FailWithDetail", Submitter, LookedUp),
+    ("RequestBody::Write::Step::Blame", Submitter, LookedUp),
     ("RequestBody::Write::Step::Sleep", Submitter, LookedUp),
     ("RequestBody::Write::Step::AwaitSignal", Submitter, LookedUp),
     ("RequestBody::Write::Step::Signal", Submitter, LookedUp),

@@ -65,7 +65,7 @@ class Nodes(Tenure):
     def __init__(self, old: Path, new: Path, collector: str) -> None:
         super().__init__(old)
         self.old, self.new, self.collector = old, new, collector
-        self.old_version, self.new_version = version_of(old), version_of(new)
+        self.old_version, self.new_version = version_of(old), newest_version()
         self.all = [Node(index, port, self.old_version, is_new=False) for index, port in enumerate(self.http_ports)]
 
     def arguments(self, index: int, data: Path) -> list[str]:
@@ -164,3 +164,8 @@ def version_of(binary: Path) -> int:
     if not rows:
         raise SystemExit(f"release {release} is not in the table of formats in {FORMATS}")
     return int(rows[-1])
+
+
+def newest_version() -> int:
+    """Return the cluster version of these sources. Until their release, the binary has the number of the last one."""
+    return max(map(int, re.findall(r"(?m)^\| \d+ \| (\d+) \| \d+\.", FORMATS.read_text())))
