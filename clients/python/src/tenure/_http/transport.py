@@ -337,10 +337,12 @@ class Transport:
         reply = Reply(response.status, response.headers, response.body, node, asked)
         if reply.status >= 400:
             problem = reply.json()
-            refusal = of_problem(reply.status, problem if isinstance(problem, dict) else {})
-            if (is_unknown_field(refusal) or needs_upgrade(refusal)) and (older := without_names(body)) != body:
-                return self._ask(node, method, path, older, headers, span, wait, hangup)
-            raise refusal
+            try:
+                raise of_problem(reply.status, problem if isinstance(problem, dict) else {})
+            except TenureError as refusal:  # A plain variable would form a cycle with the traceback.
+                if not (is_unknown_field(refusal) or needs_upgrade(refusal)) or (older := without_names(body)) == body:
+                    raise
+            return self._ask(node, method, path, older, headers, span, wait, hangup)
         return reply
 
     def _connection(self, node: str, span: float) -> tuple[http.client.HTTPConnection, bool]:
