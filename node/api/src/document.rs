@@ -75,7 +75,7 @@ impl<T> Borrow<T> for Document<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Document<T> {
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
         let json = Value::deserialize(source)?;
-        let answer = T::deserialize(&json).map_err(D::Error::custom)?;
+        let answer = from_json(&json).map_err(D::Error::custom)?;
         Ok(Self { json, answer })
     }
 }
@@ -84,6 +84,11 @@ impl<T> Serialize for Document<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.json.serialize(serializer)
     }
+}
+
+/// Converts a value by way of its text. Reading it directly would compile a second decoder for each type.
+pub fn from_json<T: DeserializeOwned>(json: &Value) -> serde_json::Result<T> {
+    serde_json::from_slice(json.to_string().as_bytes())
 }
 
 /// Maximum size of a request body, for the largest batch of tasks as JSON. One byte of text may take six bytes if it is

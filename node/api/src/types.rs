@@ -27,7 +27,7 @@ pub use crate::coordination::counters::*;
 pub use crate::coordination::rights::*;
 pub use crate::coordination::sessions::*;
 pub use crate::coordination::shards::*;
-pub use crate::document::{BODY_MAX, Document, SCHEMA, Schema};
+pub use crate::document::{BODY_MAX, Document, SCHEMA, Schema, from_json};
 pub use crate::encoding::{Encoded, Encoding, base64, coded, decoded, encoded, from_base64, given};
 pub use crate::endpoint::word_of;
 pub use crate::keys::folders::*;

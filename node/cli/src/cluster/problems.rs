@@ -18,7 +18,7 @@ pub(super) async fn read(cluster: &Cluster) -> Document<ClusterProblems> {
         Err(error) if error.code == Code::NotFound => "the node runs an older release".to_owned(),
         Err(error) => error.message,
     };
-    serde_json::from_value(json!({ "unchecked": [format!("problems: {why}")] })).expect("all fields have defaults")
+    api::types::from_json(&json!({ "unchecked": [format!("problems: {why}")] })).expect("all fields have defaults")
 }
 
 /// Returns each problem with its hint, and the checks that were not completed.

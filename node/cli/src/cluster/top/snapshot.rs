@@ -107,7 +107,7 @@ impl Snapshot {
 }
 
 fn read<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
-    serde_json::from_value(document)
+    api::types::from_json(&document)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("the answer of the node cannot be read: {error}")))
 }
 
