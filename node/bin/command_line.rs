@@ -117,7 +117,7 @@ pub(crate) enum Verb {
     ///
     /// If the command succeeds, its stdout is stored under the name, with the effects that it has written to
     /// TENURE_EFFECTS. Later attempts print that stdout, and neither run the command nor read stdin. If the command fails,
-    /// nothing is stored, and its exit code is passed on.
+    /// its exit code is passed on. Later attempts run it again, unless a successful step has followed it.
     ///
     /// An attempt may die before the step is stored, so the command may run twice. It finds a text in TENURE_STEP_KEY that
     /// is the same in each run.
