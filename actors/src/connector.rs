@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use protocol::effects::{Local, Part};
 use protocol::link_plan::LinkPlan;
+use protocol::sorting::CollectTree as _;
 use protocol::{Incarnation, NodeId, replica};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
@@ -327,7 +328,7 @@ impl State {
     fn follow_plan(&mut self) {
         let links = self.outbound.links();
         if let Some(targets) = self.plan.take_targets() {
-            let listed: BTreeSet<SocketAddr> = self.names.chosen().map(|(_, addr)| addr).collect();
+            let listed: BTreeSet<SocketAddr> = self.names.chosen().map(|(_, addr)| addr).collect_tree();
             self.identified.retain(|addr, _| targets.contains_key(addr) || listed.contains(addr));
             links.set_targets(targets.into_iter().map(|(addr, node)| Target { addr, node }).collect());
         }

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::sorting::OrderBy as _;
 use protocol::{ClusterId, Incarnation, NodeId, Profile, client};
 use ractor::ActorRef;
 use security::Keyring;
@@ -75,7 +76,7 @@ impl Remote {
         let mut why = "this client has no link to a node".to_owned();
         let Some(output) = self.parts.outbound.links().output() else { return StoredAnswer::Unavailable(why) };
         let mut peers = self.peers();
-        peers.sort_by_key(|(node, _)| *node != holder);
+        peers.order_by_key(|(node, _)| *node != holder);
         for peer in peers {
             match output.ask_stored(peer, holder, question).await {
                 Ok(StoredAnswer::Unavailable(reason)) | Err(reason) => why = reason,

@@ -31,6 +31,8 @@ pub mod permission;
 pub mod profile;
 pub mod replica;
 pub mod route;
+#[doc(hidden)]
+pub mod sorting;
 pub mod split_mix;
 pub mod state;
 pub mod task_history;

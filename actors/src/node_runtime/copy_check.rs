@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::sorting::CollectTree as _;
 use security::Tls;
 use tokio::task::JoinSet;
 
@@ -21,7 +22,7 @@ pub(super) async fn known(settings: &Settings) -> BTreeSet<SocketAddr> {
     if matches!(settings.storage, Storage::Memory) {
         return BTreeSet::new();
     }
-    let mut known: BTreeSet<SocketAddr> = settings.known.iter().take(KNOWN_MAX).copied().collect();
+    let mut known: BTreeSet<SocketAddr> = settings.known.iter().take(KNOWN_MAX).copied().collect_tree();
     let mut names: JoinSet<Option<SocketAddr>> = settings
         .join
         .iter()

@@ -23,6 +23,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
+use protocol::sorting::OrderBy as _;
 use rustix::fs::statvfs;
 
 use crate::task_history::is_segment;
@@ -163,7 +164,7 @@ fn remove_output(data: &Path, shortage: Shortage) {
     if !files.is_empty() {
         tracing::warn!("the disk is short of space, so output of tasks is removed from {}", folder.display());
     }
-    files.sort_by_cached_key(|path| fs::symlink_metadata(path).and_then(|about| about.modified()).ok());
+    files.order_by_key(|path| fs::symlink_metadata(path).and_then(|about| about.modified()).ok());
     for path in files {
         if shortage.exists() {
             shortage.remove(&path);

@@ -8,6 +8,7 @@
 use std::cmp::Reverse;
 use std::io::ErrorKind;
 
+use protocol::sorting::OrderBy as _;
 use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, Mark, PastTask};
 
 use super::segment::{self, SEGMENT_MAX, Segment};
@@ -67,7 +68,7 @@ impl<'a> Scan<'a> {
 
     pub(super) fn into_page(self) -> HistoryPage {
         let Self { limit, floor, mut tasks, mut gaps, .. } = self;
-        tasks.sort_by_key(|task| Reverse(task.serial));
+        tasks.order_by_key(|task| Reverse(task.serial));
         let floor = tasks.get(limit - 1).map_or(floor, |last| last.serial.max(floor));
         tasks.retain(|task| task.serial >= floor);
         gaps.retain(|gap| gap.last.serial >= floor);
@@ -120,7 +121,7 @@ fn merged(mut gaps: Vec<Gap>) -> Vec<HistoryGap> {
         }
         touches
     });
-    gaps.sort_by_key(|gap| Reverse(gap.last));
+    gaps.order_by_key(|gap| Reverse(gap.last));
     gaps.iter().map(|gap| HistoryGap::new(gap.cause, gap.after.date, gap.last.date)).collect()
 }
 

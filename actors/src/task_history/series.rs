@@ -12,6 +12,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use protocol::sorting::OrderBy as _;
 use protocol::state::TaskStage;
 use protocol::task_history::{GapCause, HistorySearch, Mark, PastTask};
 use protocol::{ClusterId, ClusterTime};
@@ -214,6 +215,6 @@ fn read_heads(folder: &Path, class: Class) -> io::Result<VecDeque<Segment>> {
             fs::remove_file(path)?;
         }
     }
-    segments.sort_by_key(|segment| segment.after);
+    segments.order_by_key(|segment| segment.after);
     Ok(segments.into())
 }

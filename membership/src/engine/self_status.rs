@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use protocol::Nanos;
+use protocol::sorting::CollectTree as _;
 
 use super::table::Peer;
 use super::{Effects, Engine, Phase};
@@ -69,7 +70,7 @@ impl Engine {
 
     /// Sends the leave message directly to the relays and the neighbours. Gossip carries it to the others.
     pub(super) fn say_farewell(&mut self, now: Nanos, left: u32, effects: &mut Effects) {
-        let mut there: BTreeSet<SocketAddr> = self.neighbour_peers().map(|peer| peer.id.addr).collect();
+        let mut there: BTreeSet<SocketAddr> = self.neighbour_peers().map(|peer| peer.id.addr).collect_tree();
         there.extend(self.relays().iter().map(|relay| relay.addr));
         if left == 0 || there.is_empty() {
             self.phase = Phase::Gone;

@@ -19,6 +19,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use foca::State;
+use protocol::sorting::OrderBy as _;
 use protocol::wire;
 use protocol::{Nanos, NodeId};
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
@@ -254,7 +255,7 @@ impl Engine {
         // Only a node that saw a member active introduces it. Otherwise newcomers would pass a dead one on for ever.
         let mut holders: Vec<&Peer> =
             self.peers.holders().filter(|peer| peer.was_active && peer.id.node != node).collect();
-        holders.sort_by_key(|peer| !peer.is_active());
+        holders.order_by_key(|peer| !peer.is_active());
         holders.truncate(WANTED_MAX);
         let is_missing = |node: &NodeId| !theirs.iter().any(|entry| entry.id.node == *node && entry.tags_version > 0);
         let missing: Vec<NodeId> = holders.iter().map(|peer| peer.id.node).filter(is_missing).collect();

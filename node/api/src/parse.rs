@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
+use protocol::sorting::CollectTree as _;
 use protocol::state::{Resources, When};
 use protocol::{SessionId, TaskId, UnixTime};
 
@@ -231,7 +232,7 @@ pub fn resource_names(names: impl IntoIterator<Item = impl AsRef<str>>) -> Resul
 ///
 /// The message for the user, if a name has different amounts.
 pub fn amounts_by_name(named: &[(String, u64)]) -> Result<BTreeMap<String, u64>, String> {
-    let amounts: BTreeMap<String, u64> = named.iter().cloned().collect();
+    let amounts: BTreeMap<String, u64> = named.iter().cloned().collect_tree();
     if let Some((name, _)) = named.iter().find(|(name, amount)| amounts[name] != *amount) {
         return Err(format!("the resource `{name}` has two amounts"));
     }

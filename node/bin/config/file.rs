@@ -19,6 +19,7 @@ use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use cli::shell::words;
+use protocol::sorting::OrderBy as _;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -75,7 +76,7 @@ impl File {
             reader.error(at, error.message()).hint("write `key = value` on each line, and strings in quotes")
         })?;
         let mut rows: Vec<_> = table.get_ref().iter().collect();
-        rows.sort_by_key(|(key, _)| key.span().start);
+        rows.order_by_key(|(key, _)| key.span().start);
         let entries = rows.into_iter().map(|(key, value)| reader.entry(key.get_ref(), key.span().start, value));
         Ok(Self { path: path.to_owned(), entries: entries.collect::<Result<_, _>>()? })
     }

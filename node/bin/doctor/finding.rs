@@ -1,6 +1,7 @@
 //! The findings of `tenure doctor`, and their output.
 
 use cli::shell::output::{Format, Output, Paint};
+use protocol::sorting::OrderBy as _;
 use serde::Serialize;
 
 /// The result of one check.
@@ -96,7 +97,7 @@ impl Report {
         let count = |level: Level| findings.iter().filter(|finding| finding.level == level).count();
         let [ok, notes, warnings, faults] = [Level::Ok, Level::Note, Level::Warning, Level::Fault].map(count);
         findings.retain(|finding| is_verbose || finding.level != Level::Ok);
-        findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+        findings.order_by_key(|finding| std::cmp::Reverse(finding.level));
         Self { checked, faults, warnings, notes, ok, findings }
     }
 

@@ -14,6 +14,7 @@ use cli::cluster::node_facts::{address, contacts, epoch_age_s};
 use cli::shell::output::ms;
 use futures_util::future::join_all;
 use protocol::profile::Profile;
+use protocol::sorting::{CollectTree as _, OrderBy as _};
 
 use super::clock::Ahead;
 use super::disk::slow_writes;
@@ -45,7 +46,7 @@ impl Nodes {
         let (alive, skipped) = sample(members);
         let reachable = |member: &&Member| Some((address(member)?, member.node.clone()));
         let targets: Vec<(String, String)> = alive.iter().filter_map(reachable).collect();
-        let known: BTreeSet<&str> = targets.iter().map(|(address, _)| address.as_str()).collect();
+        let known: BTreeSet<&str> = targets.iter().map(|(address, _)| address.as_str()).collect_tree();
         let others = client.nodes().iter().map(String::as_str).filter(|address| !known.contains(address));
         let addresses: Vec<&str> = known.iter().copied().chain(others.take(ASKED_MAX)).collect();
         let asked = join_all(addresses.iter().map(|address| ask(client, address))).await;
@@ -104,7 +105,7 @@ fn sample(members: &[Member]) -> (Vec<&Member>, Vec<&Member>) {
         reachable += usize::from(has_address);
         !has_address || reachable <= ASKED_MAX
     });
-    checked.sort_by(|one, other| one.label.cmp(&other.label));
+    checked.order_by(|one, other| one.label.cmp(&other.label));
     (checked, skipped)
 }
 

@@ -34,8 +34,10 @@ mod wait;
 pub use message::{FoundAnswer, Message};
 pub use wait::Wait;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use litemap::LiteMap;
 
 use self::guests::Guests;
 use crate::durable::{Ballot, Durable, Genesis};
@@ -84,7 +86,7 @@ pub struct Founding {
     promised: Ballot,
     genesis: Option<Genesis>,
     /// The nodes at the positions of the join list, as links have found them.
-    resolved: BTreeMap<usize, NodeId>,
+    resolved: LiteMap<usize, NodeId>,
     /// A cluster with the same name is known to exist, so this node must not create another one.
     exists: bool,
     bid: Option<Bid>,
@@ -125,7 +127,7 @@ impl Founding {
             config,
             promised: durable.promised,
             genesis: durable.genesis.clone(),
-            resolved: BTreeMap::new(),
+            resolved: LiteMap::new_vec(),
             exists: false,
             bid: None,
             proposal: None,
@@ -565,7 +567,7 @@ impl Founding {
         if self.remaining().any(|place| !self.resolved.contains_key(&place)) {
             return false;
         }
-        let mut seen = BTreeMap::new();
+        let mut seen = LiteMap::new_vec();
         for (&place, &node) in self.resolved.iter().filter(|(place, _)| !self.without.contains(place)) {
             if let Some(other) = seen.insert(node, place) {
                 effects.push(Effect::Fatal(format!(

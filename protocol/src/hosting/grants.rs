@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::sorting::CollectTree as _;
 use crate::state::{Holding, ShardGrant};
 use crate::types::{Fence, Revision};
 
@@ -40,7 +41,7 @@ impl Grants {
         if holding.revision <= self.revision {
             return Vec::new();
         }
-        let current: BTreeMap<_, _> = holding.grants.iter().map(|grant| (grant.fence, *grant)).collect();
+        let current: BTreeMap<_, _> = holding.grants.iter().map(|grant| (grant.fence, *grant)).collect_tree();
         let ended = self.known.values().filter(|grant| !current.contains_key(&grant.fence));
         let mut events: Vec<_> = ended.copied().map(GrantEvent::Ended).collect();
         for &grant in current.values() {

@@ -14,6 +14,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use litemap::LiteMap;
+
 use super::run::too_large;
 use super::{GrantEvent, Grants, HostInput, HostOrder};
 use crate::mutants::{Bug, is_on};
@@ -45,10 +47,10 @@ pub struct ActorHost {
     /// The durable actors with a batch that is announced or runs, each with the batch that must wait for it.
     busy: BTreeMap<Arc<str>, Option<MessageBatch>>,
     /// The releases in flight that make holdovers, each with the reports that must not overtake it.
-    releasing: BTreeMap<Fence, Vec<HostReport>>,
+    releasing: LiteMap<Fence, Vec<HostReport>>,
     unsent: VecDeque<HostReport>,
     /// The batches of the reports in flight, by the numbers of their writes.
-    sent: BTreeMap<u64, Vec<BatchId>>,
+    sent: LiteMap<u64, Vec<BatchId>>,
     writes: u64,
     is_fetching: bool,
     /// The fence of the singleton that is starting.
@@ -111,9 +113,9 @@ impl ActorHost {
             batches: BTreeMap::new(),
             suspects: VecDeque::new(),
             busy: BTreeMap::new(),
-            releasing: BTreeMap::new(),
+            releasing: LiteMap::new(),
             unsent: VecDeque::new(),
-            sent: BTreeMap::new(),
+            sent: LiteMap::new(),
             writes: 0,
             is_fetching: false,
             starting: None,

@@ -17,6 +17,7 @@ use super::worker_state::Report;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::profile::stretch;
+use crate::sorting::CollectTree as _;
 use crate::state::compat;
 use crate::state::{Assigned, Begun, Delivery, Host, LiveTask, ReleaseCause, Setbacks};
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
@@ -109,7 +110,7 @@ impl Master {
     pub(super) fn reconcile(&mut self, report: &Report, seen: Option<Fence>, effects: &mut Effects) {
         let node = report.node;
         self.repeat_stops(node, effects);
-        let held: BTreeMap<Fence, Attempt> = report.held.iter().map(|held| (held.fence, held.attempt)).collect();
+        let held: BTreeMap<Fence, Attempt> = report.held.iter().map(|held| (held.fence, held.attempt)).collect_tree();
         let grants = self.grants_of(node);
         for &(fence, task) in &grants {
             let Some((_, _, dispatch)) = self.live_tasks.granted(task) else { continue };

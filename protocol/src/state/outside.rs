@@ -18,6 +18,7 @@ use super::nodes::Run;
 use super::sessions::Session;
 use super::{Answer, ClusterChange, Refused, State, WorkerOffer, WorkerView};
 use crate::profile::Profile;
+use crate::sorting::CollectTree as _;
 use crate::types::{Attempt, Fence, Incarnation, NodeId, SessionId};
 use crate::version::Version;
 
@@ -141,7 +142,7 @@ impl State {
     /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its outside workers.
     pub(super) fn node_views(&self) -> Vec<WorkerView> {
         let mut nodes = self.bare_node_views();
-        let indexes: BTreeMap<NodeId, usize> = nodes.iter().map(|node| node.node).zip(0..).collect();
+        let indexes: BTreeMap<NodeId, usize> = nodes.iter().map(|node| node.node).zip(0..).collect_tree();
         // The answer must fit into a message, so the kinds of very many different workers are left out.
         let mut room = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
         for (id, Session { holder: run, .. }) in

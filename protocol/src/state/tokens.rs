@@ -18,6 +18,7 @@ use super::digest::{Sum, Tag, fingerprint};
 use super::expiry_dates::ExpiryDates;
 use super::image::Item;
 use crate::access::Access;
+use crate::sorting::OrderBy as _;
 use crate::state::{Answer, Refused, TokenHash};
 use crate::types::{ClusterTime, UnixTime};
 
@@ -144,7 +145,7 @@ impl Tokens {
             return valid.map(|token| self.view(hash, token, now)).into_iter().collect();
         }
         let mut all: Vec<TokenView> = self.tokens.iter().map(|(hash, token)| self.view(hash, token, now)).collect();
-        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all.order_by(|one, other| one.name.cmp(&other.name));
         all
     }
 

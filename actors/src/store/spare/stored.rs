@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use protocol::sorting::OrderBy as _;
 use rustix::fs::statvfs;
 
 use super::{MARGIN, Shortage, named, remove_output};
@@ -33,7 +34,7 @@ fn reserve(data: &Path) -> u64 {
 pub(super) fn give_way(data: &Path, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
     let folder = data.join(FOLDER);
     let mut files: Vec<_> = named(&folder, |name| name.ends_with(".stdout") || name.ends_with(".stderr")).collect();
-    files.sort_by_cached_key(|path| fs::symlink_metadata(path).and_then(|about| about.modified()).ok());
+    files.order_by_key(|path| fs::symlink_metadata(path).and_then(|about| about.modified()).ok());
     let mut files = files.into_iter().peekable();
     loop {
         match write() {

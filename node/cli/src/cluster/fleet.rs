@@ -12,6 +12,7 @@ use std::time::Duration;
 use api::parse;
 use api::text::counted;
 use api::types::{Member, Part, Presence, Worker};
+use protocol::sorting::OrderBy as _;
 use protocol::state::Resources;
 
 use crate::shell::output::{Format, Output};
@@ -99,7 +100,7 @@ pub(crate) fn counts<T>(rows: &[Row<'_, T>]) -> String {
         *counts.entry(*state).or_default() += 1;
     }
     let mut counts: Vec<(&str, usize)> = counts.into_iter().collect();
-    counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    counts.order_by_key(|(_, count)| std::cmp::Reverse(*count));
     counts.iter().map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join("  ")
 }
 
@@ -172,7 +173,7 @@ fn shorten<T>(rows: &mut Vec<Row<'_, T>>) {
         }
         _ => row.is_voter,
     });
-    rows.sort_by_key(Row::rank);
+    rows.order_by_key(Row::rank);
 }
 
 /// The rows that a list prints.

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use api::client::Reply;
 use api::types::{Member, Part, Presence};
 use jiff::fmt::rfc2822::DateTimeParser;
+use protocol::sorting::OrderBy as _;
 
 /// Returns the living nodes of the cluster, those with the log first. A command asks only the first ones.
 pub fn contacts(members: &[Member]) -> Vec<&Member> {
@@ -12,7 +13,7 @@ pub fn contacts(members: &[Member]) -> Vec<&Member> {
         member.state == Some(Presence::Alive) && member.foreign_cluster.as_ref().is_none_or(Option::is_none)
     };
     let mut alive: Vec<&Member> = members.iter().filter(is_here).collect();
-    alive.sort_by_key(|member| member.role == Some(Part::Member));
+    alive.order_by_key(|member| member.role == Some(Part::Member));
     alive
 }
 

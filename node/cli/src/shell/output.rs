@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic, Tone};
 use api::escaping;
+use protocol::sorting::CollectTree as _;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -252,7 +253,7 @@ impl Output {
         let own = json_in_a_line(&serde_json::to_string(&value).expect("documents are plain data"));
         let common = self.complete(Map::new()).to_string();
         let parse = |text| serde_json::from_str::<BTreeMap<String, &RawValue>>(text).expect("a document is an object");
-        let fields: BTreeMap<_, _> = parse(&common).into_iter().chain(parse(&own)).collect();
+        let fields: BTreeMap<_, _> = parse(&common).into_iter().chain(parse(&own)).collect_tree();
         let write = if self.format == Format::Jsonl { serde_json::to_string } else { serde_json::to_string_pretty };
         self.end_line(&write(&fields).expect("a JSON value has a text"));
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use api::diagnostic::Diagnostic;
 use api::tasks::dead_groups;
 use api::types::{DeadGroup, DeadGroupsQuery, TaskState};
+use protocol::sorting::OrderBy as _;
 use serde_json::json;
 
 use crate::shell::frame::Frame;
@@ -50,7 +51,7 @@ fn merged(parts: Vec<DeadGroup>) -> Vec<DeadGroup> {
         *group = DeadGroup { tasks, ended_ms: group.ended_ms.max(part.ended_ms), ..part };
     }
     let mut groups: Vec<DeadGroup> = groups.into_values().collect();
-    groups.sort_by_key(|group| Reverse(group.tasks.len()));
+    groups.order_by_key(|group| Reverse(group.tasks.len()));
     groups
 }
 

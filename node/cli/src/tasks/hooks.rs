@@ -6,6 +6,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::types::NewTask;
 use clap::builder::NonEmptyStringValueParser;
+use protocol::sorting::CollectTree as _;
 use sdk::handler::exec::{self, Order};
 use sdk::handler::word::Word;
 
@@ -31,7 +32,7 @@ pub(crate) struct HookArgs {
 impl HookArgs {
     /// Returns the task of the hook, if the user has named one.
     pub(crate) fn task(&self) -> Result<Option<NewTask>, Diagnostic> {
-        let needs: BTreeMap<_, _> = self.on_failure_needs.iter().cloned().collect();
+        let needs: BTreeMap<_, _> = self.on_failure_needs.iter().cloned().collect_tree();
         if let Some((label, _)) = self.on_failure_needs.iter().find(|(label, value)| needs[label] != *value) {
             return Err(Diagnostic::new(Code::Usage, format!("--on-failure-needs has two values for `{label}`")));
         }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use cli::access::secret;
 use cli::shell::output::Output;
+use protocol::sorting::OrderBy as _;
 use tempfile::TempDir;
 
 use super::figure::{Figure, median};
@@ -56,7 +57,7 @@ pub(super) async fn measure(
         }
         modes.reverse();
     }
-    modes.sort_by_key(|mode| mode.secret.is_some());
+    modes.order_by_key(|mode| mode.secret.is_some());
     Ok(COMPARED.into_iter().flat_map(|(name, unit)| compare(name, unit, &modes)).collect())
 }
 

@@ -35,6 +35,7 @@ use cli::shell::output::{Output, Paint};
 use cli::shell::signals::Interrupts;
 use faults::{Failover, Fault, Faults, Late};
 use job::{Job, Open};
+use protocol::sorting::CollectTree as _;
 use render::{FRAMES, picture};
 use screen::Screen;
 use serde_json::{Value, json};
@@ -187,7 +188,7 @@ async fn play(
     screen: Screen<'_>,
     ready: Duration,
 ) -> Result<Verdict, Diagnostic> {
-    let faults: BTreeSet<Fault> = args.faults.iter().copied().filter(|fault| *fault != Fault::None).collect();
+    let faults: BTreeSet<Fault> = args.faults.iter().copied().filter(|fault| *fault != Fault::None).collect_tree();
     let cluster = Cluster::new(processes.https()).timeout(job::TIMEOUT).patient();
     let watch = Watch::new((0..processes.len()).map(|index| processes.http(index)).collect());
     let (open, opened) = tokio_watch::channel(Open::default());

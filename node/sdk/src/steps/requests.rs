@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use protocol::TaskId;
+use protocol::sorting::OrderBy as _;
 use protocol::state::{Operation, Query, StepAction, StepPage, StepQuery, StepRecord};
 use serde::Serialize;
 
@@ -34,7 +35,7 @@ impl Client {
             let Some(after) = next else { break };
             query.after = after;
         }
-        steps.sort_by_key(|step| step.number);
+        steps.order_by_key(|step| step.number);
         Ok(steps)
     }
 

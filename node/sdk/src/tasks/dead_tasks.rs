@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use protocol::TaskId;
+use protocol::sorting::CollectTree as _;
 use protocol::state::{Operation, Submitted, TaskDetails, TaskFilter, TaskRange, TaskStage, TaskView};
 
 use crate::client::{Client, ClientInternals as _};
@@ -89,7 +90,8 @@ impl Client {
         tasks: &[TaskId],
         amounts: impl IntoIterator<Item = (impl Into<String>, u64)>,
     ) -> Result<Vec<Submitted>, Error> {
-        let amounts: BTreeMap<String, u64> = amounts.into_iter().map(|(name, amount)| (name.into(), amount)).collect();
+        let amounts: BTreeMap<String, u64> =
+            amounts.into_iter().map(|(name, amount)| (name.into(), amount)).collect_tree();
         self.replay_named(tasks, &Changes { amounts, from_step: None }).await
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::TaskId;
+use protocol::sorting::CollectTree as _;
 use protocol::state::{
     Answer, HeldQuery, HeldVerdict, HistoryEvent, Operation, Query, TaskDetails, TaskFilter, TaskRange, TaskView,
 };
@@ -58,7 +59,7 @@ impl Client {
 pub async fn decide(client: &Client, verdict: HeldVerdict, tasks: &[TaskId]) -> Result<u64, Error> {
     let mut decided = 0;
     for part in tasks.chunks(DECIDED_AT_ONCE) {
-        let mut rest: BTreeSet<TaskId> = part.iter().copied().collect();
+        let mut rest: BTreeSet<TaskId> = part.iter().copied().collect_tree();
         while !rest.is_empty() {
             match client.write(Operation::DecideHeld(verdict, rest.clone())).await? {
                 Answer::Purged { count, next } => {

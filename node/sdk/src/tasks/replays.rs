@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::TaskId;
+use protocol::sorting::CollectTree as _;
 use protocol::state::{PlanView, Submitted, TaskDefinition, TaskDetails, TaskPart, TaskStage};
 
 use super::details;
@@ -76,7 +77,7 @@ async fn oldest_lines_first(client: &Client, tasks: &[TaskId]) -> Result<Vec<Tas
     let origins: Vec<TaskId> = known.iter().filter_map(older).collect();
     let firsts = line_ends(client, &origins, older).await?;
     let first_of = |known: &TaskDetails| older(known).map_or(known.task, |origin| firsts[&origin].task);
-    let order: BTreeSet<_> = known.iter().map(|known| (first_of(known), known.task)).collect();
+    let order: BTreeSet<_> = known.iter().map(|known| (first_of(known), known.task)).collect_tree();
     Ok(order.into_iter().map(|(_, task)| task).collect())
 }
 

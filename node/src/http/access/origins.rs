@@ -18,6 +18,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use protocol::effects::Part;
+use protocol::sorting::OrderBy as _;
 
 use super::{guard, newcomers};
 use crate::cluster::node_access::{NodeAccess, Presence};
@@ -63,7 +64,7 @@ pub(crate) fn addresses(node: &dyn NodeAccess, headers: &HeaderMap) -> impl Iter
     let foreigners = node.foreigners();
     let mut members = node.members();
     // The policy of the page names only the first ones, and `remember` in `api.js` prefers the same.
-    members.sort_by_key(|member| (member.part == Part::Outside, member.presence != Presence::Alive));
+    members.order_by_key(|member| (member.part == Part::Outside, member.presence != Presence::Alive));
     let ours = members.into_iter().filter(move |member| !foreigners.contains_key(&member.node));
     let addresses = ours.filter_map(|member| member.http?.parse::<SocketAddr>().ok());
     addresses.filter(move |address| is_local || !address.ip().is_loopback())

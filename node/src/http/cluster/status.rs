@@ -10,6 +10,7 @@ use api::types::{Counts, Fetching, Master, Members, Schema, Status, Unready, Wai
 use axum::http::HeaderMap;
 use futures_util::StreamExt as _;
 use protocol::effects::Part;
+use protocol::sorting::{CollectTree as _, OrderBy as _};
 use protocol::state::{Answer as StateAnswer, KindPause, Query, Summary, WorkerView};
 use protocol::{ClusterId, ClusterTime, NodeId, replica};
 use sdk::client::{Client, ClientInternals as _};
@@ -190,7 +191,7 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
     } else {
         UsedResources::default()
     };
-    let mut sessions: BTreeMap<NodeId, WorkerView> = sessions.into_iter().map(|view| (view.node, view)).collect();
+    let mut sessions: BTreeMap<NodeId, WorkerView> = sessions.into_iter().map(|view| (view.node, view)).collect_tree();
     let mut list: Vec<types::Member> = Vec::new();
     let foreigners = state.node.foreigners();
     for mut member in state.node.members() {
@@ -217,7 +218,7 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
             failing.for_ms = Some(now.and_then(|now| u64::try_from(now.since(since).as_millis()).ok()));
         }
     }
-    list.sort_by_cached_key(|member| (member.label.clone(), member.node.clone()));
+    list.order_by_key(|member| (member.label.clone(), member.node.clone()));
     Ok(Reply::new(Members { schema: Schema, epoch: Some(status.epoch.0), members: list }))
 }
 

@@ -25,6 +25,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse as _;
 use futures_util::future::{self, BoxFuture};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
+use protocol::sorting::CollectTree as _;
 use protocol::state::{RightId, RightView, TokenHash};
 use protocol::{Fence, Revision};
 use sdk::client::{Client, ClientInternals as _};
@@ -297,7 +298,7 @@ fn one_page(view: Result<RightView, Error>) -> Result<RightView, Diagnostic> {
 
 /// Returns the differences between two states of a right.
 fn changes<'a>(known: &'a Right, right: &'a Right) -> RightChanges<&'a Holder> {
-    let mut left: BTreeMap<u64, &Holder> = known.holders.iter().map(|holder| (holder.fence, holder)).collect();
+    let mut left: BTreeMap<u64, &Holder> = known.holders.iter().map(|holder| (holder.fence, holder)).collect_tree();
     let (mut joined, mut updated) = (Vec::new(), Vec::new());
     for holder in &right.holders {
         match left.remove(&holder.fence) {

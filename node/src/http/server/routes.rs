@@ -22,6 +22,7 @@ use axum::routing::{MethodFilter, on, post};
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
+use protocol::sorting::CollectTree as _;
 use protocol::state::RightKind;
 use serde::Serialize;
 
@@ -67,8 +68,8 @@ impl Routes {
     /// If an endpoint has no handler, or is missing in [`api::routes::all`].
     pub(crate) fn finish(self) -> Router<HttpState> {
         let name = |route: &Route| format!("{} {}", route.method, route.path);
-        let declared: BTreeSet<_> = api::routes::all().map(name).collect();
-        let served: BTreeSet<_> = self.served.iter().map(name).collect();
+        let declared: BTreeSet<_> = api::routes::all().map(name).collect_tree();
+        let served: BTreeSet<_> = self.served.iter().map(name).collect_tree();
         let unmatched: Vec<_> = declared.symmetric_difference(&served).collect();
         assert!(unmatched.is_empty(), "these endpoints lack a handler, or their line in `api::routes`: {unmatched:?}");
         self.router

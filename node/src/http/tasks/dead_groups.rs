@@ -8,6 +8,7 @@ use api::tasks::dead_groups::{self, DeadGroupsQuery};
 use api::types::{self, DeadGroup, DeadGroups, Schema};
 use axum::http::HeaderMap;
 use protocol::TaskId;
+use protocol::sorting::OrderBy as _;
 use protocol::state::{TaskPart, TaskState, TaskView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -74,7 +75,7 @@ impl Groups {
         let named =
             self.0.into_iter().map(|((kind, state, pattern), (group, _))| DeadGroup { kind, state, pattern, ..group });
         let mut groups: Vec<DeadGroup> = named.collect();
-        groups.sort_by_key(|group| Reverse(group.tasks.len()));
+        groups.order_by_key(|group| Reverse(group.tasks.len()));
         groups
     }
 }

@@ -15,6 +15,7 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
+use protocol::sorting::CollectTree as _;
 use protocol::state::{
     KindDefaults, Operation, Options, OutsideAttempts, OutsideView, Program, Query, Resources, Runner, TaskSpec,
     WorkerOffer,
@@ -181,7 +182,7 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
 
 /// Returns the GPUs of the attempts that a worker brings along. The cluster knows only their number.
 fn brought_gpus(held: &[(Grant, Options)], named: Vec<HeldAttempt>) -> Result<BTreeMap<Fence, Vec<String>>, String> {
-    let mut named: BTreeMap<_, _> = named.into_iter().map(|held| (Fence(held.fence), held.gpu_ids)).collect();
+    let mut named: BTreeMap<_, _> = named.into_iter().map(|held| (Fence(held.fence), held.gpu_ids)).collect_tree();
     let mut brought = BTreeMap::<Fence, Vec<String>>::new();
     for (grant, options) in held.iter().filter(|(_, options)| options.resources.gpus > 0) {
         let (ids, count) = (named.remove(&grant.fence).unwrap_or_default(), options.resources.gpus);

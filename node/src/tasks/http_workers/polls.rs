@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::Diagnostic;
 use protocol::Fence;
+use protocol::sorting::CollectTree as _;
 use protocol::state::Delivery;
 use protocol::worker::{Input, Loan, OutsideInput};
 use sdk::handler::task_error::TaskError;
@@ -119,7 +120,7 @@ impl HttpWorkers {
             self.tell(Input::Outside(stay.address, OutsideInput::AllowPrefetch));
         }
         let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
-        let mut loans: BTreeMap<_, _> = poll.waiting.iter().map(|&fence| (fence, Loan::ToAny)).collect();
+        let mut loans: BTreeMap<_, _> = poll.waiting.iter().map(|&fence| (fence, Loan::ToAny)).collect_tree();
         loans.extend(poll.parents.iter().map(|&fence| (fence, Loan::ToChildren)));
         for relayed in attempts.of_mut(worker.address()).filter(|one| one.runs_at(id)) {
             let fence = relayed.fence();

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use protocol::sorting::{CollectTree as _, OrderBy as _};
 use protocol::state::bounds::MAX_KIND;
 use protocol::state::{KindDefaults, Program, Refused, TokenHash, WorkerOffer};
 use protocol::worker::{self, Address, Input, Moved, News, OutsideInput, Share};
@@ -253,7 +254,7 @@ impl HttpWorkers {
         if let Some(label) = labels.keys().find(|label| label.starts_with("tenure.")) {
             return wrong(format!("the label `{}` is reserved for Tenure", label.escape_debug()));
         }
-        let all_labels = self.own_labels.iter().chain(labels.keys()).collect::<BTreeSet<_>>().len();
+        let all_labels = self.own_labels.iter().chain(labels.keys()).collect_tree::<BTreeSet<_>>().len();
         let most = offer.max_labels();
         if !resources.is_empty() && all_labels > most {
             return wrong(format!(
@@ -262,7 +263,7 @@ impl HttpWorkers {
         }
         if !gets_session {
             let known = table.workers.values().flat_map(|worker| &worker.kinds).chain(kinds);
-            if known.collect::<BTreeSet<_>>().len() > self.kinds_max {
+            if known.collect_tree::<BTreeSet<_>>().len() > self.kinds_max {
                 return full(format!("in cluster version 3, a node has HTTP workers for {} kinds", self.kinds_max));
             }
         }
@@ -338,7 +339,7 @@ pub(super) fn shares<'a>(workers: impl Iterator<Item = &'a Worker>) -> Vec<Share
         shares = others;
         shares.push(share);
     }
-    shares.sort_by(|left, right| left.kinds.cmp(&right.kinds));
+    shares.order_by(|left, right| left.kinds.cmp(&right.kinds));
     shares
 }
 

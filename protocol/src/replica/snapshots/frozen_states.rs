@@ -12,13 +12,12 @@
 //! * At most [`STATES_MAX`] states are being read. Each is dropped when it was read to its end, or when its client has
 //!   requested nothing for [`TIMEOUT`].
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use bytes::Bytes;
+use litemap::{Entry, LiteMap};
 
 use crate::client::Denied;
 use crate::durable::SnapMeta;
@@ -34,7 +33,7 @@ pub(in crate::replica) struct FrozenStates {
     /// The requests of this step, each with the number that the client has chosen.
     asked: Vec<(Waiter, u64)>,
     /// The frozen states by this number.
-    held: BTreeMap<u64, Held>,
+    held: LiteMap<u64, Held>,
 }
 
 /// A frozen state.

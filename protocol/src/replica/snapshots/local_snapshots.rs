@@ -12,10 +12,10 @@
 //! * This node begins no snapshot of its own while it receives an image, and installs no image while it writes a
 //!   snapshot.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use litemap::LiteMap;
 
 use crate::durable::SnapMeta;
 use crate::effects::Effects;
@@ -61,7 +61,7 @@ struct Fetch {
     /// The number of chunks that are staged.
     staged: u32,
     /// Chunks that arrived before their turn.
-    early: BTreeMap<u32, Bytes>,
+    early: LiteMap<u32, Bytes>,
     restore: Restore,
     /// The time at which missing chunks are requested again.
     ask_at: Nanos,
@@ -260,7 +260,7 @@ impl Fetch {
             asked: 0,
             taken: 0,
             staged: 0,
-            early: BTreeMap::new(),
+            early: LiteMap::new_vec(),
             restore: Restore::default(),
             ask_at: now,
             silences: 0,

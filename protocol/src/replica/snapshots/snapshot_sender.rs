@@ -13,10 +13,10 @@
 //!
 //! [`Compaction::while_served`]: crate::replica::Compaction::while_served
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use litemap::LiteMap;
 
 use crate::effects::Effects;
 use crate::image::{Message, WANTED_MAX, Work};
@@ -29,16 +29,16 @@ pub(in crate::replica) struct SnapshotSender {
     /// within that time, too.
     timeout: Duration,
     /// The number of chunks that the store is reading for each peer.
-    reading: BTreeMap<NodeId, u32>,
+    reading: LiteMap<NodeId, u32>,
     /// The image of which each peer received a chunk last, and the time.
-    served: BTreeMap<NodeId, (LogId, Nanos)>,
+    served: LiteMap<NodeId, (LogId, Nanos)>,
     /// The previous snapshot, which the store keeps until it is told to drop it.
     former: Option<LogId>,
 }
 
 impl SnapshotSender {
     pub(in crate::replica) fn new(timeout: Duration) -> Self {
-        Self { timeout, reading: BTreeMap::new(), served: BTreeMap::new(), former: None }
+        Self { timeout, reading: LiteMap::new_vec(), served: LiteMap::new_vec(), former: None }
     }
 
     /// Handles a peer's request for a chunk.

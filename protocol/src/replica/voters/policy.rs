@@ -19,6 +19,7 @@ mod choice;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::sorting::OrderBy as _;
 use crate::state::Roster;
 use crate::types::NodeId;
 
@@ -199,7 +200,7 @@ impl Seats {
         let excluded = |node: &NodeId| view.roster.excluded.contains(node);
         let mut leaving: Vec<NodeId> = view.voters.difference(&self.staying).copied().collect();
         // Voters that can still answer keep their seats first.
-        leaving.sort_by_key(|node| (view.lost.contains(node), excluded(node)));
+        leaving.order_by_key(|node| (view.lost.contains(node), excluded(node)));
         for node in leaving {
             // Without a successor, a lost voter keeps its seat, because it may return. So does a barred one, because
             // the quorum may need it. An excluded one leaves.

@@ -15,6 +15,7 @@ use super::mailbox::stamp;
 use super::records::{Actors, Content, Letter, Mailbox, Timer, weight};
 use super::{ActorFailure, ActorId, ActorRetry, ActorState, MessageOrigin, StateChange, TurnEffect, TurnResult, Turns};
 use crate::mutants::{Bug, is_on};
+use crate::sorting::CollectTree as _;
 use crate::state::bounds::{check_size, full};
 use crate::state::{ClusterChange, Refused, SetPurpose, State, Step, Submission, Submitted, TaskSpec};
 use crate::types::MessageId;
@@ -143,7 +144,7 @@ impl Actors {
             return Ok(());
         }
         let firing = self.letters_of(actor).next().and_then(|(_, letter)| letter.timer.as_ref());
-        let mut names: BTreeSet<_> = self.timers_of(actor).map(|(name, _)| name).collect();
+        let mut names: BTreeSet<_> = self.timers_of(actor).map(|(name, _)| name).collect_tree();
         names.retain(|name| Some(*name) != firing);
         for effect in effects {
             match effect {

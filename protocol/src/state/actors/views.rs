@@ -10,6 +10,7 @@ use super::query::*;
 use super::records::{Actors, Content, Letter, Timer};
 use super::{ActorId, NewMessage};
 use crate::mutants::{Bug, is_on};
+use crate::sorting::CollectTree as _;
 use crate::state::bounds::{MAX_PAGE_BYTES, page_len};
 use crate::state::table::Row as _;
 use crate::state::{SetId, SetRange, State};
@@ -42,7 +43,7 @@ impl State {
         let hosted = range.of(sets).map(|(kind, _)| kind);
         // The node of a singleton that does not start is no member between its tries.
         let failing = range.of(&self.actors.failed_starts).map(|(kind, _)| kind);
-        let kinds: BTreeSet<_> = hosted.chain(failing).chain(range.of(counts).map(|(kind, _)| kind)).collect();
+        let kinds: BTreeSet<_> = hosted.chain(failing).chain(range.of(counts).map(|(kind, _)| kind)).collect_tree();
         let view = |kind: &SetId| ActorKindView {
             name: kind.name.clone(),
             hosts: sets.get(kind).map_or(0, |set| set.members.len() as u32),

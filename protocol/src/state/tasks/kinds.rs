@@ -8,6 +8,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
+use crate::sorting::CollectTree as _;
 use crate::state::bounds::page_len;
 use crate::state::{KindPause, Pauses, TaskStage};
 use crate::types::{ClusterTime, TaskId};
@@ -83,7 +84,8 @@ impl Tasks {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let counted = self.kinds.0.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
         let paused = pauses.kinds().filter(|kind| after.is_none_or(|after| &***kind > after));
-        let names: BTreeSet<&Arc<str>> = counted.map(|(kind, _)| kind).take(limit).chain(paused.take(limit)).collect();
+        let names: BTreeSet<&Arc<str>> =
+            counted.map(|(kind, _)| kind).take(limit).chain(paused.take(limit)).collect_tree();
         let view = |kind: &Arc<str>| {
             let LiveCounts { pending, assigned } = self.kinds.0.get(kind).copied().unwrap_or_default();
             KindView { kind: kind.to_string(), pause: pauses.of_kind(kind), pending, assigned }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use api::types::{Kind, KindState, Limit, Member, Part, Presence, Task};
+use protocol::sorting::OrderBy as _;
 
 use super::News;
 use super::snapshot::{RUNNING_MAX, Snapshot};
@@ -139,11 +140,11 @@ impl View {
 
     fn sort(&mut self) {
         let running = &mut self.snapshot.running;
-        running.sort_by_key(|task| task.since_ms);
+        running.order_by_key(|task| task.since_ms);
         match self.order {
             Order::Time => {}
-            Order::Kind => running.sort_by(|one, other| one.kind.cmp(&other.kind)),
-            Order::Node => running.sort_by(|one, other| one.label.cmp(&other.label)),
+            Order::Kind => running.order_by(|one, other| one.kind.cmp(&other.kind)),
+            Order::Node => running.order_by(|one, other| one.label.cmp(&other.label)),
         }
     }
 
@@ -226,9 +227,9 @@ impl View {
     fn nodes(&self, output: &Output) -> Vec<Vec<String>> {
         let mut members = fleet::nodes(&self.snapshot.members);
         if members.len() > fleet::SMALL_MAX {
-            members.sort_by_cached_key(fleet::Row::rank);
+            members.order_by_key(fleet::Row::rank);
         } else {
-            members.sort_by_key(|member| member.item.state == Some(Presence::Alive));
+            members.order_by_key(|member| member.item.state == Some(Presence::Alive));
         }
         let row = |member: &Member| {
             let (paint, symbol) = match member.state {
@@ -255,7 +256,7 @@ impl View {
     fn kinds(&self, output: &Output) -> Vec<Vec<String>> {
         let is_busy = |kind: &&Kind| kind.pending + kind.assigned > 0 || kind.state != KindState::Open;
         let mut kinds: Vec<&Kind> = self.snapshot.kinds.iter().filter(is_busy).collect();
-        kinds.sort_by_key(|kind| Reverse(kind.pending.saturating_add(kind.assigned)));
+        kinds.order_by_key(|kind| Reverse(kind.pending.saturating_add(kind.assigned)));
         let row = |kind: &Kind| {
             let state = kind.state.as_str();
             vec![

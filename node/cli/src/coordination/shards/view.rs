@@ -7,6 +7,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::pages::PageQuery;
 use api::types::{Document, ShardGrant, ShardMember, ShardSet, ShardSetRow};
 use protocol::Revision;
+use protocol::sorting::OrderBy as _;
 use serde_json::json;
 
 use super::member::TURN;
@@ -83,7 +84,7 @@ fn print(set: &Document<ShardSet>, output: &Output) {
 fn rows(set: &ShardSet) -> Vec<Vec<String>> {
     let held = set.members.iter().flat_map(|member| member.grants.iter().map(move |grant| (member, grant)));
     let mut held: Vec<_> = held.collect();
-    held.sort_by_key(|(_, grant)| grant.shard);
+    held.order_by_key(|(_, grant)| grant.shard);
     let waiting = set.members.iter().filter(|member| member.grants.is_empty()).map(|member| row(member, None));
     held.into_iter().map(|(member, grant)| row(member, Some(grant))).chain(waiting).collect()
 }

@@ -7,6 +7,7 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::schedules;
 use api::types::{Delivery, Missed, NewSchedule, NewTask, Overlap, PageQuery, Schedule};
+use protocol::sorting::CollectTree as _;
 use sdk::handler::word::Word;
 use serde_json::json;
 
@@ -174,7 +175,7 @@ impl Args {
         let folder_of =
             |crontab: &'a str| crontab.rsplit_once('/').filter(|_| self.name.is_none()).map(|(folder, _)| folder);
         let is_ours = |crontab: &'a str| names.iter().any(|name| name == crontab || folder_of(crontab) == Some(name));
-        let wanted: BTreeSet<_> = jobs.iter().map(|job| &job.name).collect();
+        let wanted: BTreeSet<_> = jobs.iter().map(|job| &job.name).collect_tree();
         let ours = present.values().filter(|known| known.crontab.as_deref().is_some_and(is_ours));
         ours.map(|known| &known.name).filter(|name| !wanted.contains(name)).collect()
     }

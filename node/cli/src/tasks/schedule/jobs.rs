@@ -11,6 +11,7 @@ use std::os::unix::ffi::OsStringExt as _;
 
 use api::types::{Schedule, base64};
 use nix::unistd::User;
+use protocol::sorting::CollectTree as _;
 use protocol::text::hex;
 use sdk::handler::exec::Order;
 use sdk::handler::word::Word;
@@ -42,7 +43,7 @@ pub(super) fn plan(all: &[Found], scope: &Value) -> Vec<Planned> {
 /// Returns one warning for all jobs that expect mail.
 pub(super) fn mail_note(all: &[Found]) -> Option<String> {
     let values = all.iter().flat_map(|found| &found.crontab.jobs).filter_map(|job| job.variable("MAILTO"));
-    let recipients: BTreeSet<_> = values.map(|to| to.display().to_string()).collect();
+    let recipients: BTreeSet<_> = values.map(|to| to.display().to_string()).collect_tree();
     let to = recipients.into_iter().reduce(|all, to| format!("{all}, {to}"))?;
     Some(format!(
         "no mail goes to {to} without --on-failure; `tenure task logs` has the output, for as long as --keep says"

@@ -6,6 +6,7 @@ use api::tasks::steps;
 use api::text::{counted, truncated};
 use api::types::{Document, Step, StepChildren, StepKind, StepState, StepsQuery, Task};
 use jiff::Timestamp;
+use protocol::sorting::OrderBy as _;
 use protocol::state::bounds::MAX_TASK_STEPS;
 use serde_json::json;
 
@@ -77,7 +78,7 @@ pub(super) async fn read(cluster: &Cluster, task: &str) -> Result<Vec<Document<S
             break;
         }
     }
-    all.sort_by_cached_key(|step: &Document<Step>| place(step));
+    all.order_by_key(|step: &Document<Step>| place(step));
     Ok(all)
 }
 

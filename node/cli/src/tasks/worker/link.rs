@@ -21,6 +21,7 @@ use api::types::{
 };
 use protocol::TaskId;
 use protocol::profile::shortened;
+use protocol::sorting::OrderBy as _;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -252,7 +253,7 @@ impl Link {
         let present = self.node();
         let mut nodes: Vec<&String> = self.cluster.nodes().iter().filter(|node| **node != present).collect();
         let random = RandomState::new();
-        nodes.sort_by_cached_key(|node| random.hash_one(node));
+        nodes.order_by_key(|node| random.hash_one(node));
         for node in nodes.into_iter().chain([&present]) {
             self.place.send_modify(|place| (place.moves, place.is_settled) = (place.moves + 1, false));
             let (asked, moves, (held, last_fence)) = (Instant::now(), self.place.borrow().moves, running.held());

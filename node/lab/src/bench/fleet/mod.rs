@@ -22,6 +22,7 @@ use std::time::Duration;
 use api::diagnostic::Diagnostic;
 use clap::builder::RangedU64ValueParser;
 use cli::shell::output::{Output, ms};
+use protocol::sorting::CollectTree as _;
 
 use self::capacity::Capacity;
 use self::cluster::Fleet;
@@ -116,7 +117,7 @@ pub(super) async fn measure(args: &FleetArgs, length: Duration, output: &Output)
 /// Measures the parts `join` and `faults`, which share the largest cluster.
 async fn joins_and_faults(args: &FleetArgs, secret: &Path, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let (mut joins, mut of_faults) = (Vec::new(), Vec::new());
-    for size in args.sizes.iter().copied().collect::<BTreeSet<usize>>() {
+    for size in args.sizes.iter().copied().collect_tree::<BTreeSet<usize>>() {
         let has_faults = args.wants(Part::Faults) && size == args.largest();
         if !has_faults && !args.wants(Part::Join) {
             continue;

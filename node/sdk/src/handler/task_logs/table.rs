@@ -19,6 +19,7 @@ use actors::store::spare::Shortage;
 use api::parse;
 use bytes::Bytes;
 use protocol::Attempt;
+use protocol::sorting::OrderBy as _;
 
 /// The limits for stored output, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +103,7 @@ impl Table {
             table.push(attempt, start, len);
         }
         for pieces in table.pieces.values_mut() {
-            pieces.make_contiguous().sort_by_key(|piece| piece.start);
+            pieces.make_contiguous().order_by_key(|piece| piece.start);
         }
         table
     }

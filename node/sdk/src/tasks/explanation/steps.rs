@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::parse::duration_text;
 use api::text::{counted, quoted};
 use api::types::{Reason, ReasonCode};
+use protocol::sorting::CollectTree as _;
 use protocol::state::{
     HistoryEvent, HistoryLine, JobCounts, Query, StepKind, StepPage, StepQuery, StepRecord, TaskDetails, TaskStage,
     TaskState,
@@ -206,7 +207,8 @@ pub fn obstacle(step: &str) -> String {
 }
 
 async fn failed_undos(client: &Client, steps: &[StepRecord]) -> Result<Vec<FailedUndo>, Error> {
-    let names: BTreeMap<TaskId, &String> = steps.iter().filter_map(|it| Some((it.failed_undo()?, &it.name))).collect();
+    let names: BTreeMap<TaskId, &String> =
+        steps.iter().filter_map(|it| Some((it.failed_undo()?, &it.name))).collect_tree();
     let known = describe_own(client, &Vec::from_iter(names.keys().copied())).await?;
     let stages = known.into_iter().map(|known| known.map(|known| known.stage));
     Ok(names

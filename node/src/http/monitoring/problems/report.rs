@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::types::{ClusterProblem, ClusterProblems, ProblemCode, Severity};
+use protocol::sorting::OrderBy as _;
 use sdk::error::Error;
 
 /// The problems that were found so far.
@@ -57,7 +58,7 @@ impl Report {
         let mut found = std::mem::take(&mut self.found().list);
         found
             .problems
-            .sort_by_cached_key(|problem| (problem.severity.clone(), problem.code.clone(), problem.subject.clone()));
+            .order_by_key(|problem| (problem.severity.clone(), problem.code.clone(), problem.subject.clone()));
         found.unchecked.sort();
         found
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::TaskId;
+use protocol::sorting::CollectTree as _;
 use protocol::state::{Demand, KindPause, KindView, Need, Query, SkipReason, SkippingSchedule, Survey, WorkerOffer};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -30,7 +31,7 @@ pub(super) async fn stuck(client: &Client, workers: &Workers, report: &Report) -
         resources::missing(client, &workers, report).await?;
     }
 
-    let due: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect();
+    let due: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect_tree();
     let mut page = client.kinds(None, u32::MAX).await?;
     while let Some(last) = page.last() {
         page.iter().filter(|kind| kind.pause == Some(KindPause::Draining)).for_each(|kind| report.add(draining(kind)));

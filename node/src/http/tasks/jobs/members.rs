@@ -8,6 +8,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Name;
 use api::types::{self, JobFailureGroup, JobFailures, JobTasks, JobTasksQuery, Schema, Task, encoded};
 use axum::http::HeaderMap;
+use protocol::sorting::OrderBy as _;
 use protocol::state::{MemberFilter, MemberRange, MemberView, TaskDetails, TaskPart, TaskState};
 use sdk::tasks::details;
 
@@ -100,7 +101,7 @@ impl Groups {
 
     fn largest(self) -> Vec<JobFailureGroup> {
         let mut groups = Vec::from_iter(self.0.into_values());
-        groups.sort_by_key(|group| Reverse(group.count));
+        groups.order_by_key(|group| Reverse(group.count));
         groups.truncate(GROUPS_MAX);
         groups
     }

@@ -12,6 +12,7 @@
 use std::collections::BTreeSet;
 
 use super::{View, is_ready};
+use crate::sorting::CollectTree as _;
 use crate::state::majority_zone;
 use crate::types::NodeId;
 
@@ -55,7 +56,7 @@ fn returned(view: &View<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
 /// Returns the voters after one seat has left a zone with a majority. With two zones, one always has it.
 fn spread(view: &View<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     let (zone, _) = majority(view, view.voters)?;
-    let zones: BTreeSet<&str> = view.voters.iter().chain(spare).filter_map(|node| view.zone(*node)).collect();
+    let zones: BTreeSet<&str> = view.voters.iter().chain(spare).filter_map(|node| view.zone(*node)).collect_tree();
     let new = best(view, view.voters, spare)?;
     if zones.len() < 3 || voters_beside(view, view.voters, new)? >= view.voters.len() / 2 {
         return None;

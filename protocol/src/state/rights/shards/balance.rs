@@ -14,6 +14,7 @@ use std::cmp::Reverse;
 
 use super::{ShardGrant, ShardMember, ShardSet};
 use crate::mutants::{Bug, is_on};
+use crate::sorting::OrderBy as _;
 use crate::state::Step;
 
 impl ShardSet {
@@ -41,7 +42,7 @@ impl ShardSet {
         let staying = || self.members.iter().enumerate().filter(|(_, member)| !member.is_draining);
         let newest = staying().map(|(_, member)| member.version).max();
         let mut eligible: Vec<_> = staying().filter(|(_, member)| Some(member.version) == newest).collect();
-        eligible.sort_by_cached_key(|(_, member)| Reverse(member.kept()));
+        eligible.order_by_key(|(_, member)| Reverse(member.kept()));
         if is_on(Bug::MovesShardsInVain) {
             eligible.reverse();
         }

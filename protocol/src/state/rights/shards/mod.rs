@@ -20,6 +20,7 @@ use imbl::OrdMap;
 pub(in crate::state) use self::revocations::Revocations;
 pub use self::revocations::StuckShards;
 pub use self::types::*;
+use crate::sorting::CollectTree as _;
 use crate::state::bounds::{
     CLAIM_BYTES, MAX_JOINED_SETS, MAX_KIND, MAX_SHARD_MEMBERS, MAX_SHARDS, RIGHT_BYTES, SHARD_BYTES, check_size, full,
 };
@@ -62,7 +63,7 @@ impl Shards {
                 )
             }
             ShardAction::Release(fences) => {
-                let fences: BTreeSet<_> = fences.iter().collect();
+                let fences: BTreeSet<_> = fences.iter().collect_tree();
                 let is_kept = |grant: &ShardGrant| !fences.contains(&grant.fence);
                 self.change(id, *session, step, |member| member.holding.grants.retain(is_kept))
             }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{SetId, SetPurpose, ShardSet, Shards};
+use crate::sorting::CollectTree as _;
 use crate::state::digest::Tag;
 use crate::state::table::Row;
 use crate::types::{ClusterTime, Fence, SessionId};
@@ -51,7 +52,7 @@ impl Shards {
     pub(super) fn note_revocations(&mut self, id: &SetId, set: &ShardSet, now: ClusterTime) {
         let known = self.revocations.remove(id);
         let time = |fence| known.as_ref().and_then(|known| known.0.get(&fence).copied()).unwrap_or(now);
-        let times: BTreeMap<_, _> = set.revoked().map(|fence| (fence, time(fence))).collect();
+        let times: BTreeMap<_, _> = set.revoked().map(|fence| (fence, time(fence))).collect_tree();
         if self.keeps_times && !times.is_empty() {
             self.revocations.insert(id, Revocations(times.into()));
         }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::records::{Job, MEMBER_BYTES, Member, MemberKey, Phase, RESULT_BYTES, Status};
 use super::{JobMembership, JobSetting, JobSettings, JobTask, Jobs, NewJob, SourceLine, require};
 use crate::numbered::Numbered as _;
+use crate::sorting::CollectTree as _;
 use crate::state::bounds::{
     MAX_BATCH, MAX_KEEP, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut,
 };
@@ -179,7 +180,7 @@ impl Tasks {
 
     /// Returns the memory of the queues that these members add, in bytes.
     fn bytes_of_queues(&self, members: &[TaskDefinition]) -> u64 {
-        let needs: BTreeSet<Need> = members.iter().map(Need::of_definition).collect();
+        let needs: BTreeSet<Need> = members.iter().map(Need::of_definition).collect_tree();
         needs.iter().filter(|need| self.waiting.queue(need).is_none()).map(Need::bytes).sum()
     }
 }

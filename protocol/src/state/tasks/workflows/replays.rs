@@ -9,6 +9,7 @@ use super::records::StoredStep;
 use super::serial_runs::schedule_of_run;
 use super::{StepChildren, StepKind, StepOutcome, StepRecord};
 use crate::mutants::{Bug, is_on};
+use crate::sorting::OrderBy as _;
 use crate::state::answer::require;
 use crate::state::compat::PackedOptions;
 use crate::state::tasks::{Record, Tasks};
@@ -89,7 +90,7 @@ impl Tasks {
     /// Returns the steps that the replay of a task takes over, in their order. They all come before `first_step`.
     fn kept_steps(&self, dead: &Record, first_step: Option<&str>) -> Vec<StoredStep> {
         let mut steps: Vec<_> = self.workflows.steps_after(dead.id(), "").map(|it| StoredStep::clone(it)).collect();
-        steps.sort_by_key(|stored| stored.record.position());
+        steps.order_by_key(|stored| stored.record.position());
         let last = steps.iter().rfind(|stored| stored.record.began.is_some()).map(|stored| stored.record.number);
         if let Some(first) = steps.iter().position(|stored| Some(stored.record.name.as_str()) == first_step) {
             // A signal stays if no attempt has come to it.

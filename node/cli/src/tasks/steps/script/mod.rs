@@ -26,6 +26,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::types::{NewTask, Step, StepState};
 use clap::builder::NonEmptyStringValueParser;
+use protocol::sorting::CollectTree as _;
 use protocol::state::bounds::MAX_STEP_VALUE;
 use sdk::handler::exec::{STEP_KEY, StepFiles};
 
@@ -177,7 +178,7 @@ impl Args {
     /// Returns the task of the undo command, if the user has named one.
     async fn undo_task(&self, key: &str, record: &Record<'_>) -> Result<Option<NewTask>, Diagnostic> {
         let Some(script) = &self.undo else { return Ok(None) };
-        let needs: BTreeMap<_, _> = self.undo_needs.iter().cloned().collect();
+        let needs: BTreeMap<_, _> = self.undo_needs.iter().cloned().collect_tree();
         if let Some((label, _)) = self.undo_needs.iter().find(|(label, value)| needs[label] != *value) {
             return Err(Diagnostic::new(Code::Usage, format!("--undo-needs has two values for `{label}`")));
         }
