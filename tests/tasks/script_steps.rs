@@ -85,7 +85,7 @@ fn retries_and_replays_keep_the_failures_that_steps_were_built_on(cluster: &Test
     let (client, id) = (cluster.library(), api::parse::task(&task).expect("it is an id"));
     let replay = cluster.wait(client.replay_tasks(&[id])).expect("it has failed")[0].task;
     let printed = out(&ask(cluster, &["task", "wait", &replay.to_string()]));
-    assert_eq!(printed.replace('\n', " "), "poll fetch card card exit 7 wallet card voucher pack ship");
+    assert_eq!(printed.replace('\n', " "), "poll fetch login fetch card card exit 7 wallet card voucher pack ship");
     let once = "poll poll fetch login fetch card card wallet card voucher";
     assert_eq!(runs.lines().join(" "), format!("{once}{}", " pack ship".repeat(3)));
 }

@@ -106,9 +106,7 @@ impl Run<'_> {
     /// Returns the outcome of an earlier attempt, or else that of the command.
     async fn outcome(&mut self) -> Result<Outcome, Diagnostic> {
         let name = &self.args.name;
-        if let Some(stored) = self.record.finished().await? {
-            return Ok(self.finish(&stored, self.output.try_bytes(&stored.output().unwrap_or_default()).err()));
-        }
+        // A later run of the name may have succeeded, but the script has taken the branch of this failure first.
         if !self.args.rerun
             && let Some(failure) = Failure::find(&self.record, name, &mut self.position).await?
         {
@@ -118,6 +116,9 @@ impl Run<'_> {
                  `tenure step --rerun` keeps no failure"
             ));
             return Ok(Outcome::FailedBefore(failure));
+        }
+        if let Some(stored) = self.record.finished().await? {
+            return Ok(self.finish(&stored, self.output.try_bytes(&stored.output().unwrap_or_default()).err()));
         }
         if let Some(undo) = self.args.undo_task(&self.key, &self.record).await? {
             self.record.add_undo(undo).await?;

@@ -31,7 +31,8 @@ pub(super) struct Process {
 #[derive(Default)]
 pub(super) struct Order {
     running: BTreeMap<String, Run>,
-    failed: BTreeMap<String, Run>,
+    /// In the order of the failures, which `--from-step` relies on.
+    failed: Vec<(String, Run)>,
 }
 
 struct Run {
@@ -42,7 +43,7 @@ struct Run {
 
 impl Order {
     pub(super) fn apply(&mut self, name: &str, event: Event) {
-        self.failed.remove(name);
+        self.failed.retain(|(failed, _)| failed != name);
         match event {
             Event::Began(process) => {
                 let mut beside = BTreeSet::new();
@@ -93,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_failure_counts_until_it_is_stored_or_its_step_succeeds() {
-        assert_eq!(failures(&[("a", began(1)), ("a", Failed), ("b", began(1)), ("b", Failed)], 9, 2), "ab");
+        assert_eq!(failures(&[("b", began(1)), ("b", Failed), ("a", began(1)), ("a", Failed)], 9, 2), "ba");
         assert_eq!(failures(&[("a", began(1)), ("a", Failed), ("a", Kept)], 9, 1), "");
         assert_eq!(failures(&[("a", began(1)), ("a", Failed), ("a", began(1)), ("a", Ended)], 9, 1), "");
     }
