@@ -159,16 +159,27 @@ struct Lines<R> {
     is_after_cr: bool,
     /// True if a byte order mark was skipped since the previous row.
     is_after_mark: bool,
+    /// True after a byte order mark. From there on, the encoding is only for lines that are not UTF-8.
+    has_utf8: bool,
 }
 
 impl<R: Read> Lines<R> {
     fn new(source: R, encoding: Option<&'static Encoding>) -> Result<Self, Diagnostic> {
         let entries = Entries::new(source, false).map_err(unreadable)?;
-        let encoding = encoding.filter(|_| !entries.has_mark);
+        let has_utf8 = entries.has_mark;
+        let encoding = encoding.filter(|encoding| !has_utf8 || encoding.is_ascii_compatible());
         if encoding.is_some_and(|encoding| !encoding.is_ascii_compatible()) {
             return Err(invalid(1, "UTF-16 needs a byte order mark").hint("convert the table to UTF-8 with `iconv`"));
         }
-        Ok(Self { entries, encoding, ahead: VecDeque::new(), number: 0, is_after_cr: false, is_after_mark: false })
+        Ok(Self {
+            entries,
+            encoding,
+            ahead: VecDeque::new(),
+            number: 0,
+            is_after_cr: false,
+            is_after_mark: false,
+            has_utf8,
+        })
     }
 
     /// Reads Excel's first line `sep=;`, if it is there, and returns its separator.
@@ -229,7 +240,7 @@ impl<R: Read> Lines<R> {
         let ends_crlf = self.is_after_cr && text.is_empty() && ending == Some(b'\n');
         self.number += u64::from(!ends_crlf);
         self.is_after_cr = ending == Some(b'\r');
-        self.encoding.take_if(|_| text.starts_with(UTF8_MARK));
+        self.has_utf8 |= text.starts_with(UTF8_MARK);
         let mut text = self.decode(text)?;
         text.push(ending.unwrap_or(b'\n'));
         Ok(Some(Line { number: self.number, text, refusal: None }))
@@ -242,7 +253,8 @@ impl<R: Read> Lines<R> {
         if text.len() > LINE_MAX {
             return Err(invalid(self.number, &format!("it is longer than {LINE_MAX} bytes")));
         }
-        let Some(encoding) = self.encoding else { return Ok(text) };
+        let is_utf8 = self.has_utf8 && str::from_utf8(&text).is_ok();
+        let Some(encoding) = self.encoding.filter(|_| !is_utf8) else { return Ok(text) };
         match encoding.decode_without_bom_handling_and_without_replacement(&text) {
             Some(decoded) => Ok(decoded.into_owned().into_bytes()),
             None => Err(invalid(self.number, &format!("it is not {}", encoding.name())).hint("check --encoding")),

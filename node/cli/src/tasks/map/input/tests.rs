@@ -94,7 +94,10 @@ fn joined_files_give_the_rows_of_each() {
         assert_eq!(commands(&wide), expected, "{files:?}");
     }
     assert_eq!(read("-- echo", "a\n\u{feff}b\n".as_bytes()), ["1 echo a", "2 echo b"]);
-    assert_eq!(read("--csv --encoding latin-1 -- echo", b"\xe9\n\xef\xbb\xbf\xc3\xa9"), ["1 echo é", "2 echo é"]);
+    assert_eq!(
+        read("--csv --encoding latin-1 -- echo", b"\xe9\n\xef\xbb\xbf\xc3\xa9\n\xe9"),
+        ["1 echo é", "2 echo é", "3 echo é"]
+    );
 }
 
 #[test]
