@@ -65,7 +65,7 @@ pub struct TaskCx {
 #[derive(Debug, Default)]
 struct Shared {
     effects: Effects,
-    /// The once key of the task whose steps a replay has taken over.
+    /// The beginning of the keys of the steps, if the task is a replay or has the once key of undone work.
     resumed_key: Option<String>,
     journal: OnceLock<Box<Journal>>,
     /// Cancelled when the processes of the attempt have freed its resources.

@@ -86,6 +86,9 @@ impl TaskCx {
     /// map or a `HashSet` inside an input. Other inputs pause the task, so take them from the input of the task or from
     /// earlier steps.
     ///
+    /// The [once key](Self::once_key) of a child includes its position and its input as JSON. So give children that
+    /// charge or send in a fixed order, or a replay of this task repeats their work under new keys.
+    ///
     /// # Errors
     ///
     /// Only in a spawned task. A child without a result is no error of the step: see [`ChildError`].

@@ -29,10 +29,10 @@ impl<'a> Commands<'a> {
         Self { client, room: LOADED_MAX }
     }
 
-    /// Puts the files of a child into its result, if it is a command.
+    /// Puts the files of a child into its result, if it is a command that has succeeded.
     pub(super) async fn complete(&mut self, child: &mut TaskView) -> Result<(), Error> {
         if child.kind == exec::KIND
-            && let TaskState::Done { output, .. } | TaskState::Failed { output, .. } = &mut child.state
+            && let TaskState::Done { output, .. } = &mut child.state
             && let Some(cut) = Cut::parse(output)
         {
             *output = self.whole(child.id, output, cut).await?;
