@@ -24,6 +24,12 @@ pub(in crate::state) fn overlap_key(schedule: &str) -> String {
     format!("{schedule}{OVERLAP}")
 }
 
+/// Returns true for a key that the command line or the Python package has drawn, so that it can repeat its request.
+pub(in crate::state) fn is_drawn_key(key: &str, kind: &str) -> bool {
+    let number = key.strip_prefix(kind).and_then(|rest| rest.strip_prefix('#'));
+    number.is_some_and(|number| number.len() == 32 && number.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
 /// The part of a once key between the kind and the id of the dead task.
 pub(in crate::state) const REPLAY: &str = "/replay/";
 

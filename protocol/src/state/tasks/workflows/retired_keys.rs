@@ -21,6 +21,7 @@ use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::state::compat::PackedOptions;
 use crate::state::digest::Tag;
 use crate::state::table::{Row, Table};
+use crate::state::tasks::definition::once_keys::is_drawn_key;
 use crate::state::tasks::{Record, Tasks};
 use crate::state::{Options, TaskSpec, TaskStage};
 use crate::types::{ClusterTime, TaskId};
@@ -90,8 +91,9 @@ impl Tasks {
         let (Resumed { task: line, once_key: Some(key) }, options) = (Resumed::of(root), root.options()) else {
             return;
         };
-        // The keys of replays and of the runs of schedules never come again.
-        if line == root.id() && (options.replay_of.is_some() || options.schedule.is_some()) {
+        // These keys never come again.
+        let is_made = line == root.id() && (options.replay_of.is_some() || options.schedule.is_some());
+        if is_made || is_drawn_key(&key, &root.spec().kind) {
             return;
         }
         let stage = root.state().stage();

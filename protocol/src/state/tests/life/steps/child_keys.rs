@@ -107,6 +107,14 @@ fn a_once_key_that_comes_again_renews_the_keys_of_undone_work_until_it_is_forgot
 }
 
 #[test]
+fn a_key_that_a_client_has_drawn_is_not_retired() {
+    let mut world = limited();
+    let root = world.submit(TaskSpec { once_key: Some(format!("a#{:032x}", 7)), ..task() });
+    world.keys_of_tree(root, &[0]);
+    assert!(!format!("{:?}", world.state.tasks).contains("RetiredKey {"));
+}
+
+#[test]
 fn a_key_follows_from_the_parent_the_step_and_the_work_but_from_no_id() {
     let key = |earlier_tasks: u8, [order, name, kind, input]: [&'static str; 4]| {
         let mut world = limited();
