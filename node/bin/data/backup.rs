@@ -51,7 +51,7 @@ pub(crate) enum Verb {
     /// Make a new cluster from a backup, when the old one is lost
     ///
     /// Creates the data folder of its first node. Clients lose their sessions, and their locks are free when the time
-    /// to live has passed. Old data folders do not fit the new cluster. Waiting tasks that run at most once are held: see
+    /// to live has passed. Old data folders do not fit the new cluster. At-most-once tasks and undo tasks are held: see
     /// `tenure task held`.
     Restore(Restore),
 }
