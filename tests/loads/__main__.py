@@ -13,6 +13,7 @@ import busy_machine
 import children
 import group
 import history
+import instructions
 import job_faults
 import job_results
 import large_job
@@ -32,6 +33,7 @@ LOADS = {
     "quiet-watches": quiet_watches,
     "group": group,
     "history": history,
+    "instructions": instructions,
     "large-output": large_output,
     "map": map_job,
     "job-faults": job_faults,
