@@ -1,5 +1,6 @@
 //! A test of steps at the command line: `tenure step` in real scripts, and the verbs that show and wake tasks.
 
+use std::path::Path;
 use std::process::Stdio;
 
 use api::client::Cluster;
@@ -13,7 +14,7 @@ use crate::support::{BINARY, Running, TIMEOUT, TestCluster, command, shell};
 fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
     let cluster = TestCluster::of_any_size();
     a_script_that_is_killed_repeats_no_stored_step(&cluster);
-    retries_and_replays_keep_the_failures_that_steps_were_built_on(&cluster);
+    retries_and_replays_repeat_all_failed_steps_but_those_that_are_kept(&cluster);
     an_operator_is_told_of_a_kept_failure_and_runs_its_step_again(&cluster);
     the_step_of_an_outside_worker_is_undone(&cluster);
     an_undo_command_has_the_variables_of_its_task_and_fails_at_others(&cluster);
@@ -34,8 +35,8 @@ fetched=$(echo in | "$TENURE" step fetch -- sh -c '
     cat; printf "\377"')
 "$TENURE" step flaky -- sh -c 'exit 7' || { [ $? = 7 ] && "$TENURE" step flaky -- true; } || exit 10
 "$TENURE" step flaky -- true && exit 11
-"$TENURE" step outer --rerun -- "$TENURE" step inner -- true && exit 12
-"$TENURE" step stopped --rerun -- sh -c 'trap "exit 0" TERM; kill $PPID; while :; do sleep 0.05; done' && exit 13
+"$TENURE" step outer -- "$TENURE" step inner -- true && exit 12
+"$TENURE" step stopped -- sh -c 'trap "exit 0" TERM; kill $PPID; while :; do sleep 0.05; done' && exit 13
 "$TENURE" step large -- sh -c 'echo large >> "$RUNS"; head -c 300000 /dev/zero' > /dev/null && exit 14
 "$TENURE" step unread -- sh -c 'echo unread >> "$RUNS"; seq 40000' | head -n 1
 "$TENURE" step load -- sh -c 'echo load >> "$RUNS"; [ "${TENURE_ATTEMPT#*#}" != 1 ] || kill -s KILL -- -$SCRIPT'
@@ -66,36 +67,50 @@ fn a_script_that_is_killed_repeats_no_stored_step(cluster: &TestCluster) {
     }
 }
 
-/// A script without `set -e` that needs three attempts. The command of `step NAME N` succeeds from its run N on.
-const FALLBACKS: &str = r#"
-step() { "$TENURE" step $1 -- sh -c 'echo $0 | tee -a "$RUNS"; [ $(grep -cx $0 "$RUNS") -ge $1 ] || exit 7' "$@"; }
-until step poll 2; do :; done
-step fetch 2 || { step login 1; step fetch 2; }
-step card 4 || step card 4 || { echo "exit $?"; step wallet 1; }
-step card 4 || step voucher 1
-step pack 3
-step ship 3
-"#;
+/// Returns a script in which the command of `step NAME N [FLAG]` succeeds from its run N on.
+fn with_flaky_steps(runs: &Path, script: &str) -> NewTask {
+    let flaky = r#"echo $0 | tee -a "$RUNS"; [ $(grep -cx $0 "$RUNS") -ge $1 ] || exit 7"#;
+    let step = format!("step() {{ '{BINARY}' step $1 $3 -- sh -c '{flaky}' $1 $2; }}");
+    shell(&format!("export TENURE='{BINARY}' RUNS='{}'; {step}; {script}", runs.display()))
+}
 
-fn retries_and_replays_keep_the_failures_that_steps_were_built_on(cluster: &TestCluster) {
-    let runs = cluster.ledger("fallbacks");
-    let script = format!("export TENURE='{BINARY}' RUNS='{}'{FALLBACKS}", runs.path().display());
-    let task = cluster.submit(NewTask { retries: Some(1), ..shell(&script) });
-    assert_eq!(cluster.ended(&task).state, TaskState::Failed);
-    let (client, id) = (cluster.library(), api::parse::task(&task).expect("it is an id"));
-    let replay = cluster.wait(client.replay_tasks(&[id])).expect("it has failed")[0].task;
-    let printed = out(&ask(cluster, &["task", "wait", &replay.to_string()]));
-    assert_eq!(printed.replace('\n', " "), "poll fetch login fetch card card exit 7 wallet card voucher pack ship");
-    let once = "poll poll fetch login fetch card card wallet card voucher";
-    assert_eq!(runs.lines().join(" "), format!("{once}{}", " pack ship".repeat(3)));
+/// Scripts, the commands that they run in two attempts and a replay, and the output of that replay.
+const FALLBACKS: [(&str, &str, &str); 6] = [
+    ("step a 3 || rc=1; step b 1; exit $rc", "a b a a", "a b"),
+    ("step card 2 --keep-failure", "card card", "card"),
+    ("step card 2 --keep-failure || { echo $?; step wallet 3; }", "card wallet wallet wallet", "card 7 wallet"),
+    ("step card 2 --keep-failure || step wallet 2 --keep-failure", "card wallet wallet", "card wallet"),
+    // The script dies during `wallet`.
+    (
+        r#"step card 2 --keep-failure || "$TENURE" step wallet -- sh -c '
+            echo wallet >> "$RUNS"; [ $(grep -cx wallet "$RUNS") = 3 ] || kill -s KILL -- -$0' $$"#,
+        "card wallet wallet wallet",
+        "card",
+    ),
+    // The first run of `large` prints more than a step keeps.
+    (
+        r#""$TENURE" step large -- sh -c 'grep -qs large "$RUNS" || seq 90000; echo large >> "$RUNS"' > /dev/null
+            rc=$?; step b 1; exit $rc"#,
+        "large b large",
+        "b",
+    ),
+];
+
+fn retries_and_replays_repeat_all_failed_steps_but_those_that_are_kept(cluster: &TestCluster) {
+    for (number, (script, commands, printed)) in FALLBACKS.into_iter().enumerate() {
+        let runs = cluster.ledger(&format!("fallbacks-{number}"));
+        let task = cluster.submit(NewTask { retries: Some(1), ..with_flaky_steps(runs.path(), script) });
+        assert_eq!(cluster.ended(&task).state, TaskState::Failed, "{script}");
+        let replay = out(&ask(cluster, &["task", "replay", &task, "-o", "name"]));
+        assert_eq!(out(&ask(cluster, &["task", "wait", &replay])).replace('\n', " "), printed, "{script}");
+        assert_eq!(runs.lines().join(" "), commands, "{script}");
+    }
 }
 
 fn an_operator_is_told_of_a_kept_failure_and_runs_its_step_again(cluster: &TestCluster) {
     let runs = cluster.ledger("alerts");
-    let function = FALLBACKS.lines().nth(1).expect("it comes first");
-    let variables = format!("export TENURE='{BINARY}' RUNS='{}'", runs.path().display());
-    let script = format!("{variables}; {function}; step dump 2 || {{ step alert 1; exit 1; }}");
-    let task = cluster.submit(NewTask { retries: Some(0), ..shell(&script) });
+    let script = "step dump 2 --keep-failure || { step alert 1; exit 1; }";
+    let task = cluster.submit(NewTask { retries: Some(0), ..with_flaky_steps(runs.path(), script) });
     assert_eq!(cluster.ended(&task).state, TaskState::Failed);
     let kept = ask(cluster, &["task", "replay", &task, "-o", "name"]);
     assert!(err(&kept).contains("keeps the failure of `dump`"), "{}", err(&kept));

@@ -115,12 +115,9 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnostic> {
     let (amounts, mut has_old_replays) = (args.resources.amounts()?, false);
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    if let (Some(name), [task]) = (&mut args.from_step, &args.chosen.tasks[..]) {
-        *name = steps::replays::stored_name(&cluster, *task, name).await;
-    }
     let mut first_replays = Vec::new();
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
     for mut request in args.chosen.requests() {

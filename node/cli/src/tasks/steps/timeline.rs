@@ -66,11 +66,19 @@ pub(super) fn progress(children: &StepChildren) -> String {
     parts.join(", ")
 }
 
+async fn read(cluster: &Cluster, task: &str) -> Result<Vec<Document<Step>>, Diagnostic> {
+    read_pages(cluster, task, None).await
+}
+
+pub(super) async fn read_without_values(cluster: &Cluster, task: &str) -> Result<Vec<Document<Step>>, Diagnostic> {
+    read_pages(cluster, task, Some(false)).await
+}
+
 /// Reads all steps of a task. The node sorts them by name, so none can be printed before the last page.
-pub(super) async fn read(cluster: &Cluster, task: &str) -> Result<Vec<Document<Step>>, Diagnostic> {
+async fn read_pages(cluster: &Cluster, task: &str, values: Option<bool>) -> Result<Vec<Document<Step>>, Diagnostic> {
     let (mut all, mut after) = (Vec::new(), None);
     for _ in 0..MAX_TASK_STEPS {
-        let query = StepsQuery { after, ..StepsQuery::default() };
+        let query = StepsQuery { after, values, ..StepsQuery::default() };
         let page = cluster.call(steps::LIST.rows(), task, &query).await?;
         all.extend(page.steps);
         after = page.next;

@@ -64,13 +64,6 @@ impl StepFiles {
         self.folder.path().join(spare::EFFECTS)
     }
 
-    /// Returns the folder that the steps of the attempt share.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn shared_folder(&self) -> PathBuf {
-        self.intact.as_deref().and_then(Path::parent).unwrap_or(self.folder.path()).join(MARKERS)
-    }
-
     /// Reads the effects that the command has written.
     ///
     /// # Errors

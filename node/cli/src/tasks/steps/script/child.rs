@@ -22,8 +22,10 @@ use crate::shell::signals::Interrupts;
 /// The end of a command.
 pub(super) enum End {
     Succeeded(Printed),
-    /// It has failed, could not be started, or was told to stop.
+    /// It has failed, or could not be started.
     Failed(Exit, Printed),
+    /// It was told to stop.
+    Stopped(Exit),
 }
 
 /// The stdout of a command.
@@ -55,10 +57,8 @@ pub(super) async fn run(
         Ok(child) => child,
         Err(error) => {
             output.warning(&format!("cannot start `{}`: {error}", program.display()));
-            return Ok(End::Failed(
-                Exit(if error.kind() == ErrorKind::NotFound { 127 } else { 126 }),
-                Printed::default(),
-            ));
+            let exit = Exit(if error.kind() == ErrorKind::NotFound { 127 } else { 126 });
+            return Ok(End::Failed(exit, Printed::default()));
         }
     };
     let printer = output.clone();
@@ -66,15 +66,15 @@ pub(super) async fn run(
     let mut relayed = tokio::task::spawn_blocking(move || relay(reader, |bytes| printer.try_bytes(bytes)));
     let (exit, interrupt) = wait(&mut child, interrupts).await?;
     if let Some(interrupt) = interrupt {
-        let printed = timeout(LAST_OUTPUT, relayed).await.ok().and_then(|joined| joined.ok()?.ok());
+        let _ = timeout(LAST_OUTPUT, relayed).await;
         // Many programs exit with 0 when they were asked to end.
-        return Ok(End::Failed(if exit == Exit::OK { interrupt } else { exit }, printed.unwrap_or_default()));
+        return Ok(End::Stopped(if exit == Exit::OK { interrupt } else { exit }));
     }
     let mut is_noted = false;
     loop {
         tokio::select! {
             biased;
-            interrupt = interrupts.next() => return Ok(End::Failed(interrupt, Printed::default())),
+            interrupt = interrupts.next() => return Ok(End::Stopped(interrupt)),
             printed = &mut relayed => {
                 let printed = printed.map_err(io::Error::other)??;
                 return Ok(if exit == Exit::OK { End::Succeeded(printed) } else { End::Failed(exit, printed) });

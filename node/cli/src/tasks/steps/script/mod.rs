@@ -3,18 +3,16 @@
 //! # Invariants
 //!
 //! * The command does not run if its step is stored, or if its undo command could not be recorded.
-//! * A command that fails, or that was told to stop, stores nothing. A step that is built on the failure stores it before
-//!   its own value. So no later attempt finds that value and takes another branch.
+//! * A command that was told to stop stores nothing. Neither does one that fails, except with `--keep-failure`.
+//! * After a kept failure, the cluster learns of a step before its command runs. So a replay takes the same branch.
 //! * A command that has succeeded is stored, also if its reader has gone. If the cluster cannot keep its stdout or its
 //!   effects, the step is stored as failed. So it does not run again, and no attempt goes on with a part of its value.
 
 mod child;
 mod failure;
-mod order;
 mod probe;
 mod record;
 mod scope;
-mod trail;
 mod undo;
 
 use std::collections::BTreeMap;
@@ -31,12 +29,9 @@ use protocol::state::bounds::MAX_STEP_VALUE;
 use sdk::handler::exec::{STEP_KEY, StepFiles};
 
 use self::child::{End, Printed};
-pub(super) use self::failure::failed_step;
-use self::failure::{Failure, Position};
-use self::order::Event;
+use self::failure::Failure;
 use self::record::{Record, Success};
 use self::scope::Scope;
-use self::trail::Trail;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
@@ -54,7 +49,10 @@ pub struct Args {
     /// Run that command only on nodes with this label; repeat the flag for further labels
     #[arg(long, requires = "undo", value_parser = parse::label, value_name = "KEY=VALUE")]
     undo_needs: Vec<(String, String)>,
-    /// If the command fails, run it again in the next attempt, even if later steps have succeeded
+    /// If the command fails, store its exit code and stdout, so that later attempts get the same failure
+    #[arg(long)]
+    keep_failure: bool,
+    /// If the command fails, run it again in the next attempt; this is the default, and overrides --keep-failure
     #[arg(long)]
     rerun: bool,
     /// The command
@@ -65,117 +63,79 @@ pub struct Args {
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // Not left to the parser of arguments, whose last line names no cause.
     super::parse_name(&args.name).map_err(|why| Diagnostic::new(Code::Usage, why))?;
-    let scope = Scope::read(|name| std::env::var(name).ok())?;
-    let unwritten = |error| Diagnostic::new(Code::Internal, format!("cannot write the files of the step: {error}"));
-    let files = StepFiles::claim(&args.name).map_err(unwritten)?.ok_or_else(|| record::used_twice(&args.name))?;
+    let (scope, output) = (Scope::read(|name| std::env::var(name).ok())?, &frame.output);
+    let claimed = StepFiles::claim(&args.name)
+        .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot create the files of the step: {error}")))?;
+    let files = claimed.ok_or_else(|| record::used_twice(&args.name))?;
     let record = Record::new(&scope, &args.name, frame)?;
-    let trail = Trail::begin(files.shared_folder(), &args.name).map_err(unwritten)?;
-    let position = Position::after(trail.last_failure(&args.name));
-    let mut run =
-        Run { args: &args, key: scope.key(&args.name), output: &frame.output, files, record, trail, position };
-    let outcome = run.outcome().await;
-    if let Err(error) = run.note_end(&outcome) {
-        frame.output.warning(&unwritten(error).message);
+    if let Some(stored) = record.finished().await? {
+        files.finish();
+        let stdout = stored.output().or_else(|| Failure::of(&stored)?.stdout());
+        let write_error = output.try_bytes(&stdout.unwrap_or_default()).err();
+        return args.exit_of(&stored, write_error, &record, output).await;
     }
-    match outcome? {
-        Outcome::Stored(result) => result,
-        Outcome::Failed(failure) | Outcome::FailedBefore(failure) => Ok(Exit(failure.exit_code)),
+    let key = scope.key(&args.name);
+    if let Some(undo) = args.undo_task(&key, &record).await? {
+        record.add_undo(undo).await?;
+    } else if record.follows_failure().await? {
+        record.blame().await?;
     }
-}
-
-/// One run of `tenure step`.
-struct Run<'a> {
-    args: &'a Args,
-    key: String,
-    output: &'a Output,
-    files: StepFiles,
-    record: Record<'a>,
-    trail: Trail,
-    position: Position,
-}
-
-enum Outcome {
-    /// The step is stored, by this run or by an earlier attempt.
-    Stored(Result<Exit, Diagnostic>),
-    Failed(Failure),
-    /// An earlier attempt has stored the failure of this run.
-    FailedBefore(Failure),
-}
-
-impl Run<'_> {
-    /// Returns the outcome of an earlier attempt, or else that of the command.
-    async fn outcome(&mut self) -> Result<Outcome, Diagnostic> {
-        let name = &self.args.name;
-        // A later run of the name may have succeeded, but the script has taken the branch of this failure first.
-        if !self.args.rerun
-            && let Some(failure) = Failure::find(&self.record, name, &mut self.position).await?
-        {
-            let _ = self.output.try_bytes(&failure.stdout());
-            self.output.note(format!(
-                "step `{name}` fails as in an earlier attempt, because later steps have followed; \
-                 `tenure step --rerun` keeps no failure"
-            ));
-            return Ok(Outcome::FailedBefore(failure));
+    let variables = [(STEP_KEY, OsString::from(key)), ("TENURE_EFFECTS", files.effects_path().into_os_string())];
+    let (mut interrupts, begin) = (Interrupts::listen(), Instant::now());
+    let end = child::run(&args.command, &variables, &mut interrupts, output).await;
+    let end = end.map_err(|error| Diagnostic::new(Code::Internal, format!("cannot run the step: {error}")))?;
+    let took = begin.elapsed();
+    let (stored, write_error) = match end {
+        End::Succeeded(printed) => {
+            let store = record.store(success(&printed, &files)?, took);
+            (with_grace(store, interrupts.next()).await, printed.write_error)
         }
-        if let Some(stored) = self.record.finished().await? {
-            return Ok(self.finish(&stored, self.output.try_bytes(&stored.output().unwrap_or_default()).err()));
-        }
-        if let Some(undo) = self.args.undo_task(&self.key, &self.record).await? {
-            self.record.add_undo(undo).await?;
-        }
-        self.run_command().await
-    }
-
-    async fn run_command(&self) -> Result<Outcome, Diagnostic> {
-        let variables = [(STEP_KEY, OsString::from(&self.key)), ("TENURE_EFFECTS", self.files.effects_path().into())];
-        let (mut interrupts, begin) = (Interrupts::listen(), Instant::now());
-        let end = child::run(&self.args.command, &variables, &mut interrupts, self.output).await;
-        let end = end.map_err(|error| Diagnostic::new(Code::Internal, format!("cannot run the step: {error}")))?;
-        let (exit, printed) = match end {
-            End::Failed(exit, printed) => (exit, printed),
-            End::Succeeded(printed) => {
-                let store = self.store(success(&printed, &self.files)?, begin.elapsed());
-                match with_grace(store, interrupts.next()).await {
-                    Ok(stored) => return Ok(self.finish(&stored?, printed.write_error)),
-                    Err(exit) => (exit, printed),
-                }
+        End::Failed(exit, printed) if args.keeps_failure() => {
+            // The end of the attempt may be the cause, and the next one must not take that for the outcome.
+            if tokio::time::timeout(SIGNAL_LAG, interrupts.next()).await.is_ok() {
+                return Ok(exit);
             }
-        };
-        Ok(Outcome::Failed(Failure::new(self.position, exit, printed.whole().unwrap_or_default())))
-    }
-
-    /// Stores the failures that the step is built on, and then the step.
-    async fn store(&self, success: Success<'_>, took: Duration) -> Result<Step, Diagnostic> {
-        for (name, failure) in &self.trail.built_on {
-            failure.store(&self.record, name).await?;
-            // Without this note, the next step only repeats the request.
-            let _ = self.trail.note(name, Event::Kept);
+            let failure = Failure::new(exit, printed.whole());
+            (with_grace(record.store_failure(&failure, took), interrupts.next()).await, None)
         }
-        self.record.store(success, took).await
-    }
-
-    fn finish(&self, stored: &Step, write_error: Option<io::Error>) -> Outcome {
-        self.files.finish();
-        Outcome::Stored(
-            check_done(stored).map(|()| write_error.map_or(Exit::OK, |error| self.output.unwritten(&error))),
-        )
-    }
-
-    /// Tells the later steps of the attempt how this run has ended. To the script, an error is a failure like any other.
-    fn note_end(&self, outcome: &Result<Outcome, Diagnostic>) -> io::Result<()> {
-        let name = &self.args.name;
-        let (failure, event) = match outcome {
-            Ok(Outcome::Failed(failure)) if !self.args.rerun => (failure, Event::Failed),
-            Err(error) if !self.args.rerun => (&Failure::new(self.position, error.code.into(), &[]), Event::Failed),
-            Ok(Outcome::FailedBefore(failure)) => (failure, Event::Ended),
-            _ => return self.trail.note(name, Event::Ended),
-        };
-        self.trail.set_last_failure(name, failure)?;
-        self.trail.note(name, event)
-    }
+        End::Failed(exit, _) | End::Stopped(exit) => return Ok(exit),
+    };
+    let stored = match stored {
+        Ok(stored) => stored?,
+        Err(exit) => return Ok(exit),
+    };
+    files.finish();
+    args.exit_of(&stored, write_error, &record, output).await
 }
 
 impl Args {
+    fn keeps_failure(&self) -> bool {
+        self.keep_failure && !self.rerun
+    }
+
+    /// Returns the exit code of a stored step, which is the same in each attempt.
+    async fn exit_of(
+        &self,
+        step: &Step,
+        write_error: Option<io::Error>,
+        record: &Record<'_>,
+        output: &Output,
+    ) -> Result<Exit, Diagnostic> {
+        if step.state == StepState::Done {
+            return Ok(write_error.map_or(Exit::OK, |error| output.unwritten(&error)));
+        }
+        let why = format!("step `{}` has failed for good: {}", step.name, step.error.as_deref().unwrap_or_default());
+        if !self.keeps_failure() {
+            record.blame().await?;
+            return Err(Diagnostic::new(Code::TaskFailed, why)
+                .hint("no attempt runs this step again; a replay of the task does"));
+        }
+        let Some(failure) = Failure::of(step) else { return Err(Diagnostic::new(Code::TaskFailed, why)) };
+        let loss = if failure.stdout().is_none() { "; its stdout is too long to keep" } else { "" };
+        output.note(why + loss);
+        Ok(Exit(failure.exit_code))
+    }
+
     /// Returns the task of the undo command, if the user has named one.
     async fn undo_task(&self, key: &str, record: &Record<'_>) -> Result<Option<NewTask>, Diagnostic> {
         let Some(script) = &self.undo else { return Ok(None) };
@@ -221,16 +181,6 @@ fn success<'a>(printed: &'a Printed, files: &StepFiles) -> Result<Success<'a>, D
             MAX_STEP_VALUE / 1024
         )),
     })
-}
-
-/// Returns the error of a step that is stored as failed.
-fn check_done(step: &Step) -> Result<(), Diagnostic> {
-    if step.state == StepState::Done {
-        return Ok(());
-    }
-    let why = format!("step `{}` has failed for good: {}", step.name, step.error.as_deref().unwrap_or_default());
-    Err(Diagnostic::new(Code::TaskFailed, why)
-        .hint("no attempt runs this step again; a replay of the task does, unless later steps have followed"))
 }
 
 /// Time by which a command may see a signal before this process does. It may then exit with 0 and half of its value.

@@ -3,15 +3,19 @@
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
-use api::compat::{is_cluster_full, is_too_early, is_unknown_path};
+use api::compat::{is_cluster_full, is_too_early, is_unknown_field, is_unknown_path};
 use api::diagnostic::{Code, Diagnostic};
-use api::tasks::steps::{LIST, STORE, UNDO};
+use api::tasks::steps::{BLAME, LIST, STORE, UNDO};
 use api::tasks::{description, task};
-use api::types::{NewStepUndo, NewTask, Step, StepKind, StepState, StepsQuery, StoreStep, TaskQuery, decoded, millis};
+use api::types::{
+    BlameStep, NewStepUndo, NewTask, Step, StepKind, StepState, StepsQuery, StoreStep, TaskQuery, decoded, millis,
+};
+use protocol::state::bounds::MAX_TASK_STEPS;
 use sdk::handler::exec::{KIND, Order};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::failure::Failure;
 use super::scope::Scope;
 use super::undo::Declared;
 use crate::shell::frame::Frame;
@@ -40,7 +44,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns any step of the task, if an attempt has reached it.
-    pub(super) async fn read(&self, name: &str) -> Result<Option<Step>, Diagnostic> {
+    async fn read(&self, name: &str) -> Result<Option<Step>, Diagnostic> {
         let query = StepsQuery { name: Some(name.to_owned()), ..StepsQuery::default() };
         let page = self.ask(Some(BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await;
         // An early signal or skip with this name gives way to the step.
@@ -58,6 +62,36 @@ impl<'a> Record<'a> {
             StepState::Pending => Ok(None),
             _ if self.scope.number == Some(step.attempt) => Err(used_twice(self.name)),
             _ => Ok(Some(step)),
+        }
+    }
+
+    /// Returns true if the task has a kept failure. Only the cluster knows, because steps may share no folder.
+    pub(super) async fn follows_failure(&self) -> Result<bool, Diagnostic> {
+        let mut query = StepsQuery { values: Some(false), ..StepsQuery::default() };
+        for _ in 0..MAX_TASK_STEPS {
+            let page = self.ask(Some(BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await?;
+            for failed in page.steps.iter().filter(|step| step.state == StepState::Failed) {
+                if self.read(&failed.name).await?.as_ref().and_then(Failure::of).is_some() {
+                    return Ok(true);
+                }
+            }
+            let Some(next) = page.next else { break };
+            query.after = Some(next);
+        }
+        Ok(false)
+    }
+
+    /// Names this step as one that a replay runs again if the attempt fails now (W9 in `docs/internals/rules.md`).
+    pub(super) async fn blame(&self) -> Result<(), Diagnostic> {
+        let mut blame = BlameStep::default();
+        (blame.fence, blame.name) = (self.scope.fence, self.name.to_owned());
+        let request = BLAME.request(&self.scope.task, &blame);
+        let limit = self.frame.timeout.or(Some(BEFORE_COMMAND));
+        match reconnecting(limit, &self.frame.output, || self.cluster.fetch(request.clone())).await {
+            // The replays of an older cluster run all failed steps again.
+            Err(error) if is_too_early(&error) || is_unknown_path(&error) => Ok(()),
+            Err(error) if is_cluster_full(&error) => self.ask(limit, request).await.map(drop),
+            answer => answer.map(drop),
         }
     }
 
@@ -84,8 +118,7 @@ impl<'a> Record<'a> {
 
     /// Stores the step, and returns it. If the cluster refuses its value or its effects, it is stored as failed.
     pub(super) async fn store(&self, success: Success<'_>, took: Duration) -> Result<Step, Diagnostic> {
-        let mut store = StoreStep::default();
-        (store.fence, store.name, store.took_ms) = (self.scope.fence, self.name.to_owned(), Some(millis(took)));
+        let mut store = self.outcome(took);
         let why = match success {
             Success::Unusable(why) => why,
             Success::Whole(value, effects) => {
@@ -106,11 +139,25 @@ impl<'a> Record<'a> {
         failed.map(|changed| changed.step).map_err(unstored)
     }
 
-    /// Stores the value of another step, without which this one must not be stored.
-    pub(super) async fn store_other(&self, name: String, value: &[u8]) -> Result<(), Diagnostic> {
+    /// Stores the step as failed, and returns it. A cluster below version 9 keeps only the message.
+    pub(super) async fn store_failure(&self, failure: &Failure, took: Duration) -> Result<Step, Diagnostic> {
+        let mut store = self.outcome(took);
+        store.error = Some(format!("its command has exited with {}", failure.exit_code));
+        store.error_detail = Some(failure.detail());
+        let mut stored = self.ask(None, STORE.request(&self.scope.task, &store)).await;
+        if stored.as_ref().is_err_and(is_unknown_field) {
+            store.error_detail = None;
+            stored = self.ask(None, STORE.request(&self.scope.task, &store)).await;
+        }
+        let unkept = "the failure of the step may not be stored, so the next attempt may run it again";
+        stored.map(|changed| changed.step).map_err(|error| error.cause(unkept))
+    }
+
+    /// Returns an outcome of this step without a value or an error.
+    fn outcome(&self, took: Duration) -> StoreStep {
         let mut store = StoreStep::default();
-        (store.fence, store.name, (store.output, store.output_encoding)) = (self.scope.fence, name, shown(value));
-        self.ask(None, STORE.request(&self.scope.task, &store)).await.map(drop).map_err(unstored)
+        (store.fence, store.name, store.took_ms) = (self.scope.fence, self.name.to_owned(), Some(millis(took)));
+        store
     }
 
     /// Repeats a request while the cluster does not answer, is full or is too old. The worker stops this process when
