@@ -6,6 +6,7 @@
 
 pub mod access;
 pub mod actors;
+mod canonical;
 pub mod client;
 pub mod cluster;
 pub mod compat;

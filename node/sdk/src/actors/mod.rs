@@ -5,7 +5,6 @@
 mod address;
 mod answers;
 mod call;
-mod canonical;
 mod durable;
 mod errors;
 pub mod host;

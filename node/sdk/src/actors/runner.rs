@@ -12,10 +12,10 @@ use protocol::hosting::{Handled, HostInput, Run};
 use protocol::state::ActorFailure::{self, Failed, UnreadableMessage};
 use protocol::state::{MessageBatch, SetId, SetPurpose};
 
-use super::canonical::Canonical;
 use super::durable::{decode_state, encode};
 use super::host::{Hosted, Jobs, Member, Runner};
 use super::{DurableActor, Turn};
+use crate::canonical::Canonical;
 use crate::client::{Client, ClientInternals as _};
 
 /// Returns a kind of durable actor, as a node hosts it.

@@ -1,32 +1,43 @@
-//! An encoding in which the order of a hash map or hash set does not count. It tells whether a turn has changed a state.
+//! An encoding in which the order of a hash map or hash set does not count. It is only compared, and never stored.
 //!
 //! A hash map can change its order without changing its content: it may grow when a key is inserted again. JSON cannot
 //! show this, because a set looks like a list there.
 
-use serde::ser::{self, Serialize, Serializer};
+use serde::ser::{self, Serialize, SerializeMap, Serializer};
 use serde_json::{Error, Result};
 
-/// An encoded value. If two are equal, their JSON differs at most in the order of hash maps and hash sets.
-#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Canonical(Vec<u8>);
+/// An encoded value. If two are equal, their JSON differs at most in the order of maps and hash sets.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Canonical {
+    bytes: Vec<u8>,
+    sorts_all_maps: bool,
+}
 
 impl Canonical {
     /// Returns `None` if the value cannot be serialized.
-    pub(super) fn of(value: &impl Serialize) -> Option<Self> {
-        Self::encode(value).ok()
+    pub(crate) fn of(value: &impl Serialize) -> Option<Self> {
+        Self { bytes: Vec::new(), sorts_all_maps: false }.with(value)
     }
 
-    fn encode(value: impl Serialize) -> Result<Self> {
-        let mut encoded = Self::default();
-        value.serialize(&mut encoded).map(|()| encoded)
+    /// Does the same as [`Self::of`], but ignores the order of all maps, and not only that of hash maps.
+    pub(crate) fn with_sorted_maps(value: &impl Serialize) -> Option<Self> {
+        Self { bytes: Vec::new(), sorts_all_maps: true }.with(value)
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    fn with(mut self, value: &impl Serialize) -> Option<Self> {
+        value.serialize(&mut self).ok().map(|()| self)
     }
 
     fn scalar(&mut self, value: impl Serialize) -> Result<()> {
-        serde_json::to_writer(&mut self.0, &value).map(|()| self.0.push(b','))
+        serde_json::to_writer(&mut self.bytes, &value).map(|()| self.bytes.push(b','))
     }
 
     fn open(&mut self, bracket: u8) -> &mut Self {
-        self.0.push(bracket);
+        self.bytes.push(bracket);
         self
     }
 
@@ -35,27 +46,58 @@ impl Canonical {
     }
 
     fn close(&mut self) -> Result<()> {
-        self.0.push(b')');
+        self.bytes.push(b')');
         Ok(())
     }
 
-    /// Writes the items of a collection, and closes it.
-    fn items<C: IntoIterator<Item: Serialize>>(&mut self, collection: C) -> Result<()> {
-        if is_hashed::<C>() {
-            let mut items = collection.into_iter().map(Self::encode).collect::<Result<Vec<_>>>()?;
-            items.sort_unstable();
-            items.iter().for_each(|item| self.0.extend(&item.0));
-        } else {
-            collection.into_iter().try_for_each(|item| item.serialize(&mut *self))?;
-        }
-        self.close()
+    fn items(&mut self, is_sorted: bool) -> Items<'_> {
+        Items { encoded: self, starts: is_sorted.then(Vec::new) }
     }
 }
 
-/// Returns true for a reference to a hash map or hash set. serde tells nothing but the type. If one is missed, an
-/// unchanged state may be written again.
-fn is_hashed<C>() -> bool {
-    ["&std::collections::hash::", "&hashbrown::"].iter().any(|path| std::any::type_name::<C>().starts_with(path))
+/// The items of an open collection.
+pub(crate) struct Items<'a> {
+    encoded: &'a mut Canonical,
+    /// The offset of each item, if they are to be sorted.
+    starts: Option<Vec<usize>>,
+}
+
+impl Items<'_> {
+    fn write_all(mut self, items: impl IntoIterator<Item: Serialize>) -> Result<()> {
+        items.into_iter().try_for_each(|item| self.serialize_key(&item))?;
+        self.end()
+    }
+}
+
+impl SerializeMap for Items<'_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
+        if let Some(starts) = &mut self.starts {
+            starts.push(self.encoded.bytes.len());
+        }
+        self.serialize_value(key)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        value.serialize(&mut *self.encoded)
+    }
+
+    fn end(self) -> Result<()> {
+        let bytes = &mut self.encoded.bytes;
+        let mut items: Vec<_> = self.starts.into_iter().flatten().rev().map(|start| bytes.split_off(start)).collect();
+        items.sort_unstable();
+        bytes.extend(items.concat());
+        self.encoded.close()
+    }
+}
+
+/// Returns true for a hash map or hash set, or a reference to one. serde tells nothing but the type. If one is missed,
+/// equal values may seem to differ, but different ones never seem equal.
+pub(crate) fn is_hashed<C>() -> bool {
+    let name = std::any::type_name::<C>().trim_start_matches('&');
+    ["std::collections::hash::", "hashbrown::"].iter().any(|path| name.starts_with(path))
 }
 
 macro_rules! scalars {
@@ -66,14 +108,14 @@ macro_rules! scalars {
     )*};
 }
 
-impl Serializer for &mut Canonical {
+impl<'a> Serializer for &'a mut Canonical {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Self;
     type SerializeTuple = Self;
     type SerializeTupleStruct = Self;
     type SerializeTupleVariant = Self;
-    type SerializeMap = Self;
+    type SerializeMap = Items<'a>;
     type SerializeStruct = Self;
     type SerializeStructVariant = Self;
 
@@ -85,11 +127,12 @@ impl Serializer for &mut Canonical {
     }
 
     fn collect_seq<C: IntoIterator<Item: Serialize>>(self, items: C) -> Result<()> {
-        self.open(b'[').items(items)
+        self.open(b'[').items(is_hashed::<C>()).write_all(items)
     }
 
     fn collect_map<K: Serialize, V: Serialize, C: IntoIterator<Item = (K, V)>>(self, pairs: C) -> Result<()> {
-        self.open(b'{').items(pairs)
+        let is_sorted = self.sorts_all_maps || is_hashed::<C>();
+        self.open(b'{').items(is_sorted).write_all(pairs)
     }
 
     fn serialize_none(self) -> Result<()> {
@@ -136,8 +179,9 @@ impl Serializer for &mut Canonical {
         Ok(self.open_variant(name)?.open(b'['))
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Self> {
-        Ok(self.open(b'{'))
+    fn serialize_map(self, _: Option<usize>) -> Result<Items<'a>> {
+        let is_sorted = self.sorts_all_maps;
+        Ok(self.open(b'{').items(is_sorted))
     }
 
     fn serialize_struct(self, _: &str, _: usize) -> Result<Self> {
@@ -150,15 +194,15 @@ impl Serializer for &mut Canonical {
 }
 
 macro_rules! compounds {
-    ($($trait:ident: $($method:ident($($name:ident)?)),+;)*) => {$(
+    ($($trait:ident: $method:ident($($name:ident)?);)*) => {$(
         impl ser::$trait for &mut Canonical {
             type Ok = ();
             type Error = Error;
 
-            $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: &str,)? value: &T) -> Result<()> {
+            fn $method<T: Serialize + ?Sized>(&mut self, $($name: &str,)? value: &T) -> Result<()> {
                 $(self.scalar($name)?;)?
                 value.serialize(&mut **self)
-            })+
+            }
 
             fn end(self) -> Result<()> {
                 self.close()
@@ -172,7 +216,6 @@ compounds! {
     SerializeTuple: serialize_element();
     SerializeTupleStruct: serialize_field();
     SerializeTupleVariant: serialize_field();
-    SerializeMap: serialize_key(), serialize_value();
     SerializeStruct: serialize_field(name);
     SerializeStructVariant: serialize_field(name);
 }
