@@ -19,6 +19,7 @@ use self::inputs::Inputs;
 pub use self::outcomes::ChildError;
 use self::stored::Stored;
 use self::upload::Upload;
+use super::hashed;
 use super::turn::{Turn, quoted, undo_task};
 use crate::handler::task::TaskHandler;
 use crate::handler::task_cx::TaskCx;
@@ -47,6 +48,8 @@ pub struct Children<'a, T> {
     name: String,
     upload: Upload<'a, T>,
     decode: Decode<T>,
+    /// Returns true if an output is decoded in another order in each attempt.
+    is_reordered: fn(&[u8]) -> bool,
 }
 
 /// One child that is about to be submitted. Await this to get its output. Created by [`TaskCx::call`] and
@@ -165,7 +168,7 @@ impl<'a, T: Send + 'a> Children<'a, T> {
 
     /// Submits the children that are missing, and returns the outcomes of all.
     async fn run(self, is_single: bool) -> Result<Vec<Result<T, ChildError>>, TaskError> {
-        let Self { cx, name, mut upload, decode } = self;
+        let Self { cx, name, mut upload, decode, is_reordered } = self;
         let (turn, known) = Turn::begin(cx, name, StepKind::Children).await?;
         let record = upload.complete(&turn, known).await;
         turn.outcome(record.outcome).await;
@@ -174,7 +177,7 @@ impl<'a, T: Send + 'a> Children<'a, T> {
         let inputs = turn.accept(upload.into_inputs()).await;
         let places =
             if is_single { only_place(&turn, &inputs, &stored) } else { places(&turn, &inputs, &stored).await };
-        let outcomes = outcomes::read(&turn, stored.tasks, decode).await;
+        let outcomes = outcomes::read(&turn, stored.tasks, decode, is_reordered).await;
         turn.end();
         let mut placed: Vec<_> = places.into_iter().zip(outcomes).collect();
         placed.sort_unstable_by_key(|(place, _)| *place);
@@ -225,12 +228,14 @@ where
     H: TaskHandler<Input: Serialize, Output: DeserializeOwned>,
 {
     let tasks = inputs.into_iter().map(move |input| cx.client().submit::<H>(input));
-    Children { cx, name, upload: Upload::new(tasks, Inputs::new(fingerprint::of::<H::Input>)), decode: from_json }
+    let upload = Upload::new(tasks, Inputs::new(fingerprint::of::<H::Input>));
+    Children { cx, name, upload, decode: from_json, is_reordered: hashed::is_in::<H::Output> }
 }
 
 fn raw(cx: &TaskCx, name: String, kind: String, payloads: Vec<Bytes>) -> Children<'_, Bytes> {
     let tasks = payloads.into_iter().map(move |payload| cx.client().submit_raw(kind.as_str(), payload));
-    Children { cx, name, upload: Upload::new(tasks, Inputs::new(fingerprint::of::<serde_json::Value>)), decode: Ok }
+    let upload = Upload::new(tasks, Inputs::new(fingerprint::of::<serde_json::Value>));
+    Children { cx, name, upload, decode: Ok, is_reordered: |_| false }
 }
 
 /// Returns the position of the input of each stored child. The task pauses if a child has none.

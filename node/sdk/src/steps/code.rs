@@ -152,7 +152,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> IntoFuture for Step<'a, T>
             let result = match turn.outcome(record.outcome).await {
                 StepOutcome::Value(value) => {
                     let decoded = turn.decode::<T>("the stored value", &value).await;
-                    order::check(&turn, &decoded, &value);
+                    order::check(&turn, || order::is_reordered(&decoded, &value));
                     Ok(decoded)
                 }
                 StepOutcome::Error(message) => Err(TaskError::stored(&turn.name, message)),

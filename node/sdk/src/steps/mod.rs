@@ -12,6 +12,7 @@
 mod blame;
 mod children;
 mod code;
+mod hashed;
 mod order;
 mod requests;
 mod turn;

@@ -8,9 +8,9 @@ use serde::Serialize;
 use super::turn::{Turn, quoted};
 
 /// Warns in the log of the task if the value has another order than its stored form, at most once per attempt.
-pub(super) fn check(turn: &Turn<'_>, value: &impl Serialize, stored: &[u8]) {
+pub(super) fn check(turn: &Turn<'_>, is_reordered: impl FnOnce() -> bool) {
     let warning = &turn.cx.journal().order_warning;
-    if warning.get().is_none() && is_reordered(value, stored) && warning.set(()).is_ok() {
+    if warning.get().is_none() && is_reordered() && warning.set(()).is_ok() {
         turn.cx.log(format!(
             "warning: the value of the step {} is read in another order than it was stored; if later code depends on \
              the order, use a BTreeSet or a BTreeMap instead of a HashSet or a HashMap",
@@ -20,7 +20,7 @@ pub(super) fn check(turn: &Turn<'_>, value: &impl Serialize, stored: &[u8]) {
 }
 
 /// Returns true if the JSON of the value has the stored bytes in another order.
-fn is_reordered(value: &impl Serialize, stored: &[u8]) -> bool {
+pub(super) fn is_reordered(value: &impl Serialize, stored: &[u8]) -> bool {
     serde_json::to_vec(value).is_ok_and(|read| read != stored && histogram(&read) == histogram(stored))
 }
 

@@ -10,6 +10,7 @@ use protocol::state::{StepAction, StepKind, StepOutcome, When};
 use serde::de::DeserializeOwned;
 
 use super::turn::{Turn, is_finished, quoted};
+use super::{hashed, order};
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 use crate::tasks::schedules::unix_time;
@@ -128,7 +129,10 @@ async fn receive<T: DeserializeOwned + Send>(cx: &TaskCx, name: String, until: W
     let action = StepAction::AwaitSignal { fence: cx.fence(), until };
     let (turn, outcome) = wait(cx, name, StepKind::Signal, action).await?;
     let value = match outcome {
-        StepOutcome::Value(value) => Some(turn.decode::<T>("the signal", &value).await),
+        StepOutcome::Value(value) => {
+            order::check(&turn, || hashed::is_in::<T>(&value));
+            Some(turn.decode::<T>("the signal", &value).await)
+        }
         _ => None,
     };
     turn.end();

@@ -9,6 +9,7 @@ use super::commands::Commands;
 use super::pause;
 use crate::error::{Error, TaskEnd};
 use crate::handler::task_error::TaskError;
+use crate::steps::order;
 use crate::steps::turn::Turn;
 use crate::tasks::submit::{Decode, outcome};
 
@@ -55,6 +56,7 @@ pub(super) async fn read<T: Send>(
     turn: &Turn<'_>,
     children: Vec<TaskView>,
     decode: Decode<T>,
+    is_reordered: fn(&[u8]) -> bool,
 ) -> Vec<Result<T, ChildError>> {
     let (mut outcomes, mut commands) = (Vec::new(), Commands::new(turn.cx.client()));
     for mut child in children {
@@ -62,7 +64,8 @@ pub(super) async fn read<T: Send>(
         if let Err(error) = commands.complete(&mut child).await {
             return pause(turn, &format!("the output of the child {task} cannot be read: {error}")).await;
         }
-        let decoded = outcome(child.state).and_then(decode);
+        let decoded =
+            outcome(child.state).inspect(|output| order::check(turn, || is_reordered(output))).and_then(decode);
         let ended = match decoded {
             Ok(output) => Ok(output),
             Err(Error::Task(end)) => Err(ChildError { task, end, step: turn.name.clone() }),
