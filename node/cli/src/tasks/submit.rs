@@ -246,7 +246,7 @@ async fn record(cluster: &Cluster, task: &NewTask) -> Result<Document<Recorded>,
 
 /// Returns a new once key. It begins with the kind, so a token that may use the kind may use the key.
 fn new_key(kind: &str) -> String {
-    format!("{kind}#{:032x}", rand::random::<u128>())
+    format!("{kind}#auto-{:032x}", rand::random::<u128>())
 }
 
 fn id_of(recorded: &Recorded) -> Result<TaskId, Diagnostic> {

@@ -36,7 +36,7 @@ def describe(
     headers = {**headers, **new.get("headers", {})}
     if way == "task":
         # A token may allow only names with a certain beginning, which the kind has.
-        new["once_key"] = f"{new['kind'][:400]}#{uuid.uuid4().hex}"
+        new["once_key"] = f"{new['kind'][:400]}#auto-{uuid.uuid4().hex}"
     return {**new, "queue": True, **fields_of({**merged(declared, own), "headers": headers})}
 
 

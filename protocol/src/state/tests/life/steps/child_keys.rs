@@ -107,11 +107,14 @@ fn a_once_key_that_comes_again_renews_the_keys_of_undone_work_until_it_is_forgot
 }
 
 #[test]
-fn a_key_that_a_client_has_drawn_is_not_retired() {
-    let mut world = limited();
-    let root = world.submit(TaskSpec { once_key: Some(format!("a#{:032x}", 7)), ..task() });
-    world.keys_of_tree(root, &[0]);
-    assert!(!format!("{:?}", world.state.tasks).contains("RetiredKey {"));
+fn only_a_key_that_a_client_has_drawn_is_not_retired() {
+    let md5 = "d41d8cd98f00b204e9800998ecf8427e";
+    for (prefix, is_retired) in [("a#auto-", false), ("a#", true), ("order#", true)] {
+        let mut world = limited();
+        let root = world.submit(TaskSpec { once_key: Some(format!("{prefix}{md5}")), ..task() });
+        world.keys_of_tree(root, &[0]);
+        assert_eq!(format!("{:?}", world.state.tasks).contains("RetiredKey {"), is_retired, "{prefix}");
+    }
 }
 
 #[test]
