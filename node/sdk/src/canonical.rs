@@ -1,211 +1,144 @@
-//! An encoding in which the order of a hash map or hash set does not count. It is only compared, and never stored.
+//! JSON in which hash maps and hash sets are sorted. All other values have their usual bytes.
 //!
-//! A hash map can change its order without changing its content: it may grow when a key is inserted again. JSON cannot
-//! show this, because a set looks like a list there.
+//! Their own order differs between equal values. It cannot be corrected afterwards, because a set looks like a list in
+//! JSON.
 
-use serde::ser::{self, Serialize, SerializeMap, Serializer};
-use serde_json::{Error, Result};
+use std::any::type_name;
 
-/// An encoded value. If two are equal, their JSON differs at most in the order of maps and hash sets.
+use serde::ser::{self, Serialize, Serializer};
+
+/// An encoded value. If two are equal, their JSON differs at most in the order of hash maps and hash sets.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Canonical {
-    bytes: Vec<u8>,
-    sorts_all_maps: bool,
-}
+pub(crate) struct Canonical(Vec<u8>);
 
 impl Canonical {
     /// Returns `None` if the value cannot be serialized.
     pub(crate) fn of(value: &impl Serialize) -> Option<Self> {
-        Self { bytes: Vec::new(), sorts_all_maps: false }.with(value)
-    }
-
-    /// Does the same as [`Self::of`], but ignores the order of all maps, and not only that of hash maps.
-    pub(crate) fn with_sorted_maps(value: &impl Serialize) -> Option<Self> {
-        Self { bytes: Vec::new(), sorts_all_maps: true }.with(value)
-    }
-
-    pub(crate) fn bytes(&self) -> &[u8] {
-        &self.bytes
-    }
-
-    fn with(mut self, value: &impl Serialize) -> Option<Self> {
-        value.serialize(&mut self).ok().map(|()| self)
-    }
-
-    fn scalar(&mut self, value: impl Serialize) -> Result<()> {
-        serde_json::to_writer(&mut self.bytes, &value).map(|()| self.bytes.push(b','))
-    }
-
-    fn open(&mut self, bracket: u8) -> &mut Self {
-        self.bytes.push(bracket);
-        self
-    }
-
-    fn open_variant(&mut self, name: &str) -> Result<&mut Self> {
-        self.open(b'<').scalar(name).map(|()| self)
-    }
-
-    fn close(&mut self) -> Result<()> {
-        self.bytes.push(b')');
-        Ok(())
-    }
-
-    fn items(&mut self, is_sorted: bool) -> Items<'_> {
-        Items { encoded: self, starts: is_sorted.then(Vec::new) }
+        serde_json::to_vec(&Sorted(value)).ok().map(Self)
     }
 }
 
-/// The items of an open collection.
-pub(crate) struct Items<'a> {
-    encoded: &'a mut Canonical,
-    /// The offset of each item, if they are to be sorted.
-    starts: Option<Vec<usize>>,
-}
+/// A value whose hash maps and hash sets are serialized in a fixed order. serde hides a flattened map, which stays as it is.
+pub(crate) struct Sorted<T>(pub(crate) T);
 
-impl Items<'_> {
-    fn write_all(mut self, items: impl IntoIterator<Item: Serialize>) -> Result<()> {
-        items.into_iter().try_for_each(|item| self.serialize_key(&item))?;
-        self.end()
-    }
-}
-
-impl SerializeMap for Items<'_> {
-    type Ok = ();
-    type Error = Error;
-
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
-        if let Some(starts) = &mut self.starts {
-            starts.push(self.encoded.bytes.len());
-        }
-        self.serialize_value(key)
-    }
-
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
-        value.serialize(&mut *self.encoded)
-    }
-
-    fn end(self) -> Result<()> {
-        let bytes = &mut self.encoded.bytes;
-        let mut items: Vec<_> = self.starts.into_iter().flatten().rev().map(|start| bytes.split_off(start)).collect();
-        items.sort_unstable();
-        bytes.extend(items.concat());
-        self.encoded.close()
+impl<T: Serialize> Serialize for Sorted<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(Sorter(serializer))
     }
 }
 
 /// Returns true for a hash map or hash set, or a reference to one. serde tells nothing but the type. If one is missed,
 /// equal values may seem to differ, but different ones never seem equal.
 pub(crate) fn is_hashed<C>() -> bool {
-    let name = std::any::type_name::<C>().trim_start_matches('&');
-    ["std::collections::hash::", "hashbrown::"].iter().any(|path| name.starts_with(path))
+    is_in_hash_module(type_name::<C>().trim_start_matches('&'))
 }
 
+/// Returns true for an iterator over a hash map or hash set, also inside adapters. The type of the items does not count.
+pub(crate) fn has_hash_order<I: Iterator>(_: &I) -> bool {
+    const ENDINGS: [&str; 9] =
+        ["Iter", "Mut", "Keys", "Values", "Drain", "ExtractIf", "Union", "Intersection", "Difference"];
+    let mut paths = type_name::<I>().split(['<', '>', ',', ' ']);
+    paths.any(|path| is_in_hash_module(path) && ENDINGS.iter().any(|ending| path.ends_with(ending)))
+}
+
+fn is_in_hash_module(path: &str) -> bool {
+    ["std::collections::hash::", "hashbrown::"].iter().any(|module| path.starts_with(module))
+}
+
+/// A serializer that sorts hashed collections, and passes everything on to another one.
+struct Sorter<S>(S);
+
 macro_rules! scalars {
-    ($($method:ident($type:ty)),*) => {$(
-        fn $method(self, value: $type) -> Result<()> {
-            self.scalar(value)
+    ($($method:ident($($name:ident: $type:ty),*)),*) => {$(
+        fn $method(self, $($name: $type),*) -> Result<S::Ok, S::Error> {
+            self.0.$method($($name),*)
         }
     )*};
 }
 
-impl<'a> Serializer for &'a mut Canonical {
-    type Ok = ();
-    type Error = Error;
-    type SerializeSeq = Self;
-    type SerializeTuple = Self;
-    type SerializeTupleStruct = Self;
-    type SerializeTupleVariant = Self;
-    type SerializeMap = Items<'a>;
-    type SerializeStruct = Self;
-    type SerializeStructVariant = Self;
+macro_rules! wrappers {
+    ($($method:ident($($name:ident: $type:ty),*);)*) => {$(
+        fn $method<T: Serialize + ?Sized>(self, $($name: $type,)* value: &T) -> Result<S::Ok, S::Error> {
+            self.0.$method($($name,)* &Sorted(value))
+        }
+    )*};
+}
+
+macro_rules! openers {
+    ($($compound:ident: $method:ident($($name:ident: $type:ty),*);)*) => {$(
+        type $compound = Sorter<S::$compound>;
+
+        fn $method(self, $($name: $type),*) -> Result<Self::$compound, S::Error> {
+            self.0.$method($($name),*).map(Sorter)
+        }
+    )*};
+}
+
+impl<S: Serializer> Serializer for Sorter<S> {
+    type Ok = S::Ok;
+    type Error = S::Error;
+
+    fn collect_seq<C: IntoIterator<Item: Serialize>>(self, items: C) -> Result<S::Ok, S::Error> {
+        let items = items.into_iter();
+        if !is_hashed::<C>() {
+            return self.0.collect_seq(items.map(Sorted));
+        }
+        let mut items = Vec::from_iter(items);
+        items.sort_by_cached_key(Canonical::of);
+        self.0.collect_seq(items.into_iter().map(Sorted))
+    }
+
+    fn collect_map<K: Serialize, V: Serialize, C: IntoIterator<Item = (K, V)>>(
+        self,
+        pairs: C,
+    ) -> Result<S::Ok, S::Error> {
+        let pairs = pairs.into_iter().map(|(key, value)| (key, Sorted(value)));
+        if !is_hashed::<C>() {
+            return self.0.collect_map(pairs);
+        }
+        let mut pairs = Vec::from_iter(pairs);
+        pairs.sort_by_cached_key(|(key, _)| Canonical::of(key));
+        self.0.collect_map(pairs)
+    }
 
     scalars! {
-        serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64), serialize_i128(i128),
-        serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64), serialize_u128(u128),
-        serialize_f32(f32), serialize_f64(f64), serialize_bool(bool), serialize_char(char), serialize_str(&str),
-        serialize_bytes(&[u8])
+        serialize_i8(v: i8), serialize_i16(v: i16), serialize_i32(v: i32), serialize_i64(v: i64), serialize_i128(v: i128),
+        serialize_u8(v: u8), serialize_u16(v: u16), serialize_u32(v: u32), serialize_u64(v: u64), serialize_u128(v: u128),
+        serialize_f32(v: f32), serialize_f64(v: f64), serialize_bool(v: bool), serialize_char(v: char),
+        serialize_str(v: &str), serialize_bytes(v: &[u8]), serialize_none(), serialize_unit(),
+        serialize_unit_struct(name: &'static str),
+        serialize_unit_variant(name: &'static str, index: u32, variant: &'static str)
     }
 
-    fn collect_seq<C: IntoIterator<Item: Serialize>>(self, items: C) -> Result<()> {
-        self.open(b'[').items(is_hashed::<C>()).write_all(items)
+    wrappers! {
+        serialize_some();
+        serialize_newtype_struct(name: &'static str);
+        serialize_newtype_variant(name: &'static str, index: u32, variant: &'static str);
     }
 
-    fn collect_map<K: Serialize, V: Serialize, C: IntoIterator<Item = (K, V)>>(self, pairs: C) -> Result<()> {
-        let is_sorted = self.sorts_all_maps || is_hashed::<C>();
-        self.open(b'{').items(is_sorted).write_all(pairs)
-    }
-
-    fn serialize_none(self) -> Result<()> {
-        self.scalar(())
-    }
-
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<()> {
-        value.serialize(self)
-    }
-
-    fn serialize_unit(self) -> Result<()> {
-        self.scalar(())
-    }
-
-    fn serialize_unit_struct(self, _: &str) -> Result<()> {
-        self.scalar(())
-    }
-
-    fn serialize_unit_variant(self, _: &str, _: u32, name: &str) -> Result<()> {
-        self.scalar(name)
-    }
-
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Result<()> {
-        value.serialize(self)
-    }
-
-    fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, _: u32, name: &str, value: &T) -> Result<()> {
-        value.serialize(self.open_variant(name)?)
-    }
-
-    fn serialize_seq(self, _: Option<usize>) -> Result<Self> {
-        Ok(self.open(b'['))
-    }
-
-    fn serialize_tuple(self, _: usize) -> Result<Self> {
-        Ok(self.open(b'['))
-    }
-
-    fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Self> {
-        Ok(self.open(b'['))
-    }
-
-    fn serialize_tuple_variant(self, _: &str, _: u32, name: &str, _: usize) -> Result<Self> {
-        Ok(self.open_variant(name)?.open(b'['))
-    }
-
-    fn serialize_map(self, _: Option<usize>) -> Result<Items<'a>> {
-        let is_sorted = self.sorts_all_maps;
-        Ok(self.open(b'{').items(is_sorted))
-    }
-
-    fn serialize_struct(self, _: &str, _: usize) -> Result<Self> {
-        Ok(self.open(b'{'))
-    }
-
-    fn serialize_struct_variant(self, _: &str, _: u32, name: &str, _: usize) -> Result<Self> {
-        Ok(self.open_variant(name)?.open(b'{'))
+    openers! {
+        SerializeSeq: serialize_seq(len: Option<usize>);
+        SerializeTuple: serialize_tuple(len: usize);
+        SerializeTupleStruct: serialize_tuple_struct(name: &'static str, len: usize);
+        SerializeTupleVariant: serialize_tuple_variant(name: &'static str, index: u32, variant: &'static str, len: usize);
+        SerializeMap: serialize_map(len: Option<usize>);
+        SerializeStruct: serialize_struct(name: &'static str, len: usize);
+        SerializeStructVariant: serialize_struct_variant(name: &'static str, index: u32, variant: &'static str, len: usize);
     }
 }
 
 macro_rules! compounds {
-    ($($trait:ident: $method:ident($($name:ident)?);)*) => {$(
-        impl ser::$trait for &mut Canonical {
-            type Ok = ();
-            type Error = Error;
+    ($($trait:ident: $($method:ident($($name:ident)?)),*;)*) => {$(
+        impl<S: ser::$trait> ser::$trait for Sorter<S> {
+            type Ok = S::Ok;
+            type Error = S::Error;
 
-            fn $method<T: Serialize + ?Sized>(&mut self, $($name: &str,)? value: &T) -> Result<()> {
-                $(self.scalar($name)?;)?
-                value.serialize(&mut **self)
-            }
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Result<(), S::Error> {
+                self.0.$method($($name,)? &Sorted(value))
+            })*
 
-            fn end(self) -> Result<()> {
-                self.close()
+            fn end(self) -> Result<S::Ok, S::Error> {
+                self.0.end()
             }
         }
     )*};
@@ -216,15 +149,17 @@ compounds! {
     SerializeTuple: serialize_element();
     SerializeTupleStruct: serialize_field();
     SerializeTupleVariant: serialize_field();
+    SerializeMap: serialize_key(), serialize_value();
     SerializeStruct: serialize_field(name);
     SerializeStructVariant: serialize_field(name);
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeSet, HashMap, HashSet};
+    use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
     use serde_json::json;
+    use serde_json::value::RawValue;
 
     use super::*;
 
@@ -244,5 +179,24 @@ mod tests {
         let values = json!([[1, 23], [12, 3], [[1], 23], [[1, 23]], ["1", 23], {"1": 23}, ["1,23"], [], {}, null]);
         let values = values.as_array().unwrap();
         assert_eq!(values.iter().map(Canonical::of).collect::<BTreeSet<_>>().len(), values.len());
+    }
+
+    /// The once keys of children depend on these bytes.
+    #[test]
+    fn the_bytes_are_the_usual_json_with_sorted_hashed_collections() {
+        let raw = RawValue::from_string("[2,  1]".into()).unwrap();
+        let plain = (BTreeMap::from([(9, 0.1_f32), (10, 2.0)]), u128::MAX, raw, Ok::<_, ()>(1..2), vec![2, 1]);
+        assert_eq!(Canonical::of(&plain).unwrap().0, serde_json::to_vec(&plain).unwrap());
+        let hashed = HashMap::from([(9, Some(HashSet::from(["c", "a", "b"]))), (10, None)]);
+        assert_eq!(Canonical::of(&hashed).unwrap().0, br#"{"10":null,"9":["a","b","c"]}"#);
+    }
+
+    #[test]
+    fn the_source_of_an_iterator_decides_its_order() {
+        let (map, set) = (HashMap::from([(1, 2)]), HashSet::from([1]));
+        assert!(has_hash_order(&map.values().copied().filter(|value| *value > 1)));
+        assert!(has_hash_order(&(0..1).zip(&set)));
+        assert!(has_hash_order(&map.into_iter()));
+        assert!(!has_hash_order(&[set].iter().cloned()));
     }
 }

@@ -19,6 +19,8 @@ fn a_tree_of_tasks_needs_only_one_slot() {
                 .task::<keyed>()
                 .task::<weigh>()
                 .task::<weigh_all>()
+                .task::<bill>()
+                .task::<bill_all>()
                 .task::<drifting>()
         },
         async |client| {
@@ -27,6 +29,7 @@ fn a_tree_of_tasks_needs_only_one_slot() {
             inputs_may_come_in_any_order(client).await;
             other_inputs_pause_a_map_and_no_call(client).await;
             a_child_has_a_key_of_its_place(client).await;
+            hashed_inputs_keep_their_keys_in_a_replay(client).await;
             a_cancelled_tree_is_undone_from_its_leaf(client).await;
         },
     );
@@ -169,6 +172,38 @@ async fn inputs_may_come_in_any_order(client: &Client) {
     let weights: HashMap<u64, u64> = (0..10).map(|name| (name, items(name).sum())).collect();
     let task = client.submit::<weigh_all>(parcels).await.unwrap();
     assert_eq!(task.result().await.unwrap(), weights);
+}
+
+/// Fails unless it has seen its key before.
+#[task]
+async fn bill(cx: &TaskCx, cart: HashSet<u64>) -> Result<u64, TaskError> {
+    if note("bill", cx.once_key()) == 1 { Err(TaskError::fatal("a new key")) } else { Ok(cart.iter().sum()) }
+}
+
+#[task]
+async fn bill_all(cx: &TaskCx, is_raw: bool) -> Result<(), TaskError> {
+    let carts: HashMap<u64, HashSet<u64>> = (5..15).map(|size| (size, (0..size).collect())).collect();
+    if is_raw {
+        let children = cx.map_raw("all", "bill", carts.keys().map(|size| format!("[{size}]")));
+        for (outcome, size) in children.await?.into_iter().zip(carts.keys()) {
+            assert_eq!(outcome?, size.to_string());
+        }
+    } else {
+        let children = cx.map::<bill>("all", carts.values().cloned());
+        for (outcome, cart) in children.await?.into_iter().zip(carts.values()) {
+            assert_eq!(outcome?, cart.iter().sum::<u64>());
+        }
+    }
+    Ok(())
+}
+
+async fn hashed_inputs_keep_their_keys_in_a_replay(client: &Client) {
+    for is_raw in [false, true] {
+        let task = client.submit::<bill_all>(is_raw).retries(0).await.unwrap();
+        task.result().await.expect_err("each key is new");
+        let replay = client.replay_tasks(&[task.id()]).await.unwrap()[0].task;
+        client.task(replay).result().await.unwrap();
+    }
 }
 
 /// Each attempt gives another input, or another number of inputs.

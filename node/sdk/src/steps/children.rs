@@ -21,6 +21,7 @@ use self::stored::Stored;
 use self::upload::Upload;
 use super::hashed;
 use super::turn::{Turn, quoted, undo_task};
+use crate::canonical::{Sorted, has_hash_order};
 use crate::handler::task::TaskHandler;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -89,8 +90,8 @@ impl TaskCx {
     /// map or a `HashSet` inside an input. Other inputs pause the task, so take them from the input of the task or from
     /// earlier steps.
     ///
-    /// The [once key](Self::once_key) of a child includes its position and its input as JSON. So give children that
-    /// charge or send in a fixed order, or a replay of this task repeats their work under new keys.
+    /// The [once key](Self::once_key) of a child includes its position and its input as JSON. Both are fixed for a
+    /// `HashMap`, a `HashSet` and iterators over them. If you collect one into a list or box its iterator, sort it first.
     ///
     /// # Errors
     ///
@@ -99,7 +100,9 @@ impl TaskCx {
     where
         H: TaskHandler<Input: Serialize, Output: DeserializeOwned>,
     {
-        typed::<H>(self, name.into(), inputs.into_iter().collect())
+        let inputs = inputs.into_iter();
+        let needs_sorting = has_hash_order(&inputs);
+        typed::<H>(self, name.into(), inputs.collect()).sorted_if(needs_sorting)
     }
 
     /// Does the same as [`Self::map`] for tasks of any kind, whose inputs and outputs are bytes. Two inputs in JSON are
@@ -110,7 +113,9 @@ impl TaskCx {
         kind: impl Into<String>,
         payloads: impl IntoIterator<Item = impl Into<Bytes>>,
     ) -> Children<'_, Bytes> {
-        raw(self, name.into(), kind.into(), payloads.into_iter().map(Into::into).collect())
+        let payloads = payloads.into_iter();
+        let needs_sorting = has_hash_order(&payloads);
+        raw(self, name.into(), kind.into(), payloads.map(Into::into).collect()).sorted_if(needs_sorting)
     }
 
     /// Prepares one child, with the rules of [`Self::map`]. The step returns its output. If a later attempt gives
@@ -163,6 +168,11 @@ impl<'a, T: Send + 'a> Children<'a, T> {
     /// Does the same as [`Self::undo`] for a task of any kind, with options.
     pub fn undo_with<U>(mut self, task: Submit<U>) -> Self {
         self.upload.undo = Some(task.into_definition());
+        self
+    }
+
+    fn sorted_if(mut self, needs_sorting: bool) -> Self {
+        self.upload.needs_sorting = needs_sorting;
         self
     }
 
@@ -227,7 +237,7 @@ fn typed<H>(cx: &TaskCx, name: String, inputs: Vec<H::Input>) -> Children<'_, H:
 where
     H: TaskHandler<Input: Serialize, Output: DeserializeOwned>,
 {
-    let tasks = inputs.into_iter().map(move |input| cx.client().submit::<H>(input));
+    let tasks = inputs.into_iter().map(move |input| Submit::typed::<H>(cx.client().clone(), &Sorted(input)));
     let upload = Upload::new(tasks, Inputs::new(fingerprint::of::<H::Input>));
     Children { cx, name, upload, decode: from_json, is_reordered: hashed::is_in::<H::Output> }
 }

@@ -176,9 +176,9 @@ impl Client {
 }
 
 impl<T> Submit<T> {
-    fn typed<H>(client: Client, input: &H::Input) -> Self
+    pub(crate) fn typed<H>(client: Client, input: &impl Serialize) -> Self
     where
-        H: TaskHandler<Input: Serialize, Output = T>,
+        H: TaskHandler<Output = T>,
         T: DeserializeOwned,
     {
         let task = serde_json::to_vec(input)

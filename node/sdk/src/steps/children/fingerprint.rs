@@ -7,15 +7,23 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
 
-use crate::canonical::Canonical;
+use crate::canonical::Sorted;
 use crate::handler::task;
 
 pub(super) type Fingerprint = [u8; 32];
 
 /// Returns the fingerprint of an input as a handler reads it, or `None` if it is no `T`.
 pub(super) fn of<T: Serialize + DeserializeOwned>(payload: &[u8]) -> Option<Fingerprint> {
-    let encoded = Canonical::with_sorted_maps(&task::decode::<T>(payload).ok()?)?;
-    Some(Sha256::digest(encoded.bytes()).into())
+    let input = Sorted(task::decode::<T>(payload).ok()?);
+    let json = match serde_json::to_value(&input) {
+        Ok(mut value) => {
+            value.sort_all_objects();
+            value.to_string()
+        }
+        // A `Value` holds no integer of more than 64 bits.
+        Err(_) => serde_json::to_string(&input).ok()?,
+    };
+    Some(Sha256::digest(json).into())
 }
 
 #[cfg(test)]

@@ -22,14 +22,23 @@ pub(super) struct Upload<'a, T> {
     pub(super) tasks: Box<dyn Iterator<Item = Submit<T>> + Send + 'a>,
     /// The inputs of the others.
     inputs: Inputs,
-    /// Those that an interrupted upload has left.
+    /// Those that are encoded, but not sent.
     missing: VecDeque<TaskDefinition>,
+    /// True if each attempt gives them in another order. The once key of a child includes its position.
+    pub(super) needs_sorting: bool,
     pub(super) undo: Option<Result<TaskDefinition, Error>>,
 }
 
 impl<'a, T> Upload<'a, T> {
     pub(super) fn new(tasks: impl ExactSizeIterator<Item = Submit<T>> + Send + 'a, inputs: Inputs) -> Self {
-        Self { total: tasks.len() as u64, tasks: Box::new(tasks), inputs, missing: VecDeque::new(), undo: None }
+        Self {
+            total: tasks.len() as u64,
+            tasks: Box::new(tasks),
+            inputs,
+            missing: VecDeque::new(),
+            needs_sorting: false,
+            undo: None,
+        }
     }
 
     /// Submits the children that the stored step lacks, and returns the step.
@@ -45,8 +54,7 @@ impl<'a, T> Upload<'a, T> {
             return record;
         }
         let stored = turn.accept(Stored::read(turn.cx.client(), job, sent).await).await;
-        let all: Result<Vec<_>, _> = std::iter::from_fn(|| self.encode_next()).collect();
-        let all = turn.accept(all).await;
+        let all = turn.accept(self.encode_rest()).await;
         let taken: HashSet<usize> = places(turn, &self.inputs, &stored).await.into_iter().collect();
         self.missing = (0..).zip(all).filter(|(place, _)| !taken.contains(place)).map(|(_, task)| task).collect();
         self.send(turn, taken.len() as u64).await
@@ -59,6 +67,11 @@ impl<'a, T> Upload<'a, T> {
     }
 
     async fn send(&mut self, turn: &Turn<'_>, mut sent: u64) -> StepRecord {
+        if self.needs_sorting {
+            let rest = turn.accept(self.encode_rest()).await;
+            self.missing.extend(rest);
+            self.missing.make_contiguous().sort_by(|one, other| one.spec.payload.cmp(&other.spec.payload));
+        }
         loop {
             let part = self.next_part(sent + 1, turn.cx.span());
             let part = Box::new(turn.accept(part).await);
@@ -69,6 +82,10 @@ impl<'a, T> Upload<'a, T> {
                 return record;
             }
         }
+    }
+
+    fn encode_rest(&mut self) -> Result<Vec<TaskDefinition>, Error> {
+        std::iter::from_fn(|| self.encode_next()).collect()
     }
 
     fn encode_next(&mut self) -> Option<Result<TaskDefinition, Error>> {
