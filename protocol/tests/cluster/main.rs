@@ -33,6 +33,7 @@ mod naive_tree;
 mod net;
 mod options;
 mod queue;
+mod released_logs;
 mod run;
 mod script;
 mod swarm;
