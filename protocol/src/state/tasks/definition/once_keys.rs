@@ -26,7 +26,7 @@ pub(in crate::state) fn overlap_key(schedule: &str) -> String {
 
 /// Returns true for a key that the command line or the Python package has drawn, so that it can repeat its request.
 pub(in crate::state) fn is_drawn_key(key: &str, kind: &str) -> bool {
-    let number = key.strip_prefix(kind).and_then(|rest| rest.strip_prefix('#'));
+    let number = key.strip_prefix(kind).and_then(|rest| rest.strip_prefix("#auto-"));
     number.is_some_and(|number| number.len() == 32 && number.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }
 
