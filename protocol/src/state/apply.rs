@@ -8,9 +8,9 @@ use super::clients::Admission;
 use super::keys::WriteContext;
 use super::nodes::Run;
 use super::tasks::Tasks;
-use super::tasks::effects::Metadata;
-use super::tasks::jobs::Allowance;
-use super::tasks::schedules::{Schedules, Submitter};
+use super::tasks::features::effects::Metadata;
+use super::tasks::features::jobs::Allowance;
+use super::tasks::features::schedules::{Schedules, Submitter};
 use super::{
     About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, OpenSession, Operation, Outcome,
     Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, SetPurpose, ShardOperation, State,

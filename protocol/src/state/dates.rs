@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::calendar::Now;
-use super::tasks::schedules::Submitter;
+use super::tasks::features::schedules::Submitter;
 use super::{Answer, ClusterChange, DueDates, NextDate, State, Step, TokenHash};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, UnixTime};

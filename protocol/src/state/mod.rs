@@ -86,24 +86,24 @@ pub use stats::StateStats;
 pub use stats::capacity::{Capacity, Resource};
 pub use stats::stalls::Stalls;
 pub use succession::InDoubt;
-pub use tasks::effects::TaskEffect;
-pub(crate) use tasks::effects::check_result;
-pub use tasks::jobs::{
+pub use tasks::features::effects::TaskEffect;
+pub(crate) use tasks::features::effects::check_result;
+pub use tasks::features::jobs::{
     JobAction, JobAnswer, JobCounts, JobMembership, JobPace, JobQuery, JobRef, JobRetry, JobSetting, JobSettings,
     JobStop, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewJob, Retried, SourceLine,
 };
-pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
-pub use tasks::schedules::{
+pub use tasks::features::pauses::{KindPause, PauseOperation, PauseView, Pauses};
+pub use tasks::features::schedules::{
     DueDates, FailureNotice, Hook, MAX_TICKS, Missed, NextDate, Overlap, RunSummary, RunSurvey, Schedule,
     ScheduleDefinition, ScheduleDetails, ScheduleOperation, ScheduleRange, ScheduleRuns, ScheduleView, SkipReason,
     SkippingSchedule, Skips, Timing,
 };
-pub use tasks::survey::deadlocks::{Deadlock, DeadlockCause};
-pub use tasks::survey::{Demand, Survey};
-pub use tasks::workflows::{
+pub use tasks::features::workflows::{
     ChildKey, NewChildren, PausedTasks, Resumed, StepAction, StepChildren, StepKind, StepOutcome, StepPage, StepPause,
     StepQuery, StepRecord, Suspension,
 };
+pub use tasks::views::survey::deadlocks::{Deadlock, DeadlockCause};
+pub use tasks::views::survey::{Demand, Survey};
 pub use tokens::{NewToken, TokenOperation, TokenView};
 pub use tree::{
     AccessList, AccessRule, CONTAINER_GRACE, Caller, Connect, Connection, ImportedKey, Life, Network, PathEvent,
@@ -133,8 +133,8 @@ pub use self::tasks::definition::once_keys::replay_key;
 pub use self::tasks::definition::parents::{Depth, Nesting, Parent};
 pub use self::tasks::definition::policy::{AttemptPolicy, Jitter, PolicyChoices};
 pub use self::tasks::definition::resources::Resources;
-use self::tasks::schedules::Schedules;
-pub use self::tasks::survey::resources::ResourceDemands;
+use self::tasks::features::schedules::Schedules;
+pub use self::tasks::views::survey::resources::ResourceDemands;
 pub use self::tasks::{
     AttemptReport, Delivery, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation,
     LimitView, LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Queue, Rate, ReleaseCause,

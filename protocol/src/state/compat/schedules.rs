@@ -8,7 +8,7 @@ use super::labels::write_labels;
 use crate::numbered::Numbered as _;
 use crate::state::digest::{Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::tasks::schedules::{LastSkip, ScheduleRecord, Schedules, Tally};
+use crate::state::tasks::features::schedules::{LastSkip, ScheduleRecord, Schedules, Tally};
 use crate::state::{Schedule, ScheduleDefinition, ScheduleDetails, ScheduleRange, ScheduleView, TaskDefinition};
 use crate::types::{TaskId, UnixTime};
 use crate::version::Version;

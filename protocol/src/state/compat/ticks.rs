@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use crate::mutants::{Bug, is_on};
-use crate::state::tasks::schedules::{AHEAD_MS, LATE_MS, Schedules, Submitter};
+use crate::state::tasks::features::schedules::{AHEAD_MS, LATE_MS, Schedules, Submitter};
 use crate::state::{MAX_TICKS, Missed, Overlap, Refused, ScheduleDefinition, ScheduleOperation, Submitted, Timing};
 use crate::types::{Revision, UnixTime};
 

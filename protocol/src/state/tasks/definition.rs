@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use self::parents::{Depth, Parent};
 use self::policy::PolicyChoices;
 use self::resources::Resources;
-use super::schedules::FailureNotice;
+use super::features::schedules::FailureNotice;
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::answer::require;
 use crate::state::bounds::{

@@ -1,7 +1,7 @@
 //! Tests of the effects that tasks write together with their results.
 
 use super::*;
-use crate::state::tasks::effects::Metadata;
+use crate::state::tasks::features::effects::Metadata;
 use crate::types::{Fence, TaskId};
 
 fn effects(effects: Vec<TaskEffect>) -> Outcome {

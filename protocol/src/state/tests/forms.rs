@@ -3,9 +3,9 @@
 use crate::forms::Forms;
 use crate::message::Body;
 use crate::state::image::Item;
-use crate::state::tasks::jobs::Job;
-use crate::state::tasks::reports::Notes;
-use crate::state::tasks::schedules::{FailureNotice, RunSummary, ScheduleRecord};
+use crate::state::tasks::features::jobs::Job;
+use crate::state::tasks::features::reports::Notes;
+use crate::state::tasks::features::schedules::{FailureNotice, RunSummary, ScheduleRecord};
 use crate::state::{
     Command, Failing, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, PolicyChoices, Refusal,
     ScheduleDefinition, ScheduleDetails, StepRecord, TaskDetails, WorkerOffer,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::state::bounds::{MAX_BACKLOG, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, TASK_BYTES};
 use crate::state::compat::PackedOptions;
-use crate::state::tasks::stored_task::Weights;
+use crate::state::tasks::records::stored_task::Weights;
 use crate::state::tasks::{Submission, TaskSpec, Tasks};
 use crate::version::Version;
 

@@ -1,0 +1,203 @@
+//! Acknowledged tasks: ended tasks whose submitter has used the outcome. Their records give way when room is short.
+//!
+//! The once key of such a record stays for a while, as a **spent key**. A copy of the submission may still be in flight,
+//! for example at a frozen node, and must not record the task again.
+//!
+//! # Invariants
+//!
+//! * Only acknowledged records give way: the oldest first, and those of dead tasks last (D22).
+//! * The once key of a task that runs at most once lasts for the whole `keep` time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::state::bounds::{MAX_EXPIRED_AT_ONCE, MAX_FORGOTTEN, Quota, check_key, check_size};
+use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::image::Item;
+use crate::state::tasks::{Delivery, Tasks};
+use crate::state::{Answer, Refused, TaskStage};
+use crate::types::{ClusterTime, TaskId};
+
+/// The acknowledged tasks, and the once keys of those that have given way.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::state::tasks) struct Acknowledged {
+    tasks: OrdSet<(Rank, TaskId)>,
+    /// The spent keys, by the time at which they expire.
+    spent: OrdMap<(ClusterTime, TaskId), Arc<str>>,
+    /// Size of the spent keys, in bytes.
+    bytes: u64,
+    digest: Sum,
+}
+
+/// The order in which records give way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// The task is done or cancelled.
+    Settled,
+    /// An operator may want to inspect or replay the task.
+    Dead,
+    /// A follower needs the record, so it does not give way.
+    Pinned,
+}
+
+impl Rank {
+    const ALL: [Self; 3] = [Self::Settled, Self::Dead, Self::Pinned];
+
+    fn of(stage: TaskStage) -> Self {
+        if stage.is_dead() { Self::Dead } else { Self::Settled }
+    }
+
+    /// Returns the size of all data above which such records give way, in bytes. Up to half of the quota, no share
+    /// refuses anything.
+    fn limit(self, quota: Quota) -> u64 {
+        match self {
+            Self::Settled => quota.0 / 2,
+            Self::Dead => quota.0 / 4 * 3,
+            Self::Pinned => u64::MAX,
+        }
+    }
+}
+
+impl Acknowledged {
+    /// Returns true if a task is acknowledged and not pinned.
+    pub(in crate::state::tasks) fn may_give_way(&self, id: TaskId, stage: TaskStage) -> bool {
+        self.tasks.contains(&(Rank::of(stage), id))
+    }
+
+    /// Notes that the record of a task was removed.
+    pub(in crate::state::tasks) fn forget(&mut self, id: TaskId) {
+        if self.unrank(id) {
+            self.digest.remove(fingerprint(Tag::Acknowledged, &id));
+        }
+    }
+
+    /// Returns the time at which the first spent key expires.
+    pub(in crate::state::tasks) fn next_time(&self) -> Option<ClusterTime> {
+        self.spent.get_min().map(|((end, _), _)| *end)
+    }
+
+    pub(in crate::state::tasks) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(in crate::state::tasks) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns the records of a snapshot image. They come after the stopping attempts.
+    pub(in crate::state::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        let spent = self.spent.into_iter().map(|((end, id), key)| Item::SpentKey(id, key, end));
+        self.tasks.into_iter().map(|(_, id)| Item::Acknowledged(id)).chain(spent)
+    }
+
+    /// Takes a task out of the order. Returns false if it is not acknowledged.
+    fn unrank(&mut self, id: TaskId) -> bool {
+        Rank::ALL.into_iter().any(|rank| self.tasks.remove(&(rank, id)).is_some())
+    }
+}
+
+impl Tasks {
+    /// Acknowledges those of these tasks that have ended and stopped. Answers with the number of new acknowledgements.
+    pub(in crate::state) fn acknowledge(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
+        check_size(tasks.len(), MAX_FORGOTTEN)?;
+        Ok(Answer::Count(tasks.iter().map(|&id| u64::from(self.add_acknowledged(id))).sum()))
+    }
+
+    /// Acknowledges one task. Returns false if that was done before, or if its record is missing or still needed.
+    pub(in crate::state) fn add_acknowledged(&mut self, id: TaskId) -> bool {
+        let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
+        if !record.state().is_final() || self.is_in_use(id) || self.marks_replay(&record) {
+            return false;
+        }
+        let rank = self.rank(id, record.state().stage());
+        let is_new = self.acknowledged.tasks.insert((rank, id)).is_none();
+        if is_new {
+            self.acknowledged.digest.add(fingerprint(Tag::Acknowledged, &id));
+        }
+        is_new
+    }
+
+    /// Moves an acknowledged task to its place in the order, after its pins have changed.
+    pub(in crate::state::tasks) fn rank_again(&mut self, id: TaskId) {
+        if self.acknowledged.unrank(id) {
+            let rank = self.rank(id, self.records[&id].stage());
+            self.acknowledged.tasks.insert((rank, id));
+        }
+    }
+
+    /// Returns the task whose record must give way next, if all other data takes so many bytes.
+    pub(in crate::state) fn next_to_give_way(&self, quota: Quota, others: u64) -> Option<TaskId> {
+        let &(rank, id) = self.acknowledged.tasks.get_min()?;
+        // Followers learn of the end of a task from its record.
+        (self.bytes() + others > rank.limit(quota) && !self.plans.has_followers(id)).then_some(id)
+    }
+
+    /// Removes a limited number of acknowledged records, if room is short.
+    pub(in crate::state) fn give_way(&mut self, quota: Quota, others: u64, now: ClusterTime) {
+        if self.next_to_give_way(quota, others).is_none() {
+            return;
+        }
+        // Without a margin, each further write would cause an `Expire`.
+        let margin = quota.0 / 64;
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            let Some(id) = self.next_to_give_way(quota, others + margin) else { break };
+            self.evict(id, now);
+        }
+    }
+
+    /// Keeps the once key of a removed record until `end`. Returns false if the key is invalid or in use.
+    pub(in crate::state) fn add_spent_key(&mut self, id: TaskId, key: Arc<str>, end: ClusterTime) -> bool {
+        let is_used = self.once.contains_key(&key) || self.acknowledged.spent.contains_key(&(end, id));
+        if is_used || check_key(&key).is_err() {
+            return false;
+        }
+        self.acknowledged.bytes += weight(&key);
+        self.acknowledged.digest.add(fingerprint(Tag::SpentKey, &(id, &key, end)));
+        self.acknowledged.spent.insert((end, id), key.clone());
+        self.once.insert(key, id);
+        true
+    }
+
+    /// Removes the first spent key, if it expires at `time` or earlier. Returns false if there is none.
+    pub(in crate::state) fn forget_spent_key(&mut self, time: ClusterTime) -> bool {
+        let due = self.acknowledged.spent.get_min().filter(|((end, _), _)| *end <= time);
+        let Some(((end, id), key)) = due.cloned() else { return false };
+        self.acknowledged.bytes -= weight(&key);
+        self.acknowledged.digest.remove(fingerprint(Tag::SpentKey, &(id, &key, end)));
+        self.acknowledged.spent.remove(&(end, id));
+        self.once.remove(&key);
+        true
+    }
+
+    fn rank(&self, id: TaskId, stage: TaskStage) -> Rank {
+        if self.pins.has(id) { Rank::Pinned } else { Rank::of(stage) }
+    }
+
+    fn evict(&mut self, id: TaskId, now: ClusterTime) {
+        let record = self.records.get(&id).expect("an acknowledged task has a record").record();
+        let end = record.end().expect("an acknowledged task has ended");
+        let key = record.spec().once_key.as_deref().map(Arc::from);
+        let key_end = match record.spec().delivery {
+            Delivery::AtMostOnce => end,
+            Delivery::AtLeastOnce => end.min(now + SPENT_KEEP),
+        };
+        self.ended.remove(&(end, id));
+        self.erase(id);
+        if let Some(key) = key {
+            self.add_spent_key(id, key, key_end);
+        }
+    }
+}
+
+fn weight(key: &str) -> u64 {
+    SPENT_BYTES + key.len() as u64
+}
+
+/// Memory of a spent key in addition to its text, in bytes.
+const SPENT_BYTES: u64 = 112;
+
+/// The longest life of a spent key: twice the minute for which clients repeat a submission. With the whole `keep` time,
+/// the keys of an endless job would fill the cluster.
+const SPENT_KEEP: Duration = Duration::from_secs(120);

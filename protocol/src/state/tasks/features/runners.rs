@@ -1,0 +1,123 @@
+//! The outside workers that have got attempts. The record of a task names only their nodes.
+//!
+//! # Invariants
+//!
+//! * An entry exists as long as the record of its task, for the last [`MAX_PAST`] attempts.
+
+use std::ops::RangeInclusive;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::state::bounds::{MAX_KIND, MAX_PAST, NEED_BYTES};
+use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::image::Item;
+use crate::state::tasks::Tasks;
+use crate::types::{Attempt, Fence, NodeId, SessionId, TaskId};
+
+/// The outside worker that has got an attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Runner {
+    /// The id of the worker.
+    pub worker: NodeId,
+    /// Its name.
+    pub name: String,
+    /// The last node through which it ran the attempt.
+    pub via: NodeId,
+}
+
+/// The runners of all attempts that have one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::state::tasks) struct Runners {
+    attempts: OrdMap<(TaskId, u32), Runner>,
+    bytes: u64,
+    digest: Sum,
+}
+
+impl Runner {
+    fn weight(&self) -> u64 {
+        NEED_BYTES + self.name.len() as u64
+    }
+}
+
+impl Runners {
+    /// Removes the entries of a task.
+    pub(in crate::state::tasks) fn forget(&mut self, task: TaskId) {
+        self.remove(task, 0..=u32::MAX);
+    }
+
+    /// Returns the size of all entries, in bytes.
+    pub(in crate::state::tasks) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the hash of all entries. It is zero if there are none.
+    pub(in crate::state::tasks) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns all entries as records of a snapshot image. They come after the tasks.
+    pub(in crate::state::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.attempts.into_iter().map(|((task, number), runner)| Item::Runner(Attempt { task, number }, runner))
+    }
+
+    fn set(&mut self, Attempt { task, number }: Attempt, runner: Runner) {
+        self.remove(task, number..=number);
+        self.bytes += runner.weight();
+        self.digest.add(fingerprint(Tag::Runner, &((task, number), &runner)));
+        self.attempts.insert((task, number), runner);
+    }
+
+    fn remove(&mut self, task: TaskId, numbers: RangeInclusive<u32>) {
+        while let Some((&key, runner)) = self.attempts.get_next(&(task, *numbers.start()))
+            && key <= (task, *numbers.end())
+        {
+            self.bytes -= runner.weight();
+            self.digest.remove(fingerprint(Tag::Runner, &(key, runner)));
+            self.attempts.remove(&key);
+        }
+    }
+}
+
+impl Tasks {
+    /// Records that an outside worker has got an attempt.
+    pub(in crate::state) fn set_runner(&mut self, attempt: Attempt, runner: Runner) {
+        self.runners.remove(attempt.task, 0..=attempt.number.saturating_sub(MAX_PAST as u32));
+        self.runners.set(attempt, runner);
+    }
+
+    /// Records the node through which the attempts of an outside worker go on.
+    pub(in crate::state) fn move_attempts(&mut self, session: SessionId, via: NodeId) {
+        for (attempt, _) in self.attempts_under(session) {
+            let known = self.runners.attempts.get(&(attempt.task, attempt.number));
+            if let Some(runner) = known.filter(|runner| runner.via != via).cloned() {
+                self.runners.set(attempt, Runner { via, ..runner });
+            }
+        }
+    }
+
+    /// Returns the attempts that are granted or stopping under a session.
+    pub(in crate::state) fn attempts_under(&self, session: SessionId) -> Vec<(Attempt, Fence)> {
+        let granted = self.held.get(&session).into_iter().flatten().filter_map(|&task| {
+            let grant = self.records.get(&task)?.record().grant()?;
+            Some((Attempt { task, number: grant.number }, grant.fence))
+        });
+        granted.chain(self.stopping.under(session).map(|stopping| (stopping.attempt, stopping.fence))).collect()
+    }
+
+    /// Returns the outside workers of a task, by the numbers of their attempts.
+    pub(in crate::state) fn runners_of(&self, task: TaskId) -> Vec<(u32, Runner)> {
+        let entries = self.runners.attempts.range((task, 0)..=(task, u32::MAX));
+        entries.map(|(&(_, number), runner)| (number, runner.clone())).collect()
+    }
+
+    /// Adds an entry from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(in crate::state) fn restore_runner(&mut self, attempt: Attempt, runner: Runner) -> bool {
+        let is_new = !self.runners.attempts.contains_key(&(attempt.task, attempt.number));
+        let is_sound = is_new && self.stage(attempt.task).is_some() && runner.name.len() <= MAX_KIND;
+        if is_sound {
+            self.runners.set(attempt, runner);
+        }
+        is_sound
+    }
+}

@@ -1,0 +1,92 @@
+//! The tasks that an ended task still waited for, if it can be replayed. Its replay needs them to keep the order.
+//!
+//! # Invariants
+//!
+//! * An entry exists as long as the record of its task.
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::state::PlanView;
+use crate::state::bounds::{MAX_AFTER, PLAN_BYTES};
+use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::image::Item;
+use crate::state::tasks::Tasks;
+use crate::types::TaskId;
+
+/// The tasks that one ended task waited for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct Unmet {
+    after: Vec<TaskId>,
+    any_end: bool,
+}
+
+/// The entries of all tasks that can be replayed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::state::tasks) struct UnmetNeeds {
+    tasks: OrdMap<TaskId, Unmet>,
+    bytes: u64,
+    digest: Sum,
+}
+
+impl Unmet {
+    fn weight(&self) -> u64 {
+        PLAN_BYTES + (size_of::<u64>() * self.after.len()) as u64
+    }
+}
+
+impl UnmetNeeds {
+    /// Records the plan of a task that can be replayed, if it still waited for other tasks.
+    pub(in crate::state::tasks) fn keep(&mut self, task: TaskId, plan: Option<PlanView>) {
+        if let Some(PlanView { after, any_end, .. }) = plan.filter(|plan| !plan.after.is_empty()) {
+            self.insert(task, Unmet { after, any_end });
+        }
+    }
+
+    /// Removes the entry of a task, if it has one.
+    pub(in crate::state::tasks) fn forget(&mut self, task: TaskId) {
+        if let Some(unmet) = self.tasks.remove(&task) {
+            self.bytes -= unmet.weight();
+            self.digest.remove(fingerprint(Tag::Unmet, &(task, &unmet)));
+        }
+    }
+
+    /// Returns the size of all entries, in bytes.
+    pub(in crate::state::tasks) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the hash of all entries. It is zero if there are none.
+    pub(in crate::state::tasks) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns all entries as records of a snapshot image. They come after the tasks.
+    pub(in crate::state::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.tasks.into_iter().map(|(task, unmet)| Item::Unmet(task, unmet))
+    }
+
+    fn insert(&mut self, task: TaskId, unmet: Unmet) {
+        self.bytes += unmet.weight();
+        self.digest.add(fingerprint(Tag::Unmet, &(task, &unmet)));
+        self.tasks.insert(task, unmet);
+    }
+}
+
+impl Tasks {
+    /// Returns the tasks that a task still waited for at its end, if there were any and it can be replayed.
+    pub(in crate::state) fn unmet_of(&self, id: TaskId) -> Option<PlanView> {
+        let Unmet { after, any_end } = self.unmet.tasks.get(&id)?.clone();
+        Some(PlanView { after, any_end, ..PlanView::default() })
+    }
+
+    /// Adds an entry from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(in crate::state) fn restore_unmet(&mut self, id: TaskId, unmet: Unmet) -> bool {
+        let is_new = self.is_replayable(id) && !self.unmet.tasks.contains_key(&id);
+        let is_sound = is_new && unmet.after.len() <= MAX_AFTER;
+        if is_sound {
+            self.unmet.insert(id, unmet);
+        }
+        is_sound
+    }
+}

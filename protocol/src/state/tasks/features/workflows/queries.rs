@@ -1,0 +1,121 @@
+//! Answers to queries about steps, and about the tasks that pause.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::records::{Standing, StoredStep};
+use super::{StepOutcome, StepPause, StepQuery, StepRecord};
+use crate::state::bounds::{MAX_PAGE, Quota, fitting_page};
+use crate::state::tasks::Tasks;
+use crate::state::tasks::views::survey::VISITED_MAX;
+use crate::state::{Capacity, Refused, Resource, State, TaskDetails};
+use crate::types::TaskId;
+
+/// Some steps of a task, in the order of their names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StepPage {
+    /// The steps.
+    pub steps: Vec<StepRecord>,
+    /// True if further steps follow the last one.
+    pub has_more: bool,
+}
+
+/// The tasks of one kind that [pause](super::Suspension::Pause).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PausedTasks {
+    /// The kind.
+    pub kind: String,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// The oldest of them.
+    pub example: TaskId,
+    /// Its obstacle.
+    pub pause: StepPause,
+}
+
+impl State {
+    /// Returns the size of all steps, and the room that the other data of tasks leaves them.
+    pub(in crate::state) fn capacity_for_steps(&self) -> Capacity {
+        let steps = self.tasks.workflows.bytes();
+        let limit = Quota(self.quota.with_results()).for_backlog();
+        Resource::Steps.at(steps, limit.saturating_sub(self.tasks.bytes() - steps))
+    }
+}
+
+impl Tasks {
+    pub(in crate::state) fn query_steps(&self, query: &StepQuery) -> Result<StepPage, Refused> {
+        query.check()?;
+        self.stage(query.task).ok_or(Refused::NotFound)?;
+        if let Some(name) = &query.only {
+            let found =
+                self.workflows.step(query.task, name).map(|stored| self.view_of_step(stored, query.with_values));
+            return Ok(StepPage { steps: found.into_iter().collect(), has_more: false });
+        }
+        let all = self.workflows.steps_after(query.task, &query.after);
+        let views = all.map(|stored| self.view_of_step(stored, query.with_values));
+        let steps: Vec<StepRecord> = fitting_page(views, StepRecord::size).collect();
+        let has_more =
+            steps.last().is_some_and(|last| self.workflows.steps_after(query.task, &last.name).next().is_some());
+        Ok(StepPage { steps, has_more })
+    }
+
+    pub(super) fn view_of_step(&self, stored: &StoredStep, with_value: bool) -> StepRecord {
+        let mut record = StepRecord {
+            until: stored.until.and_then(|until| self.plans.cluster_time(until)),
+            counts: stored.record.children.as_ref().and_then(|children| self.jobs.counts(children.job)),
+            ..stored.record.clone()
+        };
+        record.error_detail.take_if(|_| !with_value);
+        if let Some(StepOutcome::Value(value)) = &mut record.outcome {
+            record.value_bytes = value.len() as u64;
+            if !with_value {
+                value.clear();
+            }
+        }
+        record
+    }
+
+    /// Adds the facts about the steps of a task.
+    pub(in crate::state::tasks) fn with_steps(&self, mut details: TaskDetails) -> TaskDetails {
+        details.steps = self.workflows.size(details.task).steps;
+        let awaited = self.workflows.awaited_by(details.task);
+        details.awaited_step = awaited.map(|stored| Box::new(self.view_of_step(stored, false)));
+        details.is_closing = self.workflows.is_closing(details.task);
+        if let Some(Standing::Paused { pause, .. }) = self.workflows.standings.get(&details.task) {
+            details.pause = Some(Box::new(StepPause::clone(pause)));
+        }
+        details
+    }
+
+    /// Returns the number of tasks that sleep.
+    pub(in crate::state) fn asleep(&self) -> u64 {
+        self.workflows.asleep
+    }
+
+    /// Returns the number of attempts that were suspended since the cluster was created.
+    pub(in crate::state) fn suspensions(&self) -> u64 {
+        self.workflows.suspensions
+    }
+
+    /// Returns the tasks that pause, for the kinds that begin with the prefix. Also returns true if some were left out.
+    pub(in crate::state) fn paused_tasks(&self, prefix: &str) -> (Vec<PausedTasks>, bool) {
+        let mut by_kind = BTreeMap::new();
+        for &example in self.workflows.paused.iter().take(VISITED_MAX) {
+            if let Standing::Paused { kind, pause } = &self.workflows.standings[&example]
+                && kind.starts_with(prefix)
+            {
+                let first =
+                    || PausedTasks { kind: kind.to_string(), tasks: 0, example, pause: StepPause::clone(pause) };
+                by_kind.entry(kind).or_insert_with(first).tasks += 1;
+            }
+        }
+        let is_cut = self.workflows.paused.len() > VISITED_MAX || by_kind.len() > KINDS_MAX;
+        (by_kind.into_values().take(KINDS_MAX).collect(), is_cut)
+    }
+}
+
+/// The number of kinds with pauses in one answer. Each can take 5 KiB.
+const KINDS_MAX: usize = MAX_PAGE / 16;

@@ -1,0 +1,396 @@
+//! Rules by which a task changes its state: grants, results, taken-back attempts and cancellation.
+//!
+//! An outcome is judged only by task and fence (F13). If the fence is that of the task's live grant, the outcome
+//! counts, even if it is late or was sent through a new master. A repetition of the recorded outcome is acknowledged
+//! again. All other outcomes are refused for good.
+//!
+//! # Invariants
+//!
+//! * A task has at most one live grant. Each grant has a fence of its own, greater than all earlier ones.
+//! * A task that may run only once is granted again only if the last attempt certainly never started (F8).
+//! * A task that has ended never changes its state.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::mutants::{Bug, is_on};
+use crate::state::bounds::{MAX_DEATHS, NO_ROOM_FOR_RESULT};
+use crate::state::tasks::features::effects::{Metadata, check_result};
+use crate::state::tasks::features::stopping::Process;
+use crate::state::tasks::features::undo::UNDO_PAUSE;
+use crate::state::tasks::records::record::{Fate, Record, kept_line, kept_text};
+use crate::state::tasks::{Doubt, Tasks};
+use crate::state::{
+    Answer, Assigned, ClusterChange, Delivery, HistoryEvent, KindDefaults, Options, Outcome, PolicyChoices, Refused,
+    ReleaseCause, Step, TaskState, WorkerOffer,
+};
+use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
+use crate::version::Version;
+use crate::wire::MAX_VALUE;
+
+/// The party that ends an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::state::tasks) enum Ender {
+    /// The worker has reported its outcome, so the handler has returned.
+    Worker,
+    /// The cluster has taken the attempt from its worker.
+    Cluster(Process),
+}
+
+impl Ender {
+    fn process(self) -> Process {
+        match self {
+            Self::Worker => Process::Over,
+            Self::Cluster(process) => process,
+        }
+    }
+}
+
+impl Tasks {
+    /// Grants an attempt, if the task is pending and this is its next attempt. The caller has checked that the worker's
+    /// session exists.
+    pub(in crate::state) fn assign(
+        &mut self,
+        attempt: Attempt,
+        session: SessionId,
+        node: NodeId,
+        offer: &WorkerOffer,
+        declared: Option<&KindDefaults>,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let record = self.live_record(attempt.task)?;
+        match *record.state() {
+            TaskState::Pending { not_before }
+                if not_before <= step.time && record.attempts.checked_add(1) == Some(attempt.number) => {}
+            TaskState::Pending { .. } | TaskState::Assigned { .. } if is_on(Bug::AssignsBlindly) => {}
+            _ => return Err(elsewhere(&record)),
+        }
+        let is_held_back = self.plans.holds_back(attempt.task)
+            || self.permits.holds_back(attempt.task)
+            || self.jobs.holds_back(attempt.task)
+            || self.doubts.holds_back(attempt.task)
+            || self.workflows.is_asleep(attempt.task);
+        if is_held_back || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline)) {
+            return Err(elsewhere(&record));
+        }
+        if let Some(asked) = record.options.resources() {
+            self.check_resources(&asked, session, offer)?;
+        }
+        let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
+        let has_other_defaults = record.options.defaults() != defaults;
+        let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
+        if has_other_defaults {
+            self.open_record(attempt.task, unpacked.take())?;
+            self.adopt_defaults(attempt.task, defaults)?;
+        }
+        let record = self.open_record(attempt.task, unpacked)?;
+        let (number, fence, since) = (attempt.number, Fence::from(step.grant()), step.time);
+        record.attempts = number;
+        record.remember(number, fence);
+        record.note(since, number, HistoryEvent::Assigned(node));
+        self.counts.attempts += 1;
+        self.workflows.on_grant(attempt.task);
+        self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
+        let assigned = self.live_record(attempt.task)?.for_master();
+        step.changes.push(ClusterChange::Assigned(Box::new(assigned)));
+        Ok(())
+    }
+
+    /// Stores the defaults of a task's next worker. The grant must follow, because it seals the record.
+    fn adopt_defaults(&mut self, id: TaskId, defaults: Option<&PolicyChoices>) -> Result<(), Refused> {
+        let record = self.live_record_mut(id)?;
+        let before = record.weight();
+        record.options = Options { defaults: defaults.cloned().map(Box::new), ..record.options.unpack() }.into();
+        let after = record.weight();
+        self.bytes = self.bytes - before + after;
+        self.backlog = self.backlog - before + after;
+        Ok(())
+    }
+
+    /// Takes an attempt back by a decision of the master, if the attempt has this fence and the cause is sufficient.
+    ///
+    /// The cause `SessionEnded` is never sufficient here. The end of a session takes back its attempts in the same
+    /// entry (see [`Tasks::end_session`]), so an attempt that is still live belongs to a live session.
+    pub(in crate::state) fn release(
+        &mut self,
+        id: TaskId,
+        fence: Fence,
+        cause: ReleaseCause,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let record = self.live_record(id)?;
+        let Some(grant) = record.grant().filter(|grant| grant.fence == fence) else { return Err(elsewhere(&record)) };
+        let may_end_it = match cause {
+            ReleaseCause::Evidence => record.spec().delivery == Delivery::AtLeastOnce || is_on(Bug::EvidenceMovesAll),
+            ReleaseCause::SessionEnded => false,
+            ReleaseCause::NotHeld | ReleaseCause::TimedOut | ReleaseCause::HandedBack => true,
+        };
+        if !may_end_it {
+            return Err(elsewhere(&record));
+        }
+        self.take_back(id, grant, cause, self.process_after(id, cause), step);
+        Ok(())
+    }
+
+    /// Takes back all attempts of a session that has just ended.
+    pub(in crate::state) fn end_session(
+        &mut self,
+        session: SessionId,
+        cause: impl Fn(Fence) -> ReleaseCause,
+        step: &mut Step<'_>,
+    ) {
+        for id in self.held.get(&session).cloned().unwrap_or_default() {
+            let grant = self.live_record(id).ok().and_then(|record| record.grant()).expect("a held task has a grant");
+            self.take_back(id, grant, cause(grant.fence), Process::Over, step);
+        }
+        self.end_stops(session, step);
+    }
+
+    /// Judges the outcome of an attempt. Its effects are applied only if this report is the one that records the result.
+    pub(in crate::state) fn finish(
+        &mut self,
+        (id, fence): (TaskId, Fence),
+        outcome: &Outcome,
+        metadata: &mut Metadata<'_>,
+        step: &mut Step<'_>,
+    ) -> Answer {
+        let Some(stored) = self.records.get(&id) else {
+            judged(id, fence, false, step);
+            return Answer::Refused(Refused::NotFound);
+        };
+        let (grant, fate, why) = {
+            let record = stored.record();
+            let why = if record.state().is_final() { Refused::Ended } else { elsewhere(&record) };
+            (record.grant(), record.fate(fence), why)
+        };
+        if let Some(grant) = grant.filter(|_| is_on(Bug::JudgesWithoutFence)) {
+            self.judge(id, Assigned { fence, ..grant }, outcome, metadata, step);
+            return Answer::Ok;
+        }
+        match fate {
+            Some((_, Fate::Held)) => {
+                let grant = grant.filter(|grant| grant.fence == fence).expect("a held fence is that of the grant");
+                self.judge(id, grant, outcome, metadata, step);
+                return Answer::Ok;
+            }
+            // The outcome was recorded before, but the worker has not received the acknowledgement.
+            Some((_, Fate::Judged)) => {
+                judged(id, fence, true, step);
+                return Answer::Ok;
+            }
+            Some((number, Fate::TakenBack)) => {
+                if let (Outcome::Done { effects, .. }, true) = (outcome, is_on(Bug::EffectsOfTheFenced)) {
+                    let _ = metadata.perform(effects, step);
+                }
+                self.note_late(Attempt { task: id, number }, fence, step.time);
+            }
+            Some((_, Fate::Refused)) | None => {}
+        }
+        judged(id, fence, false, step);
+        Answer::Refused(why)
+    }
+
+    /// Ends a task at the request of a client.
+    pub(in crate::state) fn cancel(
+        &mut self,
+        id: TaskId,
+        reason: &str,
+        step: &mut Step<'_>,
+    ) -> Result<Answer, Refused> {
+        let record = self.live_record_mut(id)?;
+        let grant = record.grant();
+        if let Some(grant) = grant {
+            record.set_fate(grant.fence, Fate::TakenBack);
+        }
+        record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Cancelled);
+        let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
+        let is_in_doubt = self.doubts.holds_back(id) || self.doubts.has(Doubt::Attempt, id);
+        self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
+        // A retry of its job would run the task again.
+        if is_in_doubt && self.jobs.has(id) {
+            self.add_doubt(id, Doubt::Replay);
+        }
+        self.view(id).map(|view| Answer::Task(Box::new(view))).ok_or(Refused::NotFound)
+    }
+
+    fn judge(
+        &mut self,
+        id: TaskId,
+        grant: Assigned,
+        outcome: &Outcome,
+        metadata: &mut Metadata<'_>,
+        step: &mut Step<'_>,
+    ) {
+        judged(id, grant.fence, true, step);
+        let full = self.bytes > metadata.quota.with_results();
+        let is_overdue = self.plans.is_overdue(id, step.time);
+        let record = self.live_record_mut(id).expect("the caller has found it");
+        record.set_fate(grant.fence, Fate::Judged);
+        // A result that cannot be stored fails the task without a retry, because another attempt would produce the same result.
+        let (message, retry, output) = match outcome {
+            _ if is_overdue => ("its deadline has passed".into(), false, Bytes::new()),
+            Outcome::Done { output, .. } if full && !output.is_empty() => {
+                (NO_ROOM_FOR_RESULT.into(), false, Bytes::new())
+            }
+            Outcome::Done { output, effects } => {
+                let performed = check_result(output, effects).and_then(|()| {
+                    let performed = metadata.perform(effects, step);
+                    performed.map_err(|why| format!("an effect was refused: {}", metadata.quota.named_in(why)))
+                });
+                match performed {
+                    Ok(()) => {
+                        record.note(step.time, grant.number, HistoryEvent::Done);
+                        self.counts.results_recorded += 1;
+                        let state = TaskState::Done { output: output.clone(), at: step.time };
+                        return self.end(id, Some(grant), state, Ender::Worker, step);
+                    }
+                    Err(why) => (kept_text(&why), false, Bytes::new()),
+                }
+            }
+            Outcome::Suspended(suspension) if record.spec().delivery == Delivery::AtMostOnce => {
+                (kept_text(suspension.failure()), false, Bytes::new())
+            }
+            Outcome::Suspended(suspension) => {
+                record.failures += u32::from(is_on(Bug::SuspensionsUseRetries));
+                return self.suspend(id, grant, suspension, step);
+            }
+            Outcome::Failed { message, retry, output } => {
+                let room = if full { 0 } else { MAX_VALUE };
+                (kept_text(message), *retry, output.slice(..output.len().min(room)))
+            }
+        };
+        record.note(step.time, grant.number, HistoryEvent::Failed(kept_line(&message)));
+        self.fail(id, grant, retry, TaskState::Failed { message, output, at: step.time }, Ender::Worker, step);
+    }
+
+    /// Records that an outcome was refused because its attempt had been taken back. The task may have ended since then.
+    fn note_late(&mut self, attempt: Attempt, fence: Fence, now: ClusterTime) {
+        let mut record = self.remove(attempt.task).expect("the caller has found it");
+        record.reopen();
+        record.set_fate(fence, Fate::Refused);
+        record.note(now, attempt.number, HistoryEvent::LateResultRefused(fence));
+        record.seal(&mut self.digest);
+        self.insert(attempt.task, record);
+        self.counts.results_refused += 1;
+    }
+
+    /// Returns the record of a task that has not ended.
+    fn live_record(&self, id: TaskId) -> Result<Cow<'_, Record>, Refused> {
+        let record = self.records.get(&id).ok_or(Refused::NotFound)?.record();
+        if record.state().is_final() { Err(Refused::Ended) } else { Ok(record) }
+    }
+
+    fn take_back(&mut self, id: TaskId, grant: Assigned, cause: ReleaseCause, process: Process, step: &mut Step<'_>) {
+        let is_in_doubt = self.doubts.has(Doubt::Attempt, id);
+        let record = self.live_record_mut(id).expect("the caller has found it");
+        record.set_fate(grant.fence, Fate::TakenBack);
+        record.note(step.time, grant.number, HistoryEvent::Released(cause));
+        let (at, ender) = (step.time, Ender::Cluster(process));
+        match (cause, record.spec().delivery) {
+            _ if is_in_doubt => self.end(id, Some(grant), TaskState::Lost { at }, ender, step),
+            (ReleaseCause::TimedOut, _) => {
+                let message = format!("attempt {} ran longer than it may", record.attempt(&grant));
+                self.fail(id, grant, true, TaskState::Failed { message, output: Bytes::new(), at }, ender, step);
+            }
+            (ReleaseCause::HandedBack, _) | (ReleaseCause::NotHeld, Delivery::AtLeastOnce) => {
+                self.wait(id, grant, at, process, step);
+            }
+            (_, Delivery::AtMostOnce) => self.end(id, Some(grant), TaskState::Lost { at }, ender, step),
+            (ReleaseCause::Evidence | ReleaseCause::SessionEnded, Delivery::AtLeastOnce) => {
+                record.deaths += 1;
+                if record.deaths < MAX_DEATHS {
+                    return self.wait(id, grant, at, process, step);
+                }
+                let message = format!("its worker died in {MAX_DEATHS} attempts");
+                let state = TaskState::Failed { message, output: Bytes::new(), at };
+                self.end(id, Some(grant), state, ender, step);
+            }
+        }
+    }
+
+    /// Handles a failed attempt: the task waits for its next attempt, or ends with the state `verdict`.
+    fn fail(
+        &mut self,
+        id: TaskId,
+        grant: Assigned,
+        retry: bool,
+        verdict: TaskState,
+        ender: Ender,
+        step: &mut Step<'_>,
+    ) {
+        let record = self.live_record_mut(id).expect("the caller has found it");
+        record.failures += 1;
+        let policy = record.policy();
+        if !retry || record.failures > policy.retries {
+            return self.end(id, Some(grant), verdict, ender, step);
+        }
+        let backoff = policy.pause(record.attempt(&grant), record.failures);
+        let wait = self.reports.notes_of(id).retry_after.unwrap_or(backoff);
+        self.wait(id, grant, step.time + wait, ender.process(), step);
+    }
+
+    /// Makes a task pending after an attempt.
+    pub(in crate::state::tasks) fn wait(
+        &mut self,
+        id: TaskId,
+        grant: Assigned,
+        not_before: ClusterTime,
+        process: Process,
+        step: &mut Step<'_>,
+    ) {
+        let is_stopping = self.begin_stop((id, grant), process, not_before, step);
+        let not_before = if is_stopping { ClusterTime::NEVER } else { self.undo_before_retry(id, not_before, step) };
+        self.transit(id, TaskState::Pending { not_before });
+        let setbacks = self.live_record(id).ok().and_then(|record| record.setbacks());
+        let attempt = Attempt { task: id, number: grant.number };
+        step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, setbacks });
+        if self.permits.holds_back(id) || self.workflows.is_asleep(id) {
+            step.changes.push(ClusterChange::HeldBack(id));
+        }
+    }
+
+    pub(in crate::state::tasks) fn end(
+        &mut self,
+        id: TaskId,
+        grant: Option<Assigned>,
+        state: TaskState,
+        ender: Ender,
+        step: &mut Step<'_>,
+    ) {
+        let has_result = matches!(state, TaskState::Done { .. });
+        let by_worker = ender == Ender::Worker;
+        // Version 3 learns of no stop, and waits for a fixed time instead.
+        let may_still_run = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
+        if let Some(grant) = grant {
+            self.begin_stop((id, grant), ender.process(), ClusterTime::NEVER, step);
+        }
+        self.begin_closing(id, has_result);
+        self.transit(id, state);
+        self.retire_keys(id, step.time);
+        let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
+        step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
+        if self.stopping.has(id) {
+            return;
+        }
+        if has_result && !is_on(Bug::UndoesResults) {
+            self.undo.forget(id);
+            self.doubts.settle_undo(id);
+        } else if grant.is_some() && !self.workflows.is_closing(id) {
+            let pause = if may_still_run { UNDO_PAUSE } else { Duration::ZERO };
+            self.undo_next(id, ClusterTime::NEVER, pause, step);
+        }
+        self.go_on_closing(id, step);
+        self.follow_undo(id, step);
+    }
+}
+
+/// Returns the refusal of a decision about an attempt that is not the current one.
+fn elsewhere(record: &Record) -> Refused {
+    Refused::Conflict { current: Revision(record.grant().map_or(0, |grant| grant.fence.0)) }
+}
+
+fn judged(task: TaskId, fence: Fence, recorded: bool, step: &mut Step<'_>) {
+    step.changes.push(ClusterChange::Judged { task, fence, recorded });
+}

@@ -1,0 +1,114 @@
+//! Failures of a task's earlier attempts, which influence the choice of the next worker.
+//!
+//! They are computed from the record of the task. So every new master knows them, and nothing else is stored.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::state::{HistoryEvent, HistoryLine, ReleaseCause};
+use crate::types::{ClusterTime, NodeId};
+
+/// The nodes on which earlier attempts of a task failed or were lost, and the numbers of these attempts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Setbacks {
+    /// Attempts that failed or timed out.
+    pub failures: u32,
+    /// Attempts whose worker died. At [`MAX_DEATHS`](crate::state::bounds::MAX_DEATHS) the task fails without a retry.
+    pub deaths: u32,
+    /// Attempts that were lost, but do not count against the task. See [`ReleaseCause::NotHeld`].
+    pub spared: u32,
+    /// Nodes on which an attempt failed, ordered by id.
+    pub failed_on: Vec<NodeId>,
+    /// Nodes on which an attempt was lost, ordered by id.
+    pub lost_on: Vec<NodeId>,
+    /// The longest time between the grant and the loss of an attempt.
+    pub longest: Duration,
+    /// The time at which the last attempt was lost.
+    pub lost_at: Option<ClusterTime>,
+}
+
+impl Setbacks {
+    /// Computes the setbacks from the history of a task. Returns `None` if nothing went wrong, which is the usual case.
+    pub(in crate::state::tasks) fn of(
+        failures: u32,
+        deaths: u32,
+        history: &VecDeque<HistoryLine>,
+    ) -> Option<Box<Self>> {
+        let mut setbacks = Self { failures, deaths, ..Self::default() };
+        let mut current: Option<(u32, NodeId, ClusterTime)> = None;
+        for line in history {
+            let is_lost = match &line.what {
+                HistoryEvent::Assigned(node) => {
+                    current = Some((line.attempt, *node, line.at));
+                    continue;
+                }
+                HistoryEvent::Failed(_) | HistoryEvent::Released(ReleaseCause::TimedOut) => false,
+                HistoryEvent::Released(ReleaseCause::HandedBack) => continue,
+                HistoryEvent::Released(cause) => {
+                    setbacks.spared += u32::from(*cause == ReleaseCause::NotHeld);
+                    setbacks.lost_at = Some(line.at);
+                    true
+                }
+                HistoryEvent::Done | HistoryEvent::LateResultRefused(_) | HistoryEvent::Cancelled => continue,
+            };
+            let Some((_, node, since)) = current.take_if(|(attempt, ..)| *attempt == line.attempt) else { continue };
+            if is_lost {
+                let ran = Duration::from_millis(line.at.0.saturating_sub(since.0));
+                setbacks.longest = setbacks.longest.max(ran);
+                insert(&mut setbacks.lost_on, node);
+            } else {
+                insert(&mut setbacks.failed_on, node);
+            }
+        }
+        (setbacks != Self::default()).then(|| Box::new(setbacks))
+    }
+}
+
+/// Adds a node to a sorted list, unless the list contains it already.
+fn insert(nodes: &mut Vec<NodeId>, node: NodeId) {
+    if let Err(place) = nodes.binary_search(&node) {
+        nodes.insert(place, node);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(at: u64, attempt: u32, what: HistoryEvent) -> HistoryLine {
+        HistoryLine { at: ClusterTime(at), attempt, what }
+    }
+
+    #[test]
+    fn a_history_says_where_attempts_failed_and_where_workers_were_lost() {
+        let history = [
+            line(0, 1, HistoryEvent::Assigned(NodeId(3))),
+            line(5, 1, HistoryEvent::Failed("no".into())),
+            line(9, 2, HistoryEvent::Assigned(NodeId(2))),
+            line(9, 2, HistoryEvent::Released(ReleaseCause::HandedBack)),
+            line(10, 3, HistoryEvent::Assigned(NodeId(1))),
+            line(70, 3, HistoryEvent::Released(ReleaseCause::Evidence)),
+            line(71, 3, HistoryEvent::LateResultRefused(crate::types::Fence(1))),
+            line(80, 4, HistoryEvent::Assigned(NodeId(2))),
+            line(90, 4, HistoryEvent::Released(ReleaseCause::NotHeld)),
+            line(91, 5, HistoryEvent::Assigned(NodeId(9))),
+        ];
+        let setbacks = Setbacks::of(1, 1, &history.into()).map(|setbacks| *setbacks);
+        let expected = Setbacks {
+            failures: 1,
+            deaths: 1,
+            spared: 1,
+            failed_on: vec![NodeId(3)],
+            lost_on: vec![NodeId(1), NodeId(2)],
+            longest: Duration::from_millis(60),
+            lost_at: Some(ClusterTime(90)),
+        };
+        assert_eq!(setbacks, Some(expected));
+    }
+
+    #[test]
+    fn a_task_that_nothing_happened_to_has_none() {
+        let history = [line(0, 1, HistoryEvent::Assigned(NodeId(3)))];
+        assert_eq!(Setbacks::of(0, 0, &history.into()), None);
+    }
+}

@@ -1,0 +1,137 @@
+//! A task as a whole: its definition and everything that the state knows about it, at one revision.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::numbered::{Numbered as _, numbered};
+use crate::state::bounds::{MAX_PAGE, fitting_page};
+use crate::state::tasks::{
+    LimitWait, PlanView, Progress, Runner, StoppingAttempt, TaskDefinition, TaskStage, TaskView, Tasks,
+};
+use crate::state::{StepPause, StepRecord, replay_key};
+use crate::types::{Attempt, ClusterTime, TaskId};
+
+numbered! {
+    /// One task in the answer to [`Query::Details`](crate::state::Query::Details).
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct TaskDetails {
+        /// The task's id.
+        pub task: TaskId,
+        /// Its stage.
+        pub stage: TaskStage,
+        /// Its definition. The plan has only the limits, and none if the task is done or cancelled.
+        pub definition: TaskDefinition,
+    } and {
+        /// Its state, output and history. Only with [`TaskPart::View`].
+        1, V8 => pub view: Option<TaskView>,
+        /// Attempts that failed or timed out. They count as used retries.
+        2, V8 => pub failures: u32,
+        /// Attempts whose worker died. They do not count as used retries.
+        3, V8 => pub deaths: u32,
+        /// The task that replays this one.
+        4, V8 => pub replay: Option<TaskId>,
+        /// The part of its plan that is not fulfilled. Only with [`TaskPart::View`].
+        5, V8 => pub plan: Option<PlanView>,
+        /// The tasks for which it still waited at its end, if it can be replayed. Not with [`TaskPart::Brief`].
+        6, V8 => pub unmet: Option<PlanView>,
+        /// The limits for which it waits, if it waits for nothing else. Only with [`TaskPart::View`].
+        7, V8 => pub limit_wait: Option<LimitWait>,
+        /// Its last attempt, if that has lost its grant and may still run. Only with [`TaskPart::View`].
+        8, V8 => pub stopping: Option<StoppingAttempt>,
+        /// Its outside workers, by the numbers of their attempts. Only with [`TaskPart::View`].
+        9, V8 => pub runners: Vec<(u32, Runner)>,
+        /// The progress of its live attempt.
+        10, V8 => pub progress: Option<(Attempt, Progress)>,
+        /// The worker's warning about the result, if the task is done.
+        11, V8 => pub warning: Option<String>,
+        /// The task for which its live attempt waits.
+        12, V8 => pub awaits: Option<TaskId>,
+        /// True if it waits for an operator after a restore or a recovery.
+        13, V8 => pub is_held: bool,
+        /// Its output until it was cancelled. Only with [`TaskPart::View`].
+        14, V8 => pub cancelled_output: Option<Bytes>,
+        /// The limit of its job, if it waits and so many members run.
+        20, V8 => pub job_limit: Option<u32>,
+        /// True if a client has received its outcome and no follower needs it, so that it may give way.
+        25, V8 => pub is_acknowledged: bool,
+        /// The number of its steps.
+        26, V8 => pub steps: u32,
+        /// The step until whose end it sleeps.
+        27, V8 => pub awaited_step: Option<Box<StepRecord>>,
+        /// The obstacle at which its last attempt has paused.
+        28, V8 => pub pause: Option<Box<StepPause>>,
+        /// True if it has ended, but its children or its undo tasks have not.
+        29, V8 => pub is_closing: bool,
+    }
+}
+
+/// The large part of a task that a query asks for. A message is too small for both input and output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TaskPart {
+    /// None.
+    Brief,
+    /// The input, the headers, and what else a replay needs. A task that is done has no input, except in a job.
+    Input,
+    /// The output, the history and the reasons for a wait.
+    View,
+    /// The same as [`Self::Brief`], but only for a task that is held, sleeps, pauses, is closing, or has a progress or a
+    /// warning. The answer may show other tasks as missing, which spares lists the decoding of their records.
+    Notable,
+}
+
+impl Tasks {
+    /// Returns the first of these tasks, as many as fit into one answer.
+    pub(in crate::state) fn details(
+        &self,
+        tasks: &[TaskId],
+        part: TaskPart,
+        now: ClusterTime,
+    ) -> Vec<Option<TaskDetails>> {
+        let all = tasks.iter().take(MAX_PAGE).map(|&task| self.details_of(task, part, now));
+        fitting_page(all, |found| found.as_ref().map_or(0, |it| it.definition.size() + it.fields_size())).collect()
+    }
+
+    fn details_of(&self, task: TaskId, part: TaskPart, now: ClusterTime) -> Option<TaskDetails> {
+        let (notes, progress) = (self.reports.notes_of(task), self.progress_of(&[task]).pop());
+        let is_held = self.doubts.holds_back(task);
+        let is_notable =
+            || is_held || progress.is_some() || notes.warning.is_some() || self.workflows.has_standing(task);
+        if part == TaskPart::Notable && !is_notable() {
+            return None;
+        }
+        let record = self.records.get(&task)?.record();
+        let (stage, spec) = (record.state().stage(), record.spec().clone());
+        let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
+        if part != TaskPart::Input {
+            definition.clear_input();
+        }
+        let brief = TaskDetails {
+            failures: record.failures,
+            deaths: record.deaths,
+            replay: self.once.get(replay_key(&definition.spec.kind, task).as_str()).copied(),
+            progress,
+            warning: notes.warning.filter(|_| stage == TaskStage::Done),
+            awaits: notes.awaits,
+            job_limit: self.jobs.reached_limit(task),
+            is_acknowledged: self.acknowledged.may_give_way(task, stage),
+            is_held,
+            ..TaskDetails::new(task, stage, definition)
+        };
+        let brief = self.with_steps(brief);
+        Some(match part {
+            TaskPart::Brief | TaskPart::Notable => brief,
+            TaskPart::Input => TaskDetails { unmet: self.unmet_of(task), ..brief },
+            TaskPart::View => TaskDetails {
+                view: Some(record.view()),
+                plan: self.plan_of(task),
+                unmet: self.unmet_of(task),
+                limit_wait: self.limit_wait(task, now),
+                stopping: self.stopping_of(task),
+                runners: self.runners_of(task),
+                cancelled_output: notes.output,
+                ..brief
+            },
+        })
+    }
+}

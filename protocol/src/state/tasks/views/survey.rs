@@ -1,0 +1,117 @@
+//! A survey of the work that may be stuck: the workers that waiting tasks need, and the schedules that skip runs.
+//!
+//! # Invariants
+//!
+//! * One survey visits a limited number of records, and its size is limited. It says if it has left something out.
+
+mod awaited;
+pub(in crate::state) mod deadlocks;
+pub(in crate::state) mod resources;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::bounds::{MAX_PAGE, MAX_PAGE_BYTES};
+use crate::state::tasks::features::schedules::SkippingSchedule;
+use crate::state::tasks::{Need, Tasks};
+use crate::state::{Resources, State};
+use crate::types::TaskId;
+
+/// The answer to [`Query::Survey`](crate::state::Query::Survey).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The tasks that are due and wait for a worker, in the order of their kinds.
+    pub demands: Vec<Demand>,
+    /// The schedules that skip runs, in the order of their names.
+    pub skipping: Vec<SkippingSchedule>,
+    /// True if there were too many tasks or schedules to look at all.
+    pub is_cut: bool,
+}
+
+/// Waiting tasks of one kind that need the same labels.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Demand {
+    /// The kind.
+    pub kind: String,
+    /// The labels.
+    pub labels: BTreeMap<String, String>,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// One of the tasks.
+    pub example: TaskId,
+}
+
+impl State {
+    /// Returns a survey of the kinds and schedules whose names begin with the prefix.
+    pub(in crate::state) fn survey(&self, prefix: &str) -> Survey {
+        let Demands { by_need, is_cut, .. } = self.tasks.demands(prefix, Demands::default());
+        let mut schedules = self.schedules.with_prefix(prefix);
+        let visited = schedules.by_ref().take(VISITED_MAX);
+        let skipping = visited.filter_map(|(name, record)| record.skipping(name, self.time)).take(MAX_PAGE).collect();
+        let demands = by_need.into_values().collect();
+        Survey { demands, skipping, is_cut: is_cut || schedules.next().is_some() }
+    }
+}
+
+impl Tasks {
+    fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
+        let may_count = !demands.by_resources || self.waiting.has_resources();
+        let mut queues = self.waiting.with_prefix(prefix).take_while(|_| may_count);
+        for (need, queue) in queues.by_ref().take(VISITED_MAX) {
+            demands.add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
+        }
+        // A task under a limit, like that of a schedule, enters no queue while no worker can run it.
+        let mut blocked = self.permits.blocked(prefix);
+        for (need, task) in blocked.by_ref().take(VISITED_MAX) {
+            demands.add(need, 1, task);
+        }
+        for task in self.returned.iter().take(RETURNED_MAX) {
+            let need = self.records[task].record().need();
+            if need.kind.starts_with(prefix) {
+                demands.add(&need, 1, *task);
+            }
+        }
+        demands.is_cut |= queues.next().is_some() || blocked.next().is_some() || self.returned.len() > RETURNED_MAX;
+        demands
+    }
+}
+
+/// The demands that were found so far.
+#[derive(Default)]
+struct Demands {
+    /// True if only tasks with resources count. Otherwise, resources are ignored.
+    by_resources: bool,
+    by_need: BTreeMap<(String, Labels, Resources), Demand>,
+    /// The size of all needs that were added, in bytes.
+    bytes: u64,
+    is_cut: bool,
+}
+
+type Labels = BTreeMap<String, String>;
+
+impl Demands {
+    fn add(&mut self, need: &Need, tasks: usize, example: TaskId) {
+        if self.by_resources && need.resources.is_empty() {
+            return;
+        }
+        if self.bytes > MAX_PAGE_BYTES as u64 {
+            self.is_cut = true;
+            return;
+        }
+        let resources = if self.by_resources { need.resources.clone() } else { Resources::default() };
+        let demand = self.by_need.entry((need.kind.clone(), need.labels.clone(), resources)).or_insert_with(|| {
+            self.bytes += need.bytes();
+            Demand { kind: need.kind.clone(), labels: need.labels.clone(), tasks: 0, example }
+        });
+        demand.tasks += tasks as u64;
+    }
+}
+
+/// The number of queues, of tasks under limits, and of schedules, that one survey visits.
+pub(in crate::state::tasks) const VISITED_MAX: usize = 16_384;
+
+/// The number of tasks between two attempts that one survey visits. Each record has to be decoded.
+const RETURNED_MAX: usize = 4_096;
