@@ -354,7 +354,7 @@ impl State {
         self.tasks.tend_jobs(time, step);
         self.tasks.unpin();
         // Old records are removed first. A task that ends with its session below is therefore visible after this step.
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.expire_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
         self.tasks.give_way(self.quota, self.bytes_beside_tasks(), self.time);
         self.tasks.discard_steps();

@@ -420,7 +420,26 @@ impl Restore {
                 let run = Run { node: worker, incarnation: moves, offer: *offer, outside: Some(outside) };
                 state.nodes.restore(id, ttl, deadline, run)
             }
-            Item::Runner(attempt, runner) => state.tasks.restore_runner(attempt, runner),
+            Item::Runner(..)
+            | Item::Checkpoint(..)
+            | Item::Progress(..)
+            | Item::Notes(..)
+            | Item::Plan(..)
+            | Item::Date(..)
+            | Item::Undoing(..)
+            | Item::Undo(..)
+            | Item::UndoRecord(..)
+            | Item::Limit(..)
+            | Item::LimitedTask(..)
+            | Item::SeatedTask(..)
+            | Item::Acknowledged(..)
+            | Item::Pin(..)
+            | Item::SpentKey(..)
+            | Item::Doubt(..)
+            | Item::Workflow(..)
+            | Item::Job(..)
+            | Item::Stopping(..)
+            | Item::Unmet(..) => state.tasks.restore_row(item),
             Item::Defaults(session, defaults) => state.nodes.restore_defaults(session, defaults),
             Item::Payload(payload) => {
                 self.payload = Some(payload);
@@ -428,9 +447,6 @@ impl Restore {
             }
             Item::Task(record) => state.tasks.restore(record, PackedOptions::default(), self.payload.take()),
             Item::TaskWith(record, options) => state.tasks.restore(record, options, self.payload.take()),
-            Item::Checkpoint(task, revision, value) => state.tasks.restore_checkpoint(task, revision, value),
-            Item::Progress(task, progress) => state.tasks.restore_progress(task, progress),
-            Item::Notes(task, notes) => state.tasks.restore_notes(task, notes),
             Item::Key(key, value) => state.keys.restore(key, (value, None), state.revision, &state.clients),
             Item::TreeDate(ahead_ms) => state.keys.restore_date(ahead_ms),
             Item::TreeKey(key, value, attributes) => {
@@ -457,31 +473,13 @@ impl Restore {
             Item::JoinToken(hash, token) => state.joins.restore_token(hash, token),
             Item::Worker(node, worker) => state.joins.restore_worker(node, worker),
             Item::Token(hash, token) => state.tokens.restore(hash, token),
-            Item::Plan(task, conditions, after) => state.tasks.restore_plan(task, conditions, &after),
-            Item::Date(ahead_ms) => state.tasks.restore_date(ahead_ms),
-            Item::Undoing(task, undoing) => state.tasks.restore_undoing(task, undoing),
-            Item::Undo(task, number, spec) => {
-                state.tasks.restore_undo(task, number, TaskDefinition::verbatim(spec).into())
-            }
-            Item::UndoRecord(task, number, undo) => state.tasks.restore_undo(task, number, undo),
             Item::Schedule(name, old) => state.schedules.restore(name, Arc::new((*old).into())),
-            Item::Limit(name, limit, window) => state.tasks.restore_limit(&name, limit, window),
-            Item::LimitedTask(task, limited) => state.tasks.restore_limited(task, limited, None),
-            Item::SeatedTask(task, limited, seat) => state.tasks.restore_limited(task, limited, Some(seat)),
             Item::Calendar(calendar) => state.calendar.restore(calendar),
             Item::TokenDate(hash, date) => state.tokens.restore_date(hash, date),
             Item::JoinTokenDate(hash, date) => state.joins.restore_date(hash, date),
             Item::LastSkip(name, skip) => state.schedules.restore_last_skip(&name, skip),
-            Item::Acknowledged(task) => state.tasks.add_acknowledged(task),
-            Item::Pin(follower, task) => state.tasks.pin(follower, task),
-            Item::SpentKey(task, key, end) => state.tasks.add_spent_key(task, key, end),
-            Item::Doubt(task, doubt) => state.tasks.add_doubt(task, doubt),
             Item::ScheduleRecord(name, record) => state.schedules.restore(name, record),
             Item::Tally(name, tally) => state.schedules.restore_tally(&name, tally),
-            Item::Workflow(item) => state.tasks.restore_workflow(item),
-            Item::Job(item) => state.tasks.restore_job(item),
-            Item::Stopping(stopping) => state.tasks.restore_stopping(stopping),
-            Item::Unmet(task, unmet) => state.tasks.restore_unmet(task, unmet),
             Item::Owner(worker) => {
                 let client = self.client.ok_or(ImageError::Misplaced("an owner without its client"))?;
                 state.clients.set_worker(client, worker)

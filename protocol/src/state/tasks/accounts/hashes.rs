@@ -21,7 +21,7 @@ impl Tasks {
             self.jobs.digest(),
             self.workflows.digest(),
         ];
-        parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
+        parts.into_iter().fold(self.records.digest(), u64::wrapping_add)
     }
 
     /// Returns the hash without the date and the marks that a restored cluster has anew. Backups of version 3 have the
@@ -33,6 +33,6 @@ impl Tasks {
 
     /// Returns the hash of the last task id and of all counts.
     pub(in crate::state) fn head(&self) -> u64 {
-        fingerprint(Tag::Head, &(self.last_id, self.counts))
+        fingerprint(Tag::Head, &(self.records.last_id(), self.records.counts()))
     }
 }

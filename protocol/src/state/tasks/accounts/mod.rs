@@ -1,7 +1,8 @@
-//! Sums over all tasks: their sizes and their hashes.
+//! Sums over all tasks: their sizes, their hashes and their snapshot image.
 
 #[cfg(test)]
 mod audit;
 mod hashes;
+mod image;
 mod resources;
 mod sizes;

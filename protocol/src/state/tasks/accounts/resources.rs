@@ -21,7 +21,7 @@ impl Tasks {
         session: SessionId,
         offer: &WorkerOffer,
     ) -> Result<(), Refused> {
-        let live = self.held_resources.range((session, TaskId(0))..=(session, TaskId(u64::MAX)));
+        let live = self.queues.granted_resources().range((session, TaskId(0))..=(session, TaskId(u64::MAX)));
         let mut used: Resources = live.map(|(_, held)| held).sum();
         let stopping = self.stopping.under(session).filter(|_| !is_on(Bug::GrantsWhileStopping));
         stopping.filter_map(|it| self.resources_of(it.attempt.task)).for_each(|held| used += &held);
@@ -35,7 +35,7 @@ impl Tasks {
     /// Returns the resources of the live and stopping attempts, for a page of the sessions after this one.
     pub(in crate::state) fn used_resources(&self, after: SessionId) -> Vec<(SessionId, Resources)> {
         let mut used = BTreeMap::<SessionId, Resources>::new();
-        for ((session, _), held) in self.held_resources.range((after, TaskId(u64::MAX))..) {
+        for ((session, _), held) in self.queues.granted_resources().range((after, TaskId(u64::MAX))..) {
             *used.entry(*session).or_default() += held;
         }
         for (stopping, held) in self.stopping_resources().filter(|(stopping, _)| stopping.session > after) {

@@ -19,12 +19,12 @@ impl Tasks {
     /// Returns the size of the backlog, in bytes.
     pub(in crate::state) fn backlog(&self) -> u64 {
         let plans = self.plans.bytes() + self.pins.bytes();
-        self.backlog + self.master_bytes() + plans + self.undo.bytes() + self.permits.backlog()
+        self.records.sizes().backlog + self.master_bytes() + plans + self.undo.bytes() + self.permits.backlog()
     }
 
     /// Returns the greatest size of the backlog, in bytes.
     pub(in crate::state) fn backlog_limit(&self, quota: Quota) -> u64 {
-        match self.weights {
+        match self.records.sizes().weights {
             Weights::First => MAX_BACKLOG,
             Weights::Current => quota.for_backlog(),
         }
@@ -48,11 +48,11 @@ impl Tasks {
     /// Returns the size that these tasks count for, without those that are recorded already, in bytes.
     fn fresh_weight(&self, specs: &[TaskSpec]) -> u64 {
         let fresh = || specs.iter().filter(|spec| self.is_fresh(spec));
-        let queues = match self.weights {
+        let queues = match self.records.sizes().weights {
             Weights::First => 0,
-            Weights::Current => self.waiting.bytes_of_new(fresh()),
+            Weights::Current => self.queues.waiting().bytes_of_new(fresh()),
         };
-        queues + fresh().map(|spec| self.weights.of_new(spec)).sum::<u64>()
+        queues + fresh().map(|spec| self.records.sizes().weights.of_new(spec)).sum::<u64>()
     }
 
     /// Returns the size of all tasks, in bytes.
@@ -60,15 +60,15 @@ impl Tasks {
         let plans =
             self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
         let kept = self.pins.bytes() + self.acknowledged.bytes() + self.jobs.bytes() + self.workflows.bytes();
-        self.bytes + self.master_bytes() + plans + self.permits.bytes() + kept
+        self.records.sizes().charged + self.master_bytes() + plans + self.permits.bytes() + kept
     }
 
     /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
     /// and a copy of each task that has had an attempt.
     fn master_bytes(&self) -> u64 {
-        match self.weights {
+        match self.records.sizes().weights {
             Weights::First => 0,
-            Weights::Current => self.waiting.bytes() + RETURNED_BYTES * self.returned.len() as u64,
+            Weights::Current => self.queues.waiting().bytes() + RETURNED_BYTES * self.queues.returned().len() as u64,
         }
     }
 
@@ -76,28 +76,16 @@ impl Tasks {
     /// record is not included.
     pub(in crate::state) fn image_bytes(&self) -> u64 {
         let whole = TASK_BYTES - IMAGE_BYTES;
-        let pending = if self.weights == Weights::First { whole } else { QUEUED_BYTES };
-        let around =
-            self.counts.assigned * whole + self.counts.pending * pending + self.ended.len() as u64 * PACKED_BYTES;
-        self.bytes.saturating_sub(around) + self.undo.bytes()
+        let pending = if self.records.sizes().weights == Weights::First { whole } else { QUEUED_BYTES };
+        let around = self.records.counts().assigned * whole
+            + self.records.counts().pending * pending
+            + self.queues.expiring().len() as u64 * PACKED_BYTES;
+        self.records.sizes().charged.saturating_sub(around) + self.undo.bytes()
     }
 
     /// Weighs all records by the rules of a cluster version.
     pub(in crate::state) fn weigh_for(&mut self, version: Version) {
-        let weights = Weights::of(version);
-        if weights == self.weights {
-            return;
-        }
-        // The records of ended tasks weigh the same by all rules.
-        let live = self.held.values().flatten().chain(&self.returned).copied();
-        let held_back = self.plans.held_back().chain(self.permits.held_back());
-        let live = live.chain(self.waiting.ids()).chain(held_back).filter_map(|id| self.records.get(&id));
-        let (before, after) = live.fold((0, 0), |(before, after), stored| {
-            (before + stored.weight(self.weights), after + stored.weight(weights))
-        });
-        self.weights = weights;
-        self.bytes = self.bytes - before + after;
-        self.backlog = self.backlog - before + after;
+        self.records.weigh(Weights::of(version));
     }
 }
 

@@ -16,7 +16,7 @@ use imbl::{OrdMap, OrdSet};
 use crate::state::bounds::{MAX_EXPIRED_AT_ONCE, MAX_FORGOTTEN, Quota, check_key, check_size};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::tasks::{Delivery, Tasks};
+use crate::state::tasks::{Delivery, Removal, Tasks};
 use crate::state::{Answer, Refused, TaskStage};
 use crate::types::{ClusterTime, TaskId};
 
@@ -107,11 +107,11 @@ impl Tasks {
 
     /// Acknowledges one task. Returns false if that was done before, or if its record is missing or still needed.
     pub(in crate::state) fn add_acknowledged(&mut self, id: TaskId) -> bool {
-        let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
-        if !record.state().is_final() || self.is_in_use(id) || self.marks_replay(&record) {
+        let Some(stage) = self.stage(id).filter(|stage| stage.is_final()) else { return false };
+        if !self.may_go(id, Removal::Drop) || self.marks_replay(id) {
             return false;
         }
-        let rank = self.rank(id, record.state().stage());
+        let rank = self.rank(id, stage);
         let is_new = self.acknowledged.tasks.insert((rank, id)).is_none();
         if is_new {
             self.acknowledged.digest.add(fingerprint(Tag::Acknowledged, &id));
@@ -130,8 +130,7 @@ impl Tasks {
     /// Returns the task whose record must give way next, if all other data takes so many bytes.
     pub(in crate::state) fn next_to_give_way(&self, quota: Quota, others: u64) -> Option<TaskId> {
         let &(rank, id) = self.acknowledged.tasks.get_min()?;
-        // Followers learn of the end of a task from its record.
-        (self.bytes() + others > rank.limit(quota) && !self.plans.has_followers(id)).then_some(id)
+        (self.bytes() + others > rank.limit(quota) && self.may_go(id, Removal::Room)).then_some(id)
     }
 
     /// Removes a limited number of acknowledged records, if room is short.
@@ -149,14 +148,14 @@ impl Tasks {
 
     /// Keeps the once key of a removed record until `end`. Returns false if the key is invalid or in use.
     pub(in crate::state) fn add_spent_key(&mut self, id: TaskId, key: Arc<str>, end: ClusterTime) -> bool {
-        let is_used = self.once.contains_key(&key) || self.acknowledged.spent.contains_key(&(end, id));
+        let is_used = self.records.once_keys().contains_key(&key) || self.acknowledged.spent.contains_key(&(end, id));
         if is_used || check_key(&key).is_err() {
             return false;
         }
         self.acknowledged.bytes += weight(&key);
         self.acknowledged.digest.add(fingerprint(Tag::SpentKey, &(id, &key, end)));
         self.acknowledged.spent.insert((end, id), key.clone());
-        self.once.insert(key, id);
+        self.records.take_key(key, id);
         true
     }
 
@@ -167,7 +166,7 @@ impl Tasks {
         self.acknowledged.bytes -= weight(&key);
         self.acknowledged.digest.remove(fingerprint(Tag::SpentKey, &(id, &key, end)));
         self.acknowledged.spent.remove(&(end, id));
-        self.once.remove(&key);
+        self.records.free_key(&key);
         true
     }
 
@@ -176,15 +175,13 @@ impl Tasks {
     }
 
     fn evict(&mut self, id: TaskId, now: ClusterTime) {
-        let record = self.records.get(&id).expect("an acknowledged task has a record").record();
+        let record = self.remove(id, Removal::Room).expect("it was chosen because it may go");
         let end = record.end().expect("an acknowledged task has ended");
-        let key = record.spec().once_key.as_deref().map(Arc::from);
+        let key = record.taken_key().map(Arc::from);
         let key_end = match record.spec().delivery {
             Delivery::AtMostOnce => end,
             Delivery::AtLeastOnce => end.min(now + SPENT_KEEP),
         };
-        self.ended.remove(&(end, id));
-        self.erase(id);
         if let Some(key) = key {
             self.add_spent_key(id, key, key_end);
         }

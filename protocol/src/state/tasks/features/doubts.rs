@@ -101,7 +101,7 @@ impl Doubts {
     }
 
     /// Returns true if the task waits for an operator.
-    pub(in crate::state::tasks) fn holds_back(&self, task: TaskId) -> bool {
+    pub(in crate::state::tasks) fn is_held(&self, task: TaskId) -> bool {
         self.has(Doubt::Start, task)
     }
 
@@ -170,7 +170,8 @@ impl Tasks {
             TaskStage::Done | TaskStage::Cancelled => return None,
         };
         let record = stored.record();
-        let is_replayed = doubt == Doubt::Replay && self.once.contains_key(&*replay_key(&record.spec().kind, id));
+        let is_replayed =
+            doubt == Doubt::Replay && self.records.once_keys().contains_key(&*replay_key(&record.spec().kind, id));
         let is_due_undo = doubt == Doubt::Start && record.options.undoes_step() && !self.workflows.has_standing(id);
         (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(doubt)
     }
@@ -184,7 +185,7 @@ impl Tasks {
             Doubt::Attempt => self.stage(id) == Some(TaskStage::Assigned),
             Doubt::Undo => self.has_undo_records(id),
             Doubt::Replay => self.is_repeatable(id),
-            Doubt::AllSteps => id <= self.last_id,
+            Doubt::AllSteps => id <= self.records.last_id(),
             Doubt::Steps => self.stage(id).is_some(),
         };
         if !fits || self.doubts.all.insert((doubt, id)).is_some() {
@@ -193,10 +194,7 @@ impl Tasks {
         self.doubts.digest.add(fingerprint(Tag::Doubt, &(doubt, id)));
         if let (Doubt::Start, Some(kind)) = (doubt, self.kind_of(id)) {
             *self.doubts.held.entry(kind.into()).or_default() += 1;
-            if !self.plans.holds_back(id) && !self.permits.holds_back(id) {
-                self.leave_queues(id);
-            }
-            self.permits.set_aside(id);
+            self.settle(id);
         }
         true
     }
@@ -212,7 +210,7 @@ impl Tasks {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let (needs, mut count) = (self.plans.count_needs(), 0);
         for &id in tasks {
-            if !self.doubts.holds_back(id) {
+            if !self.doubts.is_held(id) {
                 continue;
             }
             match verdict {
@@ -231,24 +229,17 @@ impl Tasks {
         self.detach(id);
         let record = self.records.get(&id).expect("a held task has a record").record();
         self.doubts.settle(id, &record.spec().kind);
-        if record.attempts == 0 {
-            self.enqueue(id, step);
-        } else {
-            self.readmit(id, step);
-        }
+        step.changes.extend(self.settle(id));
     }
 
     /// Lets a pending task outlast the session of its submitter, if it has one.
     fn detach(&mut self, id: TaskId) {
         let record = self.records.get(&id).expect("a held task has a record").record();
-        if record.options().attached_to.is_none() {
-            return;
+        if record.options().attached_to.is_some() {
+            self.records.edit(id, |record| {
+                record.options = Options { attached_to: None, is_detached: true, ..record.options.unpack() }.into();
+            });
         }
-        let mut record = self.remove(id).expect("it was found above");
-        record.reopen();
-        record.options = Options { attached_to: None, is_detached: true, ..record.options.unpack() }.into();
-        record.seal(&mut self.digest);
-        self.insert(id, record);
     }
 
     pub(in crate::state) fn query_held(&self, query: &HeldQuery) -> Answer {

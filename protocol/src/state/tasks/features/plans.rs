@@ -20,19 +20,15 @@ pub(in crate::state::tasks) mod pins;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::stopping::Process;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_AFTER, MAX_BATCH, MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, NEED_BYTES, PLAN_BYTES};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::tasks::life::attempts::Ender;
-use crate::state::tasks::records::record::{Fate, kept_line};
-use crate::state::tasks::{Doubt, Tasks};
-use crate::state::{ClusterChange, HistoryEvent, Refused, Step, TaskLimits, TaskSpec, TaskStage, TaskState};
+use crate::state::tasks::Tasks;
+use crate::state::{Refused, Step, TaskLimits, TaskSpec, TaskStage};
 use crate::types::{ClusterTime, TaskId, UnixTime};
 use crate::version::Version;
 
@@ -175,11 +171,6 @@ impl Plans {
     /// Returns true if the task must not start yet.
     pub(in crate::state::tasks) fn holds_back(&self, task: TaskId) -> bool {
         self.conditions.get(&task).is_some_and(|conditions| conditions.start.is_some() || self.has_needs(task))
-    }
-
-    /// Returns all tasks that must not start yet.
-    pub(in crate::state::tasks) fn held_back(&self) -> impl Iterator<Item = TaskId> {
-        self.conditions.keys().copied().filter(move |task| self.holds_back(*task))
     }
 
     /// Returns a cheap copy of the conditions of all tasks.
@@ -348,7 +339,7 @@ impl Tasks {
                 return invalid(format!("a task shall wait for {count} others, and {MAX_AFTER} are allowed"));
             }
             for &task in &plan.after {
-                if task == TaskId(0) || task > self.last_id {
+                if task == TaskId(0) || task > self.records.last_id() {
                     return invalid(format!("no task can wait for {task}, because {task} does not exist"));
                 }
                 if !plan.any_end && !self.records.contains_key(&task) {
@@ -397,12 +388,12 @@ impl Tasks {
         let stage = self.stage(id);
         // A task that has had an attempt was released before.
         let may_wait =
-            stage == Some(TaskStage::Pending) && !self.returned.contains(&id) && !self.workflows.is_asleep(id);
+            stage == Some(TaskStage::Pending) && !self.queues.returned().contains(&id) && !self.workflows.is_asleep(id);
         let is_sound = stage.is_some_and(|stage| !stage.is_final())
             && (may_wait || (conditions.start.is_none() && after.is_empty()))
             && !self.plans.conditions.contains_key(&id)
             && !self.permits.knows(id)
-            && !self.doubts.holds_back(id)
+            && !self.doubts.is_held(id)
             && after.len() <= MAX_AFTER
             && after.iter().all(|task| *task < id);
         if is_sound {
@@ -465,21 +456,7 @@ impl Tasks {
                 self.plans.ended.insert(task);
             }
         }
-        if self.plans.holds_back(id)
-            && let Some(stored) = self.records.get(&id)
-        {
-            self.waiting.hold_back(&stored.record());
-        }
-    }
-
-    /// Returns the stage of a task, if its record exists.
-    pub(in crate::state) fn stage(&self, id: TaskId) -> Option<TaskStage> {
-        self.records.get(&id).map(|stored| stored.stage())
-    }
-
-    /// Returns true if a task has ended, and is neither stopping nor closing.
-    pub(in crate::state::tasks) fn is_over(&self, id: TaskId) -> bool {
-        self.stage(id).is_none_or(TaskStage::is_final) && !self.stopping.has(id) && !self.workflows.is_closing(id)
+        self.settle(id);
     }
 
     /// Tells one of the tasks that wait for an ended task.
@@ -500,34 +477,7 @@ impl Tasks {
 
     fn release_planned(&mut self, id: TaskId, step: &mut Step<'_>) {
         self.plans.release(id);
-        self.enqueue(id, step);
-    }
-
-    /// Adds a task without an attempt to the queues of the master, unless its plan or a doubt still holds it back. If it
-    /// names limits, it first waits for its permits.
-    pub(in crate::state::tasks) fn enqueue(&mut self, id: TaskId, step: &mut Step<'_>) {
-        if self.plans.holds_back(id) || self.doubts.holds_back(id) || self.permits.line_up(id) {
-            return;
-        }
-        let stored = self.records.get(&id).expect("a plan belongs to a recorded task");
-        self.waiting.release(&stored.record());
-        step.changes.push(ClusterChange::Due(id));
-    }
-
-    /// Ends a task that cannot succeed any more. If a worker runs it, it is told to stop.
-    fn give_up(&mut self, id: TaskId, message: String, step: &mut Step<'_>) {
-        let record = self.live_record_mut(id).expect("a plan belongs to a task that has not ended");
-        let grant = record.grant();
-        if let Some(grant) = grant {
-            record.set_fate(grant.fence, Fate::TakenBack);
-        }
-        record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Failed(kept_line(&message)));
-        let state = if self.doubts.holds_back(id) || self.doubts.has(Doubt::Attempt, id) {
-            TaskState::Lost { at: step.time }
-        } else {
-            TaskState::Failed { message, output: Bytes::new(), at: step.time }
-        };
-        self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
+        step.changes.extend(self.settle(id));
     }
 }
 

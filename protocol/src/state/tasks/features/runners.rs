@@ -6,12 +6,12 @@
 
 use std::ops::RangeInclusive;
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::state::bounds::{MAX_KIND, MAX_PAST, NEED_BYTES};
-use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::digest::Tag;
 use crate::state::image::Item;
+use crate::state::table::{Row, Table};
 use crate::state::tasks::Tasks;
 use crate::types::{Attempt, Fence, NodeId, SessionId, TaskId};
 
@@ -29,13 +29,15 @@ pub struct Runner {
 /// The runners of all attempts that have one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::state::tasks) struct Runners {
-    attempts: OrdMap<(TaskId, u32), Runner>,
-    bytes: u64,
-    digest: Sum,
+    attempts: Table<Runner>,
 }
 
-impl Runner {
-    fn weight(&self) -> u64 {
+impl Row for Runner {
+    type Key = (TaskId, u32);
+
+    const TAG: Tag = Tag::Runner;
+
+    fn weight(&self, _: &Self::Key) -> u64 {
         NEED_BYTES + self.name.len() as u64
     }
 }
@@ -48,32 +50,27 @@ impl Runners {
 
     /// Returns the size of all entries, in bytes.
     pub(in crate::state::tasks) fn bytes(&self) -> u64 {
-        self.bytes
+        self.attempts.bytes()
     }
 
     /// Returns the hash of all entries. It is zero if there are none.
     pub(in crate::state::tasks) fn digest(&self) -> u64 {
-        self.digest.value()
+        self.attempts.digest()
     }
 
     /// Returns all entries as records of a snapshot image. They come after the tasks.
     pub(in crate::state::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.attempts.into_iter().map(|((task, number), runner)| Item::Runner(Attempt { task, number }, runner))
+        self.attempts.into_rows().map(|((task, number), runner)| Item::Runner(Attempt { task, number }, runner))
     }
 
     fn set(&mut self, Attempt { task, number }: Attempt, runner: Runner) {
-        self.remove(task, number..=number);
-        self.bytes += runner.weight();
-        self.digest.add(fingerprint(Tag::Runner, &((task, number), &runner)));
-        self.attempts.insert((task, number), runner);
+        self.attempts.insert(&(task, number), runner);
     }
 
     fn remove(&mut self, task: TaskId, numbers: RangeInclusive<u32>) {
-        while let Some((&key, runner)) = self.attempts.get_next(&(task, *numbers.start()))
+        while let Some((&key, _)) = self.attempts.get_next(&(task, *numbers.start()))
             && key <= (task, *numbers.end())
         {
-            self.bytes -= runner.weight();
-            self.digest.remove(fingerprint(Tag::Runner, &(key, runner)));
             self.attempts.remove(&key);
         }
     }
@@ -98,7 +95,7 @@ impl Tasks {
 
     /// Returns the attempts that are granted or stopping under a session.
     pub(in crate::state) fn attempts_under(&self, session: SessionId) -> Vec<(Attempt, Fence)> {
-        let granted = self.held.get(&session).into_iter().flatten().filter_map(|&task| {
+        let granted = self.queues.granted().get(&session).into_iter().flatten().filter_map(|&task| {
             let grant = self.records.get(&task)?.record().grant()?;
             Some((Attempt { task, number: grant.number }, grant.fence))
         });

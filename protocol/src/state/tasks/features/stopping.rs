@@ -21,7 +21,7 @@ use crate::mutants::{Bug, is_on};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::tasks::Tasks;
-use crate::state::{Assigned, ClusterChange, ReleaseCause, Step, TaskState};
+use crate::state::{Assigned, ClusterChange, ReleaseCause, Step};
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, SessionId, TaskId};
 use crate::version::Version;
 
@@ -164,10 +164,8 @@ impl Tasks {
         let (end, waits) = (record.end(), record.not_before() == ClusterTime::NEVER && record.attempts > 0);
         let is_sound = (end.is_some() || waits) && !self.stopping.has(id) && self.plans.is_empty();
         if is_sound {
-            if let Some(end) = end {
-                self.ended.remove(&(end, id));
-            }
             self.stopping.insert(stopping);
+            self.settle(id);
         }
         is_sound
     }
@@ -189,12 +187,6 @@ impl Tasks {
             return self.follow_undo(id, step);
         }
         let not_before = self.undo_before_retry(id, not_before.max(step.time), step);
-        self.live_record_mut(id).expect("the task has not ended");
-        self.transit(id, TaskState::Pending { not_before });
-        let change = match self.records.get(&id).filter(|_| !self.permits.holds_back(id)) {
-            Some(stored) => ClusterChange::Undone(Box::new(stored.record().for_master())),
-            None => ClusterChange::HeldBack(id),
-        };
-        step.changes.push(change);
+        step.changes.push(self.resume_at(id, not_before).unwrap_or(ClusterChange::HeldBack(id)));
     }
 }

@@ -29,8 +29,7 @@ use crate::state::image::Item;
 use crate::state::tasks::records::record::spec_weight;
 use crate::state::tasks::{Delivery, Doubt, Tasks};
 use crate::state::{
-    Answer, ClusterChange, Need, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
-    TaskState, When,
+    Answer, Need, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskState, When,
 };
 use crate::types::{ClusterTime, Fence, TaskId};
 
@@ -255,14 +254,8 @@ impl Tasks {
         }
         self.go_on_closing(id, step);
         // The original task may have ended, and its record may have expired.
-        let waits = self.state(id) == Some(TaskState::Pending { not_before: ClusterTime::NEVER });
-        if !waits || self.live_record_mut(id).is_err() {
-            return;
-        }
-        self.transit(id, TaskState::Pending { not_before: not_before.max(step.time) });
-        // A limit or a doubt that holds the task back tells the master of it later.
-        if let Some(stored) = self.records.get(&id).filter(|_| self.returned.contains(&id)) {
-            step.changes.push(ClusterChange::Undone(Box::new(stored.record().for_master())));
+        if self.state(id) == Some(TaskState::Pending { not_before: ClusterTime::NEVER }) {
+            step.changes.extend(self.resume_at(id, not_before.max(step.time)));
         }
     }
 

@@ -4,15 +4,16 @@
 //!
 //! * An entry exists as long as the record of its task.
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::state::PlanView;
 use crate::state::bounds::{MAX_AFTER, PLAN_BYTES};
-use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::digest::Tag;
 use crate::state::image::Item;
+use crate::state::table::{Row, Table};
 use crate::state::tasks::Tasks;
 use crate::types::TaskId;
+use crate::version::Version;
 
 /// The tasks that one ended task waited for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,56 +25,54 @@ pub(in crate::state) struct Unmet {
 /// The entries of all tasks that can be replayed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::state::tasks) struct UnmetNeeds {
-    tasks: OrdMap<TaskId, Unmet>,
-    bytes: u64,
-    digest: Sum,
+    tasks: Table<Unmet>,
 }
 
-impl Unmet {
-    fn weight(&self) -> u64 {
+impl Row for Unmet {
+    type Key = TaskId;
+
+    const TAG: Tag = Tag::Unmet;
+
+    fn weight(&self, _: &TaskId) -> u64 {
         PLAN_BYTES + (size_of::<u64>() * self.after.len()) as u64
     }
 }
 
 impl UnmetNeeds {
-    /// Records the plan of a task that can be replayed, if it still waited for other tasks.
-    pub(in crate::state::tasks) fn keep(&mut self, task: TaskId, plan: Option<PlanView>) {
-        if let Some(PlanView { after, any_end, .. }) = plan.filter(|plan| !plan.after.is_empty()) {
-            self.insert(task, Unmet { after, any_end });
-        }
-    }
-
     /// Removes the entry of a task, if it has one.
     pub(in crate::state::tasks) fn forget(&mut self, task: TaskId) {
-        if let Some(unmet) = self.tasks.remove(&task) {
-            self.bytes -= unmet.weight();
-            self.digest.remove(fingerprint(Tag::Unmet, &(task, &unmet)));
-        }
+        self.tasks.remove(&task);
     }
 
     /// Returns the size of all entries, in bytes.
     pub(in crate::state::tasks) fn bytes(&self) -> u64 {
-        self.bytes
+        self.tasks.bytes()
     }
 
     /// Returns the hash of all entries. It is zero if there are none.
     pub(in crate::state::tasks) fn digest(&self) -> u64 {
-        self.digest.value()
+        self.tasks.digest()
     }
 
     /// Returns all entries as records of a snapshot image. They come after the tasks.
     pub(in crate::state::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.tasks.into_iter().map(|(task, unmet)| Item::Unmet(task, unmet))
+        self.tasks.into_rows().map(|(task, unmet)| Item::Unmet(task, unmet))
     }
 
     fn insert(&mut self, task: TaskId, unmet: Unmet) {
-        self.bytes += unmet.weight();
-        self.digest.add(fingerprint(Tag::Unmet, &(task, &unmet)));
-        self.tasks.insert(task, unmet);
+        self.tasks.insert(&task, unmet);
     }
 }
 
 impl Tasks {
+    /// Records the tasks that an ending task still waits for, if there are any.
+    pub(in crate::state::tasks) fn keep_unmet(&mut self, id: TaskId) {
+        let plan = self.plans.view(id).filter(|plan| !plan.after.is_empty() && self.version >= Version::V4);
+        if let Some(PlanView { after, any_end, .. }) = plan {
+            self.unmet.insert(id, Unmet { after, any_end });
+        }
+    }
+
     /// Returns the tasks that a task still waited for at its end, if there were any and it can be replayed.
     pub(in crate::state) fn unmet_of(&self, id: TaskId) -> Option<PlanView> {
         let Unmet { after, any_end } = self.unmet.tasks.get(&id)?.clone();

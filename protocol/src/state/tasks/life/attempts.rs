@@ -23,8 +23,8 @@ use crate::state::tasks::features::undo::UNDO_PAUSE;
 use crate::state::tasks::records::record::{Fate, Record, kept_line, kept_text};
 use crate::state::tasks::{Doubt, Tasks};
 use crate::state::{
-    Answer, Assigned, ClusterChange, Delivery, HistoryEvent, KindDefaults, Options, Outcome, PolicyChoices, Refused,
-    ReleaseCause, Step, TaskState, WorkerOffer,
+    Answer, Assigned, ClusterChange, Delivery, HistoryEvent, KindDefaults, Options, Outcome, Refused, ReleaseCause,
+    Step, TaskState, WorkerOffer,
 };
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
@@ -32,7 +32,7 @@ use crate::wire::MAX_VALUE;
 
 /// The party that ends an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state::tasks) enum Ender {
+pub(super) enum Ender {
     /// The worker has reported its outcome, so the handler has returned.
     Worker,
     /// The cluster has taken the attempt from its worker.
@@ -67,12 +67,9 @@ impl Tasks {
             TaskState::Pending { .. } | TaskState::Assigned { .. } if is_on(Bug::AssignsBlindly) => {}
             _ => return Err(elsewhere(&record)),
         }
-        let is_held_back = self.plans.holds_back(attempt.task)
-            || self.permits.holds_back(attempt.task)
-            || self.jobs.holds_back(attempt.task)
-            || self.doubts.holds_back(attempt.task)
-            || self.workflows.is_asleep(attempt.task);
-        if is_held_back || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline)) {
+        if self.hold(attempt.task).is_some()
+            || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline))
+        {
             return Err(elsewhere(&record));
         }
         if let Some(asked) = record.options.resources() {
@@ -82,30 +79,19 @@ impl Tasks {
         let has_other_defaults = record.options.defaults() != defaults;
         let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
         if has_other_defaults {
-            self.open_record(attempt.task, unpacked.take())?;
-            self.adopt_defaults(attempt.task, defaults)?;
+            let options = self.records.open(attempt.task, unpacked.take())?.options.unpack();
+            self.records
+                .set_options(attempt.task, Options { defaults: defaults.cloned().map(Box::new), ..options }.into());
         }
-        let record = self.open_record(attempt.task, unpacked)?;
+        let record = self.records.open(attempt.task, unpacked)?;
         let (number, fence, since) = (attempt.number, Fence::from(step.grant()), step.time);
         record.attempts = number;
         record.remember(number, fence);
         record.note(since, number, HistoryEvent::Assigned(node));
-        self.counts.attempts += 1;
         self.workflows.on_grant(attempt.task);
         self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
         let assigned = self.live_record(attempt.task)?.for_master();
         step.changes.push(ClusterChange::Assigned(Box::new(assigned)));
-        Ok(())
-    }
-
-    /// Stores the defaults of a task's next worker. The grant must follow, because it seals the record.
-    fn adopt_defaults(&mut self, id: TaskId, defaults: Option<&PolicyChoices>) -> Result<(), Refused> {
-        let record = self.live_record_mut(id)?;
-        let before = record.weight();
-        record.options = Options { defaults: defaults.cloned().map(Box::new), ..record.options.unpack() }.into();
-        let after = record.weight();
-        self.bytes = self.bytes - before + after;
-        self.backlog = self.backlog - before + after;
         Ok(())
     }
 
@@ -141,7 +127,7 @@ impl Tasks {
         cause: impl Fn(Fence) -> ReleaseCause,
         step: &mut Step<'_>,
     ) {
-        for id in self.held.get(&session).cloned().unwrap_or_default() {
+        for id in self.queues.granted().get(&session).cloned().unwrap_or_default() {
             let grant = self.live_record(id).ok().and_then(|record| record.grant()).expect("a held task has a grant");
             self.take_back(id, grant, cause(grant.fence), Process::Over, step);
         }
@@ -199,20 +185,36 @@ impl Tasks {
         reason: &str,
         step: &mut Step<'_>,
     ) -> Result<Answer, Refused> {
-        let record = self.live_record_mut(id)?;
+        let record = self.records.open(id, None)?;
         let grant = record.grant();
         if let Some(grant) = grant {
             record.set_fate(grant.fence, Fate::TakenBack);
         }
         record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Cancelled);
         let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
-        let is_in_doubt = self.doubts.holds_back(id) || self.doubts.has(Doubt::Attempt, id);
+        let is_in_doubt = self.doubts.is_held(id) || self.doubts.has(Doubt::Attempt, id);
         self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
         // A retry of its job would run the task again.
         if is_in_doubt && self.jobs.has(id) {
             self.add_doubt(id, Doubt::Replay);
         }
         self.view(id).map(|view| Answer::Task(Box::new(view))).ok_or(Refused::NotFound)
+    }
+
+    /// Ends a task that cannot succeed any more. If a worker runs it, it is told to stop.
+    pub(in crate::state::tasks) fn give_up(&mut self, id: TaskId, message: String, step: &mut Step<'_>) {
+        let record = self.records.open(id, None).expect("a plan belongs to a task that has not ended");
+        let grant = record.grant();
+        if let Some(grant) = grant {
+            record.set_fate(grant.fence, Fate::TakenBack);
+        }
+        record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Failed(kept_line(&message)));
+        let state = if self.doubts.is_held(id) || self.doubts.has(Doubt::Attempt, id) {
+            TaskState::Lost { at: step.time }
+        } else {
+            TaskState::Failed { message, output: Bytes::new(), at: step.time }
+        };
+        self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
     }
 
     fn judge(
@@ -224,9 +226,9 @@ impl Tasks {
         step: &mut Step<'_>,
     ) {
         judged(id, grant.fence, true, step);
-        let full = self.bytes > metadata.quota.with_results();
+        let full = self.records.sizes().charged > metadata.quota.with_results();
         let is_overdue = self.plans.is_overdue(id, step.time);
-        let record = self.live_record_mut(id).expect("the caller has found it");
+        let record = self.records.open(id, None).expect("the caller has found it");
         record.set_fate(grant.fence, Fate::Judged);
         // A result that cannot be stored fails the task without a retry, because another attempt would produce the same result.
         let (message, retry, output) = match outcome {
@@ -242,7 +244,6 @@ impl Tasks {
                 match performed {
                     Ok(()) => {
                         record.note(step.time, grant.number, HistoryEvent::Done);
-                        self.counts.results_recorded += 1;
                         let state = TaskState::Done { output: output.clone(), at: step.time };
                         return self.end(id, Some(grant), state, Ender::Worker, step);
                     }
@@ -267,13 +268,11 @@ impl Tasks {
 
     /// Records that an outcome was refused because its attempt had been taken back. The task may have ended since then.
     fn note_late(&mut self, attempt: Attempt, fence: Fence, now: ClusterTime) {
-        let mut record = self.remove(attempt.task).expect("the caller has found it");
-        record.reopen();
-        record.set_fate(fence, Fate::Refused);
-        record.note(now, attempt.number, HistoryEvent::LateResultRefused(fence));
-        record.seal(&mut self.digest);
-        self.insert(attempt.task, record);
-        self.counts.results_refused += 1;
+        self.records.edit(attempt.task, |record| {
+            record.set_fate(fence, Fate::Refused);
+            record.note(now, attempt.number, HistoryEvent::LateResultRefused(fence));
+        });
+        self.records.count_refused_result();
     }
 
     /// Returns the record of a task that has not ended.
@@ -284,7 +283,7 @@ impl Tasks {
 
     fn take_back(&mut self, id: TaskId, grant: Assigned, cause: ReleaseCause, process: Process, step: &mut Step<'_>) {
         let is_in_doubt = self.doubts.has(Doubt::Attempt, id);
-        let record = self.live_record_mut(id).expect("the caller has found it");
+        let record = self.records.open(id, None).expect("the caller has found it");
         record.set_fate(grant.fence, Fate::TakenBack);
         record.note(step.time, grant.number, HistoryEvent::Released(cause));
         let (at, ender) = (step.time, Ender::Cluster(process));
@@ -320,7 +319,7 @@ impl Tasks {
         ender: Ender,
         step: &mut Step<'_>,
     ) {
-        let record = self.live_record_mut(id).expect("the caller has found it");
+        let record = self.records.open(id, None).expect("the caller has found it");
         record.failures += 1;
         let policy = record.policy();
         if !retry || record.failures > policy.retries {
@@ -346,12 +345,12 @@ impl Tasks {
         let setbacks = self.live_record(id).ok().and_then(|record| record.setbacks());
         let attempt = Attempt { task: id, number: grant.number };
         step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, setbacks });
-        if self.permits.holds_back(id) || self.workflows.is_asleep(id) {
+        if !self.queues.returned().contains(&id) {
             step.changes.push(ClusterChange::HeldBack(id));
         }
     }
 
-    pub(in crate::state::tasks) fn end(
+    pub(super) fn end(
         &mut self,
         id: TaskId,
         grant: Option<Assigned>,

@@ -245,7 +245,7 @@ impl Need {
 
 impl WaitingTasks {
     /// Adds a task.
-    pub(in crate::state::tasks) fn insert(&mut self, task: &Record) {
+    pub(super) fn insert(&mut self, task: &Record) {
         let (need, place) = (task.need(), task.place());
         let bytes = if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
         let has_resources = !need.resources.is_empty();
@@ -258,11 +258,12 @@ impl WaitingTasks {
         }
     }
 
-    /// Removes a task.
-    pub(in crate::state::tasks) fn remove(&mut self, task: &Record) {
+    /// Removes a task. Returns true if it was in its queue.
+    pub(super) fn remove(&mut self, task: &Record) -> bool {
         let need = task.need();
-        let Some(queue) = self.queues.get_mut(&need) else { return };
-        self.len -= usize::from(queue.remove(task.place()));
+        let Some(queue) = self.queues.get_mut(&need) else { return false };
+        let was_there = queue.remove(task.place());
+        self.len -= usize::from(was_there);
         if task.spec().delivery == Delivery::AtMostOnce {
             self.slot_bound.at_most_once.remove(&task.place().1);
         }
@@ -271,22 +272,23 @@ impl WaitingTasks {
             self.with_resources -= usize::from(!need.resources.is_empty());
             self.bytes -= if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
         }
+        was_there
     }
 
     /// Takes a task out of its queue until it is released.
-    pub(in crate::state::tasks) fn hold_back(&mut self, task: &Record) {
+    pub(super) fn hold_back(&mut self, task: &Record) {
         *self.held_back.entry(Arc::new(task.need())).or_default() += 1;
         self.remove(task);
     }
 
     /// Adds a task that was held back to its queue.
-    pub(in crate::state::tasks) fn release(&mut self, task: &Record) {
+    pub(super) fn release(&mut self, task: &Record) {
         self.insert(task);
         self.remove_held_back(task);
     }
 
     /// Removes a task that is held back.
-    pub(in crate::state::tasks) fn remove_held_back(&mut self, task: &Record) {
+    pub(super) fn remove_held_back(&mut self, task: &Record) {
         let need = task.need();
         let Some(count) = self.held_back.get_mut(&need) else { return };
         *count -= 1;
@@ -342,6 +344,7 @@ impl WaitingTasks {
     }
 
     /// Returns the ids of the tasks in all queues.
+    #[cfg(test)]
     pub(in crate::state) fn ids(&self) -> impl Iterator<Item = TaskId> {
         self.queues.values().flat_map(|queue| queue.iter()).map(|(_, task)| *task)
     }

@@ -1,5 +1,254 @@
-//! The records of tasks.
+//! The records of all tasks, with their once keys, counts, sizes and hash.
+//!
+//! The **backlog** consists of the tasks that have not ended, and of ended tasks that are stored only for the minimum
+//! time. It grows and shrinks with the load, and has a limit of its own, separate from that of the data that clients
+//! want to keep. All records together have a share of the quota (`Shares` in `bounds`).
+//!
+//! # Invariants
+//!
+//! * A record changes only through [`Records`], so all sums agree with the records.
+//! * A once key is taken at least until the `keep` time of its task has ended, unless an operator removes the task.
 
+pub(super) mod counts;
 pub(super) mod record;
 pub(super) mod setbacks;
 pub(super) mod stored_task;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use self::counts::{Counts, KindCounts, LiveCounts, Totals};
+use self::record::Record;
+use self::stored_task::{StoredTask, Weights};
+use crate::state::compat::PackedOptions;
+use crate::state::digest::Sum;
+use crate::state::{Refused, TaskState};
+use crate::types::TaskId;
+
+/// All records. It is read like a map.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Records {
+    all: OrdMap<TaskId, StoredTask>,
+    last_id: TaskId,
+    /// The once keys that are taken.
+    keys: OrdMap<Arc<str>, TaskId>,
+    counts: Counts,
+    kinds: KindCounts,
+    sizes: Sizes,
+    digest: Sum,
+}
+
+/// Sums of the sizes of records, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Sizes {
+    /// The rules for the size of a record, which depend on the cluster version.
+    pub(super) weights: Weights,
+    /// The records that count for the quota.
+    pub(super) charged: u64,
+    /// Those of them in the backlog.
+    pub(super) backlog: u64,
+}
+
+impl Records {
+    pub(super) fn last_id(&self) -> TaskId {
+        self.last_id
+    }
+
+    /// Returns the once keys that are taken. A key can outlast the record of its task.
+    pub(super) fn once_keys(&self) -> &OrdMap<Arc<str>, TaskId> {
+        &self.keys
+    }
+
+    pub(super) fn counts(&self) -> &Counts {
+        &self.counts
+    }
+
+    /// Returns the numbers of the tasks that have not ended, by kind.
+    pub(super) fn kinds(&self) -> &OrdMap<Arc<str>, LiveCounts> {
+        &self.kinds.0
+    }
+
+    pub(super) fn sizes(&self) -> &Sizes {
+        &self.sizes
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns the numbers that cannot be computed from the records.
+    pub(super) fn totals(&self) -> Totals {
+        let Counts { results_recorded, results_refused, attempts, .. } = self.counts;
+        Totals { last_id: self.last_id, results_recorded, results_refused, attempts }
+    }
+
+    pub(super) fn restore_totals(&mut self, Totals { last_id, results_recorded, results_refused, attempts }: Totals) {
+        self.last_id = last_id;
+        self.counts = Counts { results_recorded, results_refused, attempts, ..self.counts };
+    }
+
+    /// Uses up all ids until this one.
+    pub(super) fn advance_to(&mut self, id: TaskId) {
+        assert!(id > self.last_id, "a number names one task");
+        self.last_id = id;
+    }
+
+    /// Adds a record that has no hash yet. Returns false if its once key was taken.
+    pub(super) fn add(&mut self, mut record: Record) -> bool {
+        record.seal(&mut self.digest);
+        self.counts.change(record.state(), |count| *count += 1);
+        self.kinds.change(&record.spec().kind, None, record.state().stage());
+        let earlier = record.taken_key().and_then(|key| self.keys.insert(key.into(), record.id()));
+        self.put(record);
+        earlier.is_none()
+    }
+
+    /// Returns the record of a task that has not ended, unpacked for a change that ends with [`Self::set_state`].
+    /// `unpacked` is a copy that the caller has unpacked for reading.
+    pub(super) fn open(&mut self, id: TaskId, unpacked: Option<Record>) -> Result<&mut Record, Refused> {
+        let stored = self.all.get_mut(&id).ok_or(Refused::NotFound)?;
+        let before = stored.weight(self.sizes.weights);
+        if stored.open(unpacked) {
+            self.sizes.resize_live(before, stored.weight(self.sizes.weights));
+        }
+        stored.live_mut().ok_or(Refused::Ended)
+    }
+
+    /// Replaces the options of an [open](Self::open) record.
+    pub(super) fn set_options(&mut self, id: TaskId, options: PackedOptions) {
+        let record = self.all.get_mut(&id).and_then(StoredTask::live_mut).expect("the record is open");
+        self.sizes.resize_live(record.options.size() as u64, options.size() as u64);
+        record.options = options;
+    }
+
+    /// Gives an [open](Self::open) record another state. `follow` gets it with its old state, before it is packed.
+    pub(super) fn set_state<T>(
+        &mut self,
+        id: TaskId,
+        state: TaskState,
+        follow: impl FnOnce(&Record, &TaskState) -> T,
+    ) -> T {
+        let stored = self.all.get_mut(&id).expect("only a recorded task moves");
+        self.sizes.resize_live(stored.weight(self.sizes.weights), 0);
+        self.counts.attempts += u64::from(matches!(state, TaskState::Assigned { .. }));
+        self.counts.results_recorded += u64::from(matches!(state, TaskState::Done { .. }));
+        let record = stored.live_mut().expect("a task that has ended stays as it is");
+        let old = record.set_state(state);
+        record.seal(&mut self.digest);
+        self.counts.change(&old, |count| *count -= 1);
+        self.counts.change(record.state(), |count| *count += 1);
+        self.kinds.change(&record.spec().kind, Some(old.stage()), record.state().stage());
+        let (followed, account) = (follow(record, &old), Account::of(record));
+        stored.settle();
+        self.sizes.add(account, stored.weight(self.sizes.weights));
+        followed
+    }
+
+    /// Changes a record in any way but its state.
+    pub(super) fn edit(&mut self, id: TaskId, change: impl FnOnce(&mut Record)) {
+        let is_packed = matches!(self.all[&id], StoredTask::Packed(_));
+        let mut record = self.take(id);
+        if is_packed {
+            record.reopen();
+        }
+        change(&mut record);
+        record.seal(&mut self.digest);
+        self.put(record);
+    }
+
+    /// Removes the record of an ended task, and frees its once key.
+    pub(super) fn erase(&mut self, id: TaskId) -> Record {
+        let record = self.take(id);
+        if let Some(key) = record.taken_key() {
+            self.free_key(key);
+        }
+        self.counts.change(record.state(), |count| *count -= 1);
+        self.digest.remove(record.digest());
+        record
+    }
+
+    /// Takes a once key for a task that has no record.
+    pub(super) fn take_key(&mut self, key: Arc<str>, id: TaskId) {
+        self.keys.insert(key, id);
+    }
+
+    pub(super) fn free_key(&mut self, key: &str) {
+        self.keys.remove(key);
+    }
+
+    pub(super) fn count_refused_result(&mut self) {
+        self.counts.results_refused += 1;
+    }
+
+    /// Weighs all records by other rules.
+    pub(super) fn weigh(&mut self, weights: Weights) {
+        let old = std::mem::replace(&mut self.sizes.weights, weights);
+        // The records of ended tasks weigh the same by all rules.
+        for stored in self.all.values().take_while(|_| old != weights).filter(|it| !it.stage().is_final()) {
+            self.sizes.resize_live(stored.weight(old), stored.weight(weights));
+        }
+    }
+
+    /// Returns all records in the order of their ids.
+    pub(super) fn into_stored(self) -> impl Iterator<Item = StoredTask> {
+        self.all.into_iter().map(|(_, stored)| stored)
+    }
+
+    fn put(&mut self, record: Record) {
+        let (id, account) = (record.id(), Account::of(&record));
+        let stored = StoredTask::from(record);
+        self.sizes.add(account, stored.weight(self.sizes.weights));
+        self.all.insert(id, stored);
+    }
+
+    fn take(&mut self, id: TaskId) -> Record {
+        let stored = self.all.remove(&id).expect("the caller has found it");
+        let weight = stored.weight(self.sizes.weights);
+        let record = Arc::unwrap_or_clone(stored.into_record());
+        self.sizes.change(Account::of(&record), |sum| *sum -= weight);
+        record
+    }
+}
+
+impl Deref for Records {
+    type Target = OrdMap<TaskId, StoredTask>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.all
+    }
+}
+
+/// The sums in which a record counts.
+#[derive(Clone, Copy)]
+enum Account {
+    Backlog,
+    Kept,
+}
+
+impl Account {
+    fn of(record: &Record) -> Self {
+        if record.is_backlog() { Self::Backlog } else { Self::Kept }
+    }
+}
+
+impl Sizes {
+    fn add(&mut self, account: Account, weight: u64) {
+        self.change(account, |sum| *sum += weight);
+    }
+
+    fn resize_live(&mut self, before: u64, after: u64) {
+        self.change(Account::Backlog, |sum| *sum = *sum - before + after);
+    }
+
+    fn change(&mut self, account: Account, change: impl Fn(&mut u64)) {
+        match account {
+            Account::Backlog => {
+                change(&mut self.backlog);
+                change(&mut self.charged);
+            }
+            Account::Kept => change(&mut self.charged),
+        }
+    }
+}

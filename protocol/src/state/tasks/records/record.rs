@@ -175,15 +175,15 @@ impl Record {
         self.rehash(self.lines - self.history.len() as u64);
     }
 
-    /// Completes a record from a snapshot image: adds its input, if that was a separate record, and computes all
-    /// hashes. Returns false if the record is invalid.
-    pub(in crate::state::tasks) fn restore(&mut self, payload: Option<Bytes>, sum: &mut Sum) -> bool {
+    /// Completes a record from a snapshot image: adds its input, if that was a separate record, and computes the
+    /// hashes of its parts. Returns false if the record is invalid.
+    pub(in crate::state::tasks) fn restore(&mut self, payload: Option<Bytes>) -> bool {
         if let Some(payload) = payload {
             Arc::make_mut(&mut self.spec).payload = payload;
         }
         let Some(first) = self.lines.checked_sub(self.history.len() as u64) else { return false };
         self.rehash(first);
-        sum.add(self.digest);
+        self.digest = 0;
         self.history.len() <= MAX_HISTORY && self.past.len() <= MAX_PAST && self.options.check().is_ok()
     }
 
@@ -205,6 +205,11 @@ impl Record {
     /// Returns the task as its submitter described it.
     pub(in crate::state::tasks) fn spec(&self) -> &TaskSpec {
         &self.spec
+    }
+
+    /// Returns its once key, while no other task can have it.
+    pub(in crate::state::tasks) fn taken_key(&self) -> Option<&str> {
+        self.spec.once_key.as_deref()
     }
 
     /// Returns true if the task has the kind and the input of another one.

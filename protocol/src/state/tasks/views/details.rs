@@ -94,7 +94,7 @@ impl Tasks {
 
     fn details_of(&self, task: TaskId, part: TaskPart, now: ClusterTime) -> Option<TaskDetails> {
         let (notes, progress) = (self.reports.notes_of(task), self.progress_of(&[task]).pop());
-        let is_held = self.doubts.holds_back(task);
+        let is_held = self.doubts.is_held(task);
         let is_notable =
             || is_held || progress.is_some() || notes.warning.is_some() || self.workflows.has_standing(task);
         if part == TaskPart::Notable && !is_notable() {
@@ -109,7 +109,7 @@ impl Tasks {
         let brief = TaskDetails {
             failures: record.failures,
             deaths: record.deaths,
-            replay: self.once.get(replay_key(&definition.spec.kind, task).as_str()).copied(),
+            replay: self.records.once_keys().get(replay_key(&definition.spec.kind, task).as_str()).copied(),
             progress,
             warning: notes.warning.filter(|_| stage == TaskStage::Done),
             awaits: notes.awaits,

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::sorting::CollectTree as _;
 use crate::state::bounds::page_len;
 use crate::state::tasks::Tasks;
-use crate::state::{KindPause, Pauses, TaskStage};
+use crate::state::tasks::records::counts::LiveCounts;
+use crate::state::{KindPause, Pauses};
 use crate::types::{ClusterTime, TaskId};
 
 /// A kind of task, as users see it.
@@ -24,47 +24,6 @@ pub struct KindView {
     pub pending: u64,
     /// Tasks that are granted to a worker.
     pub assigned: u64,
-}
-
-/// The numbers of tasks that have not ended, by kind. No kind has none.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::state::tasks) struct KindCounts(OrdMap<Arc<str>, LiveCounts>);
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct LiveCounts {
-    pending: u64,
-    assigned: u64,
-}
-
-impl LiveCounts {
-    /// Returns the count of the tasks in this stage. Ended tasks are not counted.
-    fn of(&mut self, stage: TaskStage) -> Option<&mut u64> {
-        match stage {
-            TaskStage::Pending => Some(&mut self.pending),
-            TaskStage::Assigned => Some(&mut self.assigned),
-            TaskStage::Done | TaskStage::Failed | TaskStage::Cancelled | TaskStage::Lost => None,
-        }
-    }
-}
-
-impl KindCounts {
-    /// Counts a task in its new stage. `before` is the earlier one, unless the task is new.
-    pub(in crate::state::tasks) fn change(&mut self, kind: &str, before: Option<TaskStage>, after: TaskStage) {
-        let mut counts = self.0.get(kind).copied().unwrap_or_default();
-        if let Some(count) = before.and_then(|before| counts.of(before)) {
-            *count -= 1;
-        }
-        if let Some(count) = counts.of(after) {
-            *count += 1;
-        }
-        if counts == LiveCounts::default() {
-            self.0.remove(kind);
-        } else if let Some(known) = self.0.get_mut(kind) {
-            *known = counts;
-        } else {
-            self.0.insert(kind.into(), counts);
-        }
-    }
 }
 
 impl Tasks {
@@ -82,12 +41,12 @@ impl Tasks {
     pub(in crate::state) fn kinds(&self, pauses: &Pauses, after: Option<&str>, limit: u32) -> Vec<KindView> {
         let limit = page_len(limit);
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let counted = self.kinds.0.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
+        let counted = self.records.kinds().range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
         let paused = pauses.kinds().filter(|kind| after.is_none_or(|after| &***kind > after));
         let names: BTreeSet<&Arc<str>> =
             counted.map(|(kind, _)| kind).take(limit).chain(paused.take(limit)).collect_tree();
         let view = |kind: &Arc<str>| {
-            let LiveCounts { pending, assigned } = self.kinds.0.get(kind).copied().unwrap_or_default();
+            let LiveCounts { pending, assigned } = self.records.kinds().get(kind).copied().unwrap_or_default();
             KindView { kind: kind.to_string(), pause: pauses.of_kind(kind), pending, assigned }
         };
         names.into_iter().take(limit).map(view).collect()

@@ -1,6 +1,7 @@
-//! Answers to queries about tasks. Nothing here changes a task.
+//! Answers to queries about tasks.
 
 pub(super) mod details;
+mod for_master;
 pub(super) mod kinds;
 pub(super) mod search;
 pub(in crate::state) mod survey;

@@ -1,4 +1,4 @@
-//! Search for tasks by conditions, and the removal of waiting tasks.
+//! Lists of tasks, and the search by conditions.
 //!
 //! # Invariants
 //!
@@ -7,18 +7,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds as _};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, page_len};
-use crate::state::tasks::Tasks;
-use crate::state::tasks::features::stopping::Process;
-use crate::state::tasks::life::attempts::Ender;
-use crate::state::tasks::records::record::kept_text;
-use crate::state::tasks::records::stored_task::StoredTask;
-use crate::state::{Answer, HistoryEvent, Refused, Step, TaskStage, TaskState, TaskView};
+use crate::state::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, fitting_page, page_len};
+use crate::state::tasks::{StoredTask, Tasks};
+use crate::state::{Answer, Refused, TaskStage, TaskView};
 use crate::types::{ClusterTime, TaskId};
 
 /// Conditions for tasks. An empty filter accepts all.
@@ -39,19 +33,6 @@ pub enum TaskRange {
     After(TaskId),
     /// Tasks with smaller ids than this, newest first. `None` begins with the newest task.
     Before(Option<TaskId>),
-}
-
-/// A request to end waiting tasks and to remove their records soon.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Purge {
-    /// The conditions. The stages do not matter: only pending tasks are removed.
-    pub filter: TaskFilter,
-    /// Only tasks with greater ids than this.
-    pub after: TaskId,
-    /// Only tasks with smaller ids than this.
-    pub before: Option<TaskId>,
-    /// The reason, which is shown with the tasks until their records expire.
-    pub reason: String,
 }
 
 impl TaskFilter {
@@ -94,12 +75,28 @@ impl TaskFilter {
         Answer::Found { tasks, tenants, next }
     }
 
-    fn accepts(&self, submitted: ClusterTime, kind: &str) -> bool {
+    pub(in crate::state::tasks) fn accepts(&self, submitted: ClusterTime, kind: &str) -> bool {
         self.since.is_none_or(|since| submitted >= since) && self.kind.as_ref().is_none_or(|wanted| wanted == kind)
     }
 }
 
 impl Tasks {
+    /// Returns a task as users see it.
+    pub(in crate::state) fn view(&self, id: TaskId) -> Option<TaskView> {
+        self.records.get(&id).map(|stored| stored.record().view())
+    }
+
+    /// Returns a page of tasks with ids above `after`, oldest first. The page is shorter than `limit` if results are
+    /// large, and empty only at the end.
+    pub(in crate::state) fn page(&self, after: TaskId, limit: u32) -> Vec<TaskView> {
+        page(self.records.range((Bound::Excluded(after), Bound::Unbounded)), limit)
+    }
+
+    /// Returns a page of tasks with ids below `before`, newest first. Its length follows the same rule.
+    pub(in crate::state) fn newest(&self, before: Option<TaskId>, limit: u32) -> Vec<TaskView> {
+        page(self.records.range((Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded))).rev(), limit)
+    }
+
     /// Returns the first tasks of a range that meet the conditions. `next` is the last task that was visited if there
     /// may be more.
     pub(in crate::state) fn find(&self, filter: &TaskFilter, range: TaskRange, limit: u32) -> Answer {
@@ -115,7 +112,7 @@ impl Tasks {
 
     /// Returns the task with this once key. A key that has outlived its record finds none.
     pub(in crate::state) fn find_by_key(&self, key: &str) -> Answer {
-        let found = self.once.get(key).and_then(|&id| Some((id, self.records.get(&id)?)));
+        let found = self.records.once_keys().get(key).and_then(|&id| Some((id, self.records.get(&id)?)));
         TaskFilter::default().search(found.into_iter(), TaskRange::Before(None), 1)
     }
 
@@ -126,94 +123,21 @@ impl Tasks {
         filter: &TaskFilter,
         bounds: (Bound<TaskId>, Bound<TaskId>),
     ) -> Box<dyn DoubleEndedIterator<Item = (TaskId, &StoredTask)> + '_> {
-        if filter.stages != [TaskStage::Assigned] || self.counts.assigned > VISITED_MAX as u64 {
+        if filter.stages != [TaskStage::Assigned] || self.records.counts().assigned > VISITED_MAX as u64 {
             return Box::new(self.records.range(bounds).map(|(&id, stored)| (id, stored)));
         }
-        let mut held: Vec<TaskId> = self.held.values().flatten().copied().filter(|id| bounds.contains(id)).collect();
+        let mut held: Vec<TaskId> =
+            self.queues.granted().values().flatten().copied().filter(|id| bounds.contains(id)).collect();
         held.sort_unstable();
         Box::new(held.into_iter().filter_map(|id| Some((id, self.records.get(&id)?))))
     }
+}
 
-    /// Cancels the first waiting tasks that meet the conditions, except for held ones, those with steps, which are
-    /// half done, and the undo tasks of steps with their replays. Their records expire soon.
-    pub(in crate::state) fn purge(&mut self, purge: &Purge, step: &mut Step<'_>) -> Result<Answer, Refused> {
-        purge.filter.check()?;
-        let end = purge.before.map_or(Bound::Unbounded, Bound::Excluded);
-        if purge.before.is_some_and(|before| before.0 <= purge.after.0.saturating_add(1)) {
-            return Ok(Answer::Purged { count: 0, next: None });
-        }
-        let visited = self.records.range((Bound::Excluded(purge.after), end)).take(PURGED_MAX);
-        let (mut meant, mut last, mut count) = (Vec::new(), None, 0);
-        for (&id, stored) in visited {
-            last = Some(id);
-            count += 1;
-            let stage = stored.stage();
-            let is_waiting = stage == TaskStage::Pending && !self.doubts.holds_back(id);
-            if is_waiting || (stage == TaskStage::Assigned && is_on(Bug::PurgesAssigned)) {
-                let record = stored.record();
-                let undoes_steps = record.options.undoes_step()
-                    || self.undo.undone_by(id).is_some_and(|task| self.workflows.is_closing(task));
-                if !record.options.has_steps()
-                    && !undoes_steps
-                    && purge.filter.accepts(record.submitted(), &record.spec().kind)
-                {
-                    meant.push(id);
-                }
-            }
-        }
-        let reason = kept_text(&purge.reason);
-        let (needs, mut purged, mut next) = (self.plans.count_needs(), 0, last.filter(|_| count == PURGED_MAX));
-        let mut previous = None;
-        for id in meant {
-            if self.plans.has_removed_many(needs) {
-                next = previous;
-                break;
-            }
-            let record = self.live_record_mut(id)?;
-            record.note(step.time, 0, HistoryEvent::Cancelled);
-            record.keep_for(Duration::ZERO);
-            self.end(
-                id,
-                None,
-                TaskState::Cancelled { reason: reason.clone(), at: step.time },
-                Ender::Cluster(Process::Over),
-                step,
-            );
-            previous = Some(id);
-            purged += 1;
-        }
-        Ok(Answer::Purged { count: purged, next })
-    }
-
-    /// Removes the records of the first done or cancelled tasks that meet the conditions, with their once keys.
-    pub(in crate::state) fn remove_ended(&mut self, purge: &Purge) -> Result<Answer, Refused> {
-        purge.filter.check()?;
-        let later = self.records.range((Bound::Excluded(purge.after), Bound::Unbounded));
-        let visited = later.take_while(|(id, _)| purge.before.is_none_or(|before| **id < before)).take(PURGED_MAX);
-        let visited: Vec<_> = visited.collect();
-        let next = visited.last().filter(|_| visited.len() == PURGED_MAX).map(|(id, _)| **id);
-        let ended =
-            visited.iter().filter(|(_, stored)| matches!(stored.stage(), TaskStage::Done | TaskStage::Cancelled));
-        let meant = ended.filter_map(|&(&id, stored)| {
-            let record = stored.record();
-            let spec = record.spec();
-            let is_needed = self.is_kept(id)
-                || self.plans.has_followers(id)
-                || self.marks_replay(&record)
-                || self.workflows.is_failed_undo(id);
-            Some((record.end()?, id)).filter(|_| !is_needed && purge.filter.accepts(record.submitted(), &spec.kind))
-        });
-        let meant: Vec<_> = meant.collect();
-        for entry in &meant {
-            self.ended.remove(entry);
-            self.erase(entry.1);
-        }
-        Ok(Answer::Purged { count: meant.len() as u64, next })
-    }
+/// Returns views of the first tasks, as many as fit into one answer.
+fn page<'a>(records: impl Iterator<Item = (&'a TaskId, &'a StoredTask)>, limit: u32) -> Vec<TaskView> {
+    let records = records.take(page_len(limit)).map(|(_, stored)| stored.record());
+    fitting_page(records, |record| record.shown_bytes()).map(|record| record.view()).collect()
 }
 
 /// The number of records that one search visits. Those in another stage cost some nanoseconds each.
 const VISITED_MAX: usize = 32_768;
-
-/// The number of records that one command visits to remove waiting tasks. A longer step would delay heartbeats (F28).
-const PURGED_MAX: usize = 1_024;

@@ -58,8 +58,8 @@ impl State {
 
 impl Tasks {
     fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
-        let may_count = !demands.by_resources || self.waiting.has_resources();
-        let mut queues = self.waiting.with_prefix(prefix).take_while(|_| may_count);
+        let may_count = !demands.by_resources || self.queues.waiting().has_resources();
+        let mut queues = self.queues.waiting().with_prefix(prefix).take_while(|_| may_count);
         for (need, queue) in queues.by_ref().take(VISITED_MAX) {
             demands.add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
         }
@@ -68,13 +68,14 @@ impl Tasks {
         for (need, task) in blocked.by_ref().take(VISITED_MAX) {
             demands.add(need, 1, task);
         }
-        for task in self.returned.iter().take(RETURNED_MAX) {
+        for task in self.queues.returned().iter().take(RETURNED_MAX) {
             let need = self.records[task].record().need();
             if need.kind.starts_with(prefix) {
                 demands.add(&need, 1, *task);
             }
         }
-        demands.is_cut |= queues.next().is_some() || blocked.next().is_some() || self.returned.len() > RETURNED_MAX;
+        demands.is_cut |=
+            queues.next().is_some() || blocked.next().is_some() || self.queues.returned().len() > RETURNED_MAX;
         demands
     }
 }

@@ -30,12 +30,12 @@ impl Doubts {
 impl Tasks {
     /// Returns true if one of these tasks, or its replay, can come to further steps.
     pub(in crate::state) fn may_take_steps(&self) -> bool {
-        self.version >= Version::V8 && self.counts.done < self.records.len() as u64
+        self.version >= Version::V8 && self.records.counts().done < self.records.len() as u64
     }
 
     /// Puts the steps of all present tasks in doubt.
     pub(in crate::state) fn inherit_workflows(&mut self) {
-        self.add_doubt(self.last_id, Doubt::AllSteps);
+        self.add_doubt(self.records.last_id(), Doubt::AllSteps);
     }
 
     /// Counts the tasks with steps whose work is not over, by kind. Visits all tasks.

@@ -40,7 +40,7 @@ impl Tasks {
                 }
                 Chore::Abandon => self.jobs.stop(id, JobStop::Abandoned),
                 Chore::Expire => self.jobs.begin_removal(id),
-                Chore::Remove if status.counts.total() > 0 => drop(self.discard_member((id, status.counts.total()))),
+                Chore::Remove if status.counts.total() > 0 => self.discard_member((id, status.counts.total())),
                 Chore::Remove => self.jobs.remove(id),
             }
         }

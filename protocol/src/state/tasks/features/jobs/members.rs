@@ -8,7 +8,7 @@ use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
 use crate::state::TaskStage;
 use crate::state::bounds::{MAX_LINE, QUOTAS};
-use crate::state::tasks::{Record, Tasks};
+use crate::state::tasks::{Record, Removal, Tasks};
 use crate::types::TaskId;
 
 impl Tasks {
@@ -60,10 +60,9 @@ impl Tasks {
             && member.summary.len() <= MAX_LINE
             && member.source.as_ref().is_none_or(|line| line.check().is_ok());
         if is_sound {
-            if let Some(end) = record.end() {
-                self.ended.remove(&(end, member.task));
-            }
+            let task = member.task;
             self.jobs.insert_member(key, member, phase);
+            self.settle(task);
         }
         is_sound
     }
@@ -73,26 +72,12 @@ impl Tasks {
         self.records[&self.jobs.members[&key].task].record()
     }
 
-    /// Takes an ended member out of its job. The record of its task then expires like any other.
-    pub(super) fn release_member(&mut self, key: MemberKey) -> Member {
-        let end = self.record_of_member(key).end().expect("only an ended member leaves its job");
-        let member = self.jobs.remove_member(key);
-        self.expire_at(end, member.task);
-        member
-    }
-
     /// Takes an ended member out of its job, and removes the record of its task unless another task needs it.
-    pub(super) fn discard_member(&mut self, key: MemberKey) -> Member {
-        if self.is_needed_outside(key) {
-            return self.release_member(key);
+    pub(super) fn discard_member(&mut self, key: MemberKey) {
+        let task = self.jobs.remove_member(key).task;
+        if self.remove(task, Removal::Discard).is_none() {
+            self.settle(task);
         }
-        self.erase(self.jobs.members[&key].task);
-        self.jobs.remove_member(key)
-    }
-
-    /// Returns true if a follower or a dead task needs the record of a member.
-    pub(super) fn is_needed_outside(&self, key: MemberKey) -> bool {
-        self.pins.has(self.jobs.members[&key].task) || self.marks_replay(&self.record_of_member(key))
     }
 
     fn phase_of(&self, task: TaskId) -> Option<Phase> {
@@ -118,7 +103,7 @@ impl Jobs {
         self.edit(id, |status| status.count(phase, |count| *count += 1));
     }
 
-    fn remove_member(&mut self, key @ (id, number): MemberKey) -> Member {
+    pub(super) fn remove_member(&mut self, key @ (id, number): MemberKey) -> Member {
         let member = self.members.remove(&key).expect("the caller has found it");
         let (_, phase) = self.by_task.remove(&member.task).expect("each member is in the index");
         self.by_phase.remove(&(id, phase, number));

@@ -14,8 +14,7 @@ use super::upload::Allowance;
 use super::{JobMembership, JobRetry, Jobs, PORTION, Retried, require};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{check_size, fitting_page};
-use crate::state::compat::{PackedOptions, replayed_task};
-use crate::state::tasks::Tasks;
+use crate::state::tasks::{Removal, Tasks};
 use crate::state::{Options, RefusalCode, Refused, Resources, Step, TaskDefinition, TaskSpec, replay_key};
 use crate::types::{JobId, TaskId};
 
@@ -54,7 +53,7 @@ impl Tasks {
             self.jobs.edit(id, Status::resume);
         }
         for (&number, task) in portion.iter().zip(tasks) {
-            self.replace_task((id, number), task, step);
+            self.retry_member(self.jobs.members[&(id, number)].task, task, step);
         }
         Ok(Retried { count: portion.len() as u64, next: portion.last().copied().filter(|_| !rest.is_empty()) })
     }
@@ -78,40 +77,6 @@ impl Tasks {
         }
     }
 
-    /// Refuses the replay of a member whose attempt is stopping. It could not take the member's place yet.
-    pub(in crate::state::tasks) fn check_replays(&self, specs: &[TaskSpec]) -> Result<(), Refused> {
-        let mut members = specs.iter().filter_map(|spec| self.replayed_member(spec));
-        require(members.all(|(_, phase)| phase != Phase::Stopping), RefusalCode::JOB_BUSY, 0)
-    }
-
-    /// Returns the member that a new task replays, if there is one, and adds it to the task's options.
-    pub(in crate::state::tasks) fn inherit_member(
-        &self,
-        spec: &TaskSpec,
-        options: &mut PackedOptions,
-    ) -> Option<JobMembership> {
-        let (key, _) = self.replayed_member(spec).filter(|(_, phase)| phase.is_final() && *phase != Phase::Done)?;
-        let member = self.record_of_member(key).options.job().cloned();
-        *options = Options { job: member.clone(), ..options.unpack() }.into();
-        member
-    }
-
-    /// Makes a replay that was just recorded the task of its member.
-    pub(in crate::state::tasks) fn adopt_replay(&mut self, member: &JobMembership, task: TaskId) {
-        if !self.jobs.statuses[&member.id].is_cancelling() {
-            self.jobs.edit(member.id, Status::resume);
-        }
-        let old = self.release_member(member.key());
-        self.jobs.insert_member(member.key(), Member { task, ..old }, Phase::Pending);
-    }
-
-    fn replayed_member(&self, spec: &TaskSpec) -> Option<(MemberKey, Phase)> {
-        let &(key, phase) = self.jobs.by_task.get(&replayed_task(&spec.kind, spec.once_key.as_deref())?)?;
-        // Any client can name a task, but only one that may use its kind can repeat its work.
-        let is_replay = self.record_of_member(key).has_work_of(spec);
-        (is_replay && !self.jobs.statuses[&key.0].is_removed).then_some((key, phase))
-    }
-
     /// Returns the next task of a member. Like a replay, it keeps the limits and has no start time or deadline.
     fn repetition_of(&self, key: MemberKey, retry: &JobRetry) -> TaskDefinition {
         let record = self.record_of_member(key);
@@ -121,25 +86,47 @@ impl Tasks {
         TaskDefinition { options: Options { replay_of: None, schedule: None, defaults: None, ..task.options }, ..task }
     }
 
-    fn replace_task(&mut self, key: MemberKey, mut task: TaskDefinition, step: &mut Step<'_>) {
-        let ended = self.jobs.members[&key].task;
-        let doubt = self.doubt_of_replay(ended);
-        let once_key = replay_key(&task.spec.kind, ended);
-        if self.is_needed_outside(key) && self.is_replayable(ended) && !self.once.contains_key(once_key.as_str()) {
-            // Like any replay, it takes the steps over when it is recorded.
-            (task.spec.once_key, task.options.replay_of) = (Some(once_key), Some(ended));
-        } else {
-            task.options = self.pass_steps(ended, self.last_id.next(), task.options);
+    fn retry_member(&mut self, old: TaskId, mut next: TaskDefinition, step: &mut Step<'_>) {
+        let key = replay_key(&next.spec.kind, old);
+        if !self.may_go(old, Removal::Discard)
+            && self.is_replayable(old)
+            && !self.records.once_keys().contains_key(&*key)
+        {
+            (next.spec.once_key, next.options.replay_of) = (Some(key), Some(old));
         }
-        let old = self.discard_member(key);
-        let task = self.record_member(key, task, old.summary, old.source, step);
-        if let Some(doubt) = doubt {
-            self.add_doubt(task, doubt);
-        }
+        self.run_again(old, next, step);
+        self.remove(old, Removal::Discard);
     }
 }
 
 impl Jobs {
+    /// Returns true if this is the task of a member, and has ended but not stopped.
+    pub(in crate::state::tasks) fn is_stopping(&self, task: TaskId) -> bool {
+        self.lasting_member(task).is_some_and(|(_, phase)| phase == Phase::Stopping)
+    }
+
+    /// Lets the job of a member without a result go on, for a replay of that member. Returns the member.
+    pub(in crate::state::tasks) fn resume_for(&mut self, task: TaskId) -> Option<JobMembership> {
+        let ((id, number), _) =
+            self.lasting_member(task).filter(|(_, phase)| phase.is_final() && *phase != Phase::Done)?;
+        if !self.statuses[&id].is_cancelling() {
+            self.edit(id, Status::resume);
+        }
+        Some(JobMembership { id, name: self.name(id).to_owned(), number })
+    }
+
+    /// Gives a member the task that was just recorded.
+    pub(in crate::state::tasks) fn replace_task(&mut self, old: TaskId, task: TaskId) {
+        let (key, _) = self.by_task[&old];
+        let member = self.remove_member(key);
+        self.insert_member(key, Member { task, ..member }, Phase::Pending);
+    }
+
+    /// Returns the member with this task, unless its job is being removed.
+    fn lasting_member(&self, task: TaskId) -> Option<(MemberKey, Phase)> {
+        self.by_task.get(&task).copied().filter(|((id, _), _)| !self.statuses[id].is_removed)
+    }
+
     /// Returns the numbers of the next members of a retry: one more than a portion, if there are so many.
     fn chosen(&self, id: JobId, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
         if let Some(numbers) = &retry.numbers {

@@ -17,7 +17,7 @@ use crate::state::bounds::{
 };
 use crate::state::tasks::Tasks;
 use crate::state::{ChildKey, Need, Pauses, Refusal, RefusalCode, Refused, Step, TaskDefinition};
-use crate::types::{JobId, TaskId};
+use crate::types::JobId;
 
 /// The facts outside of the tasks that decide what a job may add.
 #[derive(Clone, Copy)]
@@ -139,25 +139,13 @@ impl Tasks {
         let before = self.bytes();
         self.jobs.redefine(id, job);
         for ((number, task), JobTask { summary, source, .. }) in (total + 1..).zip(members).zip(fresh) {
-            self.record_member((id, number), task, cut(summary, MAX_LINE).into(), source.clone().map(Arc::new), step);
+            let task = self.record(&task.spec, Some(&task.plan), Some(&task.options.into()), step).task;
+            let member = Member { task, summary: cut(summary, MAX_LINE).into(), source: source.clone().map(Arc::new) };
+            self.jobs.insert_member((id, number), member, Phase::Pending);
         }
         let used = self.bytes().saturating_sub(before);
         self.jobs.edit(id, |status| status.reserve = status.reserve.saturating_sub(used));
         Ok(())
-    }
-
-    /// Records a task as the member with a free number.
-    pub(super) fn record_member(
-        &mut self,
-        key: MemberKey,
-        TaskDefinition { spec, plan, options }: TaskDefinition,
-        summary: Arc<str>,
-        source: Option<Arc<SourceLine>>,
-        step: &mut Step<'_>,
-    ) -> TaskId {
-        let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
-        self.jobs.insert_member(key, Member { task, summary, source }, Phase::Pending);
-        task
     }
 
     /// Refuses tasks of a draining kind.
@@ -181,7 +169,7 @@ impl Tasks {
     /// Returns the memory of the queues that these members add, in bytes.
     fn bytes_of_queues(&self, members: &[TaskDefinition]) -> u64 {
         let needs: BTreeSet<Need> = members.iter().map(Need::of_definition).collect_tree();
-        needs.iter().filter(|need| self.waiting.queue(need).is_none()).map(Need::bytes).sum()
+        needs.iter().filter(|need| self.queues.waiting().queue(need).is_none()).map(Need::bytes).sum()
     }
 }
 

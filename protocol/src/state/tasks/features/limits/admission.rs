@@ -8,7 +8,7 @@ use super::permits::{LimitedTask, PermitSeat, Rank, Stage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
 use crate::state::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::state::tasks::Tasks;
-use crate::state::{ClusterChange, Need, Refused, Step, TaskStage, WorkerOffer};
+use crate::state::{Need, Refused, Step, TaskStage, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::version::Version;
 
@@ -65,21 +65,8 @@ impl Tasks {
             if self.permits.advance(step.time) {
                 continue;
             }
-            if let Some(id) = self.permits.recall_next() {
-                if self.leave_queues(id) {
-                    step.changes.push(ClusterChange::HeldBack(id));
-                }
-                continue;
-            }
-            let Some(id) = self.permits.admit_next() else { break };
-            let record = self.records.get(&id).expect("only recorded tasks are in line").record();
-            if record.attempts > 0 {
-                self.returned.insert(id);
-                step.changes.push(ClusterChange::Readmitted(Box::new(record.for_master())));
-            } else {
-                self.waiting.release(&record);
-                step.changes.push(ClusterChange::Due(id));
-            }
+            let Some(id) = self.permits.recall_next().or_else(|| self.permits.admit_next()) else { break };
+            step.changes.extend(self.settle(id));
         }
     }
 
@@ -90,10 +77,6 @@ impl Tasks {
         }
         let seat = (self.version >= Version::V4).then(|| PermitSeat::first(priority));
         self.add_limited(id, LimitedTask::new(limits, priority), seat);
-        if !self.plans.holds_back(id) {
-            self.permits.line_up(id);
-            self.leave_queues(id);
-        }
     }
 
     /// Adds a limit from a snapshot image. Returns false if it is invalid or a duplicate.
@@ -111,7 +94,7 @@ impl Tasks {
         task: LimitedTask,
         seat: Option<PermitSeat>,
     ) -> bool {
-        let is_planned = self.plans.holds_back(id) || self.doubts.holds_back(id) || self.workflows.is_asleep(id);
+        let is_planned = self.is_set_aside(id);
         let fits = match (self.stage(id), task.stage) {
             (_, stage) if self.stopping.has(id) => stage == Stage::Running,
             (Some(TaskStage::Pending), Stage::Planned) => is_planned,
@@ -147,27 +130,6 @@ impl Tasks {
             task.describe(if seat.is_some() { need } else { Need { kind: need.kind, ..Need::default() } });
         }
         self.permits.insert(id, task);
-        if self.permits.holds_back(id) {
-            // In a snapshot image, the task may have had an attempt.
-            self.leave_queues(id);
-        }
-    }
-
-    /// Gives a task back to the master that was set aside after an attempt. If it names limits, it first lines up.
-    pub(in crate::state::tasks) fn readmit(&mut self, id: TaskId, step: &mut Step<'_>) {
-        let record = self.records.get(&id).expect("a pending task has a record").record();
-        if !self.permits.on_return(id, record.not_before()) {
-            self.returned.insert(id);
-            step.changes.push(ClusterChange::Readmitted(Box::new(record.for_master())));
-        }
-    }
-
-    /// Takes a task out of the queues of the master. Returns true if the task has had an attempt.
-    pub(in crate::state::tasks) fn leave_queues(&mut self, id: TaskId) -> bool {
-        let is_returned = self.returned.remove(&id).is_some();
-        if !is_returned && let Some(stored) = self.records.get(&id) {
-            self.waiting.hold_back(&stored.record());
-        }
-        is_returned
+        self.settle(id);
     }
 }

@@ -297,11 +297,6 @@ impl Permits {
             .is_some_and(|task| matches!(task.stage, Stage::Later(_) | Stage::InLine | Stage::Paused | Stage::Parked))
     }
 
-    /// Returns all tasks for which [`Permits::holds_back`] returns true.
-    pub(in crate::state::tasks) fn held_back(&self) -> impl Iterator<Item = TaskId> {
-        self.tasks.keys().copied().filter(move |task| self.holds_back(*task))
-    }
-
     /// Returns the time at which there is something to admit, to recall or to advance.
     pub(in crate::state::tasks) fn next_time(&self) -> Option<ClusterTime> {
         if !self.ready.is_empty() || self.recalls.has_work() || self.gates.has_work() {
@@ -344,7 +339,7 @@ impl Permits {
     }
 
     /// Lets a task wait for its permits. It gives back those that it has. Returns false if it names no limits.
-    pub(in crate::state::tasks) fn line_up(&mut self, id: TaskId) -> bool {
+    fn line_up(&mut self, id: TaskId) -> bool {
         let Some((before, task)) = self.set_stage(id, Stage::InLine) else { return false };
         self.leave(id, &task, before);
         let seat = self.next_seat(&task, before);
@@ -357,6 +352,19 @@ impl Permits {
     pub(in crate::state::tasks) fn set_aside(&mut self, id: TaskId) {
         if let Some((before, task)) = self.set_stage(id, Stage::Planned) {
             self.leave(id, &task, before);
+        }
+    }
+
+    /// Lets a task wait for its permits, if it was set aside. After an attempt, it lines up at the time of the next one.
+    pub(in crate::state::tasks) fn take_up(&mut self, id: TaskId, next_attempt: Option<ClusterTime>) {
+        if self.tasks.get(&id).is_none_or(|task| task.stage != Stage::Planned) {
+            return;
+        }
+        if let Some(time) = next_attempt {
+            self.set_stage(id, Stage::Later(time));
+            self.later.insert((time, id));
+        } else {
+            self.line_up(id);
         }
     }
 
@@ -392,15 +400,6 @@ impl Permits {
                 self.compare_key(key);
             }
         }
-    }
-
-    /// Takes the permits back from a task whose attempt has ended. It lines up again at this time. Returns false if it
-    /// names no limits.
-    pub(in crate::state::tasks) fn on_return(&mut self, id: TaskId, not_before: ClusterTime) -> bool {
-        let Some((before, task)) = self.set_stage(id, Stage::Later(not_before)) else { return false };
-        self.leave(id, &task, before);
-        self.later.insert((not_before, id));
-        true
     }
 
     /// Takes the permits of a task back that has ended. A repeatable task keeps the names of its limits.

@@ -32,7 +32,15 @@ pub(in crate::state::tasks) struct Pins {
 impl Pins {
     /// Returns true if the record of this task must stay.
     pub(in crate::state::tasks) fn has(&self, task: TaskId) -> bool {
-        others(&self.by_task, task).next().is_some()
+        self.first_follower(task).is_some()
+    }
+
+    pub(in crate::state::tasks) fn first_follower(&self, task: TaskId) -> Option<TaskId> {
+        others(&self.by_task, task).next()
+    }
+
+    pub(in crate::state::tasks) fn is_empty(&self) -> bool {
+        self.by_task.is_empty()
     }
 
     /// Records that a task has ended and stopped.
@@ -77,49 +85,36 @@ impl Pins {
 impl Tasks {
     /// Keeps the record of a task until its follower has ended. Returns false if the pin is invalid or a duplicate.
     pub(in crate::state) fn pin(&mut self, follower: TaskId, task: TaskId) -> bool {
-        if follower.max(task) > self.last_id || self.pins.by_follower.insert((follower, task)).is_some() {
+        if follower.max(task) > self.records.last_id() || self.pins.by_follower.insert((follower, task)).is_some() {
             return false;
         }
-        if !self.pins.has(task)
-            && let Some(end) = self.expiry_of(task)
-        {
-            self.ended.remove(&(end, task));
-        }
+        let was_pinned = self.pins.has(task);
         self.pins.by_task.insert((task, follower));
         self.pins.digest.add(fingerprint(Tag::Pin, &(follower, task)));
-        self.rank_again(task);
+        if !was_pinned {
+            self.follow_pins(task);
+        }
         if self.is_over(follower) {
             self.pins.on_end(follower);
         }
         true
     }
 
-    /// Pins a record whose time has come, if it is the replay of a pinned task. Returns true if so.
-    pub(in crate::state::tasks) fn pin_replay(&mut self, task: TaskId) -> bool {
-        // This spares most clusters the unpacking of the record.
-        if self.pins.by_task.is_empty() {
-            return false;
-        }
-        let dead = self.records[&task].record().options().replay_of;
-        let follower = dead.and_then(|dead| others(&self.pins.by_task, dead).next());
-        follower.is_some_and(|follower| self.pin(follower, task))
-    }
-
     /// Removes a limited number of the pins of ended followers.
     pub(in crate::state) fn unpin(&mut self) {
         for _ in 0..MAX_EXPIRED_AT_ONCE {
             let Some(task) = self.pins.pop() else { break };
-            if !self.pins.has(task)
-                && let Some(end) = self.expiry_of(task)
-            {
-                self.expire_at(end, task);
-                self.rank_again(task);
+            if !self.pins.has(task) {
+                self.follow_pins(task);
             }
         }
     }
 
-    /// Returns the end of the `keep` time of a task, if it has ended and has a record.
-    pub(in crate::state::tasks) fn expiry_of(&self, task: TaskId) -> Option<ClusterTime> {
-        self.records.get(&task).filter(|stored| stored.stage().is_final())?.record().end()
+    /// Reports a task that has got its first pin, or lost its last one.
+    fn follow_pins(&mut self, task: TaskId) {
+        if self.is_over(task) {
+            self.settle(task);
+            self.rank_again(task);
+        }
     }
 }

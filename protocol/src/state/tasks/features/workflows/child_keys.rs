@@ -102,7 +102,7 @@ impl Tasks {
         is_new
     }
 
-    /// Adds a restored record to its line, if it is a replay.
+    /// Adds a record to its line, if it is a replay.
     pub(in crate::state::tasks) fn join_line(&mut self, record: &Record) {
         self.workflows.lines.replays.extend(record.options.resumes().map(|first| (first.task, record.id())));
     }

@@ -18,10 +18,7 @@ use crate::types::{ClusterTime, JobId, TaskId};
 impl Tasks {
     /// Prepares the end of a task, before its state changes. It is closing from then on, if anything is left to do.
     pub(in crate::state::tasks) fn begin_closing(&mut self, id: TaskId, has_result: bool) {
-        if let Some(Standing::Asleep(_)) = self.workflows.take_standing(id) {
-            // It ends like any pending task that has had an attempt.
-            self.returned.insert(id);
-        }
+        self.workflows.take_standing(id);
         if has_result {
             self.workflows.edit_failed_undo(id, |step| step.has_failed_undo = false);
         } else if let Some(undone) = self.undo.undone_by(id) {

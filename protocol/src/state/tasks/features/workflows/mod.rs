@@ -259,7 +259,8 @@ impl Tasks {
         match item {
             WorkflowItem::Step(task, step) => {
                 let is_new = self.workflows.step(task, &step.record.name).is_none();
-                let is_sound = is_new && task <= self.last_id && self.workflows.check_step(task, &step.record).is_ok();
+                let is_sound =
+                    is_new && task <= self.records.last_id() && self.workflows.check_step(task, &step.record).is_ok();
                 if is_sound {
                     self.workflows.put(task, Arc::unwrap_or_clone(step));
                     self.workflows.discarded.extend(self.stage(task).is_none().then_some(task));
@@ -273,10 +274,12 @@ impl Tasks {
             }
             WorkflowItem::Standing(task, standing) => self.restore_standing(task, standing),
             WorkflowItem::RetiredKey(key, retired) => self.workflows.lines.retired.put(key, retired),
-            WorkflowItem::Round(line, place, round) => line <= self.last_id && self.put_round(line, place, round),
+            WorkflowItem::Round(line, place, round) => {
+                line <= self.records.last_id() && self.put_round(line, place, round)
+            }
             WorkflowItem::Suspensions(count) => {
                 let is_first = std::mem::replace(&mut self.workflows.suspensions, count) == 0;
-                is_first && count <= self.counts.attempts
+                is_first && count <= self.records.counts().attempts
             }
         }
     }
@@ -286,13 +289,14 @@ impl Tasks {
             && match &standing {
                 Standing::Asleep(name) => {
                     let is_open = self.workflows.step(task, name).is_some_and(|step| step.record.outcome.is_none());
-                    is_open && !self.stopping.has(task) && self.returned.remove(&task).is_some()
+                    is_open && !self.stopping.has(task) && self.queues.returned().contains(&task)
                 }
                 Standing::Paused { .. } => self.stage(task) == Some(TaskStage::Pending),
-                Standing::Closing => self.expiry_of(task).inspect(|&end| _ = self.ended.remove(&(end, task))).is_some(),
+                Standing::Closing => self.stage(task).is_some_and(TaskStage::is_final),
             };
         if is_sound {
             self.workflows.set_standing(task, standing);
+            self.settle(task);
         }
         is_sound
     }

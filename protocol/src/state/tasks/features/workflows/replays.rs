@@ -11,7 +11,6 @@ use super::{StepChildren, StepKind, StepOutcome, StepRecord};
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
 use crate::state::answer::require;
-use crate::state::compat::PackedOptions;
 use crate::state::tasks::{Record, Tasks};
 use crate::state::{Options, RefusalCode, Refused, TaskSpec, TaskStage};
 use crate::types::TaskId;
@@ -45,16 +44,11 @@ impl Tasks {
     }
 
     /// Lets a replay take over the steps and the schedule of its original. The replay of an undo task is one, too.
-    pub(in crate::state::tasks) fn inherit_steps(&mut self, id: TaskId, spec: &TaskSpec, options: &mut PackedOptions) {
-        if let Some(dead) = self.replayed_by(spec) {
-            self.workflows.edit_failed_undo(dead, |step| step.undo_replay = Some(id));
-            let original = self.records[&dead].record().options();
-            let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
-            let replay = Options { replayed_schedule, undoes_step: original.undoes_step, ..options.unpack() };
-            *options = self.pass_steps(dead, id, replay).into();
-        } else {
-            self.renew_keys(id, spec, options);
-        }
+    pub(in crate::state::tasks) fn inherit_steps(&mut self, dead: TaskId, id: TaskId, options: Options) -> Options {
+        self.workflows.edit_failed_undo(dead, |step| step.undo_replay = Some(id));
+        let original = self.records[&dead].record().options();
+        let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
+        self.pass_steps(dead, id, Options { replayed_schedule, undoes_step: original.undoes_step, ..options })
     }
 
     /// Returns an upper bound of the size of the steps that these new tasks take over, in bytes.
@@ -65,7 +59,7 @@ impl Tasks {
 
     /// Gives a task that is about to be recorded the steps of an earlier one, and returns its options. It gets none if
     /// that task is done, or if steps of it are undone.
-    pub(in crate::state::tasks) fn pass_steps(&mut self, from: TaskId, to: TaskId, mut options: Options) -> Options {
+    fn pass_steps(&mut self, from: TaskId, to: TaskId, mut options: Options) -> Options {
         let first_step = options.from_step.take();
         let record = self.records[&from].record();
         let is_undone = self.workflows.has_undoable_steps(from) && !is_on(Bug::ReplaysUndoneSteps);
@@ -74,7 +68,6 @@ impl Tasks {
             return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
         let (first, key_round) = (Resumed::of(&record), record.options.unpack().key_round);
-        self.workflows.lines.replays.insert((first.task, to));
         let steps = self.kept_steps(&record, first_step.as_deref());
         let has_steps = !steps.is_empty();
         for (number, StoredStep { record, until }) in (1..).zip(steps) {

@@ -18,7 +18,7 @@ use super::bounds::RETIRED_KEY_KEEP;
 use super::child_keys::{Place, place_of};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
-use crate::state::compat::PackedOptions;
+use crate::state::compat::{PackedOptions, replayed_task, schedule_of};
 use crate::state::digest::Tag;
 use crate::state::table::{Row, Table};
 use crate::state::tasks::definition::once_keys::is_drawn_key;
@@ -72,11 +72,10 @@ impl RetiredKeys {
 
 impl Tasks {
     /// Lets a new task join the line of its once key, if that key is retired.
-    pub(super) fn renew_keys(&mut self, id: TaskId, spec: &TaskSpec, options: &mut PackedOptions) {
-        let lines = &mut self.workflows.lines;
+    pub(in crate::state::tasks) fn renew_keys(&self, spec: &TaskSpec, options: &mut PackedOptions) {
+        let lines = &self.workflows.lines;
         let key = spec.once_key.as_ref().filter(|_| !lines.retired.rows.is_empty() && !is_on(Bug::ForgetsUndoneKeys));
         if let Some(&RetiredKey { line, round, .. }) = key.and_then(|key| lines.retired.rows.get(&place_of(key))) {
-            lines.replays.insert((line, id));
             let resumes = Some(Box::new(Resumed { task: line, once_key: key.cloned() }));
             *options = Options { resumes, key_round: round, ..options.unpack() }.into();
         }
@@ -92,8 +91,8 @@ impl Tasks {
             return;
         };
         // These keys never come again.
-        let is_made = line == root.id() && (options.replay_of.is_some() || options.schedule.is_some());
-        if is_made || is_drawn_key(&key, &root.spec().kind) {
+        let kind = &root.spec().kind;
+        if replayed_task(kind, Some(&key)).is_some() || schedule_of(&key).is_some() || is_drawn_key(&key, kind) {
             return;
         }
         let stage = root.state().stage();

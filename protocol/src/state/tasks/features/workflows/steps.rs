@@ -188,16 +188,15 @@ impl Tasks {
         if record.options.has_steps() && !resets {
             return;
         }
-        let mut record = self.remove(id).expect("it was found above");
-        if resets {
-            (record.failures, record.deaths) = (0, 0);
-        }
-        let is_attached = record.options().attached_to.is_some();
-        let options = record.options.unpack();
-        let is_detached = options.is_detached || is_attached;
-        record.options = Options { has_steps: true, attached_to: None, is_detached, ..options }.into();
-        record.seal(&mut self.digest);
-        self.insert(id, record);
+        self.records.edit(id, |record| {
+            if resets {
+                (record.failures, record.deaths) = (0, 0);
+            }
+            let is_attached = record.options().attached_to.is_some();
+            let options = record.options.unpack();
+            let is_detached = options.is_detached || is_attached;
+            record.options = Options { has_steps: true, attached_to: None, is_detached, ..options }.into();
+        });
     }
 }
 

@@ -162,7 +162,7 @@ impl Tasks {
     pub(super) fn wake(&mut self, id: TaskId, name: &str, step: &mut Step<'_>) {
         if matches!(self.workflows.standings.get(&id), Some(Standing::Asleep(awaited)) if **awaited == *name) {
             self.workflows.take_standing(id);
-            self.readmit(id, step);
+            step.changes.extend(self.settle(id));
         }
     }
 

@@ -90,6 +90,6 @@ impl Tasks {
     /// Returns the serial number of the last end. Each id is used once, and a task is pending or assigned until it ends.
     /// So the number needs no counter, and snapshots of all releases have it.
     fn last_serial(&self) -> u64 {
-        self.last_id.0.saturating_sub(self.counts.pending + self.counts.assigned)
+        self.records.last_id().0.saturating_sub(self.records.counts().pending + self.records.counts().assigned)
     }
 }

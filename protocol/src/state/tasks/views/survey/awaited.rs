@@ -45,23 +45,10 @@ impl Tasks {
         if pending.map(|stored| stored.record()).is_none_or(|it| it.attempts > 0 || it.options.depth() >= depth) {
             return;
         }
-        let is_queued = self.is_queued(id);
-        let mut record = self.remove(id).expect("it was found above");
-        if is_queued {
-            self.waiting.remove(&record);
-        } else {
-            self.waiting.remove_held_back(&record);
-        }
-        record.reopen();
-        record.options = Options { depth, ..record.options.unpack() }.into();
-        record.seal(&mut self.digest);
-        self.waiting.insert(&record);
-        if is_queued {
+        self.requeue(id, |record| record.options = Options { depth, ..record.options.unpack() }.into());
+        if self.is_queued(id) {
             step.changes.push(ClusterChange::Due(id));
-        } else {
-            self.waiting.hold_back(&record);
         }
-        self.insert(id, record);
     }
 }
 

@@ -9,15 +9,13 @@
 //! * The record of a replay expires after that of the dead task, so its once key lasts as long as it is needed. Only a
 //!   replay that an operator removes may end earlier, and only if it gets no replay of its own.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use crate::state::answer::require;
-use crate::state::bounds::{MAX_FORGOTTEN, check_size};
-use crate::state::compat::replayed_task;
+use crate::state::compat::{PackedOptions, replayed_task};
 use crate::state::tasks::Tasks;
 use crate::state::tasks::records::record::Record;
-use crate::state::{Answer, Options, RefusalCode, Refused, TaskSpec, TaskStage};
+use crate::state::{Options, RefusalCode, Refused, Step, TaskDefinition, TaskPlan, TaskSpec, TaskStage};
 use crate::types::TaskId;
 use crate::version::Version;
 
@@ -61,29 +59,54 @@ impl Tasks {
         self.records.get(&dead)?.record().has_work_of(spec).then_some(dead)
     }
 
-    /// Refuses the replay of a child, whose parent gets its outcome, and that of a task that is still closing.
-    pub(in crate::state::tasks) fn check_replayed_tasks(&self, specs: &[TaskSpec]) -> Result<(), Refused> {
-        specs.iter().filter_map(|spec| self.replayed_by(spec)).try_for_each(|dead| {
+    /// Refuses the replay of a child, whose parent gets its outcome, and that of a task which is closing, or stopping in its job.
+    pub(super) fn check_replays(&self, specs: &[TaskSpec]) -> Result<(), Refused> {
+        let replayed = || specs.iter().filter_map(|spec| self.replayed_by(spec));
+        for dead in replayed() {
             let parent = self.jobs.parent_of(dead);
             require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
-            require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
-        })
+            require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)?;
+        }
+        require(!replayed().any(|dead| self.jobs.is_stopping(dead)), RefusalCode::JOB_BUSY, 0)
     }
 
-    /// Gives a purged replay its `keep` time back, if this new task replays it. Returns the new task with that time.
-    ///
-    /// Otherwise the first task would outlast both records, and would be dead again although its work is done.
-    pub(in crate::state::tasks) fn revive_purged<'a>(&mut self, spec: Cow<'a, TaskSpec>) -> Cow<'a, TaskSpec> {
-        let Some(id) = self.replayed_by(&spec) else { return spec };
-        let Some(keep) = self.keep_before_purge(id) else { return spec };
-        let mut record = self.remove(id).expect("it was found above");
-        let is_expiring = record.end().is_some_and(|end| self.ended.remove(&(end, id)).is_some());
-        record.reopen();
-        record.keep_for(keep);
-        record.seal(&mut self.digest);
-        self.ended.extend(record.end().filter(|_| is_expiring).map(|end| (end, id)));
-        self.insert(id, record);
-        Cow::Owned(TaskSpec { keep, ..spec.into_owned() })
+    /// Records a task whose once key names the task that it replays. A stopped job goes on with it.
+    pub(super) fn record_replay(
+        &mut self,
+        dead: TaskId,
+        spec: TaskSpec,
+        plan: Option<&TaskPlan>,
+        options: &PackedOptions,
+        step: &mut Step<'_>,
+    ) -> TaskId {
+        let mut options = options.unpack();
+        options.job = self.jobs.resume_for(dead);
+        self.run_again(dead, TaskDefinition { spec, plan: plan.cloned().unwrap_or_default(), options }, step)
+    }
+
+    /// Records the task that repeats an ended one. It takes over the steps, the place in the job, and the doubt.
+    pub(in crate::state::tasks) fn run_again(
+        &mut self,
+        old: TaskId,
+        next: TaskDefinition,
+        step: &mut Step<'_>,
+    ) -> TaskId {
+        let TaskDefinition { mut spec, plan, options } = next;
+        if let Some(keep) = self.keep_before_purge(old).filter(|_| spec.once_key.is_some()) {
+            self.revive_purged(old, keep);
+            spec.keep = keep;
+        }
+        let (doubt, is_member) = (self.doubt_of_replay(old), options.job.is_some());
+        let options = self.inherit_steps(old, self.records.last_id().next(), options);
+        let id = self.create(&spec, Some(&plan), options.into(), step);
+        if is_member {
+            self.jobs.replace_task(old, id);
+            self.settle(old);
+        }
+        if let Some(doubt) = doubt {
+            self.add_doubt(id, doubt);
+        }
+        id
     }
 
     /// Returns the `keep` time of the task that this one replays, if a purge has shortened that of this one.
@@ -91,25 +114,5 @@ impl Tasks {
         let replay = self.records.get(&task).filter(|stored| stored.stage() == TaskStage::Cancelled)?.record();
         let keep = self.records.get(&replay.options().replay_of?)?.record().spec().keep;
         (replay.spec().keep < keep).then_some(keep)
-    }
-
-    /// Removes the records of those of these tasks that are dead, unless they are in use.
-    pub(in crate::state) fn forget(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
-        check_size(tasks.len(), MAX_FORGOTTEN)?;
-        let mut count = 0;
-        for &id in tasks {
-            let dead = self.records.get(&id).filter(|stored| stored.stage().is_dead());
-            let Some(stored) = dead.filter(|_| !self.is_in_use(id)) else { continue };
-            let end = stored.record().end().expect("a dead task has ended");
-            self.ended.remove(&(end, id));
-            self.erase(id);
-            count += 1;
-        }
-        Ok(Answer::Count(count))
-    }
-
-    /// Returns true if the once key of this record is the only sign that a stored dead task was replayed.
-    pub(in crate::state::tasks) fn marks_replay(&self, record: &Record) -> bool {
-        record.options().replay_of.is_some_and(|origin| origin < record.id() && self.records.contains_key(&origin))
     }
 }

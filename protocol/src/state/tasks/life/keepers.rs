@@ -1,0 +1,104 @@
+//! The answer to "may this record go?".
+//!
+//! # Invariants
+//!
+//! * Only [`Tasks::remove`] removes a record, and only that of an ended task.
+
+use crate::state::tasks::{Record, Tasks};
+use crate::types::{ClusterTime, TaskId};
+
+/// A reason why the record of an ended task is still needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Keeper {
+    /// Its last attempt may still run.
+    Stopping,
+    /// Its children or its undo tasks have not ended.
+    Closing,
+    /// It is the present task of a member of a job.
+    Job,
+    /// A task that follows it may read its result (D30).
+    Pin,
+    /// A task that follows it has not been told of its end.
+    UntoldFollower,
+    /// Only its replay can make up for the failed undo of a step.
+    FailedUndo,
+    /// Its once key is the only sign that a stored task was replayed.
+    ReplayMark,
+}
+
+/// A cause for the removal of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::state::tasks) enum Removal {
+    /// Its time has come.
+    Expiry,
+    /// Room is short.
+    Room,
+    /// Its job is removed, or its member has a new task.
+    Discard,
+    /// An operator drops a dead task.
+    Drop,
+    /// An operator removes done and cancelled tasks.
+    CleanUp,
+}
+
+impl Removal {
+    /// Returns the keepers that prevent it.
+    const fn yields_to(self) -> &'static [Keeper] {
+        use Keeper::*;
+        match self {
+            Self::Expiry => &[Stopping, Closing, Job, Pin],
+            Self::Room => &[Stopping, Closing, Job, Pin, UntoldFollower],
+            Self::Discard => &[Pin, ReplayMark],
+            Self::Drop => &[Stopping, Closing, Job],
+            Self::CleanUp => &[Stopping, Closing, Job, Pin, UntoldFollower, FailedUndo, ReplayMark],
+        }
+    }
+}
+
+impl Tasks {
+    /// Returns true if this cause may remove the record of an ended task.
+    pub(in crate::state::tasks) fn may_go(&self, id: TaskId, cause: Removal) -> bool {
+        !cause.yields_to().iter().any(|keeper| match keeper {
+            Keeper::Stopping => self.stopping.has(id),
+            Keeper::Closing => self.workflows.is_closing(id),
+            Keeper::Job => self.jobs.has(id),
+            Keeper::Pin => self.pins.has(id),
+            Keeper::UntoldFollower => self.plans.has_followers(id),
+            Keeper::FailedUndo => self.workflows.is_failed_undo(id),
+            Keeper::ReplayMark => self.marks_replay(id),
+        })
+    }
+
+    /// Lets the record of an ended task expire at `end`, unless it has a keeper.
+    pub(super) fn settle_ended(&mut self, id: TaskId, end: ClusterTime) {
+        self.queues.set_expiring(id, end, self.may_go(id, Removal::Expiry));
+    }
+
+    /// Removes the record of an ended task with its rows in all tables, if it may go.
+    pub(in crate::state::tasks) fn remove(&mut self, id: TaskId, cause: Removal) -> Option<Record> {
+        if !self.may_go(id, cause) {
+            return None;
+        }
+        let record = self.records.erase(id);
+        self.queues.set_expiring(id, record.end().expect("only an ended task is removed"), false);
+        self.permits.forget(id);
+        self.acknowledged.forget(id);
+        self.unmet.forget(id);
+        self.doubts.forget(id);
+        self.runners.forget(id);
+        self.reports.forget(id);
+        self.workflows.forget(id);
+        self.leave_line(&record);
+        Some(record)
+    }
+
+    /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
+    /// tasks wait for the end of a task and have not been told of it.
+    pub(in crate::state) fn expire_one(&mut self, time: ClusterTime) -> bool {
+        let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
+        let Some(&(_, id)) = first else { return false };
+        self.pin_replay(id);
+        self.remove(id, Removal::Expiry);
+        true
+    }
+}

@@ -1,0 +1,108 @@
+//! The indexes in which the master and `Expire` find tasks. Only [`life`](super) changes them.
+
+use imbl::{OrdMap, OrdSet};
+
+use super::waiting::WaitingTasks;
+use crate::state::tasks::Record;
+use crate::state::{Resources, TaskState};
+use crate::types::{ClusterTime, SessionId, TaskId};
+
+/// The queues of all tasks. A task is in at most one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::state::tasks) struct Queues {
+    waiting: WaitingTasks,
+    returned: OrdSet<TaskId>,
+    granted: OrdMap<SessionId, OrdSet<TaskId>>,
+    granted_resources: OrdMap<(SessionId, TaskId), Resources>,
+    expiring: OrdSet<(ClusterTime, TaskId)>,
+}
+
+impl Queues {
+    /// Returns the tasks that wait for their first attempt.
+    pub(in crate::state::tasks) fn waiting(&self) -> &WaitingTasks {
+        &self.waiting
+    }
+
+    /// Returns the tasks that wait for a further attempt.
+    pub(in crate::state::tasks) fn returned(&self) -> &OrdSet<TaskId> {
+        &self.returned
+    }
+
+    /// Returns the assigned tasks, by the session of their worker.
+    pub(in crate::state::tasks) fn granted(&self) -> &OrdMap<SessionId, OrdSet<TaskId>> {
+        &self.granted
+    }
+
+    /// Returns the resources of those of them that have some.
+    pub(in crate::state::tasks) fn granted_resources(&self) -> &OrdMap<(SessionId, TaskId), Resources> {
+        &self.granted_resources
+    }
+
+    /// Returns the ended tasks whose records can expire, by that time.
+    pub(in crate::state::tasks) fn expiring(&self) -> &OrdSet<(ClusterTime, TaskId)> {
+        &self.expiring
+    }
+
+    /// Returns true if the master finds this task in `waiting` or in `returned`.
+    pub(in crate::state::tasks) fn is_queued(&self, task: &Record) -> bool {
+        match task.attempts {
+            0 => self.waiting.queue(&task.need()).is_some_and(|queue| queue.contains(&task.place())),
+            _ => self.returned.contains(&task.id()),
+        }
+    }
+
+    /// Adds a task to the queue of its state.
+    pub(super) fn enter(&mut self, task: &Record) {
+        let id = task.id();
+        match (task.grant(), task.end()) {
+            (Some(grant), _) => {
+                self.granted.entry(grant.session).or_default().insert(id);
+                self.granted_resources.extend(task.options.resources().map(|held| ((grant.session, id), held)));
+            }
+            (None, Some(end)) => drop(self.expiring.insert((end, id))),
+            (None, None) if task.attempts > 0 => drop(self.returned.insert(id)),
+            (None, None) => self.waiting.insert(task),
+        }
+    }
+
+    /// Takes a task out of the queue of its old state, which was not final.
+    pub(super) fn leave(&mut self, task: &Record, old: &TaskState) {
+        let id = task.id();
+        if let TaskState::Assigned { session, .. } = *old {
+            self.granted_resources.remove(&(session, id));
+            if let Some(tasks) = self.granted.get_mut(&session) {
+                tasks.remove(&id);
+                if tasks.is_empty() {
+                    self.granted.remove(&session);
+                }
+            }
+        } else if task.attempts > u32::from(task.grant().is_some()) {
+            self.returned.remove(&id);
+        } else if !self.waiting.remove(task) {
+            self.waiting.remove_held_back(task);
+        }
+    }
+
+    /// Shows a pending task to the master, or hides it. Returns true if that is a change.
+    pub(super) fn set_queued(&mut self, task: &Record, is_queued: bool) -> bool {
+        if self.is_queued(task) == is_queued {
+            return false;
+        }
+        match (task.attempts, is_queued) {
+            (0, true) => self.waiting.release(task),
+            (0, false) => self.waiting.hold_back(task),
+            (_, true) => drop(self.returned.insert(task.id())),
+            (_, false) => drop(self.returned.remove(&task.id())),
+        }
+        true
+    }
+
+    /// Lets the record of an ended task expire at `end`, or keeps it.
+    pub(super) fn set_expiring(&mut self, id: TaskId, end: ClusterTime, is_expiring: bool) {
+        if is_expiring {
+            self.expiring.insert((end, id));
+        } else {
+            self.expiring.remove(&(end, id));
+        }
+    }
+}

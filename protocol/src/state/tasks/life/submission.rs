@@ -1,0 +1,128 @@
+//! The beginning of a task: the checks of a submission, and the new record.
+
+use std::collections::BTreeMap;
+
+use crate::state::bounds::{Share, check_batch, full};
+use crate::state::compat::{self, PackedOptions};
+use crate::state::tasks::{Record, Tasks, definition};
+use crate::state::{ClusterChange, Refused, Step, Submitted, TaskPlan, TaskSpec};
+use crate::types::TaskId;
+
+/// Tasks that are recorded together, with the plans and options of some of them by their places.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Submission<'a> {
+    pub(crate) tasks: &'a [TaskSpec],
+    pub(crate) plans: &'a BTreeMap<u32, TaskPlan>,
+    pub(crate) options: &'a BTreeMap<u32, PackedOptions>,
+}
+
+impl Submission<'_> {
+    pub(crate) const NONE: Submission<'static> =
+        Submission { tasks: &[], plans: &BTreeMap::new(), options: &BTreeMap::new() };
+}
+
+impl Tasks {
+    /// Records all of these tasks or none. `room` is the number of bytes that may be added, and `share` is that of all
+    /// tasks.
+    pub(in crate::state) fn submit(
+        &mut self,
+        submission @ Submission { tasks: specs, plans, options }: Submission<'_>,
+        room: u64,
+        share: Share,
+        step: &mut Step<'_>,
+    ) -> Result<Vec<Submitted>, Refused> {
+        check_batch(specs)?;
+        self.check_plans(specs, plans)?;
+        self.check_replays(specs)?;
+        options.values().try_for_each(PackedOptions::check)?;
+        if let Some((place, _)) = options.last_key_value().filter(|(place, _)| **place as usize >= specs.len()) {
+            return Err(Refused::Invalid(format!("the submission has options for task {place}, and no such task")));
+        }
+        for (place, options) in options {
+            definition::check_no_claims(options)?;
+            definition::check_survival(options.survive_outage(), &specs[*place as usize], plans.get(place))?;
+            options.first_step().map_or(Ok(()), |name| self.check_first_step(&specs[*place as usize], name))?;
+        }
+        let fresh = self.weight_of(submission);
+        if !share.has_room(fresh) {
+            let (taken, ended) = (share.in_words(), self.queues.expiring().len());
+            return Err(Refused::Quota(format!(
+                "the cluster is full: tasks and the once keys of counters take {taken}, and {ended} of the tasks have \
+                 ended; keep tasks for a shorter time, or set a higher quota"
+            )));
+        }
+        if fresh > room {
+            return Err(full());
+        }
+        Ok((0..)
+            .zip(specs)
+            .map(|(place, spec)| self.record(spec, plans.get(&place), options.get(&place), step))
+            .collect())
+    }
+
+    /// Returns true if no once key leads from this task to a recorded one.
+    pub(in crate::state) fn is_fresh(&self, spec: &TaskSpec) -> bool {
+        self.earlier(spec).is_none()
+    }
+
+    /// Returns the recorded task with the once key of this one.
+    pub(in crate::state) fn earlier(&self, spec: &TaskSpec) -> Option<TaskId> {
+        self.records.once_keys().get(spec.once_key.as_deref()?).copied()
+    }
+
+    /// Records a task that has passed its checks, unless its once key is taken.
+    pub(in crate::state::tasks) fn record(
+        &mut self,
+        spec: &TaskSpec,
+        plan: Option<&TaskPlan>,
+        options: Option<&PackedOptions>,
+        step: &mut Step<'_>,
+    ) -> Submitted {
+        if let Some(task) = self.earlier(spec) {
+            return Submitted { task, fresh: false };
+        }
+        let (spec, options) = compat::recorded(spec, options, self.version);
+        let task = match self.replayed_by(&spec) {
+            Some(dead) => self.record_replay(dead, spec.into_owned(), plan, &options, step),
+            None => self.record_first(&spec, plan, options, step),
+        };
+        Submitted { task, fresh: true }
+    }
+
+    /// Records a task that repeats no other.
+    fn record_first(
+        &mut self,
+        spec: &TaskSpec,
+        plan: Option<&TaskPlan>,
+        mut options: PackedOptions,
+        step: &mut Step<'_>,
+    ) -> TaskId {
+        self.renew_keys(spec, &mut options);
+        let doubt = self.doubt_of_new(spec, &options);
+        let id = self.create(spec, plan, options, step);
+        if let Some(doubt) = doubt {
+            self.add_doubt(id, doubt);
+        }
+        id
+    }
+
+    /// Adds the record, the plan and the limits of a task with the next id.
+    pub(super) fn create(
+        &mut self,
+        spec: &TaskSpec,
+        plan: Option<&TaskPlan>,
+        mut options: PackedOptions,
+        step: &mut Step<'_>,
+    ) -> TaskId {
+        let id = self.records.last_id().next();
+        self.records.advance_to(id);
+        self.inherit_depth(&spec.kind, &mut options);
+        self.enter(Record::new(id, spec, options, step.grant(), step.time));
+        step.changes.push(ClusterChange::Submitted(id));
+        if let Some(plan) = plan {
+            self.plan(id, plan, step.time);
+            self.add_limits(id, &plan.limits, spec.priority);
+        }
+        id
+    }
+}
