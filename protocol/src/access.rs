@@ -291,6 +291,8 @@ impl Judge<'_> {
                 self.need(Submitter, Scope::Name(&operation.set.name))?;
                 self.session(operation.session)
             }
+            // The state checks that the tasks have no other kinds.
+            Operation::Replay(replay) => self.kinds(replay.kinds.iter()),
             Operation::Job(job, action) => self.job(job, action),
             Operation::Actors(operation) => self.actors(operation),
             Operation::Counter(CounterOperation::Add(Add { counter, .. }) | CounterOperation::Remove(counter)) => {
@@ -310,10 +312,7 @@ impl Judge<'_> {
                 PauseOperation::PauseKind(kind) | PauseOperation::DrainKind(kind) | PauseOperation::ResumeKind(kind),
             ) => self.need(Operator, Scope::Name(kind)),
             Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
-            Operation::DeclareDefaults(_, defaults) => {
-                self.need(Submitter, Scope::Common)?;
-                defaults.keys().try_for_each(|kind| self.task_spec(&TaskSpec::new(kind, "")))
-            }
+            Operation::DeclareDefaults(_, defaults) => self.kinds(defaults.keys()),
             Operation::Acknowledge(tasks) => self.tasks(Submitter, tasks),
             Operation::ForgetTasks(tasks) => self.tasks(Operator, tasks),
             // Only nodes know the date.
@@ -410,7 +409,7 @@ impl Judge<'_> {
             Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),
             Query::TaskHistory(search) => search.names().try_for_each(|name| self.need(Observer, Scope::Name(name))),
             // A task of another client's kind is left out of the answer.
-            Query::TaskWithKey(key) => self.need(Observer, Scope::Name(schedule_of(key).unwrap_or(key))),
+            Query::TaskWithKey(key) | Query::NewestWithKey(key) => self.need(Observer, Scope::Name(schedule_of(key).unwrap_or(key))),
             Query::Offering(kind) => self.need(Observer, Scope::Name(kind)),
             Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
             Query::Nodes
@@ -470,13 +469,18 @@ impl Judge<'_> {
             JobAction::Configure(settings) => self.job_settings(settings),
             JobAction::Add { tasks, .. } => tasks.iter().try_for_each(|task| self.stored_task(&task.definition)),
             // Another client may have added the members. The state checks that they have no other kinds.
-            JobAction::Retry(retry) => retry.kinds.iter().try_for_each(|kind| self.task_spec(&TaskSpec::new(kind, ""))),
+            JobAction::Retry(retry) => self.kinds(retry.kinds.iter()),
             JobAction::Close { .. } | JobAction::Cancel | JobAction::Remove => Ok(()),
         }
     }
 
     fn job_settings(&mut self, settings: &[JobSetting]) -> Result<(), Forbidden> {
         settings.iter().filter_map(JobSetting::hook).try_for_each(|hook| self.stored_task(&hook.task))
+    }
+
+    fn kinds<'k>(&mut self, mut kinds: impl Iterator<Item = &'k String>) -> Result<(), Forbidden> {
+        self.need(ClientRole::Submitter, Scope::Common)?;
+        kinds.try_for_each(|kind| self.task_spec(&TaskSpec::new(kind, "")))
     }
 
     fn task_spec(&mut self, task: &TaskSpec) -> Result<(), Forbidden> {

@@ -363,4 +363,6 @@ deliberate_bugs! {
     ReplaysDecisions,
     /// Gives a new task the step keys of an undone one with the same once key (W14).
     ForgetsUndoneKeys,
+    /// Takes a replayed task for dead again when the record of its replay goes (D45).
+    ForgetsSuccessors,
 }

@@ -114,7 +114,6 @@ impl Operation {
             Self::DecideHeld(..)
             | Self::Acknowledge(_)
             | Self::DeclareDefaults(..)
-            | Self::Job(..)
             | Self::Report {
                 report:
                     AttemptReport::Awaits(_)
@@ -123,6 +122,8 @@ impl Operation {
                     | AttemptReport::RetryAfter(_),
                 ..
             } => Version::V8,
+            Self::Replay(_) => Version::V9,
+            Self::Job(_, action) => action.since(),
             Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
             Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
@@ -169,6 +170,7 @@ impl Query {
     #[must_use]
     pub fn since(&self) -> Version {
         match self {
+            Self::NewestWithKey(_) => Version::V9,
             Self::Held(_)
             | Self::Capacities
             | Self::UsedResources { .. }

@@ -77,7 +77,7 @@ impl Access {
             | Answer::Progress(_)
             | Answer::Runners(_)
             | Answer::Step(_)
-            | Answer::Steps(_)
+            | Answer::Steps(_) | Answer::Replayed(_)
             | Answer::Shards(_)
             | Answer::Actors(_)
             | Answer::Counters(_)

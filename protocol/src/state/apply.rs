@@ -195,6 +195,10 @@ impl State {
                 let allowance = Allowance { quota: self.quota, taken, share, pauses: &self.pauses };
                 self.tasks.change_job(job, action, allowance, step)
             }
+            Operation::Replay(replay) => {
+                let allowance = Allowance { quota: self.quota, taken, share, pauses: &self.pauses };
+                self.tasks.replay(replay, allowance, step).map(Answer::Replayed)
+            }
             Operation::Step { task, name, action } => self.change_step((*task, name), action, changes),
             Operation::Limit(operation) => self.tasks.change_limit(operation, room).map(|()| Answer::Ok),
             Operation::Cancel { task, reason } => self.tasks.cancel(*task, reason, step),

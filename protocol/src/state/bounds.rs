@@ -109,6 +109,12 @@ pub const MAX_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
 ///
 /// In this time, clients that wait for the task see its end, and a worker that missed the acknowledgement of its result can ask again.
 pub const MIN_KEEP: Duration = Duration::from_secs(10);
+
+/// The time for which an ended task is stored, unless its submitter has chosen one.
+pub const STANDARD_KEEP: Duration = Duration::from_secs(3600);
+
+/// The same time for a dead task, as long as there is room. It covers a long weekend.
+pub const DEAD_KEEP: Duration = Duration::from_secs(4 * 24 * 3600);
 /// The greatest number of keys that one session can own, and the greatest number of claims.
 pub const MAX_OWNED: usize = 4_096;
 /// The greatest total length of the names of all keys that one session owns, in bytes. They are reported together when
@@ -556,7 +562,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
             check_size(search.stages.len(), STAGES)?;
             search.names().try_for_each(|name| check_size(name.len(), MAX_KEY))
         }
-        Query::TaskWithKey(key) => check_size(key.len(), MAX_KEY),
+        Query::TaskWithKey(key) | Query::NewestWithKey(key) => check_size(key.len(), MAX_KEY),
         Query::Held(query) => query.check(),
         Query::Survey { prefix }
         | Query::Stalls { prefix }

@@ -20,9 +20,9 @@ use crate::mutants::{Bug, is_on};
 use crate::numbered::numbered_in_old_form;
 use crate::state::{
     ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, JobAction, JobRef, Join,
-    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, Resources,
-    RightOperation, ScheduleOperation, ShardOperation, StepAction, Submission, TaskDefinition, TaskPlan, TaskSpec,
-    Ticket, TokenOperation, Transaction, TreeOperation,
+    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, Replay,
+    Resources, RightOperation, ScheduleOperation, ShardOperation, StepAction, Submission, TaskDefinition, TaskPlan,
+    TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::{Build, Version};
@@ -222,6 +222,8 @@ pub enum Operation {
         /// The change.
         action: StepAction,
     },
+    /// Replays dead tasks. Answered with [`Answer::Replayed`]. Since [`Version::V9`].
+    Replay(Box<Replay>),
 }
 
 impl Operation {
@@ -237,6 +239,7 @@ impl Operation {
             Self::Cancel { reason, .. } => reason.len(),
             Self::Job(job, action) => 20 + job.name.len() + action.size(),
             Self::Step { name, action, .. } => name.len() + action.size(),
+            Self::Replay(replay) => replay.size(),
             Self::Put(put) => put.size(),
             Self::Delete(delete) => 20 + delete.key.len(),
             Self::Transact(transaction) => transaction.size(),

@@ -193,6 +193,8 @@ pub(super) enum Tag {
     ChildKey,
     /// The method that has given a reply.
     ActorMethod,
+    /// The task that has taken up the work of an ended one.
+    Successor,
 }
 
 /// Returns the hash of the canonical encoding of a value.

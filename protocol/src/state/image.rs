@@ -46,6 +46,7 @@ use super::nodes::defaults::KindDefaults;
 use super::rights::shards::Revocations;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::features::jobs::JobItem;
+use super::tasks::features::lineages::Successor;
 use super::tasks::features::reports::Notes;
 use super::tasks::features::schedules::{LastSkip, ScheduleRecord, Tally};
 use super::tasks::features::workflows::WorkflowItem;
@@ -291,6 +292,8 @@ pub(super) enum Item {
     Pin(TaskId, TaskId),
     /// A step of a task, or another row of a workflow. The tasks and their stopping attempts come before.
     Workflow(WorkflowItem),
+    /// An ended task, and the one that has taken up its work. The tasks come before.
+    Successor(TaskId, Successor),
 }
 
 /// A record on its way into an image.
@@ -439,6 +442,7 @@ impl Restore {
             | Item::Workflow(..)
             | Item::Job(..)
             | Item::Stopping(..)
+            | Item::Successor(..)
             | Item::Unmet(..) => state.tasks.restore_row(item),
             Item::Defaults(session, defaults) => state.nodes.restore_defaults(session, defaults),
             Item::Payload(payload) => {

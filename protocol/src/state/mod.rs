@@ -128,6 +128,7 @@ use self::rights::Rights;
 use self::roster::former_voters::FormerVoters;
 pub(crate) use self::tasks::Submission;
 use self::tasks::Tasks;
+pub use self::tasks::definition::changes::TaskChanges;
 pub use self::tasks::definition::header_bytes;
 pub use self::tasks::definition::once_keys::replay_key;
 pub use self::tasks::definition::parents::{Depth, Nesting, Parent};
@@ -137,9 +138,10 @@ use self::tasks::features::schedules::Schedules;
 pub use self::tasks::views::survey::resources::ResourceDemands;
 pub use self::tasks::{
     AttemptReport, Delivery, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation,
-    LimitView, LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Queue, Rate, ReleaseCause,
-    ReturnedTasks, Runner, Setbacks, StoppingAttempt, Submitted, TaskDefinition, TaskDetails, TaskFilter, TaskLimits,
-    TaskPart, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When,
+    LimitView, LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Queue, Rate, ReleaseCause, Replay,
+    ReplayChoice, Replayed, ReturnedTasks, Runner, Setbacks, StoppingAttempt, Submitted, TaskDefinition, TaskDetails,
+    TaskFilter, TaskLimits, TaskPart, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket,
+    WaitingTasks, When,
 };
 use self::tokens::Tokens;
 use self::tree::Passwords;
@@ -246,6 +248,7 @@ impl State {
             Query::Totals => Answer::Totals { summary: self.summary(), suspensions: self.tasks.suspensions() },
             Query::Cancelled => Answer::Count(self.tasks.cancelled()),
             Query::TaskWithKey(key) => self.tasks.find_by_key(key),
+            Query::NewestWithKey(key) => self.tasks.find_newest_by_key(key),
             Query::FindTasks { filter, range, limit } => self.tasks.find(filter, *range, *limit),
             Query::Describe { tasks, with_input } => Answer::Descriptions(self.describe(tasks, *with_input)),
             Query::UsedResources { after } => Answer::UsedResources(self.tasks.used_resources(*after)),
@@ -359,6 +362,8 @@ impl State {
     pub fn is_crowded(&self, operation: &Operation) -> bool {
         let has_place = || self.tasks.backlog() + (1 << 20) <= self.tasks.backlog_limit(self.quota);
         operation.submission().is_some_and(|submission| !self.tasks.has_room(submission, self.quota))
+            || (matches!(operation, Operation::Replay(_))
+                && self.tasks.backlog() > self.tasks.backlog_limit(self.quota))
             || (is_on(Bug::FullForAll) && !has_place())
     }
 

@@ -290,6 +290,9 @@ pub enum Query {
     Steps(StepQuery),
     /// The [summary](Self::Summary) with further counts. Answered with [`Answer::Totals`]. Since [`Version::V8`].
     Totals,
+    /// The last task of the newest work that was submitted with this once key, also after a replay. Answered with
+    /// [`Answer::Found`], which names a task without a record as `next`. Since [`Version::V9`].
+    NewestWithKey(String),
 }
 
 impl Query {

@@ -60,6 +60,7 @@ contents! {
     (JobView, Vec<MemberView>): Answer::Jobs(JobAnswer::Members(job, members)) => (*job, members),
     Retried: Answer::Jobs(JobAnswer::Retried(retried)) => retried,
     StepRecord: Answer::Step(step) => *step,
+    Vec<crate::state::Replayed>: Answer::Replayed(results) => results,
     StepPage: Answer::Steps(page) => page,
     Agenda: Answer::Agenda(agenda) => agenda,
     Vec<LimitView>: Answer::Limits(limits) => limits,

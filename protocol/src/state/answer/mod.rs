@@ -203,6 +203,8 @@ pub enum Answer {
         /// Attempts that were suspended. [`Summary::attempts`] includes them.
         suspensions: u64,
     },
+    /// The results for the next tasks of a [`Replay`](super::Replay).
+    Replayed(Vec<super::Replayed>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

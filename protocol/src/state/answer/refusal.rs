@@ -125,6 +125,8 @@ impl RefusalCode {
     pub const REPLAYED_STEP: Self = Self(186);
     /// A replay begins at a step, but the steps of the task with this [`Refusal::number`] are undone.
     pub const REPLAYED_UNDONE: Self = Self(187);
+    /// The task with this [`Refusal::number`] has no record, or cannot be replayed.
+    pub const NOT_DEAD: Self = Self(188);
     /// The once key of a message belongs to this other [`Refusal::method`].
     pub const KEY_OF_OTHER_METHOD: Self = Self(200);
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::labels::{attached_to, replayed_task, schedule_of};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
+use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::definition::policy::PolicyChoices;
 use crate::state::{ChildKey, Depth, JobMembership, Options, Parent, Refused, Resources, Resumed};
 use crate::types::{SessionId, TaskId};
@@ -135,13 +136,19 @@ impl PackedOptions {
         self.numbered()?.child_key.as_deref().copied()
     }
 
-    /// Returns true if it has one of the options that the state sets for workflows.
-    pub(crate) fn has_workflow_facts(&self) -> bool {
-        self.numbered().is_some_and(|options| {
-            let has_keys =
-                options.resumes.is_some() || options.child_key.is_some() || options.replayed_schedule.is_some();
-            has_keys || options.key_round > 0 || options.has_steps || options.is_child || options.undoes_step
-        })
+    /// Returns [`Options::origin`] without unpacking the list.
+    pub(crate) fn origin(&self) -> Option<&Resumed> {
+        self.numbered()?.origin.as_deref()
+    }
+
+    /// Returns [`Options::is_lingering`] without unpacking the list.
+    pub(crate) fn is_lingering(&self) -> bool {
+        self.numbered().is_some_and(|options| options.is_lingering)
+    }
+
+    /// Returns true if it has an option that only the state sets.
+    pub(crate) fn has_facts_of_state(&self) -> bool {
+        self.numbered().is_some_and(|options| options.has_any_of(Owner::State))
     }
 
     /// Returns [`Options::survive_outage`] without unpacking the list.

@@ -42,7 +42,7 @@ impl State {
             Operation::DeclareDefaults(_, defaults) => defaults.len(),
             Operation::Purge(_) | Operation::RemoveEnded(_) | Operation::DecideHeld(..) => PAGE,
             Operation::Job(_, JobAction::Add { tasks, .. }) => 2 * tasks.len(),
-            Operation::Job(_, JobAction::Retry(_)) => 4 * PAGE,
+            Operation::Job(_, JobAction::Retry(_)) | Operation::Replay(_) => 4 * PAGE,
             Operation::Step { action, .. } => 2 * action.tasks().len() + action.effects().len(),
             Operation::Right(operation) => self.rights.cost(operation),
             Operation::Shards(operation) => {

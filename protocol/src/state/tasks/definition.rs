@@ -3,7 +3,9 @@
 //! Submissions, schedules, undo records, replays and views carry it. [`TaskSpec`] and [`TaskPlan`] are public and never
 //! change, so a new fact is one more field of [`Options`].
 
+pub(in crate::state) mod changes;
 pub(in crate::state) mod once_keys;
+pub(in crate::state) mod owners;
 pub(in crate::state) mod parents;
 pub(in crate::state) mod policy;
 pub(in crate::state) mod resources;
@@ -13,6 +15,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::owners::Owner;
 use self::parents::{Depth, Parent};
 use self::policy::PolicyChoices;
 use self::resources::Resources;
@@ -20,7 +23,7 @@ use super::features::schedules::FailureNotice;
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::answer::require;
 use crate::state::bounds::{
-    MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, MAX_KIND, check_key, check_size, check_spec,
+    MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, MAX_KIND, STANDARD_KEEP, check_key, check_size, check_spec,
 };
 use crate::state::compat::PackedOptions;
 use crate::state::{
@@ -97,6 +100,12 @@ numbered! {
         /// The number of earlier tasks with its once key whose steps were undone. The keys of its steps include it.
         /// The state sets it.
         30, V9 => pub key_round: u32,
+        /// The first task of its work, if it is a replay or a retry. The state sets it.
+        31, V9 => pub origin: Option<Box<Resumed>>,
+        /// True if its record has outlasted its `keep` time and its once key (D46). The state sets it.
+        32, V9 => pub is_lingering: bool,
+        /// True if its submitter has chosen the standard `keep` time. [`TaskDefinition::choose_keep`] sets it.
+        33, V9 => pub has_chosen_keep: bool,
     }
 }
 
@@ -107,30 +116,16 @@ impl TaskDefinition {
         Self { spec, plan, options: Options::new() }.lifted()
     }
 
-    /// Returns the replay of a dead task with this definition. It has all options but those about the submitter.
+    /// Returns the replay of a dead task with this definition. It has the options of the work.
     #[must_use]
     pub fn into_replay(self, dead: TaskId) -> Self {
-        let options = Options {
-            replay_of: Some(dead),
-            trace: None,
-            trace_state: None,
-            attached_to: None,
-            is_detached: false,
-            schedule: None,
-            job: None,
-            parent: None,
-            depth: Depth::TOP,
-            defaults: None,
-            has_steps: false,
-            resumes: None,
-            is_child: false,
-            child_key: None,
-            undoes_step: false,
-            replayed_schedule: None,
-            key_round: 0,
-            ..self.options
-        };
+        let options = Options { replay_of: Some(dead), ..self.options.up_to(Owner::Work) };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
+    }
+
+    /// Sets the time for which the record stays after the end, also if the task is dead.
+    pub fn choose_keep(&mut self, keep: Duration) {
+        (self.spec.keep, self.options.has_chosen_keep) = (keep, keep == STANDARD_KEEP);
     }
 
     /// Returns an upper bound of the encoded size, in bytes.
@@ -178,7 +173,11 @@ impl Options {
         self.check_known()?;
         check_headers(&self.headers)?;
         self.resources.check()?;
-        self.resumes.iter().filter_map(|first| first.once_key.as_deref()).try_for_each(check_key)?;
+        self.resumes
+            .iter()
+            .chain(&self.origin)
+            .filter_map(|first| first.once_key.as_deref())
+            .try_for_each(check_key)?;
         self.hook_for.as_deref().map_or(Ok(()), FailureNotice::check)?;
         self.chosen.iter().chain(&self.defaults).try_for_each(|choices| choices.check())?;
         if self.survive_outage > MAX_OUTAGE {
@@ -219,10 +218,10 @@ pub(super) fn check_survival(outage: Duration, spec: &TaskSpec, plan: Option<&Ta
     Ok(())
 }
 
-/// Refuses a task of a client that claims to be a member of a job, or to have steps.
+/// Refuses a task of a client that has an option of the state.
 pub(super) fn check_no_claims(options: &PackedOptions) -> Result<(), Refused> {
     require(options.job().is_none(), RefusalCode::JOB_TASK, 0)?;
-    require(!options.has_workflow_facts(), RefusalCode::CLAIMED_STEPS, 0)
+    require(!options.has_facts_of_state(), RefusalCode::CLAIMED_STEPS, 0)
 }
 
 /// The longest outage that a task may ask to survive.

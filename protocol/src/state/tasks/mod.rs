@@ -28,6 +28,7 @@ use self::features::jobs::Jobs;
 use self::features::limits::permits::Permits;
 pub(super) use self::features::limits::permits::{LimitedTask, PermitSeat, Window};
 pub use self::features::limits::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
+use self::features::lineages::Lineages;
 pub(super) use self::features::plans::Conditions;
 use self::features::plans::Plans;
 use self::features::plans::pins::Pins;
@@ -46,6 +47,7 @@ use self::features::workflows::Workflows;
 use self::life::keepers::Removal;
 pub use self::life::purges::Purge;
 use self::life::queues::Queues;
+pub use self::life::replays::{Replay, ReplayChoice, Replayed};
 pub use self::life::returned::ReturnedTasks;
 pub(crate) use self::life::submission::Submission;
 pub use self::life::waiting::{Need, Place, Queue, WaitingTasks};
@@ -81,6 +83,7 @@ pub(super) struct Tasks {
     pins: Pins,
     undo: Undo,
     stopping: Stopping,
+    lineages: Lineages,
     unmet: UnmetNeeds,
     runners: Runners,
     reports: Reports,
@@ -146,7 +149,9 @@ impl Tasks {
 
     /// Adopts the rules of a cluster version that has just begun.
     pub(super) fn begin_version(&mut self, version: Version) {
-        self.version = version;
+        if std::mem::replace(&mut self.version, version) == Version::V8 && version > Version::V8 {
+            self.link_marked_replays();
+        }
         self.weigh_for(version);
         if version >= Version::V4 {
             self.permits.follow_offers();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::state::bounds::STANDARD_KEEP;
 use crate::state::{Suspension, TaskEffect};
 use crate::types::{ClusterTime, Fence, NodeId, Seq, SessionId, TaskId};
 use crate::version::Version;
@@ -52,7 +53,7 @@ impl TaskSpec {
             timeout: Duration::ZERO,
             priority: 0,
             once_key: None,
-            keep: Duration::from_secs(3600),
+            keep: STANDARD_KEEP,
             needs: BTreeMap::new(),
         }
     }

@@ -18,17 +18,21 @@ impl Tasks {
             self.reports.digest(),
             self.doubts.digest(),
             self.acknowledged.digest(),
+            self.lineages.digest(),
             self.jobs.digest(),
             self.workflows.digest(),
         ];
         parts.into_iter().fold(self.records.digest(), u64::wrapping_add)
     }
 
-    /// Returns the hash without the date and the marks that a restored cluster has anew. Backups of version 3 have the
-    /// date in their hash.
+    /// Returns the hash without the date, the marks and the links that a restored cluster may have anew. Backups of
+    /// version 3 have the date in their hash.
     pub(in crate::state) fn lasting_digest(&self) -> u64 {
         let date = if self.version < Version::V4 { 0 } else { self.plans.date_digest() };
-        self.digest().wrapping_sub(date).wrapping_sub(self.doubts.succession_digest())
+        self.digest()
+            .wrapping_sub(date)
+            .wrapping_sub(self.doubts.succession_digest())
+            .wrapping_sub(self.lineages.digest())
     }
 
     /// Returns the hash of the last task id and of all counts.

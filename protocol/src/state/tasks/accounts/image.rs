@@ -39,6 +39,7 @@ impl Tasks {
             .chain(self.reports.into_items())
             .chain(self.doubts.into_items())
             .chain(self.acknowledged.into_items())
+            .chain(self.lineages.into_items())
             .chain(self.pins.into_items());
         tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
@@ -88,6 +89,7 @@ impl Tasks {
             Item::Job(item) => self.restore_job(item),
             Item::Stopping(stopping) => self.restore_stopping(stopping),
             Item::Unmet(task, unmet) => self.restore_unmet(task, unmet),
+            Item::Successor(task, next) => self.add_successor(task, next),
             _ => false,
         }
     }

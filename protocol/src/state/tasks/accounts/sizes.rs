@@ -60,7 +60,7 @@ impl Tasks {
         let plans =
             self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
         let kept = self.pins.bytes() + self.acknowledged.bytes() + self.jobs.bytes() + self.workflows.bytes();
-        self.records.sizes().charged + self.master_bytes() + plans + self.permits.bytes() + kept
+        self.records.sizes().charged + self.master_bytes() + plans + self.permits.bytes() + self.lineages.bytes() + kept
     }
 
     /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
@@ -80,7 +80,7 @@ impl Tasks {
         let around = self.records.counts().assigned * whole
             + self.records.counts().pending * pending
             + self.queues.expiring().len() as u64 * PACKED_BYTES;
-        self.records.sizes().charged.saturating_sub(around) + self.undo.bytes()
+        (self.records.sizes().charged + self.records.sizes().lingering).saturating_sub(around) + self.undo.bytes()
     }
 
     /// Weighs all records by the rules of a cluster version.

@@ -110,6 +110,18 @@ impl PolicyChoices {
         (self != Self::new()).then(|| Box::new(self))
     }
 
+    /// Returns these choices, and the others where these are open.
+    pub(super) fn or(&self, others: &Self) -> Self {
+        Self {
+            retries: self.retries.or(others.retries),
+            timeout: self.timeout.or(others.timeout),
+            backoff: self.backoff.or(others.backoff),
+            backoff_max: self.backoff_max.or(others.backoff_max),
+            jitter: self.jitter.or(others.jitter),
+            unknown: self.unknown.clone(),
+        }
+    }
+
     fn of_submitter(spec: &TaskSpec, options: &Options) -> Self {
         let (stored, standard) = (options.chosen.as_deref().cloned().unwrap_or_default(), TaskSpec::new("", ""));
         Self {

@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * Only acknowledged records give way: the oldest first, and those of dead tasks last (D22).
+//! * Only acknowledged records give way before their time: the oldest first, and those of dead tasks last (D22).
 //! * The once key of a task that runs at most once lasts for the whole `keep` time.
 
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::state::bounds::{MAX_EXPIRED_AT_ONCE, MAX_FORGOTTEN, Quota, check_key, check_size};
+use crate::state::bounds::{MAX_FORGOTTEN, Quota, check_key, check_size};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::tasks::{Delivery, Removal, Tasks};
+use crate::state::tasks::{Delivery, Record, Removal, Tasks};
 use crate::state::{Answer, Refused, TaskStage};
 use crate::types::{ClusterTime, TaskId};
 
@@ -127,23 +127,10 @@ impl Tasks {
         }
     }
 
-    /// Returns the task whose record must give way next, if all other data takes so many bytes.
-    pub(in crate::state) fn next_to_give_way(&self, quota: Quota, others: u64) -> Option<TaskId> {
+    /// Returns the acknowledged task whose record must give way next, if all other data takes so many bytes.
+    pub(in crate::state::tasks) fn next_acknowledged(&self, quota: Quota, others: u64) -> Option<TaskId> {
         let &(rank, id) = self.acknowledged.tasks.get_min()?;
-        (self.bytes() + others > rank.limit(quota) && self.may_go(id, Removal::Room)).then_some(id)
-    }
-
-    /// Removes a limited number of acknowledged records, if room is short.
-    pub(in crate::state) fn give_way(&mut self, quota: Quota, others: u64, now: ClusterTime) {
-        if self.next_to_give_way(quota, others).is_none() {
-            return;
-        }
-        // Without a margin, each further write would cause an `Expire`.
-        let margin = quota.0 / 64;
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
-            let Some(id) = self.next_to_give_way(quota, others + margin) else { break };
-            self.evict(id, now);
-        }
+        (self.bytes() + others > rank.limit(quota)).then_some(id)
     }
 
     /// Keeps the once key of a removed record until `end`. Returns false if the key is invalid or in use.
@@ -174,17 +161,14 @@ impl Tasks {
         if self.pins.has(id) { Rank::Pinned } else { Rank::of(stage) }
     }
 
-    fn evict(&mut self, id: TaskId, now: ClusterTime) {
-        let record = self.remove(id, Removal::Room).expect("it was chosen because it may go");
-        let end = record.end().expect("an acknowledged task has ended");
-        let key = record.taken_key().map(Arc::from);
-        let key_end = match record.spec().delivery {
+    /// Keeps the once key of a record that has given way, if it still had one.
+    pub(in crate::state::tasks) fn spend_key(&mut self, record: &Record, now: ClusterTime) {
+        let (Some(key), Some(end)) = (record.taken_key(), record.end()) else { return };
+        let end = match record.spec().delivery {
             Delivery::AtMostOnce => end,
             Delivery::AtLeastOnce => end.min(now + SPENT_KEEP),
         };
-        if let Some(key) = key {
-            self.add_spent_key(id, key, key_end);
-        }
+        self.add_spent_key(record.id(), key.into(), end);
     }
 }
 

@@ -27,7 +27,6 @@ use serde::{Deserialize, Serialize};
 use crate::state::bounds::{MAX_FORGOTTEN, MAX_KEY, check_size};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::replay_key;
 use crate::state::tasks::{Delivery, Options, StoredTask, TaskFilter, TaskRange, TaskStage, Tasks};
 use crate::state::{Answer, Refused, Step};
 use crate::types::TaskId;
@@ -170,8 +169,7 @@ impl Tasks {
             TaskStage::Done | TaskStage::Cancelled => return None,
         };
         let record = stored.record();
-        let is_replayed =
-            doubt == Doubt::Replay && self.records.once_keys().contains_key(&*replay_key(&record.spec().kind, id));
+        let is_replayed = doubt == Doubt::Replay && self.successor_of(&record).is_some();
         let is_due_undo = doubt == Doubt::Start && record.options.undoes_step() && !self.workflows.has_standing(id);
         (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(doubt)
     }

@@ -14,6 +14,7 @@
 //! | `undo` | the tasks that undo an attempt |
 //! | `reports` | the checkpoints and the progress of attempts |
 //! | `runners` | the outside workers of attempts |
+//! | `lineages` | the tasks that have taken up the work of ended ones |
 //! | `unmet` | the tasks that dead tasks waited for |
 //! | `acknowledged` | the records whose outcome a client has used |
 //! | `pauses` | the orders to start nothing |
@@ -24,6 +25,7 @@ pub(super) mod doubts;
 pub(in crate::state) mod effects;
 pub(in crate::state) mod jobs;
 pub(super) mod limits;
+pub(in crate::state) mod lineages;
 pub(in crate::state) mod pauses;
 pub(super) mod plans;
 pub(in crate::state) mod reports;

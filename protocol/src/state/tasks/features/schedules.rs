@@ -18,7 +18,6 @@ mod last_skip;
 mod runs;
 mod ticks;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,10 +37,8 @@ use crate::mutants::{Bug, is_on};
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::Step;
 use crate::state::bounds::{MAX_KIND, SCHEDULE_BYTES, Share, check_size, full};
-use crate::state::compat::PackedOptions;
 use crate::state::digest::Sum;
 use crate::state::image::Item;
-use crate::state::tasks::Submission;
 use crate::state::tasks::Tasks;
 use crate::state::tasks::definition::check_survival;
 use crate::state::tasks::definition::once_keys::{overlap_key, schedule_key};
@@ -369,21 +366,9 @@ impl ScheduleRecord {
 }
 
 impl Submitter<'_, '_> {
-    fn submit(&mut self, schedule: &str, task: TaskDefinition) -> Result<Submitted, Refused> {
-        let TaskDefinition { spec, plan, mut options } = task;
-        options.schedule = (self.tasks.version >= Version::V8).then(|| schedule.to_owned());
-        let (plans, options) = (BTreeMap::from([(0, plan)]), BTreeMap::from([(0, PackedOptions::from(options))]));
-        let (before, specs) = (self.tasks.bytes(), [spec]);
-        self.pauses.check_submission(&specs, self.tasks)?;
-        let submitted = self.tasks.submit(
-            Submission { tasks: &specs, plans: &plans, options: &options },
-            self.room,
-            self.share,
-            self.step,
-        )?;
-        let added = self.tasks.bytes().saturating_sub(before);
-        (self.room, self.share) = (self.room.saturating_sub(added), self.share.with(added));
-        Ok(submitted[0])
+    fn submit(&mut self, schedule: &str, mut task: TaskDefinition) -> Result<Submitted, Refused> {
+        task.options.schedule = (self.tasks.version >= Version::V8).then(|| schedule.to_owned());
+        self.tasks.submit_one(task, self.pauses, (&mut self.room, &mut self.share), self.step)
     }
 }
 

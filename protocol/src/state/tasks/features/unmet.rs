@@ -4,6 +4,7 @@
 //!
 //! * An entry exists as long as the record of its task.
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::state::PlanView;
@@ -26,6 +27,8 @@ pub(in crate::state) struct Unmet {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::state::tasks) struct UnmetNeeds {
     tasks: Table<Unmet>,
+    /// The number of entries that name each task. None is zero.
+    named: OrdMap<TaskId, u32>,
 }
 
 impl Row for Unmet {
@@ -41,7 +44,17 @@ impl Row for Unmet {
 impl UnmetNeeds {
     /// Removes the entry of a task, if it has one.
     pub(in crate::state::tasks) fn forget(&mut self, task: TaskId) {
-        self.tasks.remove(&task);
+        for need in self.tasks.remove(&task).into_iter().flat_map(|unmet| unmet.after) {
+            match self.named.get_mut(&need) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(self.named.remove(&need)),
+            }
+        }
+    }
+
+    /// Returns true if a dead task has waited for this one.
+    pub(in crate::state::tasks) fn names(&self, task: TaskId) -> bool {
+        self.named.contains_key(&task)
     }
 
     /// Returns the size of all entries, in bytes.
@@ -60,6 +73,7 @@ impl UnmetNeeds {
     }
 
     fn insert(&mut self, task: TaskId, unmet: Unmet) {
+        unmet.after.iter().for_each(|need| *self.named.entry(*need).or_default() += 1);
         self.tasks.insert(&task, unmet);
     }
 }

@@ -4,8 +4,10 @@
 //!
 //! * Only [`Tasks::remove`] removes a record, and only that of an ended task.
 
+use crate::state::TaskStage;
 use crate::state::tasks::{Record, Tasks};
-use crate::types::{ClusterTime, TaskId};
+use crate::types::TaskId;
+use crate::version::Version;
 
 /// A reason why the record of an ended task is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +24,9 @@ enum Keeper {
     UntoldFollower,
     /// Only its replay can make up for the failed undo of a step.
     FailedUndo,
-    /// Its once key is the only sign that a stored task was replayed.
+    /// A dead task has waited for it, and the replay of that task needs to know how its work has gone on.
+    DeadFollower,
+    /// Its once key is the only sign that a stored task was replayed. Only until cluster version 8.
     ReplayMark,
 }
 
@@ -48,7 +52,7 @@ impl Removal {
         match self {
             Self::Expiry => &[Stopping, Closing, Job, Pin],
             Self::Room => &[Stopping, Closing, Job, Pin, UntoldFollower],
-            Self::Discard => &[Pin, ReplayMark],
+            Self::Discard => &[Pin, DeadFollower, ReplayMark],
             Self::Drop => &[Stopping, Closing, Job],
             Self::CleanUp => &[Stopping, Closing, Job, Pin, UntoldFollower, FailedUndo, ReplayMark],
         }
@@ -65,13 +69,15 @@ impl Tasks {
             Keeper::Pin => self.pins.has(id),
             Keeper::UntoldFollower => self.plans.has_followers(id),
             Keeper::FailedUndo => self.workflows.is_failed_undo(id),
+            Keeper::DeadFollower => self.serves_dead_follower(id),
             Keeper::ReplayMark => self.marks_replay(id),
         })
     }
 
-    /// Lets the record of an ended task expire at `end`, unless it has a keeper.
-    pub(super) fn settle_ended(&mut self, id: TaskId, end: ClusterTime) {
-        self.queues.set_expiring(id, end, self.may_go(id, Removal::Expiry));
+    /// Returns true if a dead task has waited for this one, which is done or runs again.
+    pub(super) fn serves_dead_follower(&self, id: TaskId) -> bool {
+        let has_gone_on = || self.stage(id) == Some(TaskStage::Done) || self.lineages.successor(id).is_some();
+        self.version >= Version::V9 && self.unmet.names(id) && has_gone_on()
     }
 
     /// Removes the record of an ended task with its rows in all tables, if it may go.
@@ -80,7 +86,8 @@ impl Tasks {
             return None;
         }
         let record = self.records.erase(id);
-        self.queues.set_expiring(id, record.end().expect("only an ended task is removed"), false);
+        self.queues.keep(record.end().expect("only an ended task is removed"), id);
+        self.lineages.forget(&record);
         self.permits.forget(id);
         self.acknowledged.forget(id);
         self.unmet.forget(id);
@@ -90,15 +97,5 @@ impl Tasks {
         self.workflows.forget(id);
         self.leave_line(&record);
         Some(record)
-    }
-
-    /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
-    /// tasks wait for the end of a task and have not been told of it.
-    pub(in crate::state) fn expire_one(&mut self, time: ClusterTime) -> bool {
-        let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
-        let Some(&(_, id)) = first else { return false };
-        self.pin_replay(id);
-        self.remove(id, Removal::Expiry);
-        true
     }
 }

@@ -5,8 +5,10 @@
 //! | `submission` | if a task is recorded |
 //! | `holds` | if it may start |
 //! | `attempts` | its grants, their outcomes, and its end |
-//! | `reruns` | if its work runs again as a new task, and what that task inherits |
+//! | `replays` | which dead tasks run again, and in which order |
+//! | `reruns` | what a replay or the retry of a job inherits |
 //! | `keepers` | if its record may go |
+//! | `expiry` | when it goes |
 //! | `purges` | which tasks an operator ends or removes together |
 //!
 //! This file has the two functions that move a task between the `queues`: [`Tasks::transit`] if its state changes, and
@@ -17,17 +19,19 @@
 //! * The queue of a task follows from its record, its holds and its keepers. So a snapshot stores no queue.
 
 mod attempts;
+mod expiry;
 mod holds;
 pub(super) mod keepers;
 pub(super) mod purges;
 pub(super) mod queues;
 mod replay_marks;
-pub(super) mod reruns;
+pub(super) mod replays;
+mod reruns;
 pub(super) mod returned;
 pub(super) mod submission;
 pub(super) mod waiting;
 
-use super::{Record, Tasks};
+use super::{Record, Removal, Tasks};
 use crate::state::{ClusterChange, TaskStage, TaskState};
 use crate::types::{ClusterTime, TaskId};
 
@@ -37,7 +41,11 @@ impl Tasks {
     pub(super) fn settle(&mut self, id: TaskId) -> Option<ClusterChange> {
         let record = self.records.get(&id).filter(|it| it.stage() != TaskStage::Assigned)?.clone().into_record();
         let Some(end) = record.end() else { return self.settle_pending(&record) };
-        self.settle_ended(id, end);
+        if self.may_go(id, Removal::Expiry) {
+            self.queues.enter(&record);
+        } else {
+            self.queues.keep(end, id);
+        }
         None
     }
 
@@ -98,7 +106,9 @@ impl Tasks {
     }
 
     pub(super) fn free_record_and_followers(&mut self, id: TaskId, end: ClusterTime) {
-        self.settle_ended(id, end);
+        if self.may_go(id, Removal::Expiry) {
+            self.queues.expire_at(end, id);
+        }
         self.plans.on_end(id);
         self.pins.on_end(id);
     }
@@ -107,7 +117,7 @@ impl Tasks {
     pub(super) fn requeue(&mut self, id: TaskId, change: impl FnOnce(&mut Record)) {
         self.records.edit(id, |record| {
             match record.end() {
-                Some(end) => self.queues.set_expiring(id, end, false),
+                Some(end) => self.queues.keep(end, id),
                 None => self.queues.leave(record, record.state()),
             }
             change(record);
@@ -119,6 +129,7 @@ impl Tasks {
     /// Adds a new or restored record, before any feature knows it. Returns false if its once key was taken.
     pub(super) fn enter(&mut self, record: Record) -> bool {
         self.join_line(&record);
+        self.lineages.add_alias(&record);
         self.queues.enter(&record);
         self.records.add(record)
     }

@@ -15,6 +15,8 @@ pub(in crate::state::tasks) struct Queues {
     granted: OrdMap<SessionId, OrdSet<TaskId>>,
     granted_resources: OrdMap<(SessionId, TaskId), Resources>,
     expiring: OrdSet<(ClusterTime, TaskId)>,
+    /// Those of them that linger.
+    lingering: OrdSet<(ClusterTime, TaskId)>,
 }
 
 impl Queues {
@@ -43,6 +45,11 @@ impl Queues {
         &self.expiring
     }
 
+    /// Returns the task that has lingered for the longest time, of those that can expire.
+    pub(super) fn first_lingering(&self) -> Option<TaskId> {
+        self.lingering.get_min().map(|&(_, id)| id)
+    }
+
     /// Returns true if the master finds this task in `waiting` or in `returned`.
     pub(in crate::state::tasks) fn is_queued(&self, task: &Record) -> bool {
         match task.attempts {
@@ -59,7 +66,10 @@ impl Queues {
                 self.granted.entry(grant.session).or_default().insert(id);
                 self.granted_resources.extend(task.options.resources().map(|held| ((grant.session, id), held)));
             }
-            (None, Some(end)) => drop(self.expiring.insert((end, id))),
+            (None, Some(end)) => {
+                self.expire_at(end, id);
+                self.lingering.extend(task.options.is_lingering().then_some((end, id)));
+            }
             (None, None) if task.attempts > 0 => drop(self.returned.insert(id)),
             (None, None) => self.waiting.insert(task),
         }
@@ -97,12 +107,14 @@ impl Queues {
         true
     }
 
-    /// Lets the record of an ended task expire at `end`, or keeps it.
-    pub(super) fn set_expiring(&mut self, id: TaskId, end: ClusterTime, is_expiring: bool) {
-        if is_expiring {
-            self.expiring.insert((end, id));
-        } else {
-            self.expiring.remove(&(end, id));
-        }
+    /// Lets the record of an ended task expire at this time.
+    pub(super) fn expire_at(&mut self, end: ClusterTime, id: TaskId) {
+        self.expiring.insert((end, id));
+    }
+
+    /// Takes an ended task out of the queues, so that its record neither expires nor gives way.
+    pub(super) fn keep(&mut self, end: ClusterTime, id: TaskId) {
+        self.expiring.remove(&(end, id));
+        self.lingering.remove(&(end, id));
     }
 }

@@ -4,8 +4,11 @@
 
 use std::time::Duration;
 
+use crate::state::TaskStage;
 use crate::state::tasks::Tasks;
+use crate::state::tasks::definition::once_keys::REPLAY;
 use crate::types::TaskId;
+use crate::version::Version;
 
 impl Tasks {
     /// Returns true if the once key of this task is the only sign that a stored dead task was replayed.
@@ -23,14 +26,25 @@ impl Tasks {
         }
     }
 
-    /// Gives a purged replay its `keep` time back.
-    pub(super) fn revive_purged(&mut self, id: TaskId, keep: Duration) {
-        if self.marked_by(id).is_some() {
-            self.requeue(id, |record| record.keep_for(keep));
+    /// Gives a purged replay the `keep` time of its dead task back, and returns that time.
+    pub(super) fn revive_purged(&mut self, id: TaskId) -> Option<Duration> {
+        let keep_of = |task| self.records.get(&task).map(|stored| stored.record().spec().keep);
+        let keep = keep_of(self.marked_by(id)?)
+            .filter(|keep| keep_of(id) < Some(*keep) && self.stage(id) == Some(TaskStage::Cancelled))?;
+        self.requeue(id, |record| record.keep_for(keep));
+        Some(keep)
+    }
+
+    /// Turns the marks into links, when version 9 begins. Visits all once keys.
+    pub(in crate::state::tasks) fn link_marked_replays(&mut self) {
+        for (key, id) in self.records.once_keys().clone() {
+            if let Some(dead) = key.rsplit_once(REPLAY).and_then(|(kind, _)| self.named_by_replay(kind, &key)) {
+                self.link(dead, id);
+            }
         }
     }
 
     fn marked_by(&self, id: TaskId) -> Option<TaskId> {
-        self.records[&id].record().options().replay_of
+        self.records.get(&id).filter(|_| self.version < Version::V9)?.record().options().replay_of
     }
 }

@@ -1,21 +1,17 @@
-//! Dead tasks: tasks that failed for good, or were lost.
+//! The one way to run work again: a new task takes the place of an ended one.
 //!
-//! A dead task can be **replayed**: a new task gets the same definition. The once key of the new task names the
-//! dead one (`replay_key`), so each dead task is replayed once. The record of the dead task stays until it expires or
-//! an operator removes it. A cancelled replay or undo task is replayed in the same way.
-//!
-//! # Invariants
-//!
-//! * The record of a replay expires after that of the dead task, so its once key lasts as long as it is needed. Only a
-//!   replay that an operator removes may end earlier, and only if it gets no replay of its own.
-
-use std::time::Duration;
+//! A **replay** repeats a dead task, which has failed for good or was lost. Its once key names that task, so a client
+//! can also send it as a submission. A **retry** repeats members of a job. Both end in [`Tasks::run_again`].
 
 use crate::state::answer::require;
 use crate::state::compat::{PackedOptions, replayed_task};
 use crate::state::tasks::Tasks;
+use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::records::record::Record;
-use crate::state::{Options, RefusalCode, Refused, Step, TaskDefinition, TaskPlan, TaskSpec, TaskStage};
+use crate::state::{
+    Options, RefusalCode, Refused, Resumed, Step, TaskChanges, TaskDefinition, TaskPlan, TaskSpec, TaskStage,
+    replay_key,
+};
 use crate::types::TaskId;
 use crate::version::Version;
 
@@ -59,15 +55,18 @@ impl Tasks {
         self.records.get(&dead)?.record().has_work_of(spec).then_some(dead)
     }
 
-    /// Refuses the replay of a child, whose parent gets its outcome, and that of a task which is closing, or stopping in its job.
+    /// Refuses the replays among these tasks that cannot take the place of their dead tasks.
     pub(super) fn check_replays(&self, specs: &[TaskSpec]) -> Result<(), Refused> {
         let replayed = || specs.iter().filter_map(|spec| self.replayed_by(spec));
-        for dead in replayed() {
-            let parent = self.jobs.parent_of(dead);
-            require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
-            require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)?;
-        }
+        replayed().try_for_each(|dead| self.check_independent(dead))?;
         require(!replayed().any(|dead| self.jobs.is_stopping(dead)), RefusalCode::JOB_BUSY, 0)
+    }
+
+    /// Refuses the replay of a child, whose parent gets its outcome, and that of a task that is still closing.
+    pub(super) fn check_independent(&self, dead: TaskId) -> Result<(), Refused> {
+        let parent = self.jobs.parent_of(dead);
+        require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
+        require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
     }
 
     /// Records a task whose once key names the task that it replays. A stopped job goes on with it.
@@ -91,14 +90,16 @@ impl Tasks {
         next: TaskDefinition,
         step: &mut Step<'_>,
     ) -> TaskId {
-        let TaskDefinition { mut spec, plan, options } = next;
-        if let Some(keep) = self.keep_before_purge(old).filter(|_| spec.once_key.is_some()) {
-            self.revive_purged(old, keep);
-            spec.keep = keep;
+        let TaskDefinition { mut spec, plan, mut options } = next;
+        if self.version >= Version::V9 {
+            options.origin = Some(Box::new(self.origin_of(old)));
+        } else if spec.once_key.is_some() {
+            spec.keep = self.revive_purged(old).unwrap_or(spec.keep);
         }
         let (doubt, is_member) = (self.doubt_of_replay(old), options.job.is_some());
         let options = self.inherit_steps(old, self.records.last_id().next(), options);
         let id = self.create(&spec, Some(&plan), options.into(), step);
+        self.link(old, id);
         if is_member {
             self.jobs.replace_task(old, id);
             self.settle(old);
@@ -109,10 +110,55 @@ impl Tasks {
         id
     }
 
-    /// Returns the `keep` time of the task that this one replays, if a purge has shortened that of this one.
-    fn keep_before_purge(&self, task: TaskId) -> Option<Duration> {
-        let replay = self.records.get(&task).filter(|stored| stored.stage() == TaskStage::Cancelled)?.record();
-        let keep = self.records.get(&replay.options().replay_of?)?.record().spec().keep;
-        (replay.spec().keep < keep).then_some(keep)
+    /// Returns the definition of an ended task for the one that repeats it, with the options of these owners. It keeps the
+    /// limits, and has no once key, start or deadline.
+    pub(in crate::state::tasks) fn repetition_of(
+        &self,
+        old: TaskId,
+        kept: Owner,
+        changes: &TaskChanges,
+    ) -> TaskDefinition {
+        let record = self.records[&old].record();
+        // A purge has set the time to zero.
+        let mut keeps = self.lineages.back_from(old).map(|task| self.records[&task].record().spec().keep);
+        let spec = TaskSpec {
+            once_key: None,
+            keep: keeps.find(|keep| !keep.is_zero()).unwrap_or_default(),
+            ..record.spec().clone()
+        };
+        let mut task = TaskDefinition::of_record(spec, self.permits.named_by(old), &record.options);
+        task.options = task.options.up_to(kept);
+        changes.apply_to(&mut task);
+        task
+    }
+
+    /// Returns the task that has taken up the work of this one.
+    pub(in crate::state::tasks) fn successor_of(&self, record: &Record) -> Option<TaskId> {
+        let marked = || self.records.once_keys().get(&*replay_key(&record.spec().kind, record.id())).copied();
+        self.lineages.successor(record.id()).or_else(marked)
+    }
+
+    /// Returns the task that the once key of a replay names, if it has a record and this kind.
+    pub(super) fn named_by_replay(&self, kind: &str, key: &str) -> Option<TaskId> {
+        replayed_task(kind, Some(key)).filter(|dead| self.kind_of(*dead).is_some_and(|found| found == kind))
+    }
+
+    /// Returns the dead task that a new one makes needless, although it inherits nothing: a replay with another input, or the
+    /// same work under a once key that is free again.
+    pub(super) fn superseded_by(&self, spec: &TaskSpec) -> Option<TaskId> {
+        let key = spec.once_key.as_deref()?;
+        let is_same = |old: &TaskId| self.is_replayable(*old) && self.records[old].record().has_work_of(spec);
+        let resubmitted = || self.lineages.has_aliases().then(|| self.newest_with_key(key))?.filter(is_same);
+        self.named_by_replay(&spec.kind, key).or_else(resubmitted)
+    }
+
+    /// Returns the first task of the work of a recorded task. A replay of version 8 does not know it.
+    pub(in crate::state::tasks) fn origin_of(&self, id: TaskId) -> Resumed {
+        let known = |task: TaskId| self.records[&task].record().options.origin().cloned();
+        known(id).unwrap_or_else(|| {
+            let task = self.lineages.back_from(id).last().unwrap_or(id);
+            known(task)
+                .unwrap_or_else(|| Resumed { task, once_key: self.records[&task].record().spec().once_key.clone() })
+        })
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::state::bounds::{Share, check_batch, full};
 use crate::state::compat::{self, PackedOptions};
 use crate::state::tasks::{Record, Tasks, definition};
-use crate::state::{ClusterChange, Refused, Step, Submitted, TaskPlan, TaskSpec};
+use crate::state::{ClusterChange, Pauses, Refused, Step, Submitted, TaskDefinition, TaskPlan, TaskSpec};
 use crate::types::TaskId;
 
 /// Tasks that are recorded together, with the plans and options of some of them by their places.
@@ -41,7 +41,9 @@ impl Tasks {
         for (place, options) in options {
             definition::check_no_claims(options)?;
             definition::check_survival(options.survive_outage(), &specs[*place as usize], plans.get(place))?;
-            options.first_step().map_or(Ok(()), |name| self.check_first_step(&specs[*place as usize], name))?;
+            if let Some(name) = options.first_step() {
+                self.check_first_step(self.replayed_by(&specs[*place as usize]).ok_or(Refused::NotFound)?, name)?;
+            }
         }
         let fresh = self.weight_of(submission);
         if !share.has_room(fresh) {
@@ -60,14 +62,37 @@ impl Tasks {
             .collect())
     }
 
+    /// Does the same for one task that the state has made, unless its kind is draining.
+    pub(in crate::state::tasks) fn submit_one(
+        &mut self,
+        TaskDefinition { spec, plan, options }: TaskDefinition,
+        pauses: &Pauses,
+        (room, share): (&mut u64, &mut Share),
+        step: &mut Step<'_>,
+    ) -> Result<Submitted, Refused> {
+        let (plans, options) = (BTreeMap::from([(0, plan)]), BTreeMap::from([(0, PackedOptions::from(options))]));
+        let (before, specs) = (self.bytes(), [spec]);
+        pauses.check_submission(&specs, self)?;
+        let submitted =
+            self.submit(Submission { tasks: &specs, plans: &plans, options: &options }, *room, *share, step)?;
+        let added = self.bytes().saturating_sub(before);
+        (*room, *share) = (room.saturating_sub(added), share.with(added));
+        Ok(submitted[0])
+    }
+
     /// Returns true if no once key leads from this task to a recorded one.
     pub(in crate::state) fn is_fresh(&self, spec: &TaskSpec) -> bool {
         self.earlier(spec).is_none()
     }
 
-    /// Returns the recorded task with the once key of this one.
+    /// Returns the task with the once key of this one, or the successor of the task that it would replay.
     pub(in crate::state) fn earlier(&self, spec: &TaskSpec) -> Option<TaskId> {
-        self.records.once_keys().get(spec.once_key.as_deref()?).copied()
+        let key = spec.once_key.as_deref()?;
+        self.records
+            .once_keys()
+            .get(key)
+            .copied()
+            .or_else(|| self.lineages.successor(self.named_by_replay(&spec.kind, key)?))
     }
 
     /// Records a task that has passed its checks, unless its once key is taken.
@@ -98,8 +123,11 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> TaskId {
         self.renew_keys(spec, &mut options);
-        let doubt = self.doubt_of_new(spec, &options);
+        let (doubt, superseded) = (self.doubt_of_new(spec, &options), self.superseded_by(spec));
         let id = self.create(spec, plan, options, step);
+        if let Some(old) = superseded {
+            self.link(old, id);
+        }
         if let Some(doubt) = doubt {
             self.add_doubt(id, doubt);
         }

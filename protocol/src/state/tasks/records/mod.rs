@@ -49,6 +49,8 @@ pub(super) struct Sizes {
     pub(super) charged: u64,
     /// Those of them in the backlog.
     pub(super) backlog: u64,
+    /// The records that linger. They give way to all other data, so they count for no quota.
+    pub(super) lingering: u64,
 }
 
 impl Records {
@@ -225,11 +227,18 @@ impl Deref for Records {
 enum Account {
     Backlog,
     Kept,
+    Lingering,
 }
 
 impl Account {
     fn of(record: &Record) -> Self {
-        if record.is_backlog() { Self::Backlog } else { Self::Kept }
+        if record.is_backlog() {
+            Self::Backlog
+        } else if record.options.is_lingering() {
+            Self::Lingering
+        } else {
+            Self::Kept
+        }
     }
 }
 
@@ -249,6 +258,7 @@ impl Sizes {
                 change(&mut self.charged);
             }
             Account::Kept => change(&mut self.charged),
+            Account::Lingering => change(&mut self.lingering),
         }
     }
 }

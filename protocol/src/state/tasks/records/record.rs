@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::state::bounds::{MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
+use crate::state::bounds::{DEAD_KEEP, MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
 use crate::state::compat::PackedOptions;
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::tasks::definition::policy::AttemptPolicy;
@@ -184,7 +184,10 @@ impl Record {
         let Some(first) = self.lines.checked_sub(self.history.len() as u64) else { return false };
         self.rehash(first);
         self.digest = 0;
-        self.history.len() <= MAX_HISTORY && self.past.len() <= MAX_PAST && self.options.check().is_ok()
+        (self.state.is_final() || !self.options.is_lingering())
+            && self.history.len() <= MAX_HISTORY
+            && self.past.len() <= MAX_PAST
+            && self.options.check().is_ok()
     }
 
     /// Returns the record for a snapshot image. The input is separate if the record would be too large for a message.
@@ -209,7 +212,12 @@ impl Record {
 
     /// Returns its once key, while no other task can have it.
     pub(in crate::state::tasks) fn taken_key(&self) -> Option<&str> {
-        self.spec.once_key.as_deref()
+        self.spec.once_key.as_deref().filter(|_| !self.options.is_lingering())
+    }
+
+    /// Returns the once key with which its work was submitted.
+    pub(in crate::state::tasks) fn key_of_work(&self) -> Option<&str> {
+        self.options.origin().map_or(&self.spec.once_key, |first| &first.once_key).as_deref()
     }
 
     /// Returns true if the task has the kind and the input of another one.
@@ -259,7 +267,9 @@ impl Record {
             TaskState::Done { at, .. }
             | TaskState::Failed { at, .. }
             | TaskState::Cancelled { at, .. }
-            | TaskState::Lost { at } => Some(at + self.spec.keep.max(MIN_KEEP)),
+            | TaskState::Lost { at } => {
+                Some(at + if self.options.is_lingering() { DEAD_KEEP } else { self.spec.keep.max(MIN_KEEP) })
+            }
         }
     }
 

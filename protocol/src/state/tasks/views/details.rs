@@ -8,8 +8,9 @@ use crate::state::bounds::{MAX_PAGE, fitting_page};
 use crate::state::tasks::{
     LimitWait, PlanView, Progress, Runner, StoppingAttempt, TaskDefinition, TaskStage, TaskView, Tasks,
 };
-use crate::state::{StepPause, StepRecord, replay_key};
+use crate::state::{Options, StepPause, StepRecord};
 use crate::types::{Attempt, ClusterTime, TaskId};
+use crate::version::Version;
 
 numbered! {
     /// One task in the answer to [`Query::Details`](crate::state::Query::Details).
@@ -28,7 +29,7 @@ numbered! {
         2, V8 => pub failures: u32,
         /// Attempts whose worker died. They do not count as used retries.
         3, V8 => pub deaths: u32,
-        /// The task that replays this one.
+        /// The task that has taken up its work. That one may have no record.
         4, V8 => pub replay: Option<TaskId>,
         /// The part of its plan that is not fulfilled. Only with [`TaskPart::View`].
         5, V8 => pub plan: Option<PlanView>,
@@ -103,13 +104,19 @@ impl Tasks {
         let record = self.records.get(&task)?.record();
         let (stage, spec) = (record.state().stage(), record.spec().clone());
         let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
-        if part != TaskPart::Input {
+        if part == TaskPart::Input {
+            // A client of version 8 would copy these into its replay, because it does not know them.
+            definition.options = Options { origin: None, is_lingering: false, key_round: 0, ..definition.options };
+        } else {
             definition.clear_input();
+            if definition.options.replay_of.is_some() && self.version >= Version::V9 {
+                definition.options.origin = Some(Box::new(self.origin_of(task)));
+            }
         }
         let brief = TaskDetails {
             failures: record.failures,
             deaths: record.deaths,
-            replay: self.records.once_keys().get(replay_key(&definition.spec.kind, task).as_str()).copied(),
+            replay: self.successor_of(&record),
             progress,
             warning: notes.warning.filter(|_| stage == TaskStage::Done),
             awaits: notes.awaits,

@@ -116,6 +116,16 @@ impl Tasks {
         TaskFilter::default().search(found.into_iter(), TaskRange::Before(None), 1)
     }
 
+    /// Returns the last task of the newest work that was submitted with this once key. If its record is gone, the answer
+    /// has only its id, as `next`.
+    pub(in crate::state) fn find_newest_by_key(&self, key: &str) -> Answer {
+        let last = self.newest_with_key(key);
+        match last.and_then(|id| Some((id, self.records.get(&id)?))) {
+            Some(found) => TaskFilter::default().search([found].into_iter(), TaskRange::Before(None), 1),
+            None => Answer::Found { tasks: Vec::new(), tenants: BTreeMap::new(), next: last },
+        }
+    }
+
     /// Returns the tasks that a search has to visit. Assigned tasks are known by their workers, so that no search for them
     /// passes a long backlog.
     fn visited(

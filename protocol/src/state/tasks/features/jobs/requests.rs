@@ -11,8 +11,9 @@ use crate::state::bounds::{MAX_KEY, MAX_PACKED, TASK_BYTES, check_size};
 use crate::state::tasks::records::record::spec_weight;
 #[cfg(doc)]
 use crate::state::{Answer, JobAnswer, JobView, RefusalCode};
-use crate::state::{Hook, Refused, TaskDefinition, TaskPlan};
-use crate::types::JobId;
+use crate::state::{Hook, Refused, TaskChanges, TaskDefinition, TaskPlan};
+use crate::types::{JobId, TaskId};
+use crate::version::Version;
 
 /// The job that a request is about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -108,8 +109,12 @@ numbered! {
         2, V8 => pub numbers: Option<BTreeSet<u64>>,
         /// The `next` of the previous answer, or zero in the first request.
         3, V8 => pub after: u64,
-        /// Amounts by name that replace those of the members. Zero removes one.
+        /// The form of [`TaskChanges::resources`] in version 8.
         4, V8 => pub resources: BTreeMap<String, u64>,
+        /// The new options of the members.
+        5, V9 => pub changes: TaskChanges,
+        /// The tasks of the `numbers`, as the client knows them. A member with a newer task does not run again.
+        6, V9 => pub tasks: Option<BTreeSet<TaskId>>,
     }
 }
 
@@ -170,7 +175,30 @@ impl JobRef {
     }
 }
 
+impl JobRetry {
+    pub(super) fn all_changes(&self) -> TaskChanges {
+        let mut changes = self.changes.clone();
+        changes.resources.extend(self.resources.clone());
+        changes
+    }
+}
+
 impl JobAction {
+    /// Returns the first cluster version that has this action.
+    pub(crate) fn since(&self) -> Version {
+        let of_hooks = |settings: &[JobSetting]| {
+            settings.iter().filter_map(JobSetting::hook).map(|hook| hook.task.options.fields_since()).max()
+        };
+        let since = match self {
+            Self::Open(new) => of_hooks(&new.settings),
+            Self::Configure(settings) => of_hooks(settings),
+            Self::Add { tasks, .. } => tasks.iter().map(|task| task.definition.options.fields_since()).max(),
+            Self::Retry(retry) => Some(retry.fields_since()),
+            Self::Close { .. } | Self::Cancel | Self::Remove => None,
+        };
+        since.unwrap_or_default().max(Version::V8)
+    }
+
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         20 + match self {

@@ -3,9 +3,8 @@
 //! # Invariants
 //!
 //! * A member gets a new task only after the old one has ended and stopped.
-//! * The new task of a retry takes the place of the old record, so the quota refuses only further names of resources.
-//! * If the old record must stay, the new task is its replay. So no other replay repeats the member.
-//! * The new task is held if a lost cluster may have run it already (F34).
+//! * The new task of a retry takes the place of the old record, so the quota refuses only texts that the retry adds.
+//! * If the old record must stay, the new task has the once key of its replay.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +12,11 @@ use super::records::{Member, MemberKey, Phase, Status};
 use super::upload::Allowance;
 use super::{JobMembership, JobRetry, Jobs, PORTION, Retried, require};
 use crate::numbered::Numbered as _;
-use crate::state::bounds::{check_size, fitting_page};
+use crate::state::bounds::{check_size, check_spec, fitting_page};
+use crate::state::compat::PackedOptions;
+use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::{Removal, Tasks};
-use crate::state::{Options, RefusalCode, Refused, Resources, Step, TaskDefinition, TaskSpec, replay_key};
+use crate::state::{RefusalCode, Refused, Step, TaskChanges, TaskDefinition, replay_key};
 use crate::types::{JobId, TaskId};
 
 impl Tasks {
@@ -28,7 +29,8 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<Retried, Refused> {
         retry.check_known()?;
-        require(retry.resources.len() <= 2 * Resources::MAX_NAMES, RefusalCode::MANY_RESOURCES, 0)?;
+        let changes = retry.all_changes();
+        changes.check()?;
         require(self.jobs.records[&id].kinds.is_subset(&retry.kinds), RefusalCode::JOB_KINDS, 0)?;
         let status = self.jobs.statuses[&id];
         // A stop between two portions is newer than the retry.
@@ -38,15 +40,19 @@ impl Tasks {
         require(!status.is_cancelling(), RefusalCode::JOB_BUSY, 0)?;
         let numbers = self.jobs.chosen(id, retry)?;
         let tasks = numbers.iter().take(PORTION).map(|&number| {
-            let steps = self.workflows.bytes_of(self.jobs.members[&(id, number)].task);
-            (self.repetition_of((id, number), retry), steps)
+            let old = self.jobs.members[&(id, number)].task;
+            let mut task = self.repetition_of(old, Owner::Submission, &changes);
+            task.options.job = Some(self.jobs.membership((id, number)));
+            (task, self.workflows.bytes_of(old))
         });
         let tasks = fitting_page(tasks, |(task, steps)| task.size() + steps);
         let tasks: Vec<TaskDefinition> = tasks.map(|(task, _)| task).collect();
-        tasks.iter().try_for_each(|task| task.options.resources.check())?;
+        tasks
+            .iter()
+            .try_for_each(|task| check_spec(&task.spec).and(PackedOptions::from(task.options.clone()).check()))?;
         self.check_drains(&tasks, allowance.pauses)?;
         let (portion, rest) = numbers.split_at(tasks.len());
-        self.check_growth(id, portion, &tasks, allowance)?;
+        self.check_growth(id, portion, &tasks, &changes, allowance)?;
 
         let goes_on = !portion.is_empty() || !status.is_closed;
         if goes_on && (retry.after == 0 || status.ended.is_some()) {
@@ -58,12 +64,13 @@ impl Tasks {
         Ok(Retried { count: portion.len() as u64, next: portion.last().copied().filter(|_| !rest.is_empty()) })
     }
 
-    /// Refuses the next tasks of these members if their further names of resources do not fit into the quota.
+    /// Refuses the next tasks of these members if their further texts do not fit into the quota.
     fn check_growth(
         &self,
         id: JobId,
         numbers: &[u64],
         tasks: &[TaskDefinition],
+        changes: &TaskChanges,
         allowance: Allowance<'_>,
     ) -> Result<(), Refused> {
         let named = numbers.iter().zip(tasks).filter(|(_, task)| task.options.resources.bytes() > 0);
@@ -71,19 +78,10 @@ impl Tasks {
             let old = self.record_of_member((id, number)).options.resources().unwrap_or_default();
             task.options.resources.bytes().saturating_sub(old.bytes())
         });
-        match growth.sum() {
+        match growth.sum::<u64>() + changes.text_bytes() * tasks.len() as u64 {
             0 => Ok(()),
             bytes => self.jobs.check_room(bytes, allowance),
         }
-    }
-
-    /// Returns the next task of a member. Like a replay, it keeps the limits and has no start time or deadline.
-    fn repetition_of(&self, key: MemberKey, retry: &JobRetry) -> TaskDefinition {
-        let record = self.record_of_member(key);
-        let spec = TaskSpec { once_key: None, ..record.spec().clone() };
-        let mut task = TaskDefinition::of_record(spec, self.permits.named_by(record.id()), &record.options);
-        retry.resources.iter().for_each(|(name, amount)| task.options.resources.set(name, *amount));
-        TaskDefinition { options: Options { replay_of: None, schedule: None, defaults: None, ..task.options }, ..task }
     }
 
     fn retry_member(&mut self, old: TaskId, mut next: TaskDefinition, step: &mut Step<'_>) {
@@ -112,7 +110,11 @@ impl Jobs {
         if !self.statuses[&id].is_cancelling() {
             self.edit(id, Status::resume);
         }
-        Some(JobMembership { id, name: self.name(id).to_owned(), number })
+        Some(self.membership((id, number)))
+    }
+
+    fn membership(&self, (id, number): MemberKey) -> JobMembership {
+        JobMembership { id, name: self.name(id).to_owned(), number }
     }
 
     /// Gives a member the task that was just recorded.
@@ -143,7 +145,8 @@ impl Jobs {
         for &number in numbers.iter().filter(|&&number| retry.after == 0 || number > retry.after) {
             let phase = self.phase((id, number)).filter(|phase| *phase != Phase::Lost || retry.with_lost);
             require(phase.is_some(), RefusalCode::JOB_RETRY, number)?;
-            ended.extend(phase.is_some_and(Phase::is_final).then_some(number));
+            let is_meant = retry.tasks.as_ref().is_none_or(|tasks| tasks.contains(&self.members[&(id, number)].task));
+            ended.extend((is_meant && phase.is_some_and(Phase::is_final)).then_some(number));
         }
         Ok(ended)
     }

@@ -36,8 +36,7 @@ impl Resumed {
 
 impl Tasks {
     /// Refuses a replay that cannot begin at the step that it names.
-    pub(in crate::state::tasks) fn check_first_step(&self, spec: &TaskSpec, name: &str) -> Result<(), Refused> {
-        let dead = self.replayed_by(spec).ok_or(Refused::NotFound)?;
+    pub(in crate::state::tasks) fn check_first_step(&self, dead: TaskId, name: &str) -> Result<(), Refused> {
         require(!self.workflows.has_undoable_steps(dead), RefusalCode::REPLAYED_UNDONE, dead.0)?;
         let is_reached = self.workflows.step(dead, name).is_some_and(|stored| stored.record.began.is_some());
         require(is_reached, RefusalCode::REPLAYED_STEP, dead.0)

@@ -1,0 +1,71 @@
+//! The differences between a task that runs again and the one that it repeats.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::numbered::{Numbered as _, numbered};
+use crate::state::answer::require;
+use crate::state::bounds::{LABEL_BYTES, MAX_HEADERS, MAX_LABELS, check_size};
+use crate::state::{PolicyChoices, RefusalCode, Refused, Resources, TaskDefinition};
+
+numbered! {
+    /// New options for a replay or a retry. Those that it does not name stay as they are.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct TaskChanges {} and {
+        /// Amounts by name. Zero removes one.
+        1, V9 => pub resources: BTreeMap<String, u64>,
+        /// The retries, their pauses and the time limit.
+        2, V9 => pub policy: PolicyChoices,
+        /// The priority.
+        3, V9 => pub priority: Option<i32>,
+        /// The labels that a worker must have. `None` removes one.
+        4, V9 => pub needs: BTreeMap<String, Option<String>>,
+        /// The headers. `None` removes one.
+        5, V9 => pub headers: BTreeMap<String, Option<String>>,
+        /// The tenant.
+        6, V9 => pub tenant: Option<String>,
+        /// The time for which the record stays.
+        7, V9 => pub keep: Option<Duration>,
+    }
+}
+
+impl TaskChanges {
+    /// Changes a definition. The result may be invalid.
+    pub fn apply_to(&self, task: &mut TaskDefinition) {
+        self.resources.iter().for_each(|(name, amount)| task.options.resources.set(name, *amount));
+        if self.policy != PolicyChoices::new() {
+            task.choose(|chosen| *chosen = self.policy.or(chosen));
+        }
+        task.spec.priority = self.priority.unwrap_or(task.spec.priority);
+        change_texts(&mut task.spec.needs, &self.needs);
+        change_texts(&mut task.options.headers, &self.headers);
+        task.options.tenant = self.tenant.clone().or(task.options.tenant.take());
+        if let Some(keep) = self.keep {
+            task.choose_keep(keep);
+        }
+    }
+
+    /// Refuses more changes than those that replace all labels, headers and resources of a task.
+    pub(in crate::state::tasks) fn check(&self) -> Result<(), Refused> {
+        self.check_known()?;
+        self.policy.check()?;
+        require(self.resources.len() <= 2 * Resources::MAX_NAMES, RefusalCode::MANY_RESOURCES, 0)?;
+        check_size(self.needs.len(), 2 * MAX_LABELS).and(check_size(self.headers.len(), 2 * MAX_HEADERS))
+    }
+
+    /// Returns an upper bound of what the labels, the headers and the tenant add to a task, in bytes.
+    pub(in crate::state::tasks) fn text_bytes(&self) -> u64 {
+        let added =
+            self.needs.iter().chain(&self.headers).filter_map(|(name, text)| Some(name.len() + text.as_ref()?.len()));
+        added.chain(self.tenant.as_ref().map(String::len)).map(|len| LABEL_BYTES + len as u64).sum()
+    }
+}
+
+fn change_texts(texts: &mut BTreeMap<String, String>, changes: &BTreeMap<String, Option<String>>) {
+    for (name, text) in changes {
+        match text {
+            Some(text) => texts.insert(name.clone(), text.clone()),
+            None => texts.remove(name),
+        };
+    }
+}

@@ -1,0 +1,69 @@
+//! The time at which the record of an ended task goes.
+//!
+//! A record expires after its `keep` time. If its submitter has chosen none, a dead task only loses its once key then,
+//! and **lingers** so that it can be replayed (D46). Lingering and acknowledged records give way when room is short.
+
+use crate::state::bounds::{MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
+use crate::state::tasks::{Removal, Tasks};
+use crate::state::{Options, TaskStage};
+use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
+
+impl Tasks {
+    /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
+    /// tasks wait for the end of a task and have not been told of it.
+    pub(in crate::state) fn expire_one(&mut self, time: ClusterTime) -> bool {
+        let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
+        let Some(&(_, id)) = first else { return false };
+        if self.may_linger(id) {
+            self.linger(id);
+        } else {
+            self.pin_replay(id);
+            self.remove(id, Removal::Expiry);
+        }
+        true
+    }
+
+    /// Returns the task whose record must give way next, if all other data takes so many bytes.
+    pub(in crate::state) fn next_to_give_way(&self, quota: Quota, others: u64) -> Option<TaskId> {
+        // Acknowledged results fill up to a half, and must not push out the failures of the night.
+        let is_short = || self.bytes() + self.records.sizes().lingering + others > quota.0 / 4 * 3;
+        let lingering = self.queues.first_lingering().filter(|_| is_short());
+        self.next_acknowledged(quota, others).or(lingering).filter(|id| self.may_go(*id, Removal::Room))
+    }
+
+    /// Removes a limited number of records, if room is short.
+    pub(in crate::state) fn give_way(&mut self, quota: Quota, others: u64, now: ClusterTime) {
+        if self.next_to_give_way(quota, others).is_none() {
+            return;
+        }
+        // Without a margin, each further write would cause an `Expire`.
+        let margin = quota.0 / 64;
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            let Some(id) = self.next_to_give_way(quota, others + margin) else { break };
+            let record = self.remove(id, Removal::Room).expect("it was chosen because it may go");
+            self.spend_key(&record, now);
+        }
+    }
+
+    fn may_linger(&self, id: TaskId) -> bool {
+        let is_needed = self.serves_dead_follower(id);
+        // Most tasks are done, and this spares them the unpacking of their records.
+        if self.version < Version::V9 || (self.stage(id) == Some(TaskStage::Done) && !is_needed) {
+            return false;
+        }
+        let record = self.records[&id].record();
+        let Options { has_chosen_keep, is_lingering, job, .. } = record.options.unpack();
+        let is_standard = record.spec().keep == STANDARD_KEEP && !has_chosen_keep;
+        is_standard && !is_lingering && (is_needed || (job.is_none() && record.is_replayable(self.version)))
+    }
+
+    fn linger(&mut self, id: TaskId) {
+        self.requeue(id, |record| record.options = Options { is_lingering: true, ..record.options.unpack() }.into());
+        let record = self.records[&id].clone().into_record();
+        self.lineages.add_alias(&record);
+        if let Some(key) = &record.spec().once_key {
+            self.records.free_key(key);
+        }
+    }
+}
