@@ -154,9 +154,7 @@ impl Tasks {
             match self.last_of_lineage(need) {
                 (_, Some(TaskStage::Done)) => {}
                 // A replay that has failed is still awaited, so that the outcome does not depend on how fast it failed.
-                (last, Some(stage)) if !stage.is_final() || (last != need && stage.is_dead()) => {
-                    drop(after.insert(last))
-                }
+                (last, Some(stage)) if !stage.is_final() || (last != need && stage.is_dead()) => _ = after.insert(last),
                 (last, _) if !unmet.any_end && is_obstacle(last) => return Err(Replayed::Needs(last)),
                 _ => {}
             }
