@@ -194,8 +194,8 @@ pub use protocol::state::{
     Delivery, Expect, Holding, Jitter, JobCounts, JobPace, JobSettings, JobStop, JobView, KindPause, KindView, Limit,
     LimitView, Missed, NodeView, Offer, Overlap, PauseView, Rate, ReleaseCause, Resources, RightId, RightKind,
     RightLine, Room, Schedule, ScheduleView, SessionView, SetLine, ShardGrant, ShardMember, ShardSet, StepChildren,
-    StepKind, StepOutcome, StepRecord, Submitted, TaskLimits, TaskPlan, TaskSpec, TaskStage, TaskState, TaskView,
-    Timing, TokenView, When,
+    StepKind, StepOutcome, StepRecord, Submitted, TaskChanges, TaskLimits, TaskPlan, TaskSpec, TaskStage, TaskState,
+    TaskView, Timing, TokenView, When,
 };
 pub use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, PastTask};
 pub use protocol::{Attempt, Epoch, Fence, Incarnation, JobId, NodeId, Revision, SessionId, TaskId, UnixTime};

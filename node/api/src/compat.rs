@@ -39,13 +39,13 @@ pub fn is_unknown_field(error: &Diagnostic) -> bool {
     error.code == Code::Invalid && error.message.contains("unknown field")
 }
 
-/// Adds the reason to the refusal of a node that knows no resources. Other errors stay as they are.
+/// Adds the reason to the refusal of a node that knows no resources or no changes. Other errors stay as they are.
 pub(crate) fn explained(error: Diagnostic) -> Diagnostic {
-    if error.code != Code::Invalid || !error.message.contains("unknown field `resources`") {
-        return error;
-    }
-    Diagnostic::new(Code::Invalid, "unknown field `resources`: the node runs an earlier release")
-        .hint("upgrade all nodes, or ask for no resources")
+    let is_unknown =
+        |field: &&str| error.code == Code::Invalid && error.message.contains(&format!("unknown field `{field}`"));
+    let Some(field) = ["resources", "changes"].into_iter().find(is_unknown) else { return error };
+    Diagnostic::new(Code::Invalid, format!("unknown field `{field}`: the node runs an earlier release"))
+        .hint(format!("upgrade all nodes, or ask for no {field}"))
 }
 
 /// Returns true if the cluster has reached its quota. A draining kind has the same code.

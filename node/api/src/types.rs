@@ -35,6 +35,7 @@ pub use crate::keys::kv::*;
 pub use crate::keys::tree::*;
 pub use crate::pages::PageQuery;
 pub use crate::tasks::acknowledgements::{AcknowledgeTasks, AcknowledgedTasks};
+pub use crate::tasks::changes::ChangedOptions;
 pub use crate::tasks::dead_groups::*;
 pub use crate::tasks::dead_tasks::*;
 pub use crate::tasks::description::*;

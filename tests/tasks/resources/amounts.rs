@@ -66,7 +66,7 @@ fn a_replay_gets_other_amounts_and_keeps_the_rest() {
     let replay = run(&cluster, &["task", "replay", &dead, "--memory=2GiB", "-o", "name"]);
     assert_eq!(cluster.ended(&replay).state, TaskState::Done);
     let warning = err(&ask(&cluster, &["task", "dead", "replay", &dead, "--memory=3GiB"]));
-    assert!(warning.contains("an earlier replay keeps its amounts"), "{warning}");
+    assert!(warning.contains("the changes were not applied"), "{warning}");
 }
 
 #[test]

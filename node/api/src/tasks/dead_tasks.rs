@@ -6,7 +6,7 @@ use std::ops::Not;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::Body;
-use crate::types::Schema;
+use crate::types::{ChangedOptions, Schema};
 
 endpoints! {
     group "tasks";
@@ -48,6 +48,9 @@ pub struct WantedDeadTasks {
     /// others stay. A replay that exists already does not change.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
+    /// Only for a replay: further options that replace those of these tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changes: Option<ChangedOptions>,
     /// Only for a replay: the name of a step that runs again whatever its outcome was, like all steps after it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_step: Option<String>,
@@ -98,9 +101,10 @@ pub struct LeftOutTask {
 pub struct ReplayedTask {
     /// The id of the dead task.
     pub id: String,
-    /// The id of the new task with the same description.
+    /// The id of the task that has taken up its work. Unless it is `fresh`, its record may have expired.
     pub replay: String,
-    /// True if this request recorded the new task. False if an earlier one did, because each task is replayed once.
+    /// True if this request recorded the new task. False if the task was replayed, retried or submitted again before;
+    /// `resources`, `changes` and `from_step` were then not applied.
     pub fresh: bool,
 }
 

@@ -1,6 +1,7 @@
 //! Tasks: their submission, their rules and their workers.
 
 pub mod acknowledgements;
+pub mod changes;
 pub mod dead_groups;
 pub mod dead_tasks;
 pub mod definition;

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
-use crate::tasks::options::AskedResources;
+use crate::tasks::options::changes::Changes;
 use crate::tasks::steps;
 use crate::tasks::task::{Conditions, get};
 use crate::tasks::task_list::{Filter, Selection, list};
@@ -35,7 +35,8 @@ pub enum Verb {
     /// replayed once, however often this command runs. If it died while it waited for other tasks, the new task waits
     /// for their replays.
     ///
-    /// An amount such as --memory replaces that of these tasks, and 0 removes it. Their other amounts stay.
+    /// Flags such as --attempt-timeout or --memory replace options of these tasks, and the others stay. An amount of 0
+    /// removes it.
     Replay(Replayed),
     /// Remove the records of dead tasks at once
     ///
@@ -79,7 +80,7 @@ pub struct Replayed {
     #[arg(long, value_name = "STEP")]
     from_step: Option<String>,
     #[command(flatten)]
-    resources: AskedResources,
+    changes: Box<Changes>,
 }
 
 /// The dead tasks to replay or to drop.
@@ -116,12 +117,13 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnostic> {
-    let (amounts, mut has_old_replays) = (args.resources.amounts()?, false);
+    let (amounts, changes, mut has_old_replays) = (args.changes.resources.amounts()?, args.changes.options()?, false);
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut first_replays = Vec::new();
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
     for mut request in args.chosen.requests() {
         request.resources.clone_from(&amounts);
+        request.changes.clone_from(&changes);
         request.from_step.clone_from(&args.from_step);
         loop {
             let part = cluster.call(dead_tasks::REPLAY, (), &request).await?;
@@ -146,11 +148,9 @@ pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnost
     for task in &first_replays {
         steps::replays::comment(&cluster, task, output).await;
     }
-    let changed = args.from_step.map(|_| "steps").or((!amounts.is_empty()).then_some("amounts"));
-    if let Some(what) = changed.filter(|_| has_old_replays) {
-        output.warning(&format!(
-            "an earlier replay keeps its {what}; replay that task when it has failed or was cancelled"
-        ));
+    if has_old_replays && (changes.is_some() || !amounts.is_empty() || args.from_step.is_some()) {
+        output.warning("the changes were not applied to a task that was replayed before; replay its replay when that has failed or \
+             was cancelled");
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! The flags for tasks that `submit`, `map` and `schedule` have in common.
 
+pub(crate) mod changes;
+
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};

@@ -6,6 +6,7 @@ pub(crate) mod details;
 pub(crate) mod nodes;
 pub mod parents;
 pub(crate) mod remedies;
+pub(crate) mod replays;
 pub(crate) mod report_keys;
 pub mod search;
 pub mod steps;

@@ -2,20 +2,20 @@
 //!
 //! # Invariants
 //!
-//! * A dead task is replayed once, however often a client asks for it, because the once key of the replay names it.
-//! * A replayed task is no longer listed. It is not listed again when its replay is removed, because both go together.
+//! * A dead task is replayed once, however often a client asks for it.
+//! * A task is not listed if another one has taken up its work, even if the record of that one is gone.
 //! * The child of a step is not listed. Its parent handles the failure, or is dead itself.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use protocol::TaskId;
-use protocol::sorting::CollectTree as _;
-use protocol::state::{Operation, Submitted, TaskDetails, TaskFilter, TaskRange, TaskStage, TaskView};
+use protocol::state::{
+    Operation, ReplayChoice, Submitted, TaskChanges, TaskDetails, TaskFilter, TaskRange, TaskStage, TaskView,
+};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::replays::{Changes, Choice, Replay, older, replay};
+use crate::tasks::replays::{Wanted, older, replay, submitted};
 use crate::tasks::search;
 use crate::tasks::search::Found;
 
@@ -76,7 +76,25 @@ impl Client {
     /// [`Error::Invalid`] if one of the tasks is not dead or has no record; then none is replayed. The same while a
     /// node of an earlier release is in the cluster; see [`Error`].
     pub async fn replay_tasks(&self, tasks: &[TaskId]) -> Result<Vec<Submitted>, Error> {
-        self.replay_tasks_with_resources(tasks, BTreeMap::<String, u64>::new()).await
+        self.replay_tasks_with(tasks, TaskChanges::new()).await
+    }
+
+    /// Does the same as [`Self::replay_tasks`] with other options. A replay that exists already does not change, and is
+    /// not [`fresh`](Submitted::fresh).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let changes = tenure::TaskChanges::new().priority(5).without_label("disk");
+    /// client.replay_tasks_with(&[TaskId(42)], changes).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] for an invalid option.
+    pub async fn replay_tasks_with(&self, tasks: &[TaskId], changes: TaskChanges) -> Result<Vec<Submitted>, Error> {
+        self.replay_named(tasks, changes, None).await
     }
 
     /// Does the same as [`Self::replay_tasks`] with other amounts, such as `[("memory", 16 << 30)]`. Zero removes an
@@ -90,9 +108,7 @@ impl Client {
         tasks: &[TaskId],
         amounts: impl IntoIterator<Item = (impl Into<String>, u64)>,
     ) -> Result<Vec<Submitted>, Error> {
-        let amounts: BTreeMap<String, u64> =
-            amounts.into_iter().map(|(name, amount)| (name.into(), amount)).collect_tree();
-        self.replay_named(tasks, &Changes { amounts, from_step: None }).await
+        self.replay_tasks_with(tasks, TaskChanges::new().resources(amounts)).await
     }
 
     /// Does the same as [`Self::replay_tasks`], but this step and all later ones run again, whatever their outcomes
@@ -107,16 +123,18 @@ impl Client {
         tasks: &[TaskId],
         step: impl Into<String>,
     ) -> Result<Vec<Submitted>, Error> {
-        self.replay_named(tasks, &Changes { from_step: Some(step.into()), ..Changes::default() }).await
+        self.replay_named(tasks, TaskChanges::new(), Some(step.into())).await
     }
 
-    async fn replay_named(&self, tasks: &[TaskId], changes: &Changes) -> Result<Vec<Submitted>, Error> {
-        let replays = replay(self, tasks, Choice::Named, changes).await?;
-        let submitted = tasks.iter().map(|task| match replays[task] {
-            Replay::Submitted(submitted) => submitted,
-            Replay::Needs(_) | Replay::Child(_) | Replay::Closing => unreachable!("no named task is left out"),
-        });
-        Ok(submitted.collect())
+    async fn replay_named(
+        &self,
+        tasks: &[TaskId],
+        changes: TaskChanges,
+        from_step: Option<String>,
+    ) -> Result<Vec<Submitted>, Error> {
+        let replays = replay(self, tasks, &Wanted { choice: ReplayChoice::Named, changes, from_step }).await?;
+        let left_out = |task: &TaskId| Error::Codec(format!("the cluster's answer contains no replay of {task}"));
+        tasks.iter().map(|task| submitted(replays[task]).ok_or_else(|| left_out(task))).collect()
     }
 
     /// Removes the records of dead tasks at once, and returns their number. Tasks in other states stay. If one of them

@@ -1,196 +1,85 @@
-//! Replays of dead tasks, in the order of their dependencies.
-//!
-//! A task that died while it waited for other tasks has a replay that waits for them again, or for their replays.
-//!
-//! # Invariants
-//!
-//! * A task waits only for older tasks, and its replay for their replays. So each replay gets the ids that it needs if
-//!   the line of replays that began first is continued first.
+//! The requests that replay dead tasks. The cluster decides what each replay inherits, and for which tasks it waits.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use protocol::TaskId;
-use protocol::sorting::CollectTree as _;
-use protocol::state::{PlanView, Submitted, TaskDefinition, TaskDetails, TaskPart, TaskStage};
+use protocol::state::bounds::MAX_FORGOTTEN;
+use protocol::state::{Operation, Replay, ReplayChoice, Replayed, Submitted, TaskChanges, TaskDetails, TaskStage};
 
-use super::details;
+use super::submission;
 use crate::client::{Client, ClientInternals as _};
+use crate::compat;
 use crate::error::Error;
+use crate::handler::traces::SubmitSpan;
 
-/// The way in which the tasks for a replay were chosen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
-    /// The caller has named each task. It is replayed even if a task that it needs has no result and no replay.
-    Named,
-    /// Likewise, but children and closing tasks are left out instead of being refused, and so are tasks that need them.
-    Listed,
-    /// The tasks meet conditions. Such a task is left out.
-    Found,
-}
-
-/// The differences between replays and their dead tasks.
-#[derive(Clone, Debug, Default)]
-pub struct Changes {
-    /// The amounts that replace the resources with these names. Zero removes one.
-    pub amounts: BTreeMap<String, u64>,
+/// The settings that all replays of one call share.
+#[derive(Clone, Debug)]
+pub struct Wanted {
+    /// The way in which the dead tasks were chosen.
+    pub choice: ReplayChoice,
+    /// The new options.
+    pub changes: TaskChanges,
     /// The first step that runs again, whatever its outcome was.
     pub from_step: Option<String>,
 }
 
-/// The result of replaying one dead task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Replay {
-    /// The task that replays it.
-    Submitted(Submitted),
-    /// It was not replayed, because it needs this task, which has no result and no replay.
-    Needs(TaskId),
-    /// It was not replayed, because it is a child of this task.
-    Child(TaskId),
-    /// It was not replayed, because its children or its undo tasks have not ended.
-    Closing,
-}
-
 /// Replays tasks, and returns the result for each. None is replayed unless each is dead, or a cancelled replay or undo
 /// task of a step.
-pub async fn replay(
-    client: &Client,
-    tasks: &[TaskId],
-    choice: Choice,
-    changes: &Changes,
-) -> Result<BTreeMap<TaskId, Replay>, Error> {
-    let tasks = oldest_lines_first(client, tasks).await?;
-    let mut replays = Replays { client, changes, gathered: Vec::new(), done: BTreeMap::new() };
-    while replays.done.len() < tasks.len() {
-        let rest = &tasks[replays.done.len()..];
-        for (&task, known) in rest.iter().zip(details::page(client, rest, TaskPart::Input).await?) {
-            replays.add(dead(task, known)?, choice).await?;
-        }
-        replays.submit().await?;
-    }
-    Ok(replays.done)
-}
-
-/// Returns each task once, in the order in which their lines of replays began. Fails if one cannot be replayed.
-async fn oldest_lines_first(client: &Client, tasks: &[TaskId]) -> Result<Vec<TaskId>, Error> {
+pub async fn replay(client: &Client, tasks: &[TaskId], wanted: &Wanted) -> Result<BTreeMap<TaskId, Replayed>, Error> {
     let known = tasks.iter().zip(client.describe(tasks).await?).map(|(&task, known)| dead(task, known));
-    let known = known.collect::<Result<Vec<_>, _>>()?;
-    let origins: Vec<TaskId> = known.iter().filter_map(older).collect();
-    let firsts = line_ends(client, &origins, older).await?;
-    let first_of = |known: &TaskDetails| older(known).map_or(known.task, |origin| firsts[&origin].task);
-    let order: BTreeSet<_> = known.iter().map(|known| (first_of(known), known.task)).collect_tree();
-    Ok(order.into_iter().map(|(_, task)| task).collect())
-}
-
-/// Replays that are submitted together where possible.
-struct Replays<'a> {
-    client: &'a Client,
-    changes: &'a Changes,
-    gathered: Vec<(TaskId, TaskDefinition)>,
-    done: BTreeMap<TaskId, Replay>,
-}
-
-impl Replays<'_> {
-    async fn add(&mut self, dead: TaskDetails, choice: Choice) -> Result<(), Error> {
-        let options = &dead.definition.options;
-        let child = options.parent.filter(|_| options.is_child).map(|parent| Replay::Child(parent.task));
-        // The cluster would refuse these, and with them all others.
-        if let Some(why) = child.or(dead.is_closing.then_some(Replay::Closing)).filter(|_| choice != Choice::Named) {
-            self.done.insert(dead.task, why);
-            return Ok(());
-        }
-        let mut replay = dead.definition.into_replay(dead.task);
-        replay.options.from_step.clone_from(&self.changes.from_step);
-        self.changes.amounts.iter().for_each(|(name, amount)| replay.options.resources.set(name, *amount));
-        if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
-            let (after, lacking) = self.successors(&after).await?;
-            let is_obstacle = |need: &TaskId| match choice {
-                Choice::Named => false,
-                Choice::Listed => self.done.contains_key(need),
-                Choice::Found => true,
-            };
-            if let Some(need) = lacking.into_iter().find(|need| !any_end && is_obstacle(need)) {
-                self.done.insert(dead.task, Replay::Needs(need));
-                return Ok(());
-            }
-            (replay.plan.after, replay.plan.any_end) = (after, any_end);
-        }
-        self.gathered.push((dead.task, replay));
-        Ok(())
+    let mut known = known.collect::<Result<Vec<_>, _>>()?;
+    if !compat::replays::are_known(client).await? {
+        return Box::pin(compat::replays::submit(client, &known, wanted)).await;
     }
-
-    /// Returns the tasks to wait for instead of these: the last replay of each, or the task itself if it has not ended.
-    ///
-    /// Also returns those that have ended without a result or a replay, have expired, or are hidden from the client.
-    async fn successors(&mut self, tasks: &[TaskId]) -> Result<(BTreeSet<TaskId>, Vec<TaskId>), Error> {
-        let mut lasts = line_ends(self.client, tasks, newer).await?;
-        if lasts.values().any(|last| self.gathered.iter().any(|(task, _)| *task == last.task)) {
-            self.submit().await?;
-            lasts = line_ends(self.client, tasks, newer).await?;
-        }
-        let (mut after, mut lacking) = (BTreeSet::new(), Vec::new());
-        for (need, last) in lasts {
-            match last.stage {
-                Some(TaskStage::Done) => {}
-                // A replay that has failed is still awaited, so that the outcome does not depend on how fast it failed.
-                Some(stage) if !stage.is_final() || (last.task != need && stage.is_dead()) => {
-                    after.insert(last.task);
-                }
-                _ => lacking.push(last.task),
-            }
-        }
-        Ok((after, lacking))
+    // Work waits only for older work, so each task comes after those that it needs.
+    known
+        .sort_by_key(|dead| (dead.definition.options.origin.as_ref().map_or(dead.task, |first| first.task), dead.task));
+    known.dedup_by_key(|dead| dead.task);
+    let mut results = BTreeMap::new();
+    for part in known.chunks(MAX_FORGOTTEN) {
+        let span = SubmitSpan::begin(&Vec::from_iter(part.iter().map(|dead| dead.definition.clone())));
+        let replayed = send(client, request(client, part, wanted, &span)).await;
+        span.end(&replayed.clone().map(|all| all.into_iter().filter_map(submitted).collect()));
+        results.extend(part.iter().map(|dead| dead.task).zip(replayed?));
     }
-
-    async fn submit(&mut self) -> Result<(), Error> {
-        let (dead, tasks): (Vec<_>, Vec<_>) = self.gathered.drain(..).unzip();
-        if !tasks.is_empty() {
-            let submitted = self.client.record(tasks).await?;
-            self.done.extend(dead.into_iter().zip(submitted.into_iter().map(Replay::Submitted)));
-        }
-        Ok(())
-    }
+    Ok(results)
 }
 
-/// The first or the last task of a line of replays.
-struct LineEnd {
-    task: TaskId,
-    /// `None` if its record has expired, or if the client may not see it.
-    stage: Option<TaskStage>,
+fn request(client: &Client, tasks: &[TaskDetails], wanted: &Wanted, span: &SubmitSpan) -> Replay {
+    let (ids, kinds) = tasks.iter().map(|dead| (dead.task, dead.definition.spec.kind.clone())).unzip();
+    let mut request = Replay::new(ids, kinds, wanted.choice);
+    (request.changes, request.from_step) = (wanted.changes.clone(), wanted.from_step.clone());
+    (request.trace, request.trace_state) = span.exported().as_ref().map(submission::trace).unwrap_or_default();
+    request.parent = client.slot.holder();
+    request
 }
 
-/// Returns the end of the line of each task, in the direction of `next`. One request takes a step in all lines.
-async fn line_ends(
-    client: &Client,
-    tasks: &[TaskId],
-    next: fn(&TaskDetails) -> Option<TaskId>,
-) -> Result<BTreeMap<TaskId, LineEnd>, Error> {
-    let mut ends = BTreeMap::new();
-    let mut lines: Vec<(TaskId, TaskId)> = tasks.iter().map(|&task| (task, task)).collect();
-    while !lines.is_empty() {
-        let tasks: Vec<TaskId> = lines.iter().map(|&(_, task)| task).collect();
-        for ((start, task), known) in std::mem::take(&mut lines).into_iter().zip(describe_own(client, &tasks).await?) {
-            if let Some(next) = known.as_ref().and_then(next) {
-                lines.push((start, next));
-            } else {
-                ends.insert(start, LineEnd { task, stage: known.map(|known| known.stage) });
-            }
+/// Sends a request until the cluster has answered for all of its tasks.
+async fn send(client: &Client, mut request: Replay) -> Result<Vec<Replayed>, Error> {
+    let mut results = Vec::new();
+    while results.len() < request.tasks.len() {
+        request.answered = u32::try_from(results.len()).expect("a request has a limited number of tasks");
+        let portion: Vec<Replayed> = client.write(Operation::Replay(request.clone().into())).await?.try_into()?;
+        if portion.is_empty() {
+            return Err(Error::Codec("the cluster's answer contains no task".into()));
         }
+        results.extend(portion);
     }
-    Ok(ends)
+    Ok(results)
 }
 
-/// Returns the replay of a task. Any client can choose such a once key, so only a later task counts.
-fn newer(known: &TaskDetails) -> Option<TaskId> {
-    known.replay.filter(|replay| *replay > known.task)
+/// Returns the replay, unless the task was left out.
+pub(super) fn submitted(result: Replayed) -> Option<Submitted> {
+    if let Replayed::Submitted(replay) = result { Some(replay) } else { None }
 }
 
 /// Returns the task that this one replays. Any client can name a task in a once key, so only an earlier one counts.
-pub(super) fn older(known: &TaskDetails) -> Option<TaskId> {
+pub(crate) fn older(known: &TaskDetails) -> Option<TaskId> {
     known.definition.options.replay_of.filter(|dead| *dead < known.task)
 }
 
 /// Returns the descriptions of these tasks. Those of other teams count as missing.
-pub(super) async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
+pub(crate) async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
     match client.describe(tasks).await {
         Err(Error::Denied(_)) => {}
         all => return all,
@@ -206,7 +95,7 @@ pub(super) async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Ve
 }
 
 /// Returns the description of a task if the task can be replayed.
-fn dead(task: TaskId, known: Option<TaskDetails>) -> Result<TaskDetails, Error> {
+pub(crate) fn dead(task: TaskId, known: Option<TaskDetails>) -> Result<TaskDetails, Error> {
     match known {
         Some(known)
             if known.stage.is_dead()

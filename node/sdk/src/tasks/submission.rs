@@ -25,9 +25,13 @@ pub(crate) fn of(tasks: Vec<TaskDefinition>, span: Option<Span>) -> Operation {
 
 /// Returns a task as a part of the trace of this span.
 pub(crate) fn traced(mut task: TaskDefinition, span: &Span) -> TaskDefinition {
-    task.options.trace = Some(span.parent.clone());
-    task.options.trace_state = span.state.as_deref().and_then(storable).map(str::to_owned);
+    (task.options.trace, task.options.trace_state) = trace(span);
     task
+}
+
+/// Returns the `traceparent` and the `tracestate` that a task stores of this span.
+pub(crate) fn trace(span: &Span) -> (Option<String>, Option<String>) {
+    (Some(span.parent.clone()), span.state.as_deref().and_then(storable).map(str::to_owned))
 }
 
 /// Returns as many entries of a `tracestate` as a task can store. W3C Trace Context allows to drop the last ones.

@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Body;
-use api::parse;
 use api::tasks::dead_tasks;
 use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
 use axum::http::HeaderMap;
 use protocol::TaskId;
-use protocol::state::{Submitted, TaskLimits};
+use protocol::state::{ReplayChoice, Replayed, Submitted, TaskLimits};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::dead_tasks::{DeadTasks, find};
-use sdk::tasks::replays::{self, Changes, Choice, Replay};
+use sdk::tasks::replays::{self, Wanted};
 
 use super::task::{parsed, task_id};
 use crate::http::HttpState;
@@ -30,13 +29,13 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<ReplayedTasks> {
     let client = state.client(&headers);
     let wanted = wanted_tasks(body)?;
-    parse::resource_names(wanted.resources.keys()).map_err(|why| Diagnostic::new(Code::Invalid, why))?;
+    let changes = wanted.changes.clone().unwrap_or_default().with_resources(wanted.resources.clone())?;
     let Chosen { tasks: mut dead, next, before, choice } = chosen(&state, &client, &wanted).await?;
-    if choice == Choice::Found && !admission::name_prefix().is_empty() {
+    if choice == ReplayChoice::Found && !admission::name_prefix().is_empty() {
         dead = state.answer(under_own_limits(&client, &dead)).await?;
     }
-    let changes = Changes { amounts: wanted.resources, from_step: wanted.from_step };
-    let results = state.answer(replays::replay(&client, &dead, choice, &changes)).await?;
+    let wanted = Wanted { choice, changes, from_step: wanted.from_step };
+    let results = state.answer(replays::replay(&client, &dead, &wanted)).await?;
     let mut answer = ReplayedTasks::default();
     let mut new = Vec::new();
     for task in dead {
@@ -44,13 +43,14 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
         let left_out =
             |need: TaskId| LeftOutTask { id: task.to_string(), needs: need.to_string(), ..Default::default() };
         match results[&task] {
-            Replay::Submitted(Submitted { task: replay, fresh }) => {
+            Replayed::Submitted(Submitted { task: replay, fresh }) => {
                 new.extend(fresh.then_some(replay));
                 answer.tasks.push(ReplayedTask { id, replay: replay.to_string(), fresh });
             }
-            Replay::Needs(need) => answer.left_out.push(left_out(need)),
-            Replay::Child(parent) => answer.left_out.push(LeftOutTask { is_child: true, ..left_out(parent) }),
-            Replay::Closing => answer.left_out.push(LeftOutTask { is_closing: true, ..left_out(task) }),
+            Replayed::Needs(need) => answer.left_out.push(left_out(need)),
+            Replayed::Child(parent) => answer.left_out.push(LeftOutTask { is_child: true, ..left_out(parent) }),
+            Replayed::Closing => answer.left_out.push(LeftOutTask { is_closing: true, ..left_out(task) }),
+            _ => answer.left_out.push(left_out(task)),
         }
     }
     let before = before.into_iter().chain(new).min().filter(|_| next.is_some());
@@ -60,8 +60,12 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
 async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<DroppedTasks> {
     let client = state.client(&headers);
     let wanted = wanted_tasks(body)?;
-    let resources = (!wanted.resources.is_empty()).then_some("resources");
-    if let Some(field) = resources.or(wanted.from_step.is_some().then_some("from_step")) {
+    let fields = [
+        ("resources", !wanted.resources.is_empty()),
+        ("changes", wanted.changes.is_some()),
+        ("from_step", wanted.from_step.is_some()),
+    ];
+    if let Some((field, _)) = fields.into_iter().find(|(_, is_given)| *is_given) {
         return Err(Diagnostic::new(Code::Usage, format!("`{field}` is only for a replay; it does not choose tasks")));
     }
     let Chosen { tasks, next, .. } = chosen(&state, &client, &wanted).await?;
@@ -80,7 +84,7 @@ struct Chosen {
     next: Option<String>,
     /// The end of the range that the request names.
     before: Option<TaskId>,
-    choice: Choice,
+    choice: ReplayChoice,
 }
 
 fn wanted_tasks(body: Body<WantedDeadTasks>) -> Result<WantedDeadTasks, Diagnostic> {
@@ -98,7 +102,7 @@ async fn chosen(state: &HttpState, client: &Client, wanted: &WantedDeadTasks) ->
         if has_conditions || *lost || *all {
             return Err(Diagnostic::new(Code::Usage, "`tasks` cannot be combined with conditions"));
         }
-        let choice = if tasks.len() > 1 { Choice::Listed } else { Choice::Named };
+        let choice = if tasks.len() > 1 { ReplayChoice::Listed } else { ReplayChoice::Named };
         let tasks = tasks.iter().map(|task| task_id(task)).collect::<Result<_, _>>()?;
         return Ok(Chosen { tasks, next: None, before: None, choice });
     }
@@ -112,7 +116,7 @@ async fn chosen(state: &HttpState, client: &Client, wanted: &WantedDeadTasks) ->
     let timeout = SEARCH_MAX.min(client.call_timeout() / 4);
     let found = state.answer(find(client, &wanted, FOUND_MAX, timeout)).await?;
     let tasks = found.tasks.iter().map(|task| task.id).collect();
-    Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()), before, choice: Choice::Found })
+    Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()), before, choice: ReplayChoice::Found })
 }
 
 /// Returns the tasks that name no limit of another team. The client cannot replay the others.

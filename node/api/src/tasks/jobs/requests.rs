@@ -5,7 +5,7 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Encoding, NewTask};
+use crate::types::{ChangedOptions, Encoding, NewTask};
 
 /// A job to create, or to continue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -135,6 +135,9 @@ pub struct RetryJob {
     /// Only the tasks with these numbers, even if they are done. At most 1000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub numbers: Option<Vec<u64>>,
+    /// The ids of the tasks with these `numbers`. From cluster version 9, a number with a newer task does not run again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tasks: Option<Vec<String>>,
     /// Retries only a portion of the tasks after this number. Begin with 0, and go on with `next` of the answer. Without
     /// it, the request lasts until all tasks are written.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -142,6 +145,9 @@ pub struct RetryJob {
     /// Amounts that replace those of these tasks, such as more `memory`. 0 removes one, and the others stay.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
+    /// Further options that replace those of these tasks. Needs cluster version 9.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changes: Option<ChangedOptions>,
 }
 
 /// The cancellation of a job.

@@ -4,18 +4,19 @@
 //!
 //! * After the first answer, each request carries the id of the job. So it never reaches a later job with that name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use protocol::JobId;
 use protocol::state::{
     Answer, JobAction, JobQuery, JobRef, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, Operation,
-    Query, Retried,
+    Query, Retried, TaskChanges,
 };
+use protocol::{JobId, TaskId};
 use tokio::time::Instant;
 
 use crate::client::{Client, ClientInternals as _, polling};
+use crate::compat;
 use crate::error::Error;
 use crate::job_refusal::JobRefusal;
 use crate::tasks::submission;
@@ -37,6 +38,19 @@ pub struct MemberPage {
     pub members: Vec<MemberView>,
     /// The number at which the next page begins, if there may be one.
     pub next: Option<u64>,
+}
+
+/// The members to run again: by default, the failed and the cancelled ones.
+#[derive(Clone, Debug, Default)]
+pub struct WantedRetry {
+    /// True if lost members run again, too.
+    pub with_lost: bool,
+    /// Only these members, also if they are done.
+    pub numbers: Option<BTreeSet<u64>>,
+    /// The tasks of the `numbers`. A member with a newer task does not run again.
+    pub tasks: Option<BTreeSet<TaskId>>,
+    /// The new options.
+    pub changes: TaskChanges,
 }
 
 impl JobCalls {
@@ -90,15 +104,10 @@ impl JobCalls {
     }
 
     /// Runs ended members again, portion by portion, and returns their number.
-    pub async fn retry(
-        &self,
-        with_lost: bool,
-        numbers: Option<BTreeSet<u64>>,
-        resources: BTreeMap<String, u64>,
-    ) -> Result<u64, Error> {
+    pub async fn retry(&self, wanted: &WantedRetry) -> Result<u64, Error> {
         let (mut after, mut count) = (0, 0);
         loop {
-            let portion = match self.retry_portion(with_lost, numbers.clone(), resources.clone(), after).await {
+            let portion = match self.retry_portion(wanted, after).await {
                 Err(why) if count > 0 => return Err(Error::PartlyRetried { count, why: Box::new(why) }),
                 portion => portion?,
             };
@@ -109,15 +118,16 @@ impl JobCalls {
     }
 
     /// Runs a portion of the ended members after a number again.
-    pub async fn retry_portion(
-        &self,
-        with_lost: bool,
-        numbers: Option<BTreeSet<u64>>,
-        resources: BTreeMap<String, u64>,
-        after: u64,
-    ) -> Result<Retried, Error> {
+    pub async fn retry_portion(&self, wanted: &WantedRetry, after: u64) -> Result<Retried, Error> {
         let mut retry = JobRetry::new(self.status().await?.kinds);
-        (retry.with_lost, retry.numbers, retry.resources, retry.after) = (with_lost, numbers, resources, after);
+        WantedRetry {
+            with_lost: retry.with_lost,
+            numbers: retry.numbers,
+            tasks: retry.tasks,
+            changes: retry.changes,
+        } = wanted.clone();
+        retry.after = after;
+        let retry = compat::replays::adapted(&self.client, retry).await?;
         Ok(self.write(JobAction::Retry(Box::new(retry))).await?.try_into()?)
     }
 

@@ -5,11 +5,9 @@ mod options;
 mod results;
 mod upload;
 
-use std::collections::BTreeMap;
+use protocol::state::{JobAction, JobQuery, JobView, NewJob, Query, TaskChanges};
 
-use protocol::state::{JobAction, JobQuery, JobView, NewJob, Query};
-
-use self::calls::JobCalls;
+use self::calls::{JobCalls, WantedRetry};
 pub use self::options::JobOptions;
 pub use self::results::JobResult;
 pub use self::upload::{member_of, weight_of};
@@ -90,12 +88,17 @@ impl Job {
     ///
     /// [`Error::PartlyRetried`] if the call fails after some of them; see [`Error`].
     pub async fn retry(&self) -> Result<u64, Error> {
-        self.calls.retry(false, None, BTreeMap::new()).await
+        self.calls.retry(&WantedRetry::default()).await
+    }
+
+    /// Does the same as [`Self::retry`] with other options. All but resources need cluster version 9.
+    pub async fn retry_with(&self, changes: TaskChanges) -> Result<u64, Error> {
+        self.calls.retry(&WantedRetry { changes, ..WantedRetry::default() }).await
     }
 
     /// Does the same as [`Self::retry`], and includes lost tasks. These may have run already.
     pub async fn retry_with_lost(&self) -> Result<u64, Error> {
-        self.calls.retry(true, None, BTreeMap::new()).await
+        self.calls.retry(&WantedRetry { with_lost: true, ..WantedRetry::default() }).await
     }
 
     /// Does the same as [`Self::retry`] with other amounts, such as `[("memory", 16 << 30)]`. Zero removes an amount,
@@ -104,9 +107,7 @@ impl Job {
         &self,
         amounts: impl IntoIterator<Item = (impl Into<String>, u64)>,
     ) -> Result<u64, Error> {
-        let resources: BTreeMap<String, u64> =
-            amounts.into_iter().map(|(name, amount)| (name.into(), amount)).collect();
-        self.calls.retry(false, None, resources).await
+        self.retry_with(TaskChanges::new().resources(amounts)).await
     }
 
     /// Runs the tasks with these numbers again, even if they are done, and returns their number. Those that have not
@@ -116,7 +117,9 @@ impl Job {
     ///
     /// [`Error::Invalid`] if one of them is lost or does not exist, and [`Error::TooLarge`] for more than 1,024.
     pub async fn retry_tasks(&self, numbers: &[u64]) -> Result<u64, Error> {
-        self.calls.retry(false, Some(numbers.iter().copied().collect()), BTreeMap::new()).await
+        self.calls
+            .retry(&WantedRetry { numbers: Some(numbers.iter().copied().collect()), ..WantedRetry::default() })
+            .await
     }
 
     /// Cancels the tasks that have not ended. None starts afterwards, and [`Self::wait`] returns when all have stopped.

@@ -29,7 +29,7 @@ pub(crate) const BATCH: Shape = Object(&[("tasks", TASKS)]);
 
 pub(crate) const TASK_IDS: Shape = Object(&[("tasks", IDS)]);
 
-pub(crate) const DEAD_TASKS: Shape = Object(&[("tasks", IDS), ("resources", RESOURCES)]);
+pub(crate) const DEAD_TASKS: Shape = Object(&[("tasks", IDS), ("resources", RESOURCES), ("changes", CHANGES)]);
 
 pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK), ("on_failure", TASK)]);
 
@@ -76,8 +76,12 @@ pub(crate) const JOB_CHANGE: Shape =
 pub(crate) const JOB_TASKS: Shape =
     Object(&[("tasks", TASKS), ("lines", List(Count::new(TASKS_MAX, "lines", Invalid), &Plain))]);
 
-pub(crate) const JOB_RETRY: Shape =
-    Object(&[("numbers", List(Count::new(TASKS_MAX, "numbers", Invalid), &Plain)), ("resources", RESOURCES)]);
+pub(crate) const JOB_RETRY: Shape = Object(&[
+    ("numbers", List(Count::new(TASKS_MAX, "numbers", Invalid), &Plain)),
+    ("tasks", IDS),
+    ("resources", RESOURCES),
+    ("changes", CHANGES),
+]);
 
 pub(crate) const FENCES: Shape =
     Object(&[("fences", List(Count::new(MAX_SHARDS as usize, "fences", Invalid), &Plain))]);
@@ -92,6 +96,12 @@ const TASKS: Shape = List(Count::new(TASKS_MAX, "tasks in one batch", Invalid), 
 const IDS: Shape = List(Count::new(TASKS_MAX, "tasks", Usage), &Plain);
 
 const HEADERS: Shape = Map(Count::new(MAX_HEADERS, "headers for one task", Invalid));
+
+/// A request may remove all labels and headers, and add as many.
+const CHANGES: Shape = Object(&[
+    ("needs", Map(Count::new(2 * MAX_LABELS, "changed labels", TooLarge))),
+    ("headers", Map(Count::new(2 * MAX_HEADERS, "changed headers", Invalid))),
+]);
 
 const JOB_SETTINGS: Shape = Object(&[("on_failure", TASK)]);
 

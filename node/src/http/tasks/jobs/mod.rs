@@ -10,16 +10,15 @@ use std::collections::BTreeSet;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
 use api::pages::PageQuery;
-use api::parse;
 use api::tasks::jobs::{self, JobIdQuery, JobQuery};
 use api::types::{CancelJob, Job, Jobs, RetriedJob, RetryJob, Schema};
 use axum::http::HeaderMap;
 use protocol::JobId;
 use protocol::state::{JobAction, JobView};
 use sdk::error::Error;
-use sdk::tasks::jobs::calls::JobCalls;
+use sdk::tasks::jobs::calls::{JobCalls, WantedRetry};
 
-use super::task::{LIST_MAX, WAIT_MAX, parsed_or_default};
+use super::task::{LIST_MAX, WAIT_MAX, parsed_or_default, task_id};
 use crate::http::HttpState;
 use crate::http::server::body::{self, shapes};
 use crate::http::server::problem::naming;
@@ -56,16 +55,22 @@ async fn show(state: HttpState, headers: HeaderMap, name: Name, query: JobQuery)
 }
 
 async fn retry(state: HttpState, headers: HeaderMap, name: Name, body: Body<RetryJob>) -> Answer<RetriedJob> {
-    let RetryJob { id, lost, numbers, after, resources } = parsed_or_default(body::counted(body, &shapes::JOB_RETRY)?)
-        .map_err(|why| why.hint(r#"send no body, or for example {"numbers": [7]}"#))?;
-    parse::resource_names(resources.keys()).map_err(|why| Diagnostic::new(Code::Invalid, why))?;
+    let RetryJob { id, lost, numbers, tasks, after, resources, changes } =
+        parsed_or_default(body::counted(body, &shapes::JOB_RETRY)?)
+            .map_err(|why| why.hint(r#"send no body, or for example {"numbers": [7]}"#))?;
+    if tasks.is_some() && numbers.is_none() {
+        return Err(Diagnostic::new(Code::Usage, "`tasks` needs the `numbers` of these tasks"));
+    }
+    let wanted = WantedRetry {
+        with_lost: lost,
+        numbers: numbers.map(BTreeSet::from_iter),
+        tasks: tasks.map(|ids| ids.iter().map(|id| task_id(id)).collect()).transpose()?,
+        changes: changes.unwrap_or_default().with_resources(resources)?,
+    };
     let job = NamedJob::new(&state, &headers, name, id);
-    let numbers = numbers.map(BTreeSet::from_iter);
     let (retried, next) = match after {
-        Some(after) => {
-            job.answer(job.calls.retry_portion(lost, numbers, resources, after)).await.map(|it| (it.count, it.next))?
-        }
-        None => (job.answer(job.calls.retry(lost, numbers, resources)).await?, None),
+        Some(after) => job.answer(job.calls.retry_portion(&wanted, after)).await.map(|it| (it.count, it.next))?,
+        None => (job.answer(job.calls.retry(&wanted)).await?, None),
     };
     let view = job.answer(job.calls.status()).await.map_err(|why| why.maybe_applied(true))?;
     Ok(RetriedJob { schema: Schema, retried, next, job: job.shown(view).await })

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::answer::require;
 use crate::state::bounds::{LABEL_BYTES, MAX_HEADERS, MAX_LABELS, check_size};
-use crate::state::{PolicyChoices, RefusalCode, Refused, Resources, TaskDefinition};
+use crate::state::{Jitter, PolicyChoices, RefusalCode, Refused, Resources, TaskDefinition};
 
 numbered! {
     /// New options for a replay or a retry. Those that it does not name stay as they are.
@@ -30,7 +30,99 @@ numbered! {
 }
 
 impl TaskChanges {
+    /// Sets the number of retries after failed attempts.
+    #[must_use]
+    pub fn retries(mut self, retries: u32) -> Self {
+        self.policy.retries = Some(retries);
+        self
+    }
+
+    /// Sets the time limit of one attempt. Zero removes it.
+    #[must_use]
+    pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.policy.timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the pause before the first retry.
+    #[must_use]
+    pub fn backoff(mut self, backoff: Duration) -> Self {
+        self.policy.backoff = Some(backoff);
+        self
+    }
+
+    /// Sets the longest pause before a retry.
+    #[must_use]
+    pub fn backoff_max(mut self, longest: Duration) -> Self {
+        self.policy.backoff_max = Some(longest);
+        self
+    }
+
+    /// Sets the random part of that pause.
+    #[must_use]
+    pub fn jitter(mut self, jitter: Jitter) -> Self {
+        self.policy.jitter = Some(jitter);
+        self
+    }
+
+    /// Sets the priority.
+    #[must_use]
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.priority = Some(priority);
+        self
+    }
+
+    /// Sets amounts, such as `[("memory", 16 << 30)]`. Zero removes one.
+    #[must_use]
+    pub fn resources(mut self, amounts: impl IntoIterator<Item = (impl Into<String>, u64)>) -> Self {
+        self.resources.extend(amounts.into_iter().map(|(name, amount)| (name.into(), amount)));
+        self
+    }
+
+    /// Sets a label that the worker must have.
+    #[must_use]
+    pub fn needs(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.needs.insert(key.into(), Some(value.into()));
+        self
+    }
+
+    /// Removes the need for a label.
+    #[must_use]
+    pub fn without_label(mut self, key: impl Into<String>) -> Self {
+        self.needs.insert(key.into(), None);
+        self
+    }
+
+    /// Sets a header.
+    #[must_use]
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.insert(name.into(), Some(value.into()));
+        self
+    }
+
+    /// Removes a header.
+    #[must_use]
+    pub fn without_header(mut self, name: impl Into<String>) -> Self {
+        self.headers.insert(name.into(), None);
+        self
+    }
+
+    /// Sets the tenant. An empty name removes it.
+    #[must_use]
+    pub fn tenant(mut self, tenant: impl Into<String>) -> Self {
+        self.tenant = Some(tenant.into());
+        self
+    }
+
+    /// Sets the time for which the record stays after the end.
+    #[must_use]
+    pub fn keep(mut self, keep: Duration) -> Self {
+        self.keep = Some(keep);
+        self
+    }
+
     /// Changes a definition. The result may be invalid.
+    #[doc(hidden)]
     pub fn apply_to(&self, task: &mut TaskDefinition) {
         self.resources.iter().for_each(|(name, amount)| task.options.resources.set(name, *amount));
         if self.policy != PolicyChoices::new() {
@@ -39,7 +131,9 @@ impl TaskChanges {
         task.spec.priority = self.priority.unwrap_or(task.spec.priority);
         change_texts(&mut task.spec.needs, &self.needs);
         change_texts(&mut task.options.headers, &self.headers);
-        task.options.tenant = self.tenant.clone().or(task.options.tenant.take());
+        if let Some(tenant) = &self.tenant {
+            task.options.tenant = (!tenant.is_empty()).then(|| tenant.clone());
+        }
         if let Some(keep) = self.keep {
             task.choose_keep(keep);
         }

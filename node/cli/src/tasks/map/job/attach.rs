@@ -121,9 +121,9 @@ impl<'a> Attachment<'a> {
                 printer.note_remake(&ended, &why);
                 // A node takes many outputs with it, and their lines shall run side by side.
                 let later = tasks.iter().filter(|task| task.number > Some(number));
-                let missing = retry::missing(later, &printer.outputs, printer.folder.as_ref()).await?;
-                let numbers: Vec<u64> = missing.iter().filter_map(|task| task.number).chain([number]).collect();
-                job.answer(|| job.retry(RetryJob { numbers: Some(numbers.clone()), ..RetryJob::default() })).await?;
+                let mut missing = retry::missing(later, &printer.outputs, printer.folder.as_ref()).await?;
+                missing.push(task);
+                job.answer(|| job.retry(retry::naming(&missing, RetryJob::default()))).await?;
                 self.next.remakes += 1;
                 return Ok(false);
             }

@@ -78,7 +78,12 @@ impl JobHandle {
         loop {
             let so_far = format!("{} will run again", counted(retried, "task"));
             progress.show(&so_far, &self.output);
-            let portion = match self.cluster.poll(jobs::RETRY.request(&self.name, &request), WAIT).await {
+            let answer = self.cluster.poll(jobs::RETRY.request(&self.name, &request), WAIT).await;
+            // A node of release 0.8.0 takes only the numbers.
+            if answer.as_ref().is_err_and(api::compat::is_unknown_field) && request.tasks.take().is_some() {
+                continue;
+            }
+            let portion = match answer {
                 Err(error) if retried > 0 => return Err(error.cause(format!("{so_far}; retry again for the others"))),
                 portion => portion?,
             };

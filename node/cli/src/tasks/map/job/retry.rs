@@ -13,7 +13,7 @@ use super::numbering;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::map::printer::FETCHES_MAX;
-use crate::tasks::options::AskedResources;
+use crate::tasks::options::changes::Changes;
 use crate::tasks::outputs::{CommandOutput, OutputError, Outputs, ResultsFolder};
 
 /// Flags of `job retry`.
@@ -34,12 +34,13 @@ pub struct Retry {
     #[arg(long)]
     lost: bool,
     #[command(flatten)]
-    resources: AskedResources,
+    changes: Box<Changes>,
 }
 
 pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
-    let wanted = RetryJob { lost: args.lost, resources: args.resources.amounts()?, ..RetryJob::default() };
-    let has_amounts = !wanted.resources.is_empty();
+    let (resources, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
+    let wanted = RetryJob { lost: args.lost, resources, changes, ..RetryJob::default() };
+    let has_changes = wanted.changes.is_some() || !wanted.resources.is_empty();
     let (job, output) = (frame.cluster()?.fetch(jobs::GET.at(&args.name)).await?, &frame.output);
     let handle = JobHandle::new(&job, frame)?;
     let mut answer = RetriedJob { job, ..RetriedJob::default() };
@@ -63,8 +64,8 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
             output.line(format!("{}: {} will run again", args.name, counted(answer.retried, "task")))
         }
     }
-    if has_amounts && answer.retried == 0 && answer.job.waiting > 0 {
-        output.warning("only ended tasks get new amounts; for the waiting ones, use `tenure job cancel` first");
+    if has_changes && answer.retried == 0 && answer.job.waiting > 0 {
+        output.warning("only ended tasks get new options; for the waiting ones, use `tenure job cancel` first");
     }
     if left_out > 0 {
         let tasks = counted(left_out, "at-most-once task");
@@ -95,22 +96,28 @@ async fn retry_missing(
     let outputs = Outputs::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
     let (mut next, mut left_out) = (Some(1), 0);
     while let Some(from) = next {
-        let (page, mut numbers) = (job.tasks(from, PAGE).await?, Vec::<u64>::new());
+        let (page, mut tasks) = (job.tasks(from, PAGE).await?, Vec::new());
         job.output.status(&format!("checking the outputs: {from} of {}", page.job.total));
         for task in missing(page.tasks.iter(), &outputs, folder).await? {
             if wanted.lost || may_run_twice(job, &task.id).await? {
-                numbers.extend(task.number);
+                tasks.push(task);
             } else {
                 left_out += 1;
             }
         }
-        if !numbers.is_empty() {
-            let part = job.retry(RetryJob { numbers: Some(numbers), ..wanted.clone() }).await?;
+        if !tasks.is_empty() {
+            let part = job.retry(naming(&tasks, wanted.clone())).await?;
             *sum = RetriedJob { retried: sum.retried + part.retried, ..part };
         }
         next = page.next;
     }
     Ok(left_out)
+}
+
+/// Returns a retry of exactly these tasks. It leaves out a line that another client has retried meanwhile.
+pub(super) fn naming(tasks: &[&Task], wanted: RetryJob) -> RetryJob {
+    let (numbers, ids) = tasks.iter().filter_map(|task| Some((task.number?, task.id.clone()))).unzip();
+    RetryJob { numbers: Some(numbers), tasks: Some(ids), ..wanted }
 }
 
 /// Returns the tasks that are done, but whose whole output is neither in the folder nor on a node that answers.

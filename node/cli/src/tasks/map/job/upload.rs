@@ -144,7 +144,12 @@ impl<'a> Upload<'a> {
                 )
             }
         };
-        let hint = format!("choose another name, or remove the job with `tenure job rm {}`", quoted(name));
+        let hint = match (equal_hashes, quoted(name)) {
+            (1, name) => {
+                format!("repeat the original options; `tenure job retry {name}` takes new ones for failed lines")
+            }
+            (_, name) => format!("choose another name, or remove the job with `tenure job rm {name}`"),
+        };
         Ok(Diagnostic::new(Code::Conflict, format!("the job {name} exists with {what}")).cause(detail).hint(hint))
     }
 }

@@ -1,0 +1,165 @@
+//! Replays and retries in a cluster before version 9. The client builds each replay, and submits it.
+//!
+//! A task that died while it waited for other tasks has a replay that waits for them again, or for their replays.
+//!
+//! # Invariants
+//!
+//! * A task waits only for older tasks, and its replay for their replays. So each replay gets the ids that it needs if
+//!   the line of replays that began first is continued first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::TaskId;
+use protocol::sorting::CollectTree as _;
+use protocol::state::{JobRetry, PlanView, ReplayChoice, Replayed, TaskDefinition, TaskDetails, TaskPart, TaskStage};
+use protocol::version::Version;
+
+use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
+use crate::tasks::details;
+use crate::tasks::replays::{Wanted, dead, describe_own, older};
+
+/// Returns true if the cluster makes replays itself.
+pub(crate) async fn are_known(client: &Client) -> Result<bool, Error> {
+    client.has_reached(Version::V9).await
+}
+
+/// Returns a retry in the form of version 8 if the cluster needs that. Changes other than resources have no such form.
+pub(crate) async fn adapted(client: &Client, mut retry: JobRetry) -> Result<JobRetry, Error> {
+    if !are_known(client).await? {
+        (retry.resources, retry.tasks) = (std::mem::take(&mut retry.changes.resources), None);
+    }
+    Ok(retry)
+}
+
+/// Submits the replays of dead tasks, and returns the result for each.
+pub(crate) async fn submit(
+    client: &Client,
+    known: &[TaskDetails],
+    wanted: &Wanted,
+) -> Result<BTreeMap<TaskId, Replayed>, Error> {
+    let tasks = oldest_lines_first(client, known).await?;
+    let mut replays = Replays { client, wanted, gathered: Vec::new(), done: BTreeMap::new() };
+    while replays.done.len() < tasks.len() {
+        let rest = &tasks[replays.done.len()..];
+        for (&task, known) in rest.iter().zip(details::page(client, rest, TaskPart::Input).await?) {
+            replays.add(dead(task, known)?).await?;
+        }
+        replays.submit().await?;
+    }
+    Ok(replays.done)
+}
+
+/// Returns each task once, in the order in which their lines of replays began.
+async fn oldest_lines_first(client: &Client, known: &[TaskDetails]) -> Result<Vec<TaskId>, Error> {
+    let origins: Vec<TaskId> = known.iter().filter_map(older).collect();
+    let firsts = line_ends(client, &origins, older).await?;
+    let first_of = |known: &TaskDetails| older(known).map_or(known.task, |origin| firsts[&origin].task);
+    let order: BTreeSet<_> = known.iter().map(|known| (first_of(known), known.task)).collect_tree();
+    Ok(order.into_iter().map(|(_, task)| task).collect())
+}
+
+/// Replays that are submitted together where possible.
+struct Replays<'a> {
+    client: &'a Client,
+    wanted: &'a Wanted,
+    gathered: Vec<(TaskId, TaskDefinition)>,
+    done: BTreeMap<TaskId, Replayed>,
+}
+
+impl Replays<'_> {
+    async fn add(&mut self, dead: TaskDetails) -> Result<(), Error> {
+        let (options, choice) = (&dead.definition.options, self.wanted.choice);
+        let child = options.parent.filter(|_| options.is_child).map(|parent| Replayed::Child(parent.task));
+        // The cluster would refuse these, and with them all others.
+        if let Some(why) =
+            child.or(dead.is_closing.then_some(Replayed::Closing)).filter(|_| choice != ReplayChoice::Named)
+        {
+            self.done.insert(dead.task, why);
+            return Ok(());
+        }
+        let mut replay = dead.definition.into_replay(dead.task);
+        replay.options.from_step.clone_from(&self.wanted.from_step);
+        self.wanted.changes.apply_to(&mut replay);
+        if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
+            let (after, lacking) = self.successors(&after).await?;
+            let is_obstacle = |need: &TaskId| match choice {
+                ReplayChoice::Named => false,
+                ReplayChoice::Listed => self.done.contains_key(need),
+                _ => true,
+            };
+            if let Some(need) = lacking.into_iter().find(|need| !any_end && is_obstacle(need)) {
+                self.done.insert(dead.task, Replayed::Needs(need));
+                return Ok(());
+            }
+            (replay.plan.after, replay.plan.any_end) = (after, any_end);
+        }
+        self.gathered.push((dead.task, replay));
+        Ok(())
+    }
+
+    /// Returns the tasks to wait for instead of these: the last replay of each, or the task itself if it has not ended.
+    ///
+    /// Also returns those that have ended without a result or a replay, have expired, or are hidden from the client.
+    async fn successors(&mut self, tasks: &[TaskId]) -> Result<(BTreeSet<TaskId>, Vec<TaskId>), Error> {
+        let mut lasts = line_ends(self.client, tasks, newer).await?;
+        if lasts.values().any(|last| self.gathered.iter().any(|(task, _)| *task == last.task)) {
+            self.submit().await?;
+            lasts = line_ends(self.client, tasks, newer).await?;
+        }
+        let (mut after, mut lacking) = (BTreeSet::new(), Vec::new());
+        for (need, last) in lasts {
+            match last.stage {
+                Some(TaskStage::Done) => {}
+                // A replay that has failed is still awaited, so that the outcome does not depend on how fast it failed.
+                Some(stage) if !stage.is_final() || (last.task != need && stage.is_dead()) => {
+                    after.insert(last.task);
+                }
+                _ => lacking.push(last.task),
+            }
+        }
+        Ok((after, lacking))
+    }
+
+    async fn submit(&mut self) -> Result<(), Error> {
+        let (dead, tasks): (Vec<_>, Vec<_>) = self.gathered.drain(..).unzip();
+        if !tasks.is_empty() {
+            let submitted = self.client.record(tasks).await?;
+            self.done.extend(dead.into_iter().zip(submitted.into_iter().map(Replayed::Submitted)));
+        }
+        Ok(())
+    }
+}
+
+/// The first or the last task of a line of replays.
+struct LineEnd {
+    task: TaskId,
+    /// `None` if its record has expired, or if the client may not see it.
+    stage: Option<TaskStage>,
+}
+
+/// Returns the end of the line of each task, in the direction of `next`. One request takes a step in all lines.
+async fn line_ends(
+    client: &Client,
+    tasks: &[TaskId],
+    next: fn(&TaskDetails) -> Option<TaskId>,
+) -> Result<BTreeMap<TaskId, LineEnd>, Error> {
+    let mut ends = BTreeMap::new();
+    let mut lines: Vec<(TaskId, TaskId)> = tasks.iter().map(|&task| (task, task)).collect();
+    while !lines.is_empty() {
+        let tasks: Vec<TaskId> = lines.iter().map(|&(_, task)| task).collect();
+        for ((start, task), known) in std::mem::take(&mut lines).into_iter().zip(describe_own(client, &tasks).await?) {
+            if let Some(next) = known.as_ref().and_then(next) {
+                lines.push((start, next));
+            } else {
+                ends.insert(start, LineEnd { task, stage: known.map(|known| known.stage) });
+            }
+        }
+    }
+    Ok(ends)
+}
+
+/// Returns the replay of a task. Any client can choose such a once key, so only a later task counts.
+fn newer(known: &TaskDetails) -> Option<TaskId> {
+    known.replay.filter(|replay| *replay > known.task)
+}
