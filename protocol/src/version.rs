@@ -127,7 +127,8 @@ impl Operation {
             Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
             Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
-                schedule.fields_since().max(schedule.task.options.fields_since()).max(Version::V8)
+                let tasks = schedule.on_failure.iter().map(|hook| &hook.task).chain([&schedule.task]);
+                tasks.map(|task| task.options.fields_since()).fold(schedule.fields_since().max(Version::V8), Ord::max)
             }
             Self::Shards(_) => Version::V6,
             Self::Actors(operation) => operation.since(),

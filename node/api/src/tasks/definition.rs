@@ -26,6 +26,9 @@ impl NewTask {
         let settings = AttemptSettings { retries, timeout_ms, backoff_ms, backoff_max_ms, jitter: self.jitter.clone() };
         let choices = settings.choices()?;
         task.choose(|chosen| *chosen = choices);
+        if let Some(keep_ms) = self.keep_ms {
+            task.choose_keep(Duration::from_millis(keep_ms));
+        }
         Ok(task)
     }
 
@@ -46,7 +49,6 @@ impl NewTask {
                     .hint("use `at-least-once` or `at-most-once`"));
             }
         };
-        spec.keep = self.keep_ms.map_or(spec.keep, Duration::from_millis);
         spec.priority = self.priority.unwrap_or(spec.priority);
         spec.once_key = self.once_key.clone();
         spec.needs = self.needs.clone();

@@ -291,7 +291,7 @@ impl<T> Submit<T> {
     /// Sets the time for which the record is kept after the task ended, and with it the output and the key. The default
     /// is an hour, the minimum ten seconds, the maximum 30 days.
     pub fn keep(self, keep: Duration) -> Self {
-        self.with(|task| task.spec.keep = keep)
+        self.with(|task| task.choose_keep(keep))
     }
 
     /// Lets the task start after this time at the earliest. The clock of the cluster counts it, which stands still without a

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::labels::write_labels;
 use crate::state::{
-    Operation, Options, PolicyChoices, ScheduleOperation, Submission, TaskDefinition, TaskPlan, TaskSpec,
+    JobAction, JobSetting, Operation, Options, PolicyChoices, ScheduleOperation, StepAction, Submission,
+    TaskDefinition, TaskPlan, TaskSpec,
 };
 use crate::version::Version;
 
@@ -38,8 +39,11 @@ impl Operation {
 
     /// Returns the same request for a cluster whose version is too low for this one, if it has such a form.
     #[must_use]
-    pub fn downgraded(self, version: Version) -> Option<Self> {
+    pub fn downgraded(mut self, version: Version) -> Option<Self> {
+        // No record lingers in an old cluster, so the time in the spec says it all.
+        self.edit_options(|options| options.has_chosen_keep = false);
         let old = match self {
+            _ if self.since() <= version => self,
             Self::SubmitWith { tasks, plans, options } if version >= Version::V4 => {
                 let options = options.into_iter().map(|(index, it)| (index, it.unpack().essential().into())).collect();
                 Self::SubmitWith { tasks, plans, options }
@@ -64,6 +68,39 @@ impl Operation {
             _ => return None,
         };
         (old.since() <= version).then_some(old)
+    }
+
+    /// Changes the options of each task that the operation defines.
+    fn edit_options(&mut self, edit: fn(&mut Options)) {
+        let of_task = |task: &mut TaskDefinition| edit(&mut task.options);
+        let of_setting = |setting: &mut JobSetting| {
+            if let JobSetting::OnFailure(Some(hook)) = setting {
+                of_task(&mut hook.task);
+            }
+        };
+        match self {
+            Self::SubmitWith { options, .. } => {
+                for packed in options.values_mut() {
+                    let mut options = packed.unpack();
+                    edit(&mut options);
+                    *packed = options.into();
+                }
+            }
+            Self::AddUndo { by, .. } | Self::Step { action: StepAction::Undo { by, .. }, .. } => of_task(by),
+            Self::Step { action: StepAction::Children { part, .. }, .. } => {
+                part.tasks.iter_mut().map(|task| &mut task.definition).chain(&mut part.undo).for_each(of_task);
+            }
+            Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
+                of_task(&mut schedule.task);
+                schedule.on_failure.iter_mut().for_each(|hook| of_task(&mut hook.task));
+            }
+            Self::Job(_, JobAction::Open(job)) => job.settings.iter_mut().for_each(of_setting),
+            Self::Job(_, JobAction::Configure(settings)) => settings.iter_mut().for_each(of_setting),
+            Self::Job(_, JobAction::Add { tasks, .. }) => {
+                tasks.iter_mut().for_each(|task| of_task(&mut task.definition))
+            }
+            _ => {}
+        }
     }
 }
 

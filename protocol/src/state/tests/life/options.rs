@@ -108,6 +108,37 @@ fn an_old_cluster_gets_the_options_that_it_can_hold_or_nothing() {
 }
 
 #[test]
+fn each_operation_with_a_chosen_keep_has_a_form_for_an_old_cluster() {
+    let operations = |has_chosen_keep| {
+        let (options, fence) = (Options { has_chosen_keep, ..numbered() }, Fence(1));
+        let chosen = TaskDefinition { options: options.clone(), ..task().into() };
+        let (hook, tasks) = (Some(Box::new(Hook::from(chosen.clone()))), vec![JobTask::new(chosen.clone(), "")]);
+        let settings = vec![JobSetting::OnFailure(hook.clone())];
+        let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), task().into()));
+        schedule.on_failure = hook;
+        let part = Box::new(NewChildren { undo: Some(chosen.clone()), ..NewChildren::new(1, 1, tasks.clone()) });
+        let job = |action| Operation::Job(JobRef { name: "j".into(), id: None }, action);
+        let step = |action| Operation::Step { task: TaskId(1), name: "s".into(), action };
+        carriers(options, TaskPlan::default(), fence).into_iter().chain([
+            Operation::Schedule(ScheduleOperation::Define { name: "s".into(), schedule, next: UnixTime(1) }),
+            job(JobAction::Open(Box::new(NewJob { settings: settings.clone(), ..NewJob::new() }))),
+            job(JobAction::Configure(settings)),
+            job(JobAction::Add { first: 1, tasks }),
+            step(StepAction::Undo { fence, by: Box::new(chosen) }),
+            step(StepAction::Children { fence, part }),
+        ])
+    };
+    for (chosen, plain) in operations(true).zip(operations(false)) {
+        assert_eq!((chosen.since(), chosen.downgraded(Version::V8)), (Version::V9, Some(plain)));
+    }
+    let options = Options { has_chosen_keep: true, ..Options::new() };
+    for version in (3..=9).map(Version) {
+        assert_eq!(carried(options.clone(), version).map(|it| it.has_chosen_keep), [version == Version::V9; 3]);
+    }
+    assert_eq!(Hook::from(TaskDefinition { options, ..task().into() }).check(), Ok(()));
+}
+
+#[test]
 fn a_trace_gives_way_to_an_old_cluster() {
     let options = Options { trace: Some("00-1".into()), trace_state: Some("a=1".into()), ..Options::new() };
     let [traced, ..] = carriers(options, TaskPlan::default(), Fence(1));
