@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::diagnostic::{Code, Diagnostic};
 use crate::endpoint::{Body, Name};
 use crate::pages::PageQuery;
-use crate::types::{AttemptSettings, Encoding, Schema, TaskProgress, TaskState};
+use crate::types::{AttemptSettings, Encoding, NewTask, Schema, TaskProgress, TaskState, coded, given};
 
 endpoints! {
     group "workers";
@@ -594,7 +595,11 @@ pub struct AttemptWait {
 pub struct NewUndo {
     /// The fence of the attempt.
     pub fence: u64,
-    /// The kind of the task.
+    /// The undo task. It has no once key, no limits, and waits for no time or task. `queue` is implied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<NewTask>,
+    /// The kind of the task. With the following fields, it is a short form instead of `task`.
+    #[serde(default)]
     pub kind: String,
     /// The input of the task.
     #[serde(default)]
@@ -608,6 +613,24 @@ pub struct NewUndo {
     /// Amounts that each attempt of the task needs, as for a new task.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
+}
+
+impl NewUndo {
+    /// Returns the undo task, in whichever form the request has it.
+    pub fn into_task(self) -> Result<NewTask, Diagnostic> {
+        let Self { fence: _, task, kind, payload, payload_encoding, headers, resources } = self;
+        let invalid = |why| Diagnostic::new(Code::Invalid, why);
+        let payload = given(payload, payload_encoding.as_ref()).map_err(invalid)?;
+        match task {
+            Some(task) if kind.is_empty() && payload.is_empty() && headers.is_empty() && resources.is_empty() => {
+                Ok(task)
+            }
+            None if !kind.is_empty() => {
+                Ok(NewTask { kind, payload_base64: coded(&payload).0, headers, resources, ..NewTask::default() })
+            }
+            _ => Err(invalid("give either `task`, or `kind` with `payload`, `headers` and `resources`".to_owned())),
+        }
+    }
 }
 
 /// Output of an attempt while it runs.

@@ -7,6 +7,7 @@ use crate::client::ClientInternals as _;
 use crate::error::Error;
 use crate::handler::task::TaskHandler;
 use crate::handler::task_cx::TaskCx;
+use crate::tasks::submit::Submit;
 
 impl TaskCx {
     /// Records a task that undoes a side effect of this attempt. Call this **before** the side effect.
@@ -48,8 +49,17 @@ impl TaskCx {
         self.undo_with(TaskSpec::new(H::NAME, payload)).await
     }
 
-    /// Records a task that undoes a side effect, like [`TaskCx::undo`]. The [`TaskSpec`] sets its kind, its input in
-    /// bytes, and all options but a once key.
+    /// Does the same as [`TaskCx::undo`] for a task with options, such as `cx.client().submit::<refund>(id).retries(9)`.
+    /// It cannot have a key, a start, a deadline, dependencies or limits.
+    ///
+    /// # Errors
+    ///
+    /// See [`TaskCx::undo`].
+    pub async fn undo_by<U>(&self, task: Submit<U>) -> Result<(), Error> {
+        self.client().undo_attempt(self.task(), self.fence(), task.into_definition()?).await
+    }
+
+    /// Does the same as [`TaskCx::undo`] for a [`TaskSpec`] without a once key.
     ///
     /// # Errors
     ///

@@ -23,9 +23,7 @@ use axum::http::HeaderMap;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use protocol::state::bounds::MAX_STEP_NAME;
-use protocol::state::{
-    AttemptReport, Delivery, HistoryEvent, Query, StepQuery, Suspension, TaskDefinition, TaskSpec, TaskState, TaskView,
-};
+use protocol::state::{AttemptReport, Delivery, HistoryEvent, Query, StepQuery, Suspension, TaskState, TaskView};
 use protocol::{Attempt, Fence};
 use sdk::client::ClientInternals as _;
 use sdk::handler::allocation;
@@ -249,17 +247,11 @@ async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<Attempt
 /// submit the task.
 async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo>) -> Answer<ChangedWorker> {
     let body = body::counted(body, &shapes::UNDO)?;
-    let NewUndo { fence, kind, payload, payload_encoding, headers: task_headers, resources } =
-        read(body, r#"{"fence": 7, "kind": "refund", "payload": "payment 42"}"#)?;
+    let new: NewUndo = read(body, r#"{"fence": 7, "task": {"kind": "refund", "payload": 42}}"#)?;
     state.node.http_workers().touch(&id, admission::token())?;
-    let payload = given(payload, payload_encoding.as_ref()).map_err(invalid)?;
-    let held = state.live(&id, Fence(fence), "undo task")?;
-    let client = state.client(&headers);
-    let mut by = TaskDefinition::from(TaskSpec::new(kind, payload));
-    by.options.headers = task_headers;
-    parse::resource_names(resources.keys()).map_err(invalid)?;
-    by.options.resources = resources.into_iter().collect();
-    state.answer(client.undo_attempt(held.cx.task(), Fence(fence), by)).await?;
+    let (fence, by) = (Fence(new.fence), new.into_task()?.definition()?);
+    let held = state.live(&id, fence, "undo task")?;
+    state.answer(state.client(&headers).undo_attempt(held.cx.task(), fence, by)).await?;
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 

@@ -174,6 +174,9 @@ async fn an_undo_task_runs_after_a_failure_and_the_task_waits_for_it() {
     for _ in 0..2 {
         fixture.post(&format!("{worker}/undo"), undo.clone()).await.unwrap();
     }
+    for unclear in [json!({ "fence": fence.0 }), json!({ "fence": fence.0, "task": { "kind": "a" }, "payload": "b" })] {
+        assert_eq!(fixture.post(&format!("{worker}/undo"), unclear).await.unwrap_err().code, Code::Invalid);
+    }
     let failure = json!({ "attempt": format!("{task}#1"), "fence": fence.0, "message": "no space" });
     assert_eq!(fixture.post(&format!("{worker}/fail"), failure).await.unwrap()["state"], "pending");
     let waiting = fixture.get(&format!("/v1/tasks/{task}")).await;

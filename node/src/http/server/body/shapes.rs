@@ -59,7 +59,7 @@ pub(crate) const HELD: Shape =
 
 pub(crate) const RESULTS: Shape = Object(&[("results", List(Count::new(TASKS_MAX, "results", TooLarge), &Plain))]);
 
-pub(crate) const UNDO: Shape = Object(&[("headers", HEADERS), ("resources", RESOURCES)]);
+pub(crate) const UNDO: Shape = Object(&[("task", TASK), ("headers", HEADERS), ("resources", RESOURCES)]);
 
 pub(crate) const STEP_UNDO: Shape = Object(&[("task", TASK)]);
 
