@@ -407,7 +407,10 @@ impl Judge<'_> {
             | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
             // The tasks of others are left out of the answer.
             Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),
-            Query::TaskHistory(search) => search.names().try_for_each(|name| self.need(Observer, Scope::Name(name))),
+            Query::TaskHistory(search) => {
+let key = search.key.as_deref().map(|key| schedule_of(key).unwrap_or(key));
+search.names().map(String::as_str).chain(key).try_for_each(|name| self.need(Observer, Scope::Name(name)))
+}
             // A task of another client's kind is left out of the answer.
             Query::TaskWithKey(key) | Query::NewestWithKey(key) => self.need(Observer, Scope::Name(schedule_of(key).unwrap_or(key))),
             Query::Offering(kind) => self.need(Observer, Scope::Name(kind)),

@@ -50,6 +50,8 @@ numbered! {
         4, V8 => pub message: String,
         /// The last 1,024 bytes of its error: of stderr, of a traceback, or of a long message.
         5, V8 => pub error: String,
+        /// The once key with which its work was submitted, unless a client has drawn it at random.
+        6, V9 => pub key: Option<String>,
     }
 }
 
@@ -78,6 +80,8 @@ numbered! {
         8, V8 => pub since: Option<UnixTime>,
         /// Only tasks that ended before this date.
         9, V8 => pub until: Option<UnixTime>,
+        /// Only tasks that were submitted with this once key, and their replays.
+        10, V9 => pub key: Option<String>,
     }
 }
 
@@ -192,6 +196,7 @@ impl HistorySearch {
             && self.task.is_none_or(|id| id == task.id)
             && fits(&self.job, task.job.as_ref().map(|(name, _)| name))
             && fits(&self.schedule, task.schedule.as_ref())
+            && fits(&self.key, task.key.as_ref())
             && fits(&self.kind, Some(&task.kind))
             && task.kind.starts_with(&self.prefix)
             && (self.stages.is_empty() || self.stages.contains(&task.stage))
@@ -205,7 +210,7 @@ impl HistorySearch {
         self.since <= last && (self.until.is_none() || first < self.until)
     }
 
-    /// Returns the names in the conditions.
+    /// Returns the names in the conditions, without the once key.
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         self.job.iter().chain(&self.schedule).chain(&self.kind).chain([&self.prefix])
     }

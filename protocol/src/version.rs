@@ -171,6 +171,7 @@ impl Query {
     #[must_use]
     pub fn since(&self) -> Version {
         match self {
+            Self::TaskHistory(search) => search.fields_since().max(Version::V8),
             Self::NewestWithKey(_) => Version::V9,
             Self::Held(_)
             | Self::Capacities
@@ -183,7 +184,6 @@ impl Query {
             | Self::VoterNodes
             | Self::Offering(_)
             | Self::ScheduleRuns { .. }
-            | Self::TaskHistory(_)
             | Self::TaskWithKey(_)
             | Self::Stalls { .. }
             | Self::Details(..)

@@ -73,7 +73,11 @@ impl<'a> Reading<'a> {
     }
 
     /// Continues a list of keys behind a page of which nothing is visible, because a client continues behind its last key.
-    fn take_answer(&mut self, answer: Answer) -> Option<Answer> {
+    fn take_answer(&mut self, mut answer: Answer) -> Option<Answer> {
+        if let (Answer::Found { next, .. }, Query::NewestWithKey(_)) = (&mut answer, &self.query) {
+            // A task without a record has no kind that tells its team.
+            next.take_if(|_| !self.access.prefix.is_empty());
+        }
         if let (Answer::Keys(page), Query::List(list)) = (&answer, &mut self.query)
             && let Some((last, _)) = page.entries.last().filter(|_| page.more)
             && !page.entries.iter().any(|(key, _)| self.access.covers_key(key))

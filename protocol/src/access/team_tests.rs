@@ -101,6 +101,11 @@ fn a_once_key_finds_only_a_task_of_the_team() {
     };
     assert_eq!(["a/order", "schedule/a/nightly/7", "a/foreign", "a/ord"].map(find), [Some(1), Some(2), None, None]);
     assert!(Reading::begin(&team("schedule/"), Query::TaskWithKey("schedule/a/nightly/7".into())).is_err());
+
+    let own = team("a/");
+    let (mut reading, _) = Reading::begin(&own, Query::NewestWithKey("a/foreign".into())).unwrap();
+    let expired = Answer::Found { tasks: Vec::new(), tenants: [].into(), next: Some(TaskId(4)) };
+    assert!(matches!(reading.take(expired), Some(Answer::Found { next: None, .. })));
 }
 
 #[test]
@@ -230,6 +235,7 @@ fn the_task_history_shows_own_kinds_and_no_inputs_to_observers() {
     let task = |kind: &str| PastTask {
         schedule: Some("b/nightly".into()),
         job: Some(("b/frames".into(), 1)),
+        key: Some("b/order".into()),
         ..PastTask::new(
             1,
             TaskId(1),

@@ -145,6 +145,7 @@ impl Access {
         }
         self.hide(&mut task.spec.kind);
         self.hide_once_key(&mut task.spec.once_key);
+        task.options.origin.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
         task.options.resumes.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
         self.hide_in_limits(&mut task.plan.limits);
         // A child has the tenant of its parent, or one that names the kind of an ancestor.
@@ -189,6 +190,7 @@ impl Access {
     }
 
     fn hide_in_past_task(&self, task: &mut PastTask) {
+        self.hide_once_key(&mut task.key);
         task.job.iter_mut().map(|(name, _)| name).chain(&mut task.schedule).for_each(|name| self.hide(name));
     }
 

@@ -560,7 +560,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::TaskHistory(search) => {
             search.check_known()?;
             check_size(search.stages.len(), STAGES)?;
-            search.names().try_for_each(|name| check_size(name.len(), MAX_KEY))
+            search.names().chain(&search.key).try_for_each(|name| check_size(name.len(), MAX_KEY))
         }
         Query::TaskWithKey(key) | Query::NewestWithKey(key) => check_size(key.len(), MAX_KEY),
         Query::Held(query) => query.check(),

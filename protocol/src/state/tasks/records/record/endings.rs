@@ -11,9 +11,11 @@ use bytes::Bytes;
 
 use super::Record;
 use crate::state::tasks::Tasks;
+use crate::state::tasks::definition::once_keys::is_drawn_key;
 use crate::state::{Assigned, State, TaskState};
 use crate::task_history::{Ending, Mark, PastTask};
 use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
 
 /// The ends since [`State::collect_endings`]. `None` while none are collected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,7 +80,10 @@ impl Tasks {
         };
         let (serial, options) = (self.last_serial() + 1, record.options());
         let (kind, input) = (record.spec.kind.clone(), record.spec.payload.clone());
+        let is_chosen = |key: &&str| options.attached_to.is_none() && !is_drawn_key(key, &kind);
+        let key = record.key_of_work().filter(is_chosen).filter(|_| self.version >= Version::V9).map(str::to_owned);
         let task = PastTask {
+            key,
             job: options.job.map(|job| (job.name, job.number)),
             schedule: options.schedule,
             message,
