@@ -1,4 +1,4 @@
-//! The task history: `/v1/tasks:history`.
+//! The task history: `/v1/tasks:history`, and the search for a once key, which includes it.
 
 use protocol::{TaskId, task_history};
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,19 @@ endpoints! {
 
     /// List ended tasks from the history, the last end first.
     LIST: Endpoint<(), TaskHistoryQuery, TaskHistory> = GET "/v1/tasks:history", "listTaskHistory";
+
+    /// Find the newest task that was submitted with a once key, or its last replay, also in the history.
+    FIND: Endpoint<(), WorkQuery, FoundWork> = GET "/v1/tasks:find", "findWork";
+}
+
+query! {
+    /// The query of [`FIND`].
+    WorkQuery {
+        /// The once key. It is required.
+        key: Option<String>,
+        /// The `next` of the previous answer.
+        before: Option<u64>,
+    }
 }
 
 query! {
@@ -21,6 +34,8 @@ query! {
     TaskHistoryQuery {
         /// Only this task.
         task: Option<TaskId>,
+        /// Only tasks that were submitted with this once key, and their replays.
+        key: Option<String>,
         /// Only tasks of this job.
         job: Option<String>,
         /// Only runs of this schedule.
@@ -52,6 +67,22 @@ impl Paged for TaskHistoryQuery {
 }
 
 rows!(TaskHistory<PastTask> in tasks, next |page, _| page.next.as_deref());
+
+/// The result of the search for a once key.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FoundWork {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The id of the task, or null if none was found. Its record may have expired.
+    pub id: Option<String>,
+    /// Its state, if its record or the history has it.
+    pub state: Option<TaskState>,
+    /// The value of `before` for another request, if the search is unfinished.
+    pub next: Option<u64>,
+}
 
 /// One page of the task history. It may be short or empty, and still have a successor.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -85,6 +116,9 @@ pub struct PastTask {
     pub state: TaskState,
     /// The number of its attempts.
     pub attempts: u32,
+    /// The once key with which its work was submitted, unless a client has drawn it at random.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// The name of its job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
@@ -189,6 +223,7 @@ impl From<task_history::PastTask> for PastTask {
             kind: task.kind,
             state: task.stage.into(),
             attempts: task.attempts,
+            key: task.key,
             job,
             number,
             schedule: task.schedule,

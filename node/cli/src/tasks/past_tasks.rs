@@ -19,6 +19,9 @@ use crate::tasks::states;
 /// Conditions for ended tasks.
 #[derive(Debug, clap::Args)]
 pub struct Search {
+    /// Only tasks that were submitted with this once key, and their replays
+    #[arg(long, value_parser = parse::name)]
+    key: Option<String>,
     /// Only tasks of this job
     #[arg(long, value_name = "NAME")]
     job: Option<String>,
@@ -153,10 +156,10 @@ async fn read(
 
 impl Search {
     fn into_query(self) -> TaskHistoryQuery {
-        let Self { job, schedule, kind, state, since, until, before, .. } = self;
+        let Self { key, job, schedule, kind, state, since, until, before, .. } = self;
         let state = (!state.is_empty()).then(|| Vec::from_iter(state.iter().map(states::word)).join(","));
         let (since, until) = (since.and_then(parse::date_text), until.and_then(parse::date_text));
-        TaskHistoryQuery { job, schedule, kind, state, since, until, before, ..TaskHistoryQuery::default() }
+        TaskHistoryQuery { key, job, schedule, kind, state, since, until, before, ..TaskHistoryQuery::default() }
     }
 }
 
@@ -183,6 +186,7 @@ fn describe(task: &PastTask, output: &Output) {
         task.ended_at.as_ref().map(|date| format!("{date}  {}{after}", task.state)),
         task.message.clone(),
         origin(task).map(|origin| format!("it is from the {origin}")),
+        task.key.as_ref().map(|key| format!("its work has the once key {key}")),
         Some("its record has expired; the history has no result".to_owned()),
     ];
     lines.iter().flatten().for_each(|line| output.line(format!("  {line}")));
@@ -198,7 +202,7 @@ fn row(task: &PastTask, output: &Output) -> [String; COLUMNS.len()] {
     [
         task.id.clone(),
         task.kind.clone(),
-        or_dash(origin(task)),
+        or_dash(origin(task).or_else(|| task.key.as_ref().map(|key| format!("key {key}")))),
         states::painted(&task.state, output),
         or_dash(task.ended_at.as_deref().map(local)),
         or_dash(task.duration_ms.map(times::rounded)),

@@ -20,3 +20,4 @@ pub mod schedules;
 pub mod search;
 pub(crate) mod submission;
 pub mod submit;
+pub mod work;

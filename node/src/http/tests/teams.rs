@@ -59,6 +59,8 @@ const REQUESTS: &[(May, &str)] = &[
     (READ, "GET /v1/tasks:history?kind=$pjob"),
     (READ, "GET /v1/tasks:history?job=$pframes"),
     (READ, "GET /v1/tasks:history?schedule=$pnightly"),
+    (READ, "GET /v1/tasks:history?key=$porder"),
+    (READ, "GET /v1/tasks:find?key=$porder"),
     (READ, "GET /v1/tasks?held"),
     (OPERATE, r#"POST /v1/held-tasks:release {"tasks": ["$running"]}"#),
     (OPERATE, r#"POST /v1/held-tasks:drop {"all": true}"#),

@@ -1,14 +1,17 @@
-//! `GET /v1/tasks:history`: ended tasks, from the files of a node with the log.
+//! `GET /v1/tasks:history` and `:find`: the routes that read ended tasks from the files of a node with the log.
+
+use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::tasks::history::{self, TaskHistory, TaskHistoryQuery};
+use api::tasks::history::{self, FoundWork, TaskHistory, TaskHistoryQuery, WorkQuery};
 use api::types::TaskState;
 use axum::http::HeaderMap;
 use protocol::state::TaskStage;
 use protocol::task_history::HistorySearch;
-use sdk::client::ClientInternals as _;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::tasks::history::find;
+use sdk::tasks::work;
 
 use super::task::{LIST_MAX, SEARCH_MAX};
 use crate::http::HttpState;
@@ -16,22 +19,36 @@ use crate::http::server::routes::{Answer, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(history::LIST, list);
+    routes.add(history::FIND, find_work);
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: TaskHistoryQuery) -> Answer<TaskHistory> {
     let search = search_of(query).map_err(|why| Diagnostic::new(Code::Usage, why))?;
     let client = state.client(&headers);
-    // The answer must be there before the client gives up.
-    let timeout = SEARCH_MAX.min(client.call_timeout() / 4);
-    let page = state.answer(find(&client, search, timeout)).await?;
+    let page = state.answer(find(&client, search, search_time(&client))).await?;
     Ok(TaskHistory::new(state.node.name_of(page.node), page))
+}
+
+async fn find_work(state: HttpState, headers: HeaderMap, (): (), query: WorkQuery) -> Answer<FoundWork> {
+    let key = query.key.ok_or_else(|| Diagnostic::new(Code::Usage, "the parameter `key` is missing"))?;
+    let client = state.client(&headers);
+    let newest = state.answer(work::find(&client, &key, query.before, search_time(&client))).await?;
+    let mut found = FoundWork::default();
+    found.id = newest.task.map(|task| task.to_string());
+    (found.state, found.next) = (newest.stage.map(TaskState::from), newest.next);
+    Ok(found)
+}
+
+/// Returns the time limit of a search. The answer must be there before the client gives up.
+fn search_time(client: &Client) -> Duration {
+    SEARCH_MAX.min(client.call_timeout() / 4)
 }
 
 /// Converts the parameters. An empty one is no condition.
 fn search_of(query: TaskHistoryQuery) -> Result<HistorySearch, String> {
     let given = |text: Option<String>| text.filter(|text| !text.is_empty());
     let mut search = HistorySearch::new(query.limit.unwrap_or(100).clamp(1, LIST_MAX));
-    (search.task, search.before) = (query.task, query.before);
+    (search.task, search.key, search.before) = (query.task, given(query.key), query.before);
     (search.job, search.schedule, search.kind) = (given(query.job), given(query.schedule), given(query.kind));
     search.since = given(query.since).as_deref().map(parse::past).transpose()?;
     search.until = given(query.until).as_deref().map(parse::past).transpose()?;

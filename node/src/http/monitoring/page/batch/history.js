@@ -8,6 +8,7 @@ import { badge, date, moment, span } from "./words.js";
  * @typedef {{
  *   id: string, kind: string, state: string, attempts: number, job?: string, schedule?: string, ended_at?: string,
  *   duration_ms?: number, worker?: string, exit_code?: number, input?: string, message?: string, error?: string,
+ *   key?: string,
  * }} Ended
  * @typedef {{text: string, from?: string, until?: string}} Gap
  * @typedef {{tasks: Ended[], gaps: Gap[], next: string | null}} History
@@ -57,7 +58,7 @@ export async function expiredTask(id, absence) {
     ["State", badge(task.state)], ["Kind", task.kind], ["Ended", task.ended_at && date(task.ended_at)],
     ["Duration", span(task.duration_ms)], ["Exit code", task.exit_code?.toString()], ["Attempts", task.attempts],
     ["Worker", task.worker], ["Job", task.job && namedLink("jobs", task.job)],
-    ["Schedule", task.schedule && namedLink("schedules", task.schedule)],
+    ["Schedule", task.schedule && namedLink("schedules", task.schedule)], ["Once key", task.key],
     ["Input", task.input && h("code", {}, task.input)],
   ]), failure(task));
 }
