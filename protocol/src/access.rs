@@ -291,8 +291,10 @@ impl Judge<'_> {
                 self.need(Submitter, Scope::Name(&operation.set.name))?;
                 self.session(operation.session)
             }
-            // The state checks that the tasks have no other kinds.
-            Operation::Replay(replay) => self.kinds(replay.kinds.iter()),
+            // The state checks that the tasks have no other kinds, and no names outside the prefix.
+            Operation::Replay(replay) => {
+                self.kinds(replay.kinds.iter()).and(self.need(Submitter, Scope::Name(&replay.prefix)))
+            }
             Operation::Job(job, action) => self.job(job, action),
             Operation::Actors(operation) => self.actors(operation),
             Operation::Counter(CounterOperation::Add(Add { counter, .. }) | CounterOperation::Remove(counter)) => {

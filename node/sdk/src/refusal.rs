@@ -68,6 +68,12 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, method, .. }: &Refu
                 TaskId(*number)
             )
         }
+        RefusalCode::NOT_DEAD => {
+            format!("{} cannot be replayed: it is not dead, or its record has expired", TaskId(*number))
+        }
+        RefusalCode::REPLAYED_FOREIGN => {
+            format!("{} names a limit, a schedule or a job outside the prefix of the token", TaskId(*number))
+        }
         RefusalCode::REPLAYED_CHILD => {
             format!(
                 "a child of {} cannot be replayed, because its parent gets its outcome; replay the parent",

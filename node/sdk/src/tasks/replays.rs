@@ -50,7 +50,7 @@ fn request(client: &Client, tasks: &[TaskDetails], wanted: &Wanted, span: &Submi
     let mut request = Replay::new(ids, kinds, wanted.choice);
     (request.changes, request.from_step) = (wanted.changes.clone(), wanted.from_step.clone());
     (request.trace, request.trace_state) = span.exported().as_ref().map(submission::trace).unwrap_or_default();
-    request.parent = client.slot.holder();
+    (request.parent, request.prefix) = (client.slot.holder(), client.backend().name_prefix().to_owned());
     request
 }
 

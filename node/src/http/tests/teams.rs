@@ -405,6 +405,22 @@ async fn a_replay_of_all_leaves_out_a_task_that_needs_one_of_another_team() {
 }
 
 #[tokio::test]
+async fn a_replay_neither_takes_a_limit_of_another_team_nor_follows_its_task() {
+    let teams = TwoTeams::new().await;
+    let client = unlimited(&teams.fixture);
+    let need = client.submit_raw("alpha.job", "").await.unwrap().id();
+    let foreign = client.submit_raw("bravo.job", "").await.unwrap().id();
+    let limited = client.submit_raw("alpha.job", "").after([need]).one_per("bravo.db").await.unwrap().id();
+    let follower = client.submit_raw("alpha.job", "").after([need, foreign]).await.unwrap().id();
+    client.write(Operation::Cancel { task: need, reason: String::new() }).await.unwrap();
+    teams.fixture.toy.pass(Duration::ZERO);
+    let replay = |task: TaskId| format!(r#"POST /v1/tasks:replay {{"tasks": ["{task}"]}}"#);
+    assert_eq!(status(&teams.send(Submitter, &replay(limited)).await), 403);
+    teams.ask(&replay(follower)).await;
+    assert_eq!(teams.ask(&format!("GET /v1/tasks/{}", follower.next())).await["after"], Value::Null);
+}
+
+#[tokio::test]
 async fn a_result_with_an_effect_on_another_team_fails_its_task_for_good() {
     for effect in
         [json!({ "put": "bravo.key", "value": "0" }), json!({ "delete": "bravo.key" }), json!({ "add": "bravo.count" })]

@@ -129,6 +129,8 @@ impl RefusalCode {
     pub const NOT_DEAD: Self = Self(188);
     /// The once key of a message belongs to this other [`Refusal::method`].
     pub const KEY_OF_OTHER_METHOD: Self = Self(200);
+    /// The task with this [`Refusal::number`] has a name outside the prefix of the client that replays it.
+    pub const REPLAYED_FOREIGN: Self = Self(210);
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -40,6 +40,8 @@ numbered! {
         5, V9 => pub trace: Option<String>,
         /// Its header `tracestate`.
         6, V9 => pub trace_state: Option<String>,
+        /// The beginning of all names that the client may use. A needed task of another kind counts as expired.
+        7, V9 => pub prefix: String,
     }
 }
 
@@ -117,10 +119,18 @@ impl Tasks {
     fn check_replay(&self, dead: TaskId, request: &Replay) -> Result<(), Refused> {
         let is_allowed = self.kind_of(dead).is_some_and(|kind| request.kinds.contains(&kind));
         require(is_allowed && self.is_replayable(dead), RefusalCode::NOT_DEAD, dead.0)?;
+        require(self.stays_within(dead, &request.prefix), RefusalCode::REPLAYED_FOREIGN, dead.0)?;
         if request.choice == ReplayChoice::Named {
             self.check_independent(dead)?;
         }
         request.from_step.as_ref().map_or(Ok(()), |name| self.check_first_step(dead, name))
+    }
+
+    /// Returns true if the limits of a task have this prefix, and so has the schedule or the job whose hook it is.
+    fn stays_within(&self, task: TaskId, prefix: &str) -> bool {
+        let (limits, notice) = (self.permits.named_by(task), self.records[&task].record().options().hook_for);
+        let mut names = limits.names.iter().chain(&limits.one_per).chain(notice.iter().flat_map(|it| it.names()));
+        names.all(|name| name.starts_with(prefix))
     }
 
     /// Returns the replay of a task, or the reason why it gets no new one.
@@ -151,7 +161,9 @@ impl Tasks {
         };
         let mut after = BTreeSet::new();
         for &need in &unmet.after {
-            match self.last_of_lineage(need) {
+            let is_visible = self.kind_of(need).is_some_and(|kind| kind.starts_with(&request.prefix));
+            let end = if is_visible { self.last_of_lineage(need) } else { (need, None) };
+            match end {
                 (_, Some(TaskStage::Done)) => {}
                 // A replay that has failed is still awaited, so that the outcome does not depend on how fast it failed.
                 (last, Some(stage)) if !stage.is_final() || (last != need && stage.is_dead()) => _ = after.insert(last),
