@@ -409,7 +409,7 @@ impl Client {
         if self.put_off.len() < PUT_OFF_MAX {
             self.give_up_place(number);
             self.put_off.insert(number);
-        } else if operation.submission().is_some()
+        } else if (operation.submission().is_some() || matches!(operation, Operation::Replay(_)))
             && let Some(Call { purpose: Purpose::Write { call, .. }, .. }) = self.take(number)
         {
             effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });

@@ -70,6 +70,15 @@ fn a_replay_gets_other_amounts_and_keeps_the_rest() {
 }
 
 #[test]
+fn a_replay_runs_without_a_label_that_no_node_has() {
+    let cluster = node(&[]);
+    let dead = submit(&cluster, &["--needs=disk=ssd", "--deadline=1ms"], "true");
+    assert_eq!(cluster.ended(&dead).state, TaskState::Failed);
+    let replay = run(&cluster, &["task", "replay", &dead, "--without-label=disk", "-o", "name"]);
+    assert_eq!(cluster.ended(&replay).state, TaskState::Done);
+}
+
+#[test]
 fn the_runs_of_a_schedule_have_its_resources() {
     let cluster = node(&["--cpus=4", "--gpu-ids=7"]);
     let runs = cluster.ledger("runs");

@@ -73,7 +73,7 @@ async fn a_cancelled_replay_can_be_replayed_with_its_input() {
 }
 
 #[tokio::test]
-async fn a_purged_replay_stays_if_it_is_replayed() {
+async fn a_task_stays_replayed_when_a_replay_in_between_expires() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
     fixture.toy.upgrade();
@@ -82,7 +82,7 @@ async fn a_purged_replay_stays_if_it_is_replayed() {
     fixture.post("/v1/tasks:purge", json!({ "all": true })).await.unwrap();
     assert_eq!(replay("t2").await.unwrap()["tasks"], json!([{ "id": "t2", "replay": "t3", "fresh": true }]));
     fixture.toy.pass(protocol::state::bounds::MIN_KEEP);
-    assert_eq!(replay("t1").await.unwrap()["tasks"], json!([{ "id": "t1", "replay": "t2", "fresh": false }]));
+    assert_eq!(replay("t1").await.unwrap()["tasks"], json!([{ "id": "t1", "replay": "t3", "fresh": false }]));
 }
 
 #[tokio::test]
@@ -101,6 +101,45 @@ async fn a_task_is_replayed_after_the_newer_replay_that_it_needs() {
     assert_eq!(both["tasks"][0], json!({ "id": "t2", "replay": "t5", "fresh": true }));
     let reasons = fixture.get("/v1/tasks/t5/explain").await["reasons"].clone();
     assert!(reasons[0]["code"] == "after" && reasons[0]["text"].as_str().unwrap().contains("t4"), "{reasons}");
+}
+
+#[tokio::test]
+async fn a_task_is_replayed_after_the_resubmission_that_it_needs() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("render");
+    fixture.toy.upgrade();
+    let need = json!({ "kind": "render", "once_key": "night" });
+    let failure = || Outcome::Failed { message: "no space".into(), output: "".into(), retry: false };
+    fixture.post("/v1/tasks", need.clone()).await.unwrap();
+    fixture.post("/v1/tasks", json!({ "kind": "render", "after": ["t1"] })).await.unwrap();
+    fixture.toy.finish(worker, TaskId(1), failure());
+    fixture.toy.pass(Duration::ZERO);
+    fixture.toy.pass(Duration::from_secs(7_200));
+    let worker = fixture.toy.add_worker("render");
+    fixture.post("/v1/tasks", need).await.unwrap();
+    fixture.toy.finish(worker, TaskId(3), failure());
+    fixture.post("/v1/tasks:replay", json!({ "all": true })).await.unwrap();
+    assert_eq!(fixture.get("/v1/tasks/t5").await["after"], json!(["t4"]));
+}
+
+#[tokio::test]
+async fn a_replay_changes_options_in_an_old_and_a_new_cluster() {
+    for newest in [Version::V8, Version::NEWEST] {
+        let fixture = fixture();
+        let worker = fixture.toy.add_worker("render");
+        for version in (2..=newest.0).map(Version) {
+            fixture.toy.apply(&Command::Raise { version });
+        }
+        let dead = failed(&fixture, worker, "render").await;
+        let changes = json!({ "retries": 7, "timeout_ms": 9_000, "keep_ms": 3_600_000, "needs": { "a": "1" } });
+        let wanted = json!({ "tasks": [dead], "changes": changes });
+        assert_eq!(fixture.post("/v1/tasks:drop", wanted.clone()).await.unwrap_err().code, Code::Usage);
+        fixture.post("/v1/tasks:replay", wanted).await.unwrap();
+        let shown = fixture.get("/v1/tasks/t2").await;
+        for (name, value) in changes.as_object().unwrap() {
+            assert_eq!(&shown["options"][name], value, "{name}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -83,6 +83,38 @@ async fn a_retry_replaces_the_amounts_that_it_names() {
 }
 
 #[tokio::test]
+async fn a_retry_that_names_its_task_runs_once() {
+    let rig = Rig::new();
+    rig.upload(&["x"]).await;
+    for (task, retried) in [(1, 1), (2, 0)] {
+        rig.finish(task, Err("no"));
+        assert_eq!(rig.post("/retry", json!({ "numbers": [1], "tasks": ["t1"] })).await.unwrap()["retried"], retried);
+    }
+    check_refusal(rig.post("/retry", json!({ "tasks": ["t2"] })).await, Code::Usage, "`numbers`");
+}
+
+#[tokio::test]
+async fn a_retry_changes_more_than_amounts_only_from_version_9() {
+    let fixture = fixture();
+    let rig = Rig { worker: fixture.toy.add_worker("tenure.echo"), fixture };
+    for version in (2..=8).map(Version) {
+        rig.fixture.toy.apply(&Command::Raise { version });
+    }
+    rig.upload(&["x"]).await;
+    rig.finish(1, Err("no"));
+    let changed = json!({ "changes": { "timeout_ms": 9_000 } });
+    check_refusal(rig.post("/retry", changed.clone()).await, Code::Invalid, "cluster version 9");
+    rig.post("/retry", json!({ "numbers": [1], "tasks": ["t1"], "resources": { "cpus": 2 } })).await.unwrap();
+
+    rig.fixture.toy.apply(&Command::Raise { version: Version::V9 });
+    rig.cancel(2).await;
+    rig.post("/retry", changed).await.unwrap();
+    rig.upload(&["x"]).await;
+    let options = rig.fixture.get("/v1/tasks/t3").await["options"].clone();
+    check_fields(options, json!({ "timeout_ms": 9_000, "resources": { "cpus": 2 } }));
+}
+
+#[tokio::test]
 async fn a_replay_replaces_the_amounts_that_it_names_unless_it_exists() {
     let rig = Rig::new();
     rig.upload(&["x"]).await;

@@ -109,7 +109,9 @@ impl Tasks {
             definition.options = Options { origin: None, is_lingering: false, key_round: 0, ..definition.options };
         } else {
             definition.clear_input();
-            if definition.options.replay_of.is_some() && self.version >= Version::V9 {
+            let is_repetition =
+                definition.options.replay_of.is_some() || self.lineages.back_from(task).nth(1).is_some();
+            if is_repetition && self.version >= Version::V9 {
                 definition.options.origin = Some(Box::new(self.origin_of(task)));
             }
         }
