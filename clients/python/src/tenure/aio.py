@@ -10,9 +10,11 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from ._calls.changes import Changes
 from ._calls.options import SubmitOptions
 from ._calls.signatures import takes
 from ._fork import PerProcess
+from ._forms.resources import Resources
 from ._http.polling import Steps, ready_in
 from .actors import Actor, ActorView
 from .attempts import Wait
@@ -132,6 +134,17 @@ class AsyncClient:
     async def cancel(self, task: Task | str, reason: str = "") -> None:
         """Cancel a task. A task that has ended keeps its result, and this raises an error."""
         await self._call(self._task(task).cancel, reason)
+
+    async def replay(
+        self,
+        task: Task | str,
+        *,
+        from_step: str | None = None,
+        resources: Resources | None = None,
+        **changes: Unpack[Changes],
+    ) -> Task:
+        """Run a dead task again, as :meth:`tenure.Task.replay` does."""
+        return await self._call(self._task(task).replay, from_step=from_step, resources=resources, **changes)
 
     async def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:
         """Search the ended tasks, as :meth:`tenure.Client.history` does."""

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import warnings
 from collections.abc import Generator, Iterator, Mapping
 from concurrent.futures import Future
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Generic
 
+from ._calls.changes import Changes, changed_fields
 from ._calls.describe import call_of as call_of
 from ._calls.options import RunOptions as RunOptions
 from ._calls.options import SubmitOptions as SubmitOptions
@@ -16,6 +18,7 @@ from ._calls.released import planned as planned
 from ._calls.released import running as running
 from ._ends import Ends
 from ._forms.fields import result_of, state_of
+from ._forms.resources import Resources
 from ._forms.text import printable
 from ._forms.values import dumps, with_sorted_sets
 from ._http import escape
@@ -28,7 +31,7 @@ from .steps.views import Step, step_of
 if TYPE_CHECKING:
     from datetime import datetime, timedelta
 
-    from typing_extensions import TypeVar
+    from typing_extensions import TypeVar, Unpack
 
     #: A date, or a time from now.
     When = datetime | timedelta
@@ -70,6 +73,22 @@ class Task(Generic[R_co]):
     def cancel(self, reason: str = "") -> None:
         """Cancel the task. A task that has ended keeps its result, and this raises an error."""
         self._http.send("POST", f"/v1/tasks/{escape(self.id)}/cancel", {"reason": reason}, repeatable=True)
+
+    def replay(
+        self, *, from_step: str | None = None, resources: Resources | None = None, **changes: Unpack[Changes]
+    ) -> Task[R_co]:
+        """Run a task again that has failed for good or was lost, and return the new task. A later call returns it, too.
+
+        Options such as ``timeout`` replace those of the task. ``resources``, ``needs`` and ``headers`` change by name:
+        zero removes an amount, and ``None`` a text. ``from_step`` and all later steps run again, whatever they stored.
+        """
+        fields = changed_fields(changes, resources) | ({} if from_step is None else {"from_step": from_step})
+        answer = self._http.send("POST", "/v1/tasks:replay", {"tasks": [self.id], **fields}, repeatable=True)
+        [found] = answer.json()["tasks"]
+        if fields and not found["fresh"]:
+            message = f"{self.id} was replayed before as {found['replay']}, so the changes were not applied"
+            warnings.warn(message, RuntimeWarning, stacklevel=2)
+        return Task(self._ends, found["replay"], self._conflict)
 
     def signal(self, name: str, value: Any) -> None:
         """Send the value that :meth:`tenure.Attempt.signal` returns, also before the task waits for it.

@@ -122,6 +122,24 @@ class Jobs(RealCluster):
         assert (job.retry(), job.wait(60).state) == (1, "done")
         assert (job.retry(), job.retry([1]), job.wait(60).done) == (0, 1, 2)
 
+    def test_a_retry_changes_options(self) -> None:
+        self.worker("--processes", "1")
+        job = self.client.job("changed")
+        job.add("same", [7], needs={"disk": "ssd"}, close=True)
+        job.cancel()
+        job.wait(60)
+        assert job.retry(needs={"disk": None}, timeout=30) == 1
+        assert list(job.results(60)) == [7]
+
+    def test_a_replay_changes_options_once(self) -> None:
+        self.worker("--processes", "1")
+        dead = self.client.submit("same", 7, needs={"disk": "ssd"}, deadline=timedelta(milliseconds=1))
+        self.assertRaises(tenure.TaskFailed, dead.result, 60)
+        replay = dead.replay(needs={"disk": None}, headers={"a": "1", "b": None})
+        assert replay.result(60) == 7
+        with self.assertWarnsRegex(RuntimeWarning, "not applied"):
+            assert dead.replay(priority=1).id == replay.id
+
     def test_a_job_works_in_async_code(self) -> None:
         async def main() -> None:
             async with tenure.AsyncClient(self.client) as client:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from .._calls.changes import Changes
 from .._forms.resources import Resources
 from ..attempts import Wait
 from ..tasks import Call
@@ -70,10 +71,15 @@ class AsyncJob:
         return self._ready(self._job.tasks(failed=failed))
 
     async def retry(
-        self, numbers: Iterable[int] | None = None, *, lost: bool = False, resources: Resources | None = None
+        self,
+        numbers: Iterable[int] | None = None,
+        *,
+        lost: bool = False,
+        resources: Resources | None = None,
+        **changes: Unpack[Changes],
     ) -> int:
         """Run the failed and cancelled tasks again, or those with these numbers. Returns how many they are."""
-        return await self._call(self._job.retry, numbers, lost=lost, resources=resources)
+        return await self._call(self._job.retry, numbers, lost=lost, resources=resources, **changes)
 
     async def cancel(self) -> JobStatus:
         """Cancel the tasks that have not ended."""

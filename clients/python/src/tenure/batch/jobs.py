@@ -8,9 +8,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from .._calls.changes import Changes, changed_fields
 from .._calls.options import given
 from .._forms.fields import check_options, record, state_of
-from .._forms.resources import Resources, amounts_of
+from .._forms.resources import Resources
 from .._http import Transport, escape, with_query
 from .._http.polling import PATIENCE, Steps, end_of, poll, ready
 from ..attempts import Wait
@@ -149,16 +150,20 @@ class Job:
             first = page.get("next")
 
     def retry(
-        self, numbers: Iterable[int] | None = None, *, lost: bool = False, resources: Resources | None = None
+        self,
+        numbers: Iterable[int] | None = None,
+        *,
+        lost: bool = False,
+        resources: Resources | None = None,
+        **changes: Unpack[Changes],
     ) -> int:
         """Run the failed and cancelled tasks again, and return how many they are.
 
         ``numbers`` chooses at most 1000 ended tasks instead, also with a result. ``lost`` includes tasks that may have
-        run, and were submitted to run at most once. ``resources`` replaces their amounts by name, and zero removes one.
+        run, and were submitted to run at most once. The other options are those of :meth:`tenure.Task.replay`.
         """
         body: dict[str, Any] = {"lost": lost, **({} if numbers is None else {"numbers": list(numbers)})}
-        if resources:
-            body["resources"] = amounts_of(resources)
+        body |= changed_fields(changes, resources)
         retried, after = 0, 0
         while True:
             # A second request would also run the tasks that have failed since the first, so this is not repeated.

@@ -1,0 +1,36 @@
+"""The options that a replay or the retry of a job changes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import timedelta
+from typing import Any, Literal, TypedDict
+
+from .._forms.fields import check_options
+from .._forms.resources import Resources, amounts_of
+from .options import fields_of
+
+
+class Changes(TypedDict, total=False):
+    """New options for tasks that run again. In ``needs`` and ``headers``, ``None`` removes a name."""
+
+    retries: int | None
+    backoff: float | timedelta | None
+    backoff_max: float | timedelta | None
+    jitter: Literal["quarter", "full", "none"] | None
+    timeout: float | timedelta | None
+    keep: float | timedelta | None
+    priority: int | None
+    needs: Mapping[str, str | None] | None
+    headers: Mapping[str, str | None] | None
+    tenant: str | None
+
+
+def changed_fields(changes: Changes, resources: Resources | None) -> dict[str, Any]:
+    """Return the fields of a request. Empty ones are left out, so that older nodes accept it."""
+    check_options(changes, Changes)
+    options = fields_of({**changes, "headers": None})
+    if headers := changes.get("headers"):
+        options["headers"] = dict(headers)
+    fields = {"changes": options, "resources": amounts_of(resources or {})}
+    return {name: value for name, value in fields.items() if value}
