@@ -14,9 +14,9 @@ use cli::coordination::{fence, guardian, rights, sentinel, session, shards};
 use cli::keys::{kv, zookeeper};
 use cli::shell::credentials;
 use cli::shell::output::{self, Format};
+use cli::tasks::task_name::TaskName;
 use cli::tasks::{kind, limit, map, schedule, steps, submit, task_verb, worker};
 use lab::{bench, demo, dev};
-use protocol::TaskId;
 
 use crate::data::backup;
 
@@ -127,9 +127,8 @@ pub(crate) enum Verb {
     Step(steps::script::Args),
     /// Say why a task waits, and why it ran more than once
     Explain {
-        /// The task
-        #[arg(value_parser = parse::task)]
-        task: TaskId,
+        /// The id of the task, or its once key
+        task: TaskName,
     },
     /// List the kinds of task; pause and drain them
     #[command(subcommand)]

@@ -5,8 +5,11 @@ use std::time::Duration;
 use api::client::{Cluster, Request};
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
+use api::tasks::history::FoundWork;
 use api::tasks::{task, workers};
-use api::types::{CompleteAttempt, EndedTasks, RecordedAttempt, Task, TaskEvent, TaskEventKind, TaskQuery, TaskState};
+use api::types::{
+    CompleteAttempt, EndedTasks, RecordedAttempt, Task, TaskEvent, TaskEventKind, TaskQuery, TaskState, TasksQuery,
+};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::state::compat::attached_to;
 use protocol::version::Version;
@@ -52,6 +55,14 @@ pub(crate) async fn ended_one_by_one(cluster: &Cluster, tasks: &[String]) -> Res
         ended.tasks.extend(Some(task?).filter(|task| task.is_final));
     }
     Ok(ended)
+}
+
+/// Returns the task that holds a once key, from a node before release 0.9.0, which has no route to find work.
+pub(crate) async fn holder_of_key(cluster: &Cluster, key: &str) -> Result<FoundWork, Diagnostic> {
+    let query = TasksQuery { once_key: Some(key.to_owned()), ..TasksQuery::default() };
+    let (holder, mut found) = (cluster.call(task::LIST, (), &query).await?.tasks.pop(), FoundWork::default());
+    (found.id, found.state) = holder.map(|task| (task.id, task.state)).unzip();
+    Ok(found)
 }
 
 /// Sends a result. A node before release 0.8.0 refuses a warning, so it gets the result without it.

@@ -13,11 +13,13 @@ use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::tasks::states;
 use crate::tasks::task_list::Filter;
+use crate::tasks::task_name::TaskName;
 
 /// Prints the largest groups. With `-o name`, prints the ids of their tasks.
 pub(super) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let Filter { state, kind, since, after, limit, .. } = filter;
+    let after = TaskName::optional_id(after.as_ref(), &cluster).await?;
     let mut query = DeadGroupsQuery { kind, since, after: after.map(|task| task.to_string()) };
     let mut parts = Vec::new();
     loop {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::client::Cluster;
 use api::diagnostic::Diagnostic;
 use api::parse;
 use api::tasks::dead_tasks;
@@ -16,6 +17,7 @@ use crate::tasks::options::changes::Changes;
 use crate::tasks::steps;
 use crate::tasks::task::{Conditions, get};
 use crate::tasks::task_list::{Filter, Selection, list};
+use crate::tasks::task_name::TaskName;
 use crate::tasks::{dead_groups, states};
 
 /// The verbs under `task dead`.
@@ -25,9 +27,8 @@ pub enum Verb {
     Ls(Listed),
     /// Show one task with every attempt
     Show {
-        /// The task
-        #[arg(value_parser = parse::task)]
-        task: TaskId,
+        /// The id of the task, or its once key
+        task: TaskName,
     },
     /// Submit dead tasks again
     ///
@@ -58,11 +59,11 @@ pub struct Listed {
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     since: Option<Duration>,
     /// Only tasks submitted before this one
-    #[arg(long, value_parser = parse::task, value_name = "TASK")]
-    before: Option<TaskId>,
+    #[arg(long, value_name = "TASK")]
+    before: Option<TaskName>,
     /// Only tasks submitted after this one, oldest first; t0 lists all
-    #[arg(long, value_parser = parse::task, value_name = "TASK", conflicts_with = "before")]
-    after: Option<TaskId>,
+    #[arg(long, value_name = "TASK", conflicts_with = "before")]
+    after: Option<TaskName>,
     /// Maximum number of tasks or groups to list
     #[arg(long, default_value_t = 100)]
     limit: u32,
@@ -86,13 +87,12 @@ pub struct Replayed {
 /// The dead tasks to replay or to drop.
 #[derive(Debug, clap::Args)]
 pub struct Chosen {
-    /// The tasks
+    /// The ids of the tasks, or their once keys
     #[arg(
-        value_parser = parse::task,
         required_unless_present_any = ["kind", "since", "before", "after", "all"],
         conflicts_with_all = ["kind", "since", "before", "after", "all", "lost"]
     )]
-    tasks: Vec<TaskId>,
+    tasks: Vec<TaskName>,
     #[command(flatten)]
     conditions: Conditions,
     /// Also tasks that were lost; they may have run, and were not allowed to run twice
@@ -109,19 +109,25 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             let filter = Filter { state, kind, since, before, after, limit, selection: Selection::Dead };
             if by_error { dead_groups::list(filter, frame).await? } else { list(filter, frame).await? }
         }
-        Verb::Show { task } => get(task, frame).await?,
+        Verb::Show { task } => get(&task, frame).await?,
         Verb::Replay(args) => replay(args, frame).await?,
         Verb::Drop(chosen) => drop_tasks(chosen, frame).await?,
     }
     Ok(Exit::OK)
 }
 
-pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnostic> {
-    let (amounts, changes, mut has_old_replays) = (args.changes.resources.amounts()?, args.changes.options()?, false);
+pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diagnostic> {
+    let (amounts, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let mut first_replays = Vec::new();
+    let alive = args.chosen.take_alive(&cluster).await?;
+    let is_settled = !alive.is_empty() && args.chosen.tasks.is_empty();
+    let requests = if is_settled { Vec::new() } else { args.chosen.requests(&cluster).await? };
+    let (mut first_replays, mut has_old_replays) = (Vec::new(), !alive.is_empty());
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
-    for mut request in args.chosen.requests() {
+    if !alive.is_empty() {
+        replays.page(&alive, |task| &task.replay, row);
+    }
+    for mut request in requests {
         request.resources.clone_from(&amounts);
         request.changes.clone_from(&changes);
         request.from_step.clone_from(&args.from_step);
@@ -156,14 +162,20 @@ pub(super) async fn replay(args: Replayed, frame: &Frame) -> Result<(), Diagnost
 }
 
 fn row(task: &ReplayedTask) -> Vec<String> {
-    let note = if task.fresh { "-" } else { "replayed before" };
+    let note = if task.fresh {
+        "-"
+    } else if task.id == task.replay {
+        "not dead"
+    } else {
+        "replayed before"
+    };
     vec![task.id.clone(), task.replay.clone(), note.to_owned()]
 }
 
 async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut dropped = DroppedTasks::default();
-    for mut request in chosen.requests() {
+    for mut request in chosen.requests(&cluster).await? {
         loop {
             let part = cluster.call(dead_tasks::DROP, (), &request).await?;
             dropped.dropped += part.dropped;
@@ -193,25 +205,39 @@ async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
 }
 
 impl Chosen {
+    /// Resolves the keys, and takes out those whose work waits, runs or is done. A repeated command finds its own replay there.
+    async fn take_alive(&mut self, cluster: &Cluster) -> Result<Vec<ReplayedTask>, Diagnostic> {
+        let mut alive = Vec::new();
+        for name in std::mem::take(&mut self.tasks) {
+            match name.find(cluster).await? {
+                (id, Some(TaskState::Pending | TaskState::Assigned | TaskState::Done)) => {
+                    alive.push(ReplayedTask { id: id.to_string(), replay: id.to_string(), fresh: false });
+                }
+                (id, _) => self.tasks.push(TaskName::Id(id)),
+            }
+        }
+        Ok(alive)
+    }
+
     /// Returns the requests for these tasks. A request names a limited number of them, so that it does not take long.
-    fn requests(self) -> Vec<WantedDeadTasks> {
+    async fn requests(self, cluster: &Cluster) -> Result<Vec<WantedDeadTasks>, Diagnostic> {
         let Self { tasks, conditions: Conditions { kind, since, before, after }, lost, all } = self;
         if !tasks.is_empty() {
             let named = |part: &[TaskId]| WantedDeadTasks {
                 tasks: part.iter().map(TaskId::to_string).collect(),
                 ..WantedDeadTasks::default()
             };
-            return tasks.chunks(NAMED).map(named).collect();
+            return Ok(TaskName::ids(&tasks, cluster).await?.chunks(NAMED).map(named).collect());
         }
-        vec![WantedDeadTasks {
+        Ok(vec![WantedDeadTasks {
             kind,
             since_ms: since.map(millis),
-            after: after.map(|task| task.to_string()),
-            before: before.map(|task| task.to_string()),
+            after: TaskName::optional_id(after.as_ref(), cluster).await?.map(|task| task.to_string()),
+            before: TaskName::optional_id(before.as_ref(), cluster).await?.map(|task| task.to_string()),
             lost,
             all,
             ..WantedDeadTasks::default()
-        }]
+        }])
     }
 }
 

@@ -3,16 +3,18 @@
 use api::diagnostic::Diagnostic;
 use api::tasks::task;
 use api::types::Explanation;
-use protocol::TaskId;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint};
 use crate::tasks::states;
 use crate::tasks::task::budget_in_words;
+use crate::tasks::task_name::TaskName;
 
-pub async fn run(task: TaskId, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let explained = frame.cluster()?.fetch(task::EXPLAIN.document().at(&task)).await?;
+pub async fn run(task: TaskName, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?;
+    let task = task.id(&cluster).await?;
+    let explained = cluster.fetch(task::EXPLAIN.document().at(&task)).await?;
     let (output, explanation) = (&frame.output, &explained.explanation);
     match output.format() {
         Format::Json | Format::Jsonl => output.json(&explained),

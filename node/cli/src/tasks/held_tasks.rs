@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Endpoint};
-use api::parse;
 use api::tasks::held_tasks;
 use api::types::{DecidedTasks, WantedHeldTasks};
 use protocol::TaskId;
@@ -12,6 +11,7 @@ use protocol::TaskId;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::task_list::{Filter, Selection, list};
+use crate::tasks::task_name::TaskName;
 
 /// The verbs under `task held`.
 #[derive(Debug, clap::Subcommand)]
@@ -23,8 +23,8 @@ pub enum Verb {
         #[arg(long)]
         kind: Option<String>,
         /// Only tasks submitted after this one
-        #[arg(long, value_parser = parse::task, value_name = "TASK")]
-        after: Option<TaskId>,
+        #[arg(long, value_name = "TASK")]
+        after: Option<TaskName>,
         /// Maximum number of tasks to list
         #[arg(long, default_value_t = 100)]
         limit: u32,
@@ -42,9 +42,9 @@ pub enum Verb {
 /// The held tasks to release or to drop.
 #[derive(Debug, clap::Args)]
 pub struct Chosen {
-    /// The tasks
-    #[arg(value_parser = parse::task, required_unless_present_any = ["kind", "all"], conflicts_with_all = ["kind", "all"])]
-    tasks: Vec<TaskId>,
+    /// The ids of the tasks, or their once keys
+    #[arg(required_unless_present_any = ["kind", "all"], conflicts_with_all = ["kind", "all"])]
+    tasks: Vec<TaskName>,
     /// All held tasks of this kind
     #[arg(long)]
     kind: Option<String>,
@@ -56,7 +56,7 @@ pub struct Chosen {
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
     match verb {
         Verb::Ls { kind, after, limit } => {
-            let (after, selection) = (Some(after.unwrap_or_default()), Selection::Held);
+            let (after, selection) = (Some(after.unwrap_or(TaskName::Id(TaskId(0)))), Selection::Held);
             list(Filter { state: Vec::new(), kind, since: None, before: None, after, limit, selection }, frame).await
         }
         Verb::Release(chosen) => decide(held_tasks::RELEASE, "released", chosen, frame).await,
@@ -72,7 +72,7 @@ async fn decide(
     frame: &Frame,
 ) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let named = BTreeSet::from_iter(tasks);
+    let named = BTreeSet::from_iter(TaskName::ids(&tasks, &cluster).await?);
     let mut rest = named.iter().map(TaskId::to_string);
     let (mut request, mut total) = (WantedHeldTasks::default(), DecidedTasks::default());
     (request.kind, request.all) = (kind, all);

@@ -27,5 +27,6 @@ pub mod submit;
 pub mod task;
 pub mod task_list;
 pub mod task_logs;
+pub mod task_name;
 pub mod task_verb;
 pub mod worker;

@@ -58,7 +58,7 @@ struct Coverage {
 
 pub(super) async fn list(search: Search, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output, limit) = (frame.cluster()?, &frame.output, search.limit);
-    let columns = if output.format() == Format::Wide { COLUMNS } else { &COLUMNS[..COLUMNS.len() - 2] };
+    let columns = if output.format() == Format::Wide { COLUMNS } else { &COLUMNS[..COLUMNS.len() - 3] };
     let mut list = output.list("tasks", columns);
     let print = |tasks: Vec<Document<PastTask>>| {
         list.page(&tasks, |task| &task.id, |task| row(task, output).into_iter().take(columns.len()).collect());
@@ -202,7 +202,7 @@ fn row(task: &PastTask, output: &Output) -> [String; COLUMNS.len()] {
     [
         task.id.clone(),
         task.kind.clone(),
-        or_dash(origin(task).or_else(|| task.key.as_ref().map(|key| format!("key {key}")))),
+        or_dash(origin(task)),
         states::painted(&task.state, output),
         or_dash(task.ended_at.as_deref().map(local)),
         or_dash(task.duration_ms.map(times::rounded)),
@@ -210,6 +210,7 @@ fn row(task: &PastTask, output: &Output) -> [String; COLUMNS.len()] {
         or_dash(error_cell(task)),
         or_dash(task.worker.as_ref()),
         or_dash(task.input.as_ref()),
+        or_dash(task.key.as_ref()),
     ]
 }
 
@@ -237,8 +238,9 @@ fn unreadable(error: &Diagnostic) -> String {
     format!("the task history cannot be read: {}", error.message)
 }
 
-/// The columns. Only the format `wide` has the last two.
-const COLUMNS: &[&str] = &["TASK", "KIND", "FROM", "STATE", "ENDED", "DURATION", "EXIT", "ERROR", "WORKER", "INPUT"];
+/// The columns. Only the format `wide` has the last three.
+const COLUMNS: &[&str] =
+    &["TASK", "KIND", "FROM", "STATE", "ENDED", "DURATION", "EXIT", "ERROR", "WORKER", "INPUT", "KEY"];
 
 const RUN_COLUMNS: &[&str] = &["RUN", "STATE", "ENDED", "DURATION", "EXIT", "ERROR"];
 

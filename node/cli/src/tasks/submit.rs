@@ -26,6 +26,7 @@ use crate::tasks::options::{TaskOptions, command_task, payload_task};
 use crate::tasks::outputs::Outputs;
 use crate::tasks::schedule::order;
 use crate::tasks::task;
+use crate::tasks::task_name::TaskName;
 
 /// Flags of `submit`.
 #[derive(Debug, clap::Args)]
@@ -65,11 +66,11 @@ pub struct Args {
     #[arg(long, value_parser = parse::when, value_name = "DATE|TIME")]
     deadline: Option<When>,
     /// Start the task when these tasks are done; it fails if one of them ends without a result
-    #[arg(long, value_parser = parse::task, value_delimiter = ',', value_name = "TASK[,TASK]")]
-    after: Vec<TaskId>,
+    #[arg(long, value_delimiter = ',', value_name = "TASK[,TASK]")]
+    after: Vec<TaskName>,
     /// Start the task when these tasks have ended, however they end
-    #[arg(long, value_parser = parse::task, value_delimiter = ',', value_name = "TASK[,TASK]", conflicts_with = "after")]
-    after_any: Vec<TaskId>,
+    #[arg(long, value_delimiter = ',', value_name = "TASK[,TASK]", conflicts_with = "after")]
+    after_any: Vec<TaskName>,
     /// Wait until the task has ended, and print its output. If this program ends first, the task is cancelled, unless
     /// it has stored a step, or has a --key, because other clients may wait for it, too
     #[arg(long)]
@@ -106,9 +107,12 @@ impl Args {
 const RETRIES: &str = "Number of retries after failed attempts [default: 3, or 0 with --at-most-once]";
 
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let settings = new_task(&args, args.options.task()?);
+    let mut settings = new_task(&args, args.options.task()?);
     let command = args.command(frame.is_last_literal)?;
     let cluster = frame.cluster()?;
+    for awaited in args.after.iter().chain(&args.after_any) {
+        settings.after.push(awaited.id(&cluster).await?.to_string());
+    }
     let task = if let Some(command) = command {
         let KnownFields { places, short_result } = KnownFields::of(&cluster).await?;
         command_task(&exec::Order { short_result, ..order(command, None, places)? }, &settings)
@@ -127,7 +131,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.wait {
         check_kind(&KeyUse { key, kind: args.kind }, &recorded, &cluster).await?;
         note.inspect(|note| frame.output.note(note));
-        return task::wait(&[id_of(&recorded)?], frame).await;
+        return task::wait(&[TaskName::Id(id_of(&recorded)?)], frame).await;
     }
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
@@ -267,7 +271,6 @@ fn new_task(args: &Args, settings: NewTask) -> NewTask {
         start_at: args.at.map(in_words),
         deadline_in_ms,
         deadline_at,
-        after: args.after.iter().chain(&args.after_any).map(TaskId::to_string).collect(),
         any_end: !args.after_any.is_empty(),
         ..settings
     }

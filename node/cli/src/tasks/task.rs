@@ -18,6 +18,7 @@ use crate::shell::retry::reconnecting;
 use crate::shell::times;
 use crate::tasks::outputs::{CommandOutput, Copied, OutputError, Outputs};
 use crate::tasks::steps::{standing, timeline};
+use crate::tasks::task_name::TaskName;
 use crate::tasks::{cut, description, history, past_tasks, states};
 
 /// Conditions by which operators choose tasks that they change together.
@@ -30,11 +31,11 @@ pub(crate) struct Conditions {
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     pub(crate) since: Option<Duration>,
     /// Only tasks submitted before this one
-    #[arg(long, value_parser = parse::task, value_name = "TASK")]
-    pub(crate) before: Option<TaskId>,
+    #[arg(long, value_name = "TASK")]
+    pub(crate) before: Option<TaskName>,
     /// Only tasks submitted after this one
-    #[arg(long, value_parser = parse::task, value_name = "TASK")]
-    pub(crate) after: Option<TaskId>,
+    #[arg(long, value_name = "TASK")]
+    pub(crate) after: Option<TaskName>,
 }
 
 /// The tasks to remove.
@@ -59,12 +60,21 @@ pub struct Purge {
 
 /// Waits for the tasks in their order. Prints each output as soon as that task and all before it have ended. An
 /// unknown task does not end the wait for the others.
-pub(crate) async fn wait(tasks: &[TaskId], frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn wait(tasks: &[TaskName], frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut wait_state = WaitState { begin: Instant::now(), has_answered: false };
-    let outputs = Outputs::new(frame.cluster()?, &frame.output, frame.timeout);
+    let (cluster, mut ids) = (frame.cluster()?, Vec::new());
+    // A key may mean other work by the time that its turn comes.
+    for task in tasks {
+        match task.id(&cluster).await {
+            Err(error) if error.code != Code::NotFound => return Err(error),
+            id => ids.push(id),
+        }
+    }
+    let outputs = Outputs::new(cluster, &frame.output, frame.timeout);
     let mut exit = Exit::OK;
-    for id in tasks {
-        match end_of(*id, &mut wait_state, frame).await {
+    for id in ids {
+        let end = async { end_of(id?, &mut wait_state, frame).await };
+        match end.await {
             Ok(task) => {
                 if !print_end(&task, tasks.len() > 1, &outputs, &frame.output).await? {
                     exit = Exit::FAILED;
@@ -184,8 +194,8 @@ pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic
     let mut request = PurgeTasks {
         kind,
         since_ms: since.map(millis),
-        after: after.map(|task| task.to_string()),
-        before: before.map(|task| task.to_string()),
+        after: TaskName::optional_id(after.as_ref(), &cluster).await?.map(|task| task.to_string()),
+        before: TaskName::optional_id(before.as_ref(), &cluster).await?.map(|task| task.to_string()),
         ended,
         all,
         reason,
@@ -214,8 +224,9 @@ pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic
 }
 
 /// Shows a task with its input and its steps.
-pub(crate) async fn get(id: TaskId, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn get(task: &TaskName, frame: &Frame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?;
+    let id = task.id(&cluster).await?;
     let task = match cluster.fetch(task::GET.document().at(&id)).await {
         Err(missing) if missing.code == Code::NotFound => {
             return past_tasks::show_expired(&cluster, id, missing, &frame.output).await;

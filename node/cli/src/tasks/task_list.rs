@@ -19,6 +19,7 @@ use crate::shell::times;
 use crate::shell::value::quoted;
 use crate::tasks::ages::Now;
 use crate::tasks::steps::standing;
+use crate::tasks::task_name::TaskName;
 use crate::tasks::{description, states};
 
 /// Conditions for the tasks to list.
@@ -34,11 +35,11 @@ pub struct Filter {
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     pub(crate) since: Option<Duration>,
     /// Only tasks submitted before this one
-    #[arg(long, value_parser = parse::task, value_name = "TASK")]
-    pub(crate) before: Option<TaskId>,
+    #[arg(long, value_name = "TASK")]
+    pub(crate) before: Option<TaskName>,
     /// Only tasks submitted after this one, oldest first; t0 lists all
-    #[arg(long, value_parser = parse::task, value_name = "TASK", conflicts_with = "before")]
-    pub(crate) after: Option<TaskId>,
+    #[arg(long, value_name = "TASK", conflicts_with = "before")]
+    pub(crate) after: Option<TaskName>,
     /// Maximum number of tasks to list
     #[arg(long, default_value_t = LIMIT)]
     pub(crate) limit: u32,
@@ -59,7 +60,9 @@ pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let is_wide = output.format() == Format::Wide;
     let mut list = output.list("tasks", if is_wide { COLUMNS } else { &COLUMNS[..COLUMNS.len() - 1] });
-    let (mut pages, mut next) = (cluster.pages(task::LIST.rows(), filter.query(), filter.limit), None);
+    let after = TaskName::optional_id(filter.after.as_ref(), &cluster).await?;
+    let before = TaskName::optional_id(filter.before.as_ref(), &cluster).await?;
+    let (mut pages, mut next) = (cluster.pages(task::LIST.rows(), filter.query(after, before), filter.limit), None);
     while let Some(page) = pages.next().await? {
         let is_table = matches!(output.format(), Format::Table | Format::Wide);
         let lacks_dates = is_table && page.tasks.iter().any(|task| task.submitted_at.is_none());
@@ -117,8 +120,8 @@ fn row(task: &Task, now: Now, output: &Output) -> Vec<String> {
 }
 
 impl Filter {
-    fn query(&self) -> TasksQuery {
-        let Self { since, before, after, selection, .. } = *self;
+    fn query(&self, after: Option<TaskId>, before: Option<TaskId>) -> TasksQuery {
+        let Self { since, selection, .. } = *self;
         let (dead, held) = (selection == Selection::Dead, selection == Selection::Held);
         let (state, kind, newest) = (self.states(TaskState::as_str), self.kind.clone(), before.or(after).is_none());
         TasksQuery { after, before, newest, state, kind, since, dead, held, ..TasksQuery::default() }
@@ -169,7 +172,7 @@ mod tests {
             selection: Selection::All,
         };
         assert_eq!(filter.words(), r" --state running,lost --kind 'it'\''s' --since 1m --limit 7");
-        let request = task::LIST.request((), &filter.query());
+        let request = task::LIST.request((), &filter.query(None, None));
         assert_eq!(request.target(), "/v1/tasks?newest&state=assigned,lost&kind=it%27s&since=60000ms");
     }
 }

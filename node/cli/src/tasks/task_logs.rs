@@ -18,13 +18,13 @@ use crate::shell::frame::Frame;
 use crate::shell::output::Output;
 use crate::shell::retry::reconnecting;
 use crate::tasks::steps::standing;
+use crate::tasks::task_name::TaskName;
 
 /// Flags of `task logs`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The task
-    #[arg(value_parser = api::parse::task)]
-    task: TaskId,
+    /// The id of the task, or its once key
+    task: TaskName,
     /// Print further output as it comes, until the task has ended; if it runs again, the next run follows
     #[arg(short, long)]
     follow: bool,
@@ -35,7 +35,7 @@ pub struct Args {
 
 pub(crate) async fn run(Args { task, follow, attempt }: Args, frame: &Frame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?;
-    let output = &frame.output;
+    let (task, output) = (task.id(&cluster).await?, &frame.output);
     let known = cluster.fetch(task::GET.at(&task)).await?;
     // The cluster was there, so it is expected to come back.
     let reader = Reader { cluster: cluster.patient(), output, task, is_following: follow, timeout: frame.timeout };

@@ -1,10 +1,8 @@
 //! `tenure task`: the verbs for tasks.
 
 use api::diagnostic::{Code, Diagnostic};
-use api::parse;
 use api::tasks::task;
 use api::types::CancelTask;
-use protocol::TaskId;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -12,6 +10,7 @@ use crate::shell::signals::unread;
 use crate::tasks::steps::{signals, timeline};
 use crate::tasks::task::{Purge, get, purge, show, wait};
 use crate::tasks::task_list::{Filter, list};
+use crate::tasks::task_name::TaskName;
 use crate::tasks::{dead_tasks, held_tasks, past_tasks, task_logs};
 
 /// The verbs under `task`.
@@ -19,9 +18,8 @@ use crate::tasks::{dead_tasks, held_tasks, past_tasks, task_logs};
 pub enum Verb {
     /// Show one task with its history, steps, options, input, and result or error
     Get {
-        /// The task
-        #[arg(value_parser = parse::task)]
-        task: TaskId,
+        /// The id of the task, or its once key
+        task: TaskName,
     },
     /// List tasks, newest first
     ///
@@ -31,7 +29,7 @@ pub enum Verb {
     /// List ended tasks of the last 30 days, the last end first
     ///
     /// The history has tasks whose records have expired, too. A warning names each period of which the answering node
-    /// lacks tasks. `-o wide` adds the worker, and the beginning of the command or input.
+    /// lacks tasks. `-o wide` adds the worker, the beginning of the command or input, and the once key.
     History(past_tasks::Search),
     /// Print the output of a task, also while it runs
     ///
@@ -41,9 +39,9 @@ pub enum Verb {
     Logs(task_logs::Args),
     /// Wait until tasks have ended, and print their results; with several tasks, each result ends with a newline
     Wait {
-        /// The tasks
-        #[arg(value_parser = parse::task, required = true)]
-        tasks: Vec<TaskId>,
+        /// The ids of the tasks, or their once keys
+        #[arg(required = true)]
+        tasks: Vec<TaskName>,
     },
     /// List the steps of a task in their order, with their times, values and children
     ///
@@ -57,9 +55,9 @@ pub enum Verb {
     Skip(signals::SkipArgs),
     /// Cancel tasks that have not ended
     Cancel {
-        /// The tasks, in the order in which they are cancelled
-        #[arg(value_parser = parse::task, required = true, value_name = "TASK")]
-        tasks: Vec<TaskId>,
+        /// The ids or once keys, in the order in which the tasks are cancelled
+        #[arg(required = true, value_name = "TASK")]
+        tasks: Vec<TaskName>,
         /// Reason, which is shown with the task
         #[arg(long, default_value = "cancelled by an operator")]
         reason: String,
@@ -82,7 +80,7 @@ pub enum Verb {
 
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
-        Verb::Get { task } => get(task, frame).await?,
+        Verb::Get { task } => get(&task, frame).await?,
         Verb::Ls(filter) => list(filter, frame).await?,
         Verb::History(search) => past_tasks::list(search, frame).await?,
         Verb::Logs(args) => {
@@ -110,10 +108,11 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 /// Cancels the tasks one by one. A task that has ended is an error, but spares none of the others.
-async fn cancel(tasks: &[TaskId], request: &CancelTask, frame: &Frame) -> Result<(), Diagnostic> {
+async fn cancel(tasks: &[TaskName], request: &CancelTask, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, mut missing) = (frame.cluster()?, None);
     for task in tasks {
-        match cluster.call(task::CANCEL.document(), task, request).await {
+        let cancelled = async { cluster.call(task::CANCEL.document(), &task.id(&cluster).await?, request).await };
+        match cancelled.await {
             Ok(cancelled) => show(&cancelled, None, &[], &frame.output),
             Err(error) if matches!(error.code, Code::NotFound | Code::Ended) => {
                 if let Some(earlier) = missing.replace(error) {

@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::tasks::{steps, task};
-use api::types::{ChangedStep, Document, NewSignal, SkipStep, StepState, TasksQuery};
+use api::tasks::steps;
+use api::types::{ChangedStep, Document, NewSignal, SkipStep, StepState};
 use protocol::state::bounds::MAX_STEP_VALUE;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output};
 use crate::shell::value::{Short, Source, shown};
+use crate::tasks::task_name::TaskName;
 
 /// A task, by its id or its once key.
 #[derive(Debug, clap::Args)]
@@ -50,17 +51,20 @@ pub struct SkipArgs {
 }
 
 impl NamedTask {
-    /// Returns the id of the task.
+    /// Returns the id of the task. Scripts rely on these commands to take any other text for a key as it stands.
     pub(super) async fn id(&self, cluster: &Cluster) -> Result<String, Diagnostic> {
-        if !self.key && parse::task(&self.task).is_ok() {
-            return Ok(self.task.clone());
-        }
-        let query = TasksQuery { once_key: Some(self.task.clone()), ..TasksQuery::default() };
-        let found = cluster.call(task::LIST, (), &query).await?.tasks.pop();
-        found.map(|found| found.id).ok_or_else(|| {
-            Diagnostic::new(Code::NotFound, format!("no task has the once key `{}`", self.task))
-                .hint("name a task by its id, such as t42, or by the key with which it was submitted")
-        })
+        let literal = TaskName::Key(self.task.clone());
+        let id = match self.task.parse::<TaskName>().ok().filter(|name| !self.key && *name != literal) {
+            None => literal.id(cluster).await?,
+            Some(TaskName::Id(id)) => id,
+            Some(without_prefix) => match literal.id(cluster).await {
+                Err(error) if matches!(error.code, Code::NotFound | Code::Forbidden) => {
+                    without_prefix.id(cluster).await?
+                }
+                id => id?,
+            },
+        };
+        Ok(id.to_string())
     }
 }
 

@@ -1,0 +1,92 @@
+//! A task as users name it: by its id, or by the once key of its work.
+
+#[cfg(test)]
+mod tests;
+
+use std::str::FromStr;
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::tasks::history::{self, WorkQuery};
+use api::types::TaskState;
+use protocol::TaskId;
+
+use crate::compat;
+
+/// The argument of a command that takes a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TaskName {
+    /// An id, such as `t42`.
+    Id(TaskId),
+    /// A once key. It means the newest task that was submitted with it, or the last replay of that task.
+    Key(String),
+}
+
+impl TaskName {
+    /// Returns the id of the task, whose record may have expired.
+    pub(crate) async fn id(&self, cluster: &Cluster) -> Result<TaskId, Diagnostic> {
+        Ok(self.find(cluster).await?.0)
+    }
+
+    /// Returns the id of the task, and for a key its state, if that is known. An id costs no request.
+    pub(crate) async fn find(&self, cluster: &Cluster) -> Result<(TaskId, Option<TaskState>), Diagnostic> {
+        let key = match self {
+            Self::Id(id) => return Ok((*id, None)),
+            Self::Key(key) => key,
+        };
+        let mut query = WorkQuery { key: Some(key.clone()), before: None };
+        loop {
+            let found = match cluster.call(history::FIND, (), &query).await {
+                Err(error) if error.code == Code::NotFound => compat::holder_of_key(cluster, key).await?,
+                found => found?,
+            };
+            if let Some(id) = found.id {
+                return Ok((parse::task(&id).map_err(|why| Diagnostic::new(Code::Internal, why))?, found.state));
+            }
+            query.before = Some(found.next.ok_or_else(|| unknown(key))?);
+        }
+    }
+
+    /// Returns the ids of all these tasks, in the same order.
+    pub(crate) async fn ids(names: &[Self], cluster: &Cluster) -> Result<Vec<TaskId>, Diagnostic> {
+        let mut ids = Vec::with_capacity(names.len());
+        for name in names {
+            ids.push(name.id(cluster).await?);
+        }
+        Ok(ids)
+    }
+
+    /// Returns the id for a flag that may be missing.
+    pub(crate) async fn optional_id(name: Option<&Self>, cluster: &Cluster) -> Result<Option<TaskId>, Diagnostic> {
+        let Some(name) = name else { return Ok(None) };
+        name.id(cluster).await.map(Some)
+    }
+}
+
+impl FromStr for TaskName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match parse::task(text) {
+            Ok(id) => Ok(Self::Id(id)),
+            Err(why) if resembles_id(text) => Err(format!("{why}, or `{KEY}{text}` for a once key")),
+            Err(_) => parse::name(text.strip_prefix(KEY).unwrap_or(text)).map(Self::Key),
+        }
+    }
+}
+
+/// Returns true for slips such as `42`, `T42`, `t42#1` and `t1,t2`. As keys, they could lead to the wrong task.
+fn resembles_id(text: &str) -> bool {
+    text.bytes().any(|byte| byte.is_ascii_digit())
+        && text.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_whitespace() || b"tT#,".contains(&byte))
+}
+
+fn unknown(key: &str) -> Diagnostic {
+    Diagnostic::new(Code::NotFound, format!("no task has the once key `{key}`"))
+        .hint("name a task by its id, such as t42, or by the key with which it was submitted")
+}
+
+/// The prefix that makes any text a key.
+const KEY: &str = "key:";
