@@ -414,6 +414,12 @@ pub struct Task {
     pub attempts: u32,
     /// The once key of the task, if it has one.
     pub once_key: Option<String>,
+    /// For a replay, the once key with which its work was submitted. Shown with `options`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_key: Option<String>,
+    /// The date until which the record stays while there is room, if that is beyond its `keep_ms`. Shown with `options`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_until: Option<String>,
     /// The tenant of the task, if it has one. Shown in lists, and with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,

@@ -283,11 +283,17 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
             if let Some(dead) = &task.replay_of {
                 output.line(format!("  it replays {dead}"));
             }
+            if let Some(key) = &task.first_key {
+                output.line(format!("  its work has the once key {key}"));
+            }
             if let Some(replay) = &task.replay {
                 output.line(format!("  it was replayed as {replay}"));
             }
             if let Some(options) = &task.options {
                 output.line(format!("  options: {}", super::shown_options::options_in_words(task, options)));
+            }
+            if let Some(date) = &task.kept_until {
+                output.line(format!("  it is kept until {date}, unless room is short"));
             }
             print_usage(task, output);
             timeline::lines(&task.id, steps, output).iter().for_each(|line| output.line(line));

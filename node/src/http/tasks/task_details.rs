@@ -7,6 +7,7 @@ use sdk::error::Error;
 use sdk::tasks::{details, held_tasks};
 
 use super::task::task_id;
+use super::task_dates::date_of;
 use super::worker_sessions::add_runners;
 
 /// Adds the warnings to those of these tasks that are done. An output must not be shown if this fails.
@@ -43,6 +44,8 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Cale
     task.attached_to = details.definition.options.attached_to.map(|session| session.to_string());
     task.parent = details.definition.options.parent.map(|parent| parent.task.to_string());
     task.is_detached = details.definition.options.is_detached;
+    task.first_key = details.definition.options.origin.and_then(|first| first.once_key);
+    task.kept_until = details.lingers_until.and_then(|time| date_of(time, calendar));
     task.tenant = details.definition.options.tenant;
     task.schedule = details.definition.options.schedule;
     (task.job, task.number) = details.definition.options.job.map(|job| (job.name, job.number)).unzip();

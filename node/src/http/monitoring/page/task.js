@@ -20,7 +20,7 @@ import { badge, counted, date, relative, span } from "./words.js";
  *   once_key: string | null, options?: TaskOptions, is_held?: boolean, awaits?: string, warning?: string,
  *   job?: string, number?: number, line?: number, summary?: string, schedule?: string, parent?: string,
  *   step_count?: number, waits_for?: import("./steps.js").Step, pause?: {step: string, why: string},
- *   is_closing?: boolean, is_child?: boolean,
+ *   is_closing?: boolean, is_child?: boolean, first_key?: string, kept_until?: string,
  * }} Task
  * @typedef {{
  *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,
@@ -222,5 +222,6 @@ const details = ({ options, ...task }, usage) => section("Details", facts([
   ["Survives outage", options?.survive_outage_ms && span(options.survive_outage_ms)],
   ["Tenant", task.tenant],
   ["Keep", options && span(options.keep_ms)],
-  ["Once key", task.once_key],
+  ["Kept until", task.kept_until && `${date(task.kept_until)}, unless room is short`],
+  ["Once key", task.first_key ?? task.once_key],
 ]));

@@ -3,8 +3,8 @@
 //! A record expires after its `keep` time. If its submitter has chosen none, a dead task only loses its once key then,
 //! and **lingers** so that it can be replayed (D46). Lingering and acknowledged records give way when room is short.
 
-use crate::state::bounds::{MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
-use crate::state::tasks::{Removal, Tasks};
+use crate::state::bounds::{DEAD_KEEP, MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
+use crate::state::tasks::{Record, Removal, Tasks};
 use crate::state::{Options, TaskStage};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
@@ -44,6 +44,15 @@ impl Tasks {
             let record = self.remove(id, Removal::Room).expect("it was chosen because it may go");
             self.spend_key(&record, now);
         }
+    }
+
+    /// Returns the time at which a record expires, if it lingers or is going to.
+    pub(in crate::state::tasks) fn lingers_until(&self, record: &Record) -> Option<ClusterTime> {
+        let end = record.end()?;
+        if record.options.is_lingering() {
+            return Some(end);
+        }
+        self.may_linger(record.id()).then(|| end + DEAD_KEEP.saturating_sub(STANDARD_KEEP))
     }
 
     fn may_linger(&self, id: TaskId) -> bool {

@@ -63,6 +63,8 @@ numbered! {
         28, V8 => pub pause: Option<Box<StepPause>>,
         /// True if it has ended, but its children or its undo tasks have not.
         29, V8 => pub is_closing: bool,
+        /// The time until which it stays while there is room, if that is beyond its `keep` time. Only with [`TaskPart::View`].
+        30, V9 => pub lingers_until: Option<ClusterTime>,
     }
 }
 
@@ -133,6 +135,7 @@ impl Tasks {
             TaskPart::Input => TaskDetails { unmet: self.unmet_of(task), ..brief },
             TaskPart::View => TaskDetails {
                 view: Some(record.view()),
+                lingers_until: self.lingers_until(&record),
                 plan: self.plan_of(task),
                 unmet: self.unmet_of(task),
                 limit_wait: self.limit_wait(task, now),
