@@ -189,7 +189,8 @@ pub struct NewTask {
     /// A second submission with the same key returns the first task. The header `Idempotency-Key` has precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub once_key: Option<String>,
-    /// The time for which the record is kept after the task has ended. The default is one hour.
+    /// The time for which the record is kept after the task has ended. The default is one hour. A dead task then only
+    /// frees its once key, and stays for four days while there is room.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_ms: Option<u64>,
     /// The labels that a node must have to run the task.

@@ -56,7 +56,7 @@ pub(crate) struct TaskOptions {
     /// Text that each attempt gets beside its input, such as a request id; repeat the flag for further headers
     #[arg(long = "task-header", value_parser = header, value_name = "NAME=VALUE")]
     headers: Vec<(String, String)>,
-    /// Time that the record of a task is kept after its end [default: 1h]
+    /// Time that the record of a task is kept after its end [default: 1h, if dead 4d]
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     keep: Option<Duration>,
 }

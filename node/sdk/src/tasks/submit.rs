@@ -188,7 +188,7 @@ impl<T> Submit<T> {
     }
 
     /// Sets a key that makes repeated submissions safe. A second submission with the same key returns the task of the
-    /// first one, even if the input differs. This holds until the record of the task is deleted: an hour after the
+    /// first one, even if the input differs. This holds until an hour after the
     /// task's end, or the time set with [`keep`](Self::keep).
     ///
     /// All kinds share their keys. If the first task has another kind, [`Handle::result`] returns an error.
@@ -289,7 +289,7 @@ impl<T> Submit<T> {
     }
 
     /// Sets the time for which the record is kept after the task ended, and with it the output and the key. The default
-    /// is an hour, the minimum ten seconds, the maximum 30 days.
+    /// is an hour, the minimum ten seconds, the maximum 30 days. Without this call, a dead task stays for four days.
     pub fn keep(self, keep: Duration) -> Self {
         self.with(|task| task.choose_keep(keep))
     }

@@ -83,7 +83,7 @@ use crate::tasks::outputs::Copied;
     after_help = NOTES,
     mut_arg("backoff", |flag| flag.help("Wait before the first retry; it doubles with every further one [default for a command: 250ms]")),
     mut_arg("retries", |flag| flag.help("Number of retries for a line that has failed [default for a command: 2]")),
-    mut_arg("keep", |flag| flag.help("Time that an ended task or job is kept, at least 2m [default: 1h, for a job 3d]")),
+    mut_arg("keep", |flag| flag.help("Time that an ended task or job is kept, at least 2m [default: 1h, if dead 4d, for a job 3d]")),
     mut_arg("on_failure", |flag| flag.requires("job")),
     mut_arg("on_failure_kind", |flag| flag.requires("job"))
 )]
