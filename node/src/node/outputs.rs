@@ -1,9 +1,10 @@
 //! The stored outputs of a running node: it answers questions about them, passes on those about other nodes, and
-//! removes the files of tasks that the cluster has forgotten. On a short disk, those of acknowledged tasks go, too.
+//! removes the files of tasks that the cluster has forgotten. On a short disk, those of acknowledged and lingering
+//! tasks go, too.
 //!
 //! # Invariants
 //!
-//! * A file is removed only after a linearizable read has not found its task, or has found it acknowledged. The task
+//! * A file is removed only after a linearizable read has not found its task, or has found that it gives way. The task
 //!   was recorded before the file was created, so a node that is behind or cut off removes nothing.
 
 use std::path::PathBuf;
@@ -13,6 +14,7 @@ use std::time::{Duration, Instant};
 use actors::links::cluster::Output;
 use api::types::short;
 use membership::Membership;
+use protocol::state::{TaskDetails, TaskStage};
 use protocol::{NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::handler::outputs::{OutputStore, StoredAnswer, StoredQuestion};
@@ -34,7 +36,7 @@ pub(super) struct Outputs {
 enum Sweep {
     /// The files of forgotten tasks go, at a slow pace.
     Routine,
-    /// A writer waits for room. The files of acknowledged tasks go, too.
+    /// A writer waits for room. The files of acknowledged and lingering tasks go, too.
     Shortage,
 }
 
@@ -120,9 +122,10 @@ async fn sweep_once(store: Arc<OutputStore>, client: &Client, sweep: Sweep) -> O
         files = rest;
         let records = client.describe(&tasks).await.ok()?;
         let removal = spawn_blocking(move || {
-            let needless = paths.iter().zip(records).filter(|(_, record)| {
-                record.as_ref().is_none_or(|task| sweep == Sweep::Shortage && task.is_acknowledged)
-            });
+            let needless = paths
+                .iter()
+                .zip(records)
+                .filter(|(_, record)| record.as_ref().is_none_or(|task| sweep == Sweep::Shortage && gives_way(task)));
             needless.filter(|(path, _)| std::fs::remove_file(path).is_ok()).count()
         });
         let kept = tasks.len() - removal.await.ok()?;
@@ -130,6 +133,11 @@ async fn sweep_once(store: Arc<OutputStore>, client: &Client, sweep: Sweep) -> O
             sleep(PAUSE_PER_KEPT * kept as u32).await;
         }
     }
+}
+
+/// Returns true if the files of a task may make room for new ones. A done task lingers because a replay needs its output.
+fn gives_way(task: &TaskDetails) -> bool {
+    task.is_acknowledged || (task.definition.options.is_lingering && task.stage != TaskStage::Done)
 }
 
 const STOPPED: &str = "the asked node has stopped";
@@ -148,6 +156,16 @@ mod tests {
     use actors::store::spare::stored::FOLDER;
 
     use super::*;
+
+    #[test]
+    fn the_output_of_a_dead_task_gives_way_after_its_keep_time() {
+        let goes = |stage, is_lingering| {
+            let mut task = TaskDetails::new(TaskId(1), stage, protocol::state::TaskSpec::new("exec", "").into());
+            task.definition.options.is_lingering = is_lingering;
+            gives_way(&task)
+        };
+        assert!(goes(TaskStage::Failed, true) && !goes(TaskStage::Failed, false) && !goes(TaskStage::Done, true));
+    }
 
     #[tokio::test]
     async fn a_node_without_an_answer_removes_nothing() {

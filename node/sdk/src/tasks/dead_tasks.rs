@@ -183,8 +183,11 @@ pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Dura
 pub async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<TaskView>, Error> {
     let ids: Vec<TaskId> = tasks.iter().map(|task| task.id).collect();
     let known = client.describe(&ids).await?;
-    let is_left = |known: Option<TaskDetails>| {
-        known.is_some_and(|known| known.replay.is_none() && !known.definition.options.is_child)
-    };
-    Ok(tasks.into_iter().zip(known).filter_map(|(task, known)| is_left(known).then_some(task)).collect())
+    Ok(tasks.into_iter().zip(known).filter_map(|(task, known)| known.filter(is_listed).map(|_| task)).collect())
+}
+
+/// Returns true if a dead task was not replayed, and is not the child of a step.
+#[must_use]
+pub fn is_listed(task: &TaskDetails) -> bool {
+    task.replay.is_none() && !task.definition.options.is_child
 }

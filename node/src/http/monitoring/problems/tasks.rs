@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
-use protocol::TaskId;
 use protocol::sorting::CollectTree as _;
-use protocol::state::{Demand, KindPause, KindView, Need, Query, SkipReason, SkippingSchedule, Survey, WorkerOffer};
+use protocol::state::{
+    Demand, KindPause, KindView, Need, Query, SkipReason, SkippingSchedule, Survey, TaskDetails, TaskFilter, TaskRange,
+    TaskStage, WorkerOffer,
+};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::exec;
-use sdk::tasks::dead_tasks::{DeadTasks, find};
+use sdk::tasks::{dead_tasks, search};
 
 use super::report::{Report, critical_if, warning};
 use super::resources;
@@ -116,16 +118,22 @@ fn skipping(SkippingSchedule { name, ago, reason, after, .. }: &SkippingSchedule
     ClusterProblem { task, ..warning(ProblemCode::ScheduleSkips, name, message, hint) }
 }
 
-/// Reports dead tasks. It counts only the first ones, because each is read with its output.
+/// Reports dead tasks. It counts only the newest ones, because each is read with its output.
 pub(super) async fn dead(client: &Client, report: &Report) -> Result<(), Error> {
     if client.status().await?.failed == 0 {
         return Ok(());
     }
-    let (mut count, mut next) = (0, Some(TaskId(0)));
-    while next.is_some() && count <= DEAD_MAX {
-        let wanted = DeadTasks { lost: true, after: next, ..DeadTasks::default() };
-        let page = find(client, &wanted, u32::MAX, Duration::ZERO).await?;
-        (count, next) = (count + page.tasks.len() as u64, page.next);
+    let filter = TaskFilter { stages: vec![TaskStage::Failed, TaskStage::Lost], ..TaskFilter::default() };
+    let (mut count, mut lingering, mut before) = (0, 0, None);
+    while count <= DEAD_MAX && lingering < LINGERING_MAX {
+        let page = search::find(client, filter.clone(), TaskRange::Before(before), u32::MAX, Duration::ZERO).await?;
+        let ids = Vec::from_iter(page.tasks.iter().map(|task| task.id));
+        for task in client.describe(&ids).await?.iter().flatten() {
+            lingering += u64::from(task.definition.options.is_lingering);
+            count += u64::from(is_problem(task));
+        }
+        let Some(last) = page.next else { break };
+        before = Some(last);
     }
     let tasks = match count {
         0 => return Ok(()),
@@ -138,8 +146,32 @@ pub(super) async fn dead(client: &Client, report: &Report) -> Result<(), Error> 
     Ok(())
 }
 
+/// Returns true if a dead task counts. One that lingers would keep the warning up for days.
+fn is_problem(task: &TaskDetails) -> bool {
+    dead_tasks::is_listed(task) && !task.definition.options.is_lingering
+}
+
 /// The name of the checks that need a survey.
 const SURVEYED: &str = "labels of tasks, and schedules";
 
 /// The greatest number of dead tasks that are counted.
 const DEAD_MAX: u64 = 100;
+
+/// The number of lingering tasks after which older tasks are not searched. Each check would read the failures of days.
+const LINGERING_MAX: u64 = 1_000;
+
+#[cfg(test)]
+mod tests {
+    use protocol::TaskId;
+    use protocol::state::TaskSpec;
+
+    use super::*;
+
+    #[test]
+    fn a_dead_task_is_a_problem_only_for_its_keep_time() {
+        let mut task = TaskDetails::new(TaskId(1), TaskStage::Failed, TaskSpec::new("mail", "").into());
+        assert!(is_problem(&task));
+        task.definition.options.is_lingering = true;
+        assert!(!is_problem(&task));
+    }
+}
