@@ -75,6 +75,38 @@ fn a_failed_run_outlives_its_record_a_failing_disk_and_a_crash() {
 }
 
 #[test]
+fn a_key_names_its_work_after_a_replay_and_in_the_history() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let run = |line: &str| ask_at(&cluster, 0, line);
+    cluster.until("the history knows keys", || run("task history --key order").status.success());
+    let flag = cluster.processes.folder().join("mended");
+    let first =
+        cluster.ended(&out(&run(&format!("submit exec --key order --retries 0 -- test -e {}", flag.display())))).id;
+    assert!(out(&run("task get order")).contains("it is kept until"));
+
+    fs::write(&flag, "").expect("a file of this test");
+    let replay = out(&run("task replay order -o name"));
+    assert_eq!(out(&run("task replay order -o name")), replay);
+    for verb in
+        ["task wait", "task logs", "task steps", "explain", "task ls --after", "submit tenure.echo 1 --wait --after"]
+    {
+        let answer = run(&format!("{verb} key:order"));
+        assert!(answer.status.success(), "{verb}: {}", err(&answer));
+    }
+    assert!(out(&run("task get order")).contains("its work has the once key order"));
+    assert!(err(&run("task cancel other order")).contains(&format!("{replay} has ended already")));
+    assert_eq!(run("task get other").status.code(), Some(5));
+
+    run(&format!("task dead drop {first}"));
+    run("task purge --ended --all");
+    assert!(out(&run("task get order")).contains("its record has expired"));
+    assert_eq!(out(&run("task replay order -o name")), replay);
+    assert_eq!(ids(&history(&cluster, 0, "--key order")), [&replay, &first]);
+    let found = cluster.wait(cluster.library().find_work("order")).expect("it answers");
+    assert_eq!(found.map(|task| task.to_string()), Some(replay));
+}
+
+#[test]
 fn a_node_that_has_missed_tasks_shows_the_gap() {
     let mut cluster = TestCluster::with(|settings| settings.flags.push("--snapshot-every=10".into()));
     let master = cluster.master_after(0).0;
