@@ -14,13 +14,17 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
+from ._calls.options import RunOptions
 from ._fork import PerProcess, process
+from ._forms.fields import check_options
 from ._forms.names import own_headers
 from ._forms.values import dumps, from_json
 from .errors import TenureError
 from .steps.methods import StepMethods
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
     from .steps._workflow import Workflow
     from .tasks import Call, TaskFunction
 
@@ -69,7 +73,7 @@ class Attempt(StepMethods):
         checkpoint: bytes | None = None,
         save: SavesCheckpoints | None = None,
         previous: Mapping[str, Any] | None = None,
-        undo: Callable[[str | TaskFunction[Any, Any] | Call[Any], Sequence[Any]], None] | None = None,
+        undo: Callable[..., None] | None = None,
         write: Callable[[int, bytes], None] | None = None,
         kind: str = "",
         headers: Mapping[str, str] | None = None,
@@ -221,13 +225,17 @@ class Attempt(StepMethods):
         """Do the same in an ``async`` function, without blocking the others."""
         await asyncio.to_thread(self.checkpoint, state)
 
-    def undo(self, kind: str | TaskFunction[Any, Any] | Call[Any], *args: Any) -> None:
-        """Record a task that runs if this attempt ends without a result. Call this before the side effect."""
+    def undo(self, kind: str | TaskFunction[Any, Any] | Call[Any], *args: Any, **options: Unpack[RunOptions]) -> None:
+        """Record a task that runs if this attempt ends without a result. Call this before the side effect.
+
+        The options replace those of its decorator. It cannot have ``limits``, ``one_per`` or ``survive_outage``.
+        """
+        check_options(options, RunOptions)
         if self.stopped.is_set():
             raise Stopped
         self._require_task("this undo task is lost")
         if self._undo is not None:
-            self._undo(kind, args)
+            self._undo(kind, args, **options)
 
     def log(self, text: str) -> None:
         """Add a line to the output that ``tenure task logs`` shows."""

@@ -11,13 +11,12 @@ from urllib.parse import quote, urlencode
 
 from ._calls.describe import call_of, describe, pop_first, pop_options
 from ._calls.once_keys import submit_once
-from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions
+from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions, TaskOptions
 from ._calls.signatures import takes
 from ._claims import acquire
 from ._ends import Ends
 from ._find import find
 from ._forms.fields import decoded, record
-from ._forms.resources import Resources
 from ._http import Transport, escape
 from ._tokens import Hidden
 from .actors import Actor, Actors
@@ -226,27 +225,25 @@ class Client:
         return self.task(id).result(timeout)
 
     @overload
-    def map(self, kind: str, inputs: Iterable[Any], *, resources: Resources | None = None) -> Iterator[Any]: ...
+    def map(self, kind: str, inputs: Iterable[Any], **options: Unpack[TaskOptions]) -> Iterator[Any]: ...
 
     @overload
     def map(
-        self, kind: Callable[[A], Coroutine[Any, Any, T]], inputs: Iterable[A], *, resources: Resources | None = None
+        self, kind: Callable[[A], Coroutine[Any, Any, T]], inputs: Iterable[A], **options: Unpack[TaskOptions]
     ) -> Iterator[T]: ...
 
     @overload
-    def map(
-        self, kind: Callable[[A], T], inputs: Iterable[A], *, resources: Resources | None = None
-    ) -> Iterator[T]: ...
+    def map(self, kind: Callable[[A], T], inputs: Iterable[A], **options: Unpack[TaskOptions]) -> Iterator[T]: ...
 
-    def map(self, kind: Any, inputs: Iterable[Any], *, resources: Resources | None = None) -> Iterator[Any]:
+    def map(self, kind: Any, inputs: Iterable[Any], **options: Unpack[TaskOptions]) -> Iterator[Any]:
         """Run a task for every input, and yield the results in the order of the inputs.
 
         At most 1000 tasks are open at the same time, so there may be any number of inputs. If the iterator is closed
-        early, they are cancelled. Each asks for the ``resources``, as with :meth:`submit`.
+        early, they are cancelled. The options are those of :func:`tenure.task`.
         """
         from .executor import Executor
 
-        executor = Executor(client=self, resources=resources)
+        executor = Executor(client=self, **options)
         try:
             yield from executor.map(kind, inputs, buffersize=1000)
         finally:

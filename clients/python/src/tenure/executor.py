@@ -13,14 +13,15 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._calls.describe import describe
+from ._calls.options import TaskOptions, fields_of, given
 from ._fork import PerProcess, process
-from ._forms.resources import Resources, amounts_of
+from ._forms.fields import check_options
 from ._sender import CLOSED, Sender, TaskFuture
 from .client import Client
 from .tasks import Call
 
 if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
+    from typing_extensions import ParamSpec, Unpack
 
     P = ParamSpec("P")
 A = TypeVar("A")
@@ -34,14 +35,16 @@ class Executor(BaseExecutor):
     ``with tenure.Executor() as ex: ex.map(f, xs)`` returns each result once, whatever node or worker dies meanwhile.
     Failed functions are tried again: see ``retries`` of :func:`tenure.task`. A future that has failed for good raises
     :class:`tenure.TaskFailed`. A future can be cancelled until a worker has its task.
-    Each task asks for the ``resources``, as with :meth:`tenure.Client.submit`.
+    Each task has the options, which are those of :func:`tenure.task`.
 
     After a ``fork``, both processes can submit. A future and a shutdown concern only the process that made them.
     An executor that is dropped without a shutdown still ends its futures, and then frees its thread.
     """
 
-    def __init__(self, *, client: Client | None = None, resources: Resources | None = None) -> None:
-        self._options = {"resources": amounts_of(resources)} if resources else {}
+    def __init__(self, *, client: Client | None = None, **options: Unpack[TaskOptions]) -> None:
+        check_options(options, TaskOptions)
+        self._options = given(options)
+        fields_of(self._options)  # A wrong value fails before the first task.
         used, first = client or Client(), process()
         self._http, self._nodes = used._http, used.nodes
         self._is_closed = False

@@ -19,12 +19,12 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
-from .._calls.describe import call_of, describe
+from .._calls.describe import call_of
 from .._calls.retries import MESSAGE_MAX
+from .._calls.undo import record_undo
 from .._clock import now
 from .._find import Place
 from .._fork import process
-from .._forms.arguments import MARK
 from .._forms.fields import date_of, encoded
 from .._forms.text import sendable
 from .._http import Transport
@@ -315,12 +315,12 @@ class Runner:
             self._http = Transport(Place.unpacked(self._request(fence, PLACE, {})))
         return self._http
 
-    def _undo(self, fence: int, kind: Any, args: Sequence[Any]) -> None:
-        new = describe(call_of(kind, args, {}), way="undo")
-        payload = "" if new["payload_text"] in ("null", f"null{MARK}") else new["payload_text"]
-        fields = {name: new[name] for name in ("kind", "headers", "resources") if name in new}
-        # A text may be a member of an enum, which a message cannot carry.
-        self._request(fence, "undo", {**json.loads(json.dumps(fields)), "payload": payload})
+    def _undo(self, fence: int, kind: Any, args: Sequence[Any], **options: Any) -> None:
+        def send(body: dict[str, Any]) -> None:
+            # A text may be a member of an enum, which a message cannot carry.
+            self._request(fence, "undo", json.loads(json.dumps(body)))
+
+        record_undo(call_of(kind, args, {}), options, send)
 
     def _request(self, fence: int, verb: str, body: dict[str, Any]) -> Any:
         self._refuse_forks()

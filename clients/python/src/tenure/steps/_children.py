@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
@@ -52,6 +53,8 @@ class Children:
     def _join(self, calls: list[Call[Any]], undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Child]:
         """Submit the children that the step lacks, and return all when they have ended."""
         check_options(options, TaskOptions)
+        if options.get("keep") is not None:
+            warnings.warn("`keep` has no effect: a child stays as long as its parent", RuntimeWarning, stacklevel=2)
         record = self._record
         if record and (total := record["children"]["total"]) != len(calls):
             raise self._other_children(f"{total} children, and the code now gives {len(calls)}")

@@ -12,7 +12,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any
 
-from .._calls.describe import describe
+from .._calls.undo import describe_undo
 from .._compat import is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._http import Transport, escape, may_pass, with_query
 from ..attempts import Attempt, Fatal, Stopped
@@ -157,11 +157,6 @@ class ClusterStore:
                 raise Stopped
 
 
-def describe_undo(undo: Call[Any]) -> dict[str, Any]:
-    """Return the description of an undo task. It waits for nothing, so some options of its decorator do not apply."""
-    return {name: value for name, value in describe(undo, way="undo").items() if not name.startswith(_NOT_FOR_UNDO)}
-
-
 def _ending(name: str, error: TenureError) -> BaseException:
     """Return the ending of an attempt whose change has failed. Only a verdict on the step itself fails the task."""
     if isinstance(error, (Lost, Stopped)) or may_pass(error) or error.code in ("quota", "unauthorized", "config"):
@@ -173,9 +168,6 @@ def _pause(name: str, trouble: str, error: TenureError) -> BaseException:
     """Return the ending for an error that is not that of the task. A failure could undo its steps."""
     return Stopped() if isinstance(error, (Lost, Stopped)) else Suspended(name, f"{trouble}: {error}")
 
-
-#: The beginnings of the fields that an undo task cannot have.
-_NOT_FOR_UNDO = ("start_", "deadline_", "limits", "one_per", "survive_outage")
 
 #: The first and the longest pause in seconds before a request is sent again.
 PAUSE_MIN = 0.02

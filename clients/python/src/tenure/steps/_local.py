@@ -13,12 +13,12 @@ from typing import Any
 
 from .._calls.describe import describe
 from .._calls.retries import message_of
+from .._calls.undo import describe_undo
 from .._forms.fields import value_of
 from .._forms.values import dumps
 from ..attempts import CURRENT, Attempt, Fatal, Settling
 from ..batch.uploads import describe_member
 from ..tasks import Call, TaskFunction, as_task
-from ._cluster import describe_undo
 from ._records import Record
 from ._workflow import Workflow
 from .errors import Suspended

@@ -1,0 +1,51 @@
+"""The description of an undo task, of an attempt or of a step."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+from typing import Any
+
+from .._compat import is_unknown_field, needs_upgrade
+from .._forms.arguments import MARK
+from ..errors import TenureError
+from ..tasks import Call
+from .describe import describe
+from .options import fields_of
+
+
+def describe_undo(call: Call[Any], options: Mapping[str, Any] = MappingProxyType({})) -> dict[str, Any]:
+    """Return the description of an undo task. Its decorator also serves other calls, and may have unfit options."""
+    new, chosen = describe(call, options=options, way="undo"), fields_of(options)
+    unfit = [name for name in new if name.startswith(_NOT_FOR_UNDO) and name not in chosen]
+    return _without(new, unfit, "no undo task can have that")
+
+
+def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dict[str, Any]], object]) -> None:
+    """Send the undo task of an attempt. A node before release 0.9.0 takes few options of its decorator."""
+    new = describe_undo(call, options)
+    if new["payload_text"] in ("null", f"null{MARK}"):
+        new["payload_text"] = ""
+    try:
+        send({"task": new})
+    except TenureError as error:
+        if not (is_unknown_field(error) or needs_upgrade(error)) or fields_of(options).keys() - _SHORT_FORM:
+            raise
+        del new["queue"]
+        new["payload"] = new.pop("payload_text")
+        send(_without(new, sorted(new.keys() - _SHORT_FORM), "the nodes need an upgrade for that"))
+
+
+def _without(new: Mapping[str, Any], names: list[str], why: str) -> dict[str, Any]:
+    if names:
+        text = f"the undo task `{new['kind']}` runs without the {', '.join(names)} of its decorator: {why}"
+        warnings.warn(text, RuntimeWarning, stacklevel=2)
+    return {name: value for name, value in new.items() if name not in names}
+
+
+#: The beginnings of the fields that an undo task cannot have.
+_NOT_FOR_UNDO = ("start_", "deadline_", "limits", "one_per", "survive_outage")
+
+#: The fields that all nodes take for the undo task of an attempt.
+_SHORT_FORM = frozenset({"kind", "payload", "headers", "resources"})
