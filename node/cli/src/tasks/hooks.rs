@@ -1,4 +1,4 @@
-//! The flags for the hook of a schedule or a job.
+//! The flags for the hook of a task, a schedule or a job.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use protocol::sorting::CollectTree as _;
 use sdk::handler::exec::{self, Order};
 use sdk::handler::word::Word;
 
-use crate::tasks::options::{checked_amounts, command_task, folder};
+use crate::tasks::options::{CommandOptions, checked_amounts, command_task, folder};
 
 /// The task that a failure submits.
 #[derive(Debug, clap::Args)]
@@ -32,6 +32,12 @@ pub(crate) struct HookArgs {
 impl HookArgs {
     /// Returns the task of the hook, if the user has named one.
     pub(crate) fn task(&self) -> Result<Option<NewTask>, Diagnostic> {
+        self.task_for(&NewTask::default(), &CommandOptions::default())
+    }
+
+    /// Returns the hook of a task, with its `--queue` and `--env`. The folder stays the current one, in which the user has
+    /// written the hook: a missing `--folder` is one of the failures to report.
+    pub(crate) fn task_for(&self, task: &NewTask, options: &CommandOptions) -> Result<Option<NewTask>, Diagnostic> {
         let needs: BTreeMap<_, _> = self.on_failure_needs.iter().cloned().collect_tree();
         if let Some((label, _)) = self.on_failure_needs.iter().find(|(label, value)| needs[label] != *value) {
             return Err(Diagnostic::new(Code::Usage, format!("--on-failure-needs has two values for `{label}`")));
@@ -40,12 +46,14 @@ impl HookArgs {
             let why = "a hook of the kind `exec` needs a command";
             return Err(Diagnostic::new(Code::Usage, why).hint("use --on-failure COMMAND"));
         }
-        let settings = NewTask { needs, resources: checked_amounts(&self.on_failure_resource)?, ..NewTask::default() };
+        let resources = checked_amounts(&self.on_failure_resource)?;
+        let settings = NewTask { needs, resources, queue: task.queue, ..NewTask::default() };
         let Some(script) = &self.on_failure else {
             return Ok(self.on_failure_kind.clone().map(|kind| NewTask { kind, ..settings }));
         };
         let command = ["sh", "-c", script.as_str()].map(|word| Word(word.into())).into();
-        let order = Order { command, preferred_folder: Some(Word(folder(None)?.into())), ..Order::default() };
+        let preferred_folder = Some(Word(folder(None)?.into()));
+        let order = Order { command, preferred_folder, env: options.env(), ..Order::default() };
         Ok(Some(command_task(&order, &settings)))
     }
 }

@@ -2,23 +2,26 @@
 
 pub(crate) mod changes;
 
+mod commands;
+
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::{Encoding, Jitter, NewTask, millis};
-use protocol::state::Resources;
+use api::types::{Delivery, Encoding, Jitter, NewTask, millis};
+use jiff::Timestamp;
+use protocol::UnixTime;
+use protocol::state::{Resources, When};
 use sdk::error::Error;
 
+pub(crate) use self::commands::{CommandOptions, command_task, folder};
 use crate::shell::value::shown;
 
 /// The settings of new tasks. A command with another default changes the flag with `mut_arg`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TaskOptions {
-    /// Number of retries after failed attempts [default: 3]
+    /// Number of retries after failed attempts [default: 3, or 0 with --at-most-once]
     #[arg(long, value_name = "N")]
     retries: Option<u32>,
     /// Wait before the first retry; it doubles with every further one
@@ -33,6 +36,21 @@ pub(crate) struct TaskOptions {
     /// Time limit for one attempt. A command then gets SIGTERM, and SIGKILL at most two seconds later
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     attempt_timeout: Option<Duration>,
+    /// Run each task at most once; it ends as `lost` if its worker dies
+    #[arg(long)]
+    at_most_once: bool,
+    /// Accept a task even if no worker has a handler for its kind; it waits for one
+    #[arg(long)]
+    queue: bool,
+    /// Start each task on this date at the earliest: `02:00`, `2026-12-24 02:00`, or with an offset
+    #[arg(long, value_parser = parse::date, value_name = "DATE", conflicts_with = "start_in")]
+    at: Option<UnixTime>,
+    /// Start each task this long after its submission at the earliest
+    #[arg(long = "in", value_parser = parse::duration, value_name = "TIME")]
+    start_in: Option<Duration>,
+    /// Let a task fail if it has not ended by this date, or this long after its submission
+    #[arg(long, value_parser = parse::when, value_name = "DATE|TIME")]
+    deadline: Option<When>,
     /// Tasks with a higher priority come first
     #[arg(long, allow_negative_numbers = true)]
     priority: Option<i32>,
@@ -65,7 +83,18 @@ impl TaskOptions {
     /// Returns a task with these settings, to which the command adds the kind and the payload.
     pub(crate) fn task(&self) -> Result<NewTask, Diagnostic> {
         check_needs(&self.needs)?;
+        let (deadline_in_ms, deadline_at) = match self.deadline {
+            Some(When::In(span)) => (Some(millis(span)), None),
+            Some(When::At(date)) => (None, Some(in_words(date))),
+            None => (None, None),
+        };
         Ok(NewTask {
+            delivery: self.at_most_once.then_some(Delivery::AtMostOnce),
+            queue: self.queue,
+            start_in_ms: self.start_in.map(millis),
+            start_at: self.at.map(in_words),
+            deadline_in_ms,
+            deadline_at,
             retries: self.retries,
             backoff_ms: self.backoff.map(millis),
             backoff_max_ms: self.backoff_max.map(millis),
@@ -119,12 +148,6 @@ pub(crate) fn checked_amounts(named: &[(String, u64)]) -> Result<BTreeMap<String
     Ok(amounts)
 }
 
-/// Returns a task with these settings that runs a command.
-pub(crate) fn command_task(command: &impl serde::Serialize, settings: &NewTask) -> NewTask {
-    let NewTask { kind, payload, .. } = NewTask::new(sdk::handler::exec::KIND, command);
-    NewTask { kind, payload, ..settings.clone() }
-}
-
 /// Returns a task with these settings that has exactly these bytes as its input.
 pub(crate) fn payload_task(payload: &[u8], settings: NewTask) -> NewTask {
     match shown(payload) {
@@ -133,25 +156,10 @@ pub(crate) fn payload_task(payload: &[u8], settings: NewTask) -> NewTask {
     }
 }
 
-/// Returns the folder that the user means, as an absolute path. For the current folder it uses the path that the
-/// shell shows, which may contain a symbolic link. Other machines may have that link, but not the folder to which it
-/// leads here.
-pub(crate) fn folder(given: Option<&Path>) -> Result<PathBuf, Diagnostic> {
-    let given = given.unwrap_or(Path::new(""));
-    if given.is_absolute() {
-        return Ok(given.to_owned());
-    }
-    let current = std::env::current_dir()
-        .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot find the current folder: {error}")))?;
-    let is_current = |named: &PathBuf| {
-        let ids = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-        named.is_absolute() && ids(named).is_some() && ids(named) == ids(&current)
-    };
-    let named = std::env::var_os("PWD").map(PathBuf::from).filter(is_current);
-    // After a symbolic link, `..` means another folder for the system than for the shell.
-    let goes_up = given.components().any(|part| part == Component::ParentDir);
-    let base = named.filter(|_| !goes_up).unwrap_or(current);
-    Ok(base.join(given).components().collect())
+/// Returns a date as a node accepts it.
+fn in_words(date: UnixTime) -> String {
+    let date = i64::try_from(date.0).ok().and_then(|date| Timestamp::from_millisecond(date).ok());
+    date.unwrap_or(Timestamp::MAX).to_string()
 }
 
 fn whole_number(text: &str) -> Result<u64, String> {

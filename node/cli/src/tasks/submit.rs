@@ -8,10 +8,8 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task::{CANCEL, GET, SUBMIT};
-use api::types::{CancelTask, Delivery, Document, NewTask, Recorded, millis};
-use jiff::Timestamp;
-use protocol::state::When;
-use protocol::{TaskId, UnixTime};
+use api::types::{CancelTask, Delivery, Document, NewTask, Recorded};
+use protocol::TaskId;
 use sdk::handler::exec;
 use sdk::tasks::once_keys::KeyUse;
 
@@ -22,15 +20,14 @@ use crate::shell::output::Format;
 use crate::shell::signals::{interrupted, unread};
 use crate::shell::value::{Short, Source};
 use crate::tasks::attached::Presence;
-use crate::tasks::options::{TaskOptions, command_task, payload_task};
+use crate::tasks::hooks::HookArgs;
+use crate::tasks::options::{CommandOptions, TaskOptions, command_task, payload_task};
 use crate::tasks::outputs::Outputs;
-use crate::tasks::schedule::order;
 use crate::tasks::task;
 use crate::tasks::task_name::TaskName;
 
 /// Flags of `submit`.
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("retries", |flag| flag.help(RETRIES)))]
 pub struct Args {
     /// Kind of the task, which decides which handler runs it
     kind: String,
@@ -50,21 +47,10 @@ pub struct Args {
     key: Option<String>,
     #[command(flatten)]
     options: TaskOptions,
-    /// Run the task at most once; it ends as `lost` if its worker dies
-    #[arg(long)]
-    at_most_once: bool,
-    /// Accept the task even if no worker has a handler for its kind; it waits for one
-    #[arg(long)]
-    queue: bool,
-    /// Start the task on this date at the earliest: `02:00`, `2026-12-24 02:00`, or with an offset
-    #[arg(long, value_parser = parse::date, value_name = "DATE", conflicts_with = "start_in")]
-    at: Option<UnixTime>,
-    /// Start the task after this time at the earliest
-    #[arg(long = "in", value_parser = parse::duration, value_name = "TIME")]
-    start_in: Option<Duration>,
-    /// Let the task fail if it has not ended by this date or after this time
-    #[arg(long, value_parser = parse::when, value_name = "DATE|TIME")]
-    deadline: Option<When>,
+    #[command(flatten)]
+    command_options: CommandOptions,
+    #[command(flatten)]
+    hook: HookArgs,
     /// Start the task when these tasks are done; it fails if one of them ends without a result
     #[arg(long, value_delimiter = ',', value_name = "TASK[,TASK]")]
     after: Vec<TaskName>,
@@ -87,6 +73,10 @@ impl Args {
         if is_literal && self.kind == exec::KIND && self.payload.as_ref().is_some_and(is_program) {
             return Ok(Some(self.payload.iter().chain(&self.arguments).cloned().collect()));
         }
+        if self.command_options != CommandOptions::default() {
+            return Err(Diagnostic::new(Code::Usage, "--folder and --env need a command, and cannot change the input of a task")
+                .hint("use `tenure submit exec -- COMMAND`, or put the values into the input"));
+        }
         let Some(extra) = self.arguments.first() else { return Ok(None) };
         Err(Diagnostic::new(Code::Usage, format!("unexpected argument `{}`: a task has one input", extra.display()))
             .hint("put the input in quotes, or run a command with `tenure submit exec -- COMMAND`"))
@@ -104,10 +94,8 @@ impl Args {
     }
 }
 
-const RETRIES: &str = "Number of retries after failed attempts [default: 3, or 0 with --at-most-once]";
-
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let mut settings = new_task(&args, args.options.task()?);
+    let mut settings = new_task(&args)?;
     let command = args.command(frame.is_last_literal)?;
     let cluster = frame.cluster()?;
     for awaited in args.after.iter().chain(&args.after_any) {
@@ -115,7 +103,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     let task = if let Some(command) = command {
         let KnownFields { places, short_result } = KnownFields::of(&cluster).await?;
-        command_task(&exec::Order { short_result, ..order(command, None, places)? }, &settings)
+        command_task(&exec::Order { short_result, ..args.command_options.order(command, places)? }, &settings)
     } else if let Some(payload) = args.read_payload(frame.is_last_literal)? {
         payload_task(&payload, settings)
     } else {
@@ -273,13 +261,7 @@ fn new_task(args: &Args, settings: NewTask) -> NewTask {
         deadline_at,
         any_end: !args.after_any.is_empty(),
         ..settings
-    }
-}
-
-/// Returns a date as a node accepts it.
-fn in_words(date: UnixTime) -> String {
-    let date = i64::try_from(date.0).ok().and_then(|date| Timestamp::from_millisecond(date).ok());
-    date.unwrap_or(Timestamp::MAX).to_string()
+    })
 }
 
 /// Time limit for each request about a task that this program abandons.

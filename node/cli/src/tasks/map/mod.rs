@@ -13,7 +13,8 @@
 //!   run and the number of the line.
 //! * The output of each command is printed unchanged, as a whole and in order, also if the command failed. Failed
 //!   lines are listed on stderr and make the exit code 1.
-//! * A line whose output is lost with its node runs again. An output that stays incomplete makes the exit code 1.
+//! * A line whose output is lost with its node runs again, unless it runs at most once. An output that stays
+//!   incomplete makes the exit code 1.
 //! * A line that cannot be run is listed with the failed ones, and the other lines continue.
 //! * The number of tasks in flight has a limit, and so has the memory for results that wait for an earlier line. So
 //!   the input may be endless.
@@ -82,10 +83,9 @@ use crate::tasks::outputs::Copied;
 #[command(
     after_help = NOTES,
     mut_arg("backoff", |flag| flag.help("Wait before the first retry; it doubles with every further one [default for a command: 250ms]")),
-    mut_arg("retries", |flag| flag.help("Number of retries for a line that has failed [default for a command: 2]")),
+    mut_arg("retries", |flag| flag.help("Number of retries for a line that has failed [default for a command: 2, or 0 with --at-most-once]")),
     mut_arg("keep", |flag| flag.help("Time that an ended task or job is kept, at least 2m [default: 1h, if dead 4d, for a job 3d]")),
-    mut_arg("on_failure", |flag| flag.requires("job")),
-    mut_arg("on_failure_kind", |flag| flag.requires("job"))
+    mut_arg("folder", |flag| flag.help("Run the commands in this folder, relative to the current one [default: the current one]"))
 )]
 pub struct Args {
     /// Run the lines as a job with this name, which goes on without this program; repeat the command to resume it
@@ -115,7 +115,9 @@ Without --null, lines end with LF, CRLF or CR. Empty lines and byte order marks 
 cannot run for a line, that line is reported as failed, and the others continue.
 
 Outputs are printed whole, unchanged and in the order of the lines. A large output stays on its node until it is \
-printed. If that node is gone, the line runs again.
+printed. If that node is gone, the line runs again, except with --at-most-once.
+
+The hook of --on-failure runs for each failed line, and with --job once for the whole job.
 
 While it runs, a command can report its progress: the last line of the file TENURE_PROGRESS, such as `42% frame 42`, is \
 shown for the first line that has not ended.
@@ -139,8 +141,11 @@ ended, also those after an unfinished one.";
 /// If the input cannot be read or the cluster refuses the tasks. Failed lines are no error, but make the exit code 1.
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let is_dry_run = args.input.dry_run;
+    let task = args.options.task()?;
+    let hook = args.hook.task_for(&task, &args.input.command_options)?;
     let input = Input::open(args.input, &frame.output)?;
-    let settings = settings(&args.options, input.kind(), &frame.output)?;
+    let task = NewTask { kind: input.kind().into(), on_failure: hook.map(Box::new), ..task };
+    let mut settings = settings(task, &frame.output)?;
     if is_dry_run {
         return input.dry_run();
     }
@@ -148,11 +153,11 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         let job_settings = NewJobSettings {
             max_running: args.jobs.map(NonZeroU32::get),
             max_failures: args.max_failures.map(NonZeroU64::get),
-            keep_ms: settings.keep_ms,
-            on_failure: args.hook.task()?,
+            keep_ms: settings.keep_ms.take(),
+            on_failure: settings.on_failure.take().map(|hook| *hook),
         };
         let printer = (!args.detach).then(|| Printer::new(&args.results, frame, None)).transpose()?;
-        return job::map(name, input, NewTask { keep_ms: None, ..settings }, job_settings, printer, frame).await;
+        return job::map(name, input, settings, job_settings, printer, frame).await;
     }
     let mut counts = Counts::new(settings.retries);
     let asked = frame.cluster()?;

@@ -3,19 +3,17 @@
 use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
-use api::types::{NewTask, millis};
+use api::types::{Delivery, NewTask, millis};
 use sdk::error::Error;
 use sdk::handler::exec;
 
 use crate::shell::output::Output;
-use crate::tasks::options::TaskOptions;
 
-/// Returns a task with the settings of a run.
-pub(super) fn settings(options: &TaskOptions, kind: &str, output: &Output) -> Result<NewTask, Diagnostic> {
-    let mut task = NewTask { kind: kind.into(), ..options.task()? };
+/// Completes and checks the settings that the user has chosen.
+pub(super) fn settings(mut task: NewTask, output: &Output) -> Result<NewTask, Diagnostic> {
     // For another kind, these values would override the defaults of its worker.
-    if kind == exec::KIND {
-        task.retries.get_or_insert(RETRIES);
+    if task.kind == exec::KIND {
+        task.retries = task.retries.or(Some(if may_run_twice(&task) { RETRIES } else { 0 }));
         task.backoff_ms.get_or_insert(BACKOFF_MS);
     }
     check(&task)?;
@@ -24,6 +22,11 @@ pub(super) fn settings(options: &TaskOptions, kind: &str, output: &Output) -> Re
         task.keep_ms = Some(millis(KEEP_MIN));
     }
     Ok(task)
+}
+
+/// Returns true if a run may repeat a line whose result or output is lost.
+pub(super) fn may_run_twice(task: &NewTask) -> bool {
+    task.delivery != Some(Delivery::AtMostOnce)
 }
 
 /// Refuses the settings that a node would refuse for every line, because the input may be endless.
@@ -57,12 +60,14 @@ mod tests {
         let matches =
             Args::augment_args(Command::new("map")).get_matches_from([&["map"], flags, &["--", "true"]].concat());
         let output = Output::new(Format::Table, Color::Never, true, false);
-        settings(&Args::from_arg_matches(&matches).unwrap().options, kind, &output).unwrap()
+        let task = Args::from_arg_matches(&matches).unwrap().options.task().unwrap();
+        settings(NewTask { kind: kind.into(), ..task }, &output).unwrap()
     }
 
     #[test]
     fn a_line_has_two_retries_unless_the_user_chooses() {
         assert_eq!([of(&[]).retries, of(&["--retries", "0"]).retries], [Some(2), Some(0)]);
+        assert_eq!(of(&["--at-most-once"]).retries, Some(0));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use super::acknowledgements::Acknowledgements;
 use super::ended::Ended;
 use super::ends::Ends;
 use super::printer::Printer;
+use super::settings::may_run_twice;
 use super::work::{Submitter, Task};
 use crate::compat::is_given_up;
 use crate::tasks::history;
@@ -73,7 +74,7 @@ impl Waiter<'_> {
 
     /// Returns true if a line shall run again if its output is missing.
     pub(super) fn may_remake(&self, ended: &Ended) -> bool {
-        ended.may_be_remade() && !self.submitter.stopping.is_cancelled()
+        ended.may_be_remade() && may_run_twice(&self.submitter.settings) && !self.submitter.stopping.is_cancelled()
     }
 
     async fn fetch(&self, mut ended: Ended) -> Result<Ended, Diagnostic> {
@@ -109,10 +110,14 @@ impl Waiter<'_> {
             }
             if is_given_up(&view) {
                 self.submitter.presence.was_missed(view.once_key.as_deref().unwrap_or_default()).await;
-            } else if compat::is_result_refused(&view) {
-                self.submitter.shortage.note("the cluster is full, and lines whose outputs did not fit run again");
-            } else {
+            }
+            let is_refused = compat::is_result_refused(&view);
+            let is_dropped = is_refused || is_given_up(&view);
+            if !is_dropped || !may_run_twice(&self.submitter.settings) {
                 return Ok(Ended { attempts, ..Ended::new(task, &view) });
+            }
+            if is_refused {
+                self.submitter.shortage.note("the cluster is full, and lines whose outputs did not fit run again");
             }
             self.replace(&mut task).await?;
         }

@@ -50,6 +50,7 @@ impl Submitter {
         lines: &mut mpsc::Receiver<Result<Item, Diagnostic>>,
         tasks: mpsc::UnboundedSender<Task>,
     ) -> Result<(), Diagnostic> {
+        let around = self.settings.definition()?.size() + FRAME_BYTES;
         loop {
             let first = async {
                 let line = lines.recv().await?;
@@ -63,7 +64,7 @@ impl Submitter {
             let (mut batch, mut size) = (Vec::new(), 0);
             // A batch takes the lines that are there already, and never waits for more.
             while let Some(line) = next.transpose()? {
-                size += line.payload.len() + self.settings_size();
+                size += line.payload.len() + around;
                 self.backlog.begin(line.number);
                 batch.push(line);
                 let has_room = batch.len() < BATCH_MAX && size < BATCH_BYTES && self.backlog.has_room();
@@ -163,16 +164,6 @@ impl Submitter {
     fn spec(&self, line: &Item, prefix: &str) -> NewTask {
         NewTask { once_key: Some(format!("{prefix}-{}", line.number)), ..line.task(&self.settings) }
     }
-
-    fn settings_size(&self) -> usize {
-        let labels: usize = self.settings.needs.iter().map(|(key, value)| key.len() + value.len()).sum();
-        let resources: usize = self.settings.resources.keys().map(|name| name.len() + size_of::<u64>()).sum();
-        self.settings.kind.len()
-            + labels
-            + resources
-            + protocol::state::header_bytes(&self.settings.headers)
-            + FRAME_BYTES
-    }
 }
 
 /// Returns true if the error is about a task that cannot be recorded, and says nothing about others.
@@ -196,7 +187,7 @@ const BATCH_MAX: usize = 200;
 /// Maximum size of a batch. All of its payloads go into one command of the log.
 pub(super) const BATCH_BYTES: usize = 512 * 1024;
 
-/// Bytes of a task beside its payload, kind and labels, estimated generously.
+/// Bytes of a task beside its payload and its settings, estimated generously.
 const FRAME_BYTES: usize = 128;
 
 /// Pause between two checks if a line may be submitted again.

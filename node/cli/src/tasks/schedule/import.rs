@@ -19,7 +19,7 @@ use super::{Choices, own_zone, show};
 use crate::compat::{for_older_nodes, knows_places};
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
-use crate::tasks::options::command_task;
+use crate::tasks::options::{CommandOptions, command_task};
 
 /// Flags of `schedule import`.
 #[derive(Debug, clap::Args)]
@@ -152,10 +152,10 @@ impl Args {
     fn schedule(&self, job: &Planned, is_old: bool) -> Result<NewSchedule, Diagnostic> {
         let settings = self.choices.options.task()?;
         let retries = settings.retries.unwrap_or(0);
-        let delivery = (retries == 0).then_some(Delivery::AtMostOnce);
+        let delivery = (retries == 0).then_some(Delivery::AtMostOnce).or(settings.delivery.clone());
         let order = if is_old { for_older_nodes(&job.order) } else { job.order.clone() };
-        let chosen =
-            self.choices.schedule(command_task(&order, &NewTask { retries: Some(retries), delivery, ..settings }))?;
+        let task = command_task(&order, &NewTask { retries: Some(retries), delivery, ..settings });
+        let chosen = self.choices.schedule(task, &CommandOptions::default())?;
         Ok(NewSchedule {
             cron: Some(job.cron.clone()),
             zone: Some(job.zone.clone().map_or_else(|| own_zone(self.tz.as_deref()), Ok)?),

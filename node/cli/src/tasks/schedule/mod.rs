@@ -8,22 +8,20 @@ mod sources;
 mod view;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::schedules;
-use api::types::{Delivery, Missed, NewSchedule, NewTask, Overlap, ScheduleQuery, millis};
-use sdk::handler::exec::Order;
-use sdk::handler::word::Word;
+use api::types::{Missed, NewSchedule, NewTask, Overlap, ScheduleQuery, millis};
+use protocol::state::When;
 
 use self::view::{list, show, show_details};
 use crate::compat::knows_places;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::tasks::hooks::HookArgs;
-use crate::tasks::options::{TaskOptions, command_task, folder};
+use crate::tasks::options::{CommandOptions, TaskOptions, command_task};
 
 /// The verbs under `schedule`.
 #[derive(Debug, clap::Subcommand)]
@@ -92,21 +90,13 @@ pub struct Add {
     #[command(flatten)]
     choices: Choices,
     /// Submit a task of this kind instead of running a command
-    #[arg(long, value_name = "KIND", conflicts_with = "command")]
+    #[arg(long, value_name = "KIND", conflicts_with_all = ["command", "folder", "env"])]
     kind: Option<String>,
     /// Input of the task of this kind
     #[arg(long, value_name = "TEXT", requires = "kind", conflicts_with = "command")]
     payload: Option<String>,
-    /// Run each task at most once, without retries; it ends as `lost` if its worker dies
-    #[arg(long)]
-    at_most_once: bool,
-    /// Accept the schedule even if no worker has a handler for its kind
-    #[arg(long)]
-    queue: bool,
-    /// Run the command in this folder [default: the current one; where that is missing, a program from PATH runs in an
-    /// empty one]
-    #[arg(long, value_name = "FOLDER", conflicts_with = "kind")]
-    folder: Option<PathBuf>,
+    #[command(flatten)]
+    command_options: CommandOptions,
     /// Command to run
     #[arg(last = true, value_name = "CMD", required_unless_present = "kind")]
     command: Vec<OsString>,
@@ -114,6 +104,14 @@ pub struct Add {
 
 /// Flags for all new schedules.
 #[derive(Debug, clap::Args)]
+#[command(
+    // No date fits all runs, as the node says when it refuses one.
+    mut_arg("at", |flag| flag.hide(true)),
+    mut_arg("deadline", |flag| flag
+        .value_parser(|text: &str| parse::duration(text).map(When::In))
+        .value_name("TIME")
+        .help("Let a run fail if it has not ended this long after its submission")),
+)]
 pub struct Choices {
     /// Effect of a date while the command of an earlier one still runs [default: skip]
     #[arg(long, value_parser = ["skip", "queue", "parallel"], value_name = "CHOICE")]
@@ -121,12 +119,6 @@ pub struct Choices {
     /// Effect of dates that were missed because there was no master: one run for all of them, none, or all [default: once]
     #[arg(long, value_parser = ["once", "skip", "all"], value_name = "CHOICE")]
     missed: Option<String>,
-    /// Start each run this long after its submission at the earliest
-    #[arg(long = "in", value_parser = parse::duration, value_name = "TIME")]
-    start_in: Option<Duration>,
-    /// Let a run fail if it has not ended this long after its submission
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    deadline: Option<Duration>,
     #[command(flatten)]
     options: TaskOptions,
     #[command(flatten)]
@@ -188,37 +180,22 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 impl Add {
     fn schedule(self, knows_places: bool) -> Result<(String, NewSchedule), Diagnostic> {
-        let Self { name, cron, tz, every, choices, kind, payload, at_most_once, queue, folder, command } = self;
-        let delivery = at_most_once.then_some(Delivery::AtMostOnce);
-        let settings = NewTask { delivery, queue, ..choices.options.task()? };
+        let Self { name, cron, tz, every, choices, kind, payload, command_options, command } = self;
+        let settings = choices.options.task()?;
         let task = match kind {
             Some(kind) => NewTask { kind, payload_text: payload, ..settings },
-            None => command_task(&order(command, folder.as_deref(), knows_places)?, &settings),
+            None => command_task(&command_options.order(command, knows_places)?, &settings),
         };
         let zone = cron.is_some().then(|| own_zone(tz.as_deref())).transpose()?;
-        Ok((name, NewSchedule { cron, zone, every_ms: every.map(millis), ..choices.schedule(task)? }))
+        Ok((name, NewSchedule { cron, zone, every_ms: every.map(millis), ..choices.schedule(task, &command_options)? }))
     }
 }
 
-/// Returns a command that runs in the folder that the user means. Only a program in that folder needs it on every node.
-pub(super) fn order(command: Vec<OsString>, given: Option<&Path>, knows_places: bool) -> Result<Order, Diagnostic> {
-    let program = command.first().map(Path::new);
-    let is_in_folder = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
-    let (place, command) = (Some(Word(folder(given)?.into())), command.into_iter().map(Word).collect());
-    Ok(if given.is_some() || is_in_folder {
-        Order { command, folder: place, ..Order::default() }
-    } else {
-        Order { command, preferred_folder: place.filter(|_| knows_places), ..Order::default() }
-    })
-}
-
 impl Choices {
-    fn schedule(&self, task: NewTask) -> Result<NewSchedule, Diagnostic> {
+    fn schedule(&self, task: NewTask, command: &CommandOptions) -> Result<NewSchedule, Diagnostic> {
         let overlap = self.overlap.as_deref().map(Overlap::from);
         let missed = self.missed.as_deref().map(Missed::from);
-        let on_failure = self.hook.task()?.map(|hook| NewTask { queue: task.queue, ..hook });
-        let task =
-            NewTask { start_in_ms: self.start_in.map(millis), deadline_in_ms: self.deadline.map(millis), ..task };
+        let on_failure = self.hook.task_for(&task, command)?;
         Ok(NewSchedule { overlap, missed, task, on_failure, ..NewSchedule::default() })
     }
 }
@@ -247,11 +224,5 @@ mod tests {
         let (name, schedule) = Add::from_arg_matches(&matches).expect("the flags are complete").schedule(true).unwrap();
         assert_eq!((name.as_str(), schedule.cron.as_deref()), ("nightly", Some("@daily")));
         assert_eq!((schedule.task.priority, schedule.task.keep_ms), (Some(-5), Some(48 * 3_600_000)));
-    }
-
-    #[test]
-    fn only_a_program_in_the_folder_needs_it_on_every_node() {
-        let needs_folder = |program: &str| order(vec![program.into()], None, true).unwrap().folder.is_some();
-        assert_eq!(["./backup.sh", "bin/backup", "tar", "/bin/tar"].map(needs_folder), [true, true, false, false]);
     }
 }

@@ -8,6 +8,7 @@ use encoding_rs::Encoding;
 use super::encodings;
 use super::table::{Dialect, Quoting, is_separator};
 use crate::tasks::map::template::Syntax;
+use crate::tasks::options::CommandOptions;
 
 /// Flags for the input of `map`, and its command.
 #[derive(Debug, clap::Args)]
@@ -42,14 +43,13 @@ pub(crate) struct InputArgs {
     #[arg(long, requires = "table", value_parser = encodings::find, value_name = "NAME")]
     encoding: Option<&'static Encoding>,
     /// Submit tasks of this kind instead of commands. The input of each is its line, or its row as JSON
-    #[arg(long, conflicts_with_all = ["command", "folder", "paths"])]
+    #[arg(long, conflicts_with_all = ["command", "folder", "env", "paths"])]
     pub(super) kind: Option<String>,
     /// Print the command for each line, and run nothing; needs no cluster
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Run the commands in this folder, relative to the current one [default: the current one]
-    #[arg(long, value_name = "FOLDER")]
-    pub(super) folder: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) command_options: CommandOptions,
     /// Command to run. `{}` is replaced by the line; without a placeholder, the line becomes the last argument
     #[arg(last = true, required_unless_present = "kind", value_name = "CMD")]
     pub(super) command: Vec<OsString>,

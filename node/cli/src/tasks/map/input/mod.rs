@@ -31,7 +31,7 @@ use tokio::sync::mpsc;
 use super::lines::{self, Line};
 use super::template::{Syntax, Template};
 use crate::shell::output::Output;
-use crate::tasks::options::{folder, payload_task};
+use crate::tasks::options::payload_task;
 
 /// An input that is open, and has not been read.
 pub(crate) struct Input {
@@ -59,7 +59,7 @@ pub(crate) struct Item {
 impl Input {
     pub(crate) fn open(args: InputArgs, output: &Output) -> Result<Self, Diagnostic> {
         let source = lines::open(args.input.as_deref())?;
-        let folder = if args.kind.is_none() { Some(Word(folder(args.folder.as_deref())?.into())) } else { None };
+        let folder = args.kind.is_none().then(|| args.command_options.folder()).transpose()?;
         Ok(Self { args, source, folder, short_result: false, output: output.clone() })
     }
 
@@ -85,6 +85,9 @@ impl Input {
         for word in self.folder.iter().map(|folder| &folder.0).chain(&self.args.command) {
             hash.update(b"\0");
             hash.update(word.as_bytes());
+        }
+        for variable in self.args.command_options.env() {
+            hash.update(serde_json::to_vec(&variable).expect("words have a JSON form"));
         }
         hex(&hash.finalize()[..16])
     }
@@ -165,7 +168,7 @@ fn payloads(
         (Some(folder), syntax) => {
             let template = Template::parse(&args.command, syntax, header)?;
             template.hint.iter().for_each(|hint| output.note(hint));
-            Ok(Payloads::Command { template, folder, short_result })
+            Ok(Payloads::Command { template, folder, env: args.command_options.env(), short_result })
         }
         (None, Syntax::Line | Syntax::Paths) => Ok(Payloads::Line),
         (None, Syntax::Numbers) => Ok(Payloads::Array),

@@ -1,5 +1,7 @@
 //! The input of the task for a line or a row.
 
+use std::collections::BTreeMap;
+
 use api::diagnostic::Diagnostic;
 use api::text::counted;
 use sdk::handler::word::Word;
@@ -11,7 +13,7 @@ use crate::tasks::map::template::{Template, index};
 /// The way in which cells become the input of a task.
 pub(super) enum Payloads {
     /// A command for the kind `exec`.
-    Command { template: Template, folder: Word, short_result: bool },
+    Command { template: Template, folder: Word, env: BTreeMap<String, Word>, short_result: bool },
     /// The unchanged line.
     Line,
     /// A JSON array of strings.
@@ -33,8 +35,11 @@ impl Payloads {
     /// Returns the input for these cells, or the reason why they have none.
     pub(super) fn of(&self, cells: &[Vec<u8>]) -> Result<Vec<u8>, String> {
         let json = match self {
-            Self::Command { template, folder, short_result } => {
+            Self::Command { template, folder, env, short_result } => {
                 let mut order = json!({ "command": template.command(cells)?, "folder": folder });
+                if !env.is_empty() {
+                    order["env"] = json!(env);
+                }
                 if *short_result {
                     order["short_result"] = Value::Bool(true);
                 }

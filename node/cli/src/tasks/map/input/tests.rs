@@ -230,7 +230,7 @@ fn a_shell_reads_the_words_of_a_dry_run_unchanged() {
 fn the_signature_changes_only_with_the_meaning_of_the_command() {
     let signature = |flags| input(flags, b"").signature();
     assert_eq!(signature("--csv -- a b"), signature("--tsv -- a b"));
-    for other in ["-- ab", "--paths -- a b", "--folder /other -- a b", "--kind a"] {
+    for other in ["-- ab", "--paths -- a b", "--folder /other -- a b", "--env A=1 -- a b", "--kind a"] {
         assert_ne!(signature(other), signature("-- a b"), "{other}");
     }
 }

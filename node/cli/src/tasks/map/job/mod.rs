@@ -28,6 +28,7 @@ use upload::Upload;
 use super::expiry;
 use super::input::Input;
 use super::printer::{Printer, ResultsArgs};
+use super::settings::may_run_twice;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::{Interrupts, exit_if_insisted};
@@ -121,12 +122,13 @@ pub(super) async fn map(
     printer: Option<Printer>,
     frame: &Frame,
 ) -> Result<Exit, Diagnostic> {
+    let if_missing = if may_run_twice(&task) { IfMissing::Remake } else { IfMissing::Report };
     let is_uploaded = Cell::new(false);
     let work = async {
         let (handle, job) = Upload::read(name, input, task, frame).await?.send(settings).await?;
         is_uploaded.set(true);
         if let Some(printer) = &printer {
-            return Attachment::new(&handle, printer, IfMissing::Remake, 1).run().await;
+            return Attachment::new(&handle, printer, if_missing, 1).run().await;
         }
         let (lines, name) = (counted(job.total, "line"), quoted(name));
         let done = format!("the cluster has all {lines}; `tenure job attach {name}` prints their outputs");

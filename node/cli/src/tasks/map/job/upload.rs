@@ -110,7 +110,9 @@ impl<'a> Upload<'a> {
             let (text, text_encoding) = encoded(&line.text);
             batch.lines.push(NewJobLine { number: line.number, text: text.unwrap_or_default(), text_encoding });
             // The first line finds a misspelt kind. The others must not be refused while the workers restart.
-            batch.tasks.push(payload_task(&payload, NewTask { queue: number > 1, ..self.task.clone() }));
+            batch
+                .tasks
+                .push(payload_task(&payload, NewTask { queue: self.task.queue || number > 1, ..self.task.clone() }));
             let next_fits = matches!(lines.peek(), Some((_, Ok((_, next)))) if size + next.len() <= BATCH_BYTES);
             if !next_fits || batch.tasks.len() == PAGE as usize {
                 job.answer(|| job.cluster.call(jobs::ADD, &job.name, &batch)).await?;
@@ -129,7 +131,7 @@ impl<'a> Upload<'a> {
             self.job.signature.split(':').zip(job.signature.split(':')).take_while(|(a, b)| a == b).count();
         let expected = job.expected_tasks.unwrap_or(job.total);
         let (what, detail) = match equal_hashes {
-            0 => ("another command or folder", format!("the job runs: {}", job.description)),
+            0 => ("another command or folder, or other variables", format!("the job runs: {}", job.description)),
             1 => ("other options", SAME_OPTIONS.to_owned()),
             3 => ("another input", "its lines have other numbers; empty lines count, too".to_owned()),
             _ if expected != lines => {
@@ -179,7 +181,7 @@ async fn remove_if_empty(job: &JobHandle) -> bool {
 
 /// Returns a hash of the options that the user has chosen. Unset ones are not in the JSON, so a release may add more.
 fn hash_of_options(task: &NewTask) -> String {
-    let mut chosen = task.clone();
+    let mut chosen = NewTask { queue: false, ..task.clone() };
     // The signatures of stored jobs always have the retries, and never the standard backoff.
     chosen.retries.get_or_insert(RETRIES);
     chosen.backoff_ms.take_if(|backoff_ms| *backoff_ms == BACKOFF_MS);

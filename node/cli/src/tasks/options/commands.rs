@@ -1,0 +1,111 @@
+//! The flags for commands that `submit`, `map` and `schedule add` have in common.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Component, Path, PathBuf};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::NewTask;
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
+use protocol::sorting::CollectTree as _;
+use sdk::handler::exec::Order;
+use sdk::handler::word::Word;
+
+/// The folder and the variables of a command.
+#[derive(Debug, Default, PartialEq, Eq, clap::Args)]
+pub(crate) struct CommandOptions {
+    /// Run the command in this folder [default: the current one; where that is missing, a program from PATH runs in an
+    /// empty one]
+    #[arg(long, value_name = "FOLDER")]
+    folder: Option<PathBuf>,
+    /// Variable for the command and its hook; a name alone passes on your own value; repeat the flag for further variables
+    #[arg(long, value_parser = OsStringValueParser::new().try_map(|text| variable(&text)), value_name = "NAME[=VALUE]")]
+    env: Vec<(String, Word)>,
+}
+
+impl CommandOptions {
+    /// Returns a command with these options. Only a named folder, or one with the program, is needed on every node.
+    pub(crate) fn order(&self, command: Vec<OsString>, knows_places: bool) -> Result<Order, Diagnostic> {
+        let program = command.first().map(Path::new);
+        let is_in_folder = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
+        let order = Order { command: command.into_iter().map(Word).collect(), env: self.env(), ..Order::default() };
+        Ok(if self.folder.is_some() || is_in_folder {
+            Order { folder: Some(self.folder()?), ..order }
+        } else {
+            Order { preferred_folder: knows_places.then_some(self.folder()?), ..order }
+        })
+    }
+
+    pub(crate) fn folder(&self) -> Result<Word, Diagnostic> {
+        Ok(Word(folder(self.folder.as_deref())?.into()))
+    }
+
+    /// Returns the variables. Of two values for one name, the last one counts, as in a shell.
+    pub(crate) fn env(&self) -> BTreeMap<String, Word> {
+        self.env.iter().cloned().collect_tree()
+    }
+}
+
+/// Returns a task with these settings that runs a command.
+pub(crate) fn command_task(command: &impl serde::Serialize, settings: &NewTask) -> NewTask {
+    let NewTask { kind, payload, .. } = NewTask::new(sdk::handler::exec::KIND, command);
+    NewTask { kind, payload, ..settings.clone() }
+}
+
+/// Returns the folder that the user means, as an absolute path. For the current folder it uses the path that the
+/// shell shows, which may contain a symbolic link. Other machines may have that link, but not the folder to which it
+/// leads here.
+pub(crate) fn folder(given: Option<&Path>) -> Result<PathBuf, Diagnostic> {
+    let given = given.unwrap_or(Path::new(""));
+    if given.is_absolute() {
+        return Ok(given.to_owned());
+    }
+    let current = std::env::current_dir()
+        .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot find the current folder: {error}")))?;
+    let is_current = |named: &PathBuf| {
+        let ids = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+        named.is_absolute() && ids(named).is_some() && ids(named) == ids(&current)
+    };
+    let named = std::env::var_os("PWD").map(PathBuf::from).filter(is_current);
+    // After a symbolic link, `..` means another folder for the system than for the shell.
+    let goes_up = given.components().any(|part| part == Component::ParentDir);
+    let base = named.filter(|_| !goes_up).unwrap_or(current);
+    Ok(base.join(given).components().collect())
+}
+
+fn variable(text: &OsStr) -> Result<(String, Word), String> {
+    let mut parts = text.as_bytes().splitn(2, |byte| *byte == b'=').map(OsStr::from_bytes);
+    let name = parts.next().and_then(OsStr::to_str).filter(|name| !name.is_empty()).ok_or("use NAME=VALUE or NAME")?;
+    let value = parts.next().map(OsStr::to_owned).or_else(|| std::env::var_os(name));
+    let value = value.ok_or_else(|| format!("`{name}` is not set; export it, or write {name}=VALUE"))?;
+    Ok((name.to_owned(), Word(value)))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+
+    #[test]
+    fn only_a_program_in_the_folder_needs_it_on_every_node() {
+        let needs_folder =
+            |program: &str| CommandOptions::default().order(vec![program.into()], true).unwrap().folder.is_some();
+        assert_eq!(["./backup.sh", "bin/backup", "tar", "/bin/tar"].map(needs_folder), [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_variable_has_any_bytes_or_the_value_of_this_process() {
+        let mut random = StdRng::seed_from_u64(1);
+        for len in 0..200 {
+            let value: Vec<u8> = (0..len).map(|_| random.random()).collect();
+            let parsed = variable(OsStr::from_bytes(&[b"A=", value.as_slice()].concat()));
+            assert_eq!(parsed, Ok(("A".to_owned(), Word(OsStr::from_bytes(&value).into()))));
+        }
+        assert_eq!(variable("PATH".as_ref()).ok().map(|(_, value)| value.0), std::env::var_os("PATH"));
+        assert!(["", "=1", "NO_SUCH_VARIABLE"].iter().all(|text| variable(text.as_ref()).is_err()));
+    }
+}
