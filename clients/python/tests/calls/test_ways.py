@@ -253,6 +253,19 @@ class Ways(RealCluster):
         self.check("map", map, flags_of)
         self.check("job", lambda kind, flags: map(kind, ["--job", kind, "--detach", *flags]), flags_of)
 
+    def test_a_command_and_its_hook_get_the_variables(self) -> None:
+        (self.folder / "lines").write_text("1\n")
+        lines = ["map", "--input", str(self.folder / "lines")]
+        ways = [["submit", "exec"], lines, [*lines, "--job", "j"], ["schedule", "add", "s", "--every", "1s"]]
+        for number, way in enumerate(ways):
+            own, hook = self.folder / f"{number}", self.folder / f"{number}.hook"
+            flags = ["--env", "A=1=2", "--env", "B", "--folder", str(self.folder), "--at-most-once"]
+            words = ["--on-failure", f"echo $A $B > {hook}", "--", "sh", "-c", f"echo $A $B > {own.name}; false"]
+            command = [os.environ["TENURE_BINARY"], *way, *flags, *words]
+            subprocess.run(command, env={**os.environ, "B": "3"}, capture_output=True, timeout=60, check=False)
+            self.until(lambda files=(own, hook): all(it.exists() and it.read_text() == "1=2 3\n" for it in files))
+        self.assertRaises(subprocess.CalledProcessError, self.tenure, "submit", "tenure.echo", "--env", "A=1")
+
 
 class Refused(Exception):
     """The command line has ended with an error."""

@@ -1,7 +1,6 @@
 //! The flags for tasks that `submit`, `map` and `schedule` have in common.
 
 pub(crate) mod changes;
-
 mod commands;
 
 use std::collections::BTreeMap;

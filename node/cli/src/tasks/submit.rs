@@ -74,8 +74,11 @@ impl Args {
             return Ok(Some(self.payload.iter().chain(&self.arguments).cloned().collect()));
         }
         if self.command_options != CommandOptions::default() {
-            return Err(Diagnostic::new(Code::Usage, "--folder and --env need a command, and cannot change the input of a task")
-                .hint("use `tenure submit exec -- COMMAND`, or put the values into the input"));
+            return Err(Diagnostic::new(
+                Code::Usage,
+                "--folder and --env need a command, and cannot change the input of a task",
+            )
+            .hint("use `tenure submit exec -- COMMAND`, or put the values into the input"));
         }
         let Some(extra) = self.arguments.first() else { return Ok(None) };
         Err(Diagnostic::new(Code::Usage, format!("unexpected argument `{}`: a task has one input", extra.display()))
@@ -245,20 +248,11 @@ fn id_of(recorded: &Recorded) -> Result<TaskId, Diagnostic> {
     parse::task(&recorded.id).map_err(|why| Diagnostic::new(Code::Internal, why))
 }
 
-fn new_task(args: &Args, settings: NewTask) -> NewTask {
-    let (deadline_in_ms, deadline_at) = match args.deadline {
-        Some(When::In(span)) => (Some(millis(span)), None),
-        Some(When::At(date)) => (None, Some(in_words(date))),
-        None => (None, None),
-    };
-    NewTask {
+fn new_task(args: &Args) -> Result<NewTask, Diagnostic> {
+    let settings = args.options.task()?;
+    Ok(NewTask {
         kind: args.kind.clone(),
-        delivery: args.at_most_once.then_some(Delivery::AtMostOnce),
-        queue: args.queue,
-        start_in_ms: args.start_in.map(millis),
-        start_at: args.at.map(in_words),
-        deadline_in_ms,
-        deadline_at,
+        on_failure: args.hook.task_for(&settings, &args.command_options)?.map(Box::new),
         any_end: !args.after_any.is_empty(),
         ..settings
     })
