@@ -27,10 +27,10 @@ use crate::state::compat::schedule_of;
 pub use crate::state::compat::{ATTACHED, attached_to};
 use crate::state::{
     ActorAction, ActorOperation, ActorQuery, Add, Caller, ClientEnd, Condition, CounterOperation, HeldQuery,
-    HostReport, JobAction, JobRef, JobSetting, KeyOperation, Life, OpenSession, Operation, Options, PauseOperation,
-    Put, Query, RightOperation, RosterChange, ScheduleDefinition, ScheduleOperation, ScheduleRange, Submission,
-    TaskDefinition, TaskEffect, TaskLimits, TaskPart, TaskSpec, TokenOperation, Transaction, TreeOperation, TreeStep,
-    TurnEffect,
+    HostReport, JobAction, JobRef, JobSetting, KeyOperation, Life, OpenSession, Operation, Options, PackedHook,
+    PauseOperation, Put, Query, RightOperation, RosterChange, ScheduleDefinition, ScheduleOperation, ScheduleRange,
+    Submission, TaskDefinition, TaskEffect, TaskLimits, TaskPart, TaskSpec, TokenOperation, Transaction, TreeOperation,
+    TreeStep, TurnEffect,
 };
 use crate::types::{SessionId, TaskId};
 
@@ -365,6 +365,8 @@ impl Judge<'_> {
             }
             // The inputs are for clients that may submit such tasks again.
             Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
+            // The node that runs the hook asks this.
+            Query::FailedTask { .. } => self.need(ClientRole::Submitter, Scope::Everything),
             Query::Describe { tasks, with_input } => {
                 self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
             }
@@ -403,6 +405,7 @@ impl Judge<'_> {
             }
             Query::Counters { prefix, .. }
             | Query::ScheduleRuns { prefix }
+            | Query::FailedHooks { prefix }
             | Query::Survey { prefix }
             | Query::Stalls { prefix }
             | Query::ResourceDemands { prefix }
@@ -525,6 +528,11 @@ search.names().map(String::as_str).chain(key).try_for_each(|name| self.need(Obse
         }
         for name in options.hook_for.iter().flat_map(|notice| notice.names()) {
             self.need(ClientRole::Submitter, Scope::Name(name))?;
+        }
+        if let Some(mut hook) = options.on_failure.as_ref().and_then(PackedHook::unpack) {
+            // The state refuses a further level.
+            hook.task.options.on_failure = None;
+            self.stored_task(&hook.task)?;
         }
         options.attached_to.map_or(Ok(()), |session| self.session(session))
     }

@@ -103,7 +103,9 @@ mod tests {
     use super::*;
     use crate::access::EXEC;
     use crate::client::{Origin, RequestBody};
-    use crate::state::{ClientEnd, NewJoinToken, Operation, Put, RosterChange, TaskSpec, TokenHash};
+    use crate::state::{
+        ClientEnd, NewJoinToken, Operation, Options, Put, RosterChange, TaskDefinition, TaskSpec, TokenHash,
+    };
     use crate::types::{Epoch, Index, LogId, Seq, SessionId};
 
     const WORKER: NodeId = NodeId(7);
@@ -128,7 +130,10 @@ mod tests {
             request(WORKER, RequestBody::Register { ttl }),
             Body::ToMaster(ToMaster::Goodbye { session: SessionId(1), begun: Default::default() }),
         ];
+        let hook = TaskDefinition::from(TaskSpec::new(EXEC, ""));
+        let options = [(0, Options { on_failure: Some(hook.into()), ..Options::new() }.into())].into();
         let forbidden = [
+            write(Operation::SubmitWith { tasks: vec![TaskSpec::new("a", "")], plans: Default::default(), options }),
             write(Operation::Submit(vec![TaskSpec::new(EXEC, "")])),
             write(Operation::Roster(RosterChange::Promote(WORKER))),
             write(Operation::CreateJoinToken(NewJoinToken { hash: TokenHash([0; 32]), ttl })),

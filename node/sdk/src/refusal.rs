@@ -14,6 +14,8 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, method, .. }: &Refu
         RefusalCode::PLANNED_SCHEDULE => {
             "the task of a schedule cannot have `after`, or a date as its start or deadline".into()
         }
+        RefusalCode::NESTED_HOOK => "a hook cannot have a hook".into(),
+        RefusalCode::UNREADABLE_HOOK => "the hook of the task cannot be decoded".into(),
         RefusalCode::PLANNED_HOOK => {
             "a hook cannot have a once key, a start, a deadline, `after` or `attached_to`".into()
         }

@@ -155,9 +155,9 @@ impl Handlers {
         self.spawn(run, Work { handler, slot, pace: None, is_brought: false }, finish);
     }
 
-    fn spawn(&self, mut run: Run, mut work: Work, finish: impl FnOnce(Outcome) + Send + 'static) {
-        if let Some(notice) = &run.options.hook_for {
-            run.grant.payload = hooks::input(&run.grant.kind, run.grant.payload.clone(), notice);
+    fn spawn(&self, run: Run, mut work: Work, finish: impl FnOnce(Outcome) + Send + 'static) {
+        if let Some(notice) = run.options.hook_for.as_ref().filter(|_| !work.is_brought) {
+            work.handler = hooks::informed(work.handler, &run.grant.kind, notice);
         }
         let fence = run.grant.fence;
         work.slot = work.slot.held_by(Some(Parent { task: run.grant.attempt.task, fence }));

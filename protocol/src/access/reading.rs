@@ -124,6 +124,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
         }
         Query::Counters { prefix: asked, .. }
         | Query::ScheduleRuns { prefix: asked }
+        | Query::FailedHooks { prefix: asked }
         | Query::Survey { prefix: asked }
         | Query::Jobs(JobQuery::Jobs { prefix: asked, .. })
         | Query::Stalls { prefix: asked }

@@ -98,6 +98,8 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 128] = [
     ("RequestBody::Read::Jobs", Observer, Refused),
     ("RequestBody::Read::Steps", Observer, LookedUp),
     ("RequestBody::Read::ScheduleRuns", Observer, Refused),
+    ("RequestBody::Read::FailedHooks", Observer, Refused),
+    ("RequestBody::Read::FailedTask", Submitter, Refused),
     ("RequestBody::Read::Details", Observer, LookedUp),
     ("RequestBody::Read::Held", Observer, Refused),
     ("RequestBody::Read::Held::Find", Observer, Allowed),

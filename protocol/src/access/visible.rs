@@ -82,6 +82,7 @@ impl Access {
             | Answer::Actors(_)
             | Answer::Counters(_)
             | Answer::ScheduleRuns(_)
+            | Answer::FailedHooks(_)
             | Answer::Survey(_)
             | Answer::ResourceDemands(_)
             | Answer::Refused(_)
@@ -156,6 +157,7 @@ impl Access {
             self.hide(&mut job.name);
         }
         task.options.schedule.iter_mut().chain(&mut task.options.replayed_schedule).for_each(|name| self.hide(name));
+        task.options.on_failure.iter_mut().for_each(|hook| hook.edit(|task| self.hide_in_task(task)));
         if let Some(notice) = task.options.hook_for.as_deref_mut() {
             notice.schedule.iter_mut().chain(&mut notice.job).for_each(|name| self.hide(name));
         }

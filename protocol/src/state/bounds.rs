@@ -567,6 +567,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Survey { prefix }
         | Query::Stalls { prefix }
         | Query::ResourceDemands { prefix }
+        | Query::FailedHooks { prefix }
         | Query::ScheduleRuns { prefix } => check_size(prefix.len(), MAX_KEY),
         Query::Schedule(name) | Query::Limit(name) | Query::Offering(name) => check_size(name.len(), MAX_KIND),
         Query::Schedules { after, .. } | Query::Limits { after, .. } | Query::Kinds { after, .. } => {
@@ -592,6 +593,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Task(_)
         | Query::Calendar
         | Query::Version
+        | Query::FailedTask { .. }
         | Query::Unmet(_)
         | Query::Checkpoint(_)
         | Query::Runners(_)

@@ -63,10 +63,14 @@ impl State {
 
     /// Decides about dates of schedules. Returns the number of schedules that could not go on.
     pub(super) fn tick(&mut self, due: &[DueDates], changes: &mut Vec<ClusterChange>) -> u64 {
+        self.review_due_runs(due, changes);
         let room = self.quota.left(self.bytes());
         let share = self.share_of_tasks();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let submitter = &mut Submitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, step };
-        self.schedules.decide(due, &self.calendar, submitter)
+        let stuck = self.schedules.decide(due, &self.calendar, submitter);
+        // A missed date may wait behind a new run.
+        self.review_due_runs(due, changes);
+        stuck
     }
 }

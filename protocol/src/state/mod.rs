@@ -86,17 +86,19 @@ pub use stats::StateStats;
 pub use stats::capacity::{Capacity, Resource};
 pub use stats::stalls::Stalls;
 pub use succession::InDoubt;
+pub use tasks::definition::hook::{FailureNotice, Hook, PackedHook};
 pub use tasks::features::effects::TaskEffect;
 pub(crate) use tasks::features::effects::check_result;
+pub use tasks::features::hooks::FailedHooks;
 pub use tasks::features::jobs::{
     JobAction, JobAnswer, JobCounts, JobMembership, JobPace, JobQuery, JobRef, JobRetry, JobSetting, JobSettings,
     JobStop, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewJob, Retried, SourceLine,
 };
 pub use tasks::features::pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use tasks::features::schedules::{
-    DueDates, FailureNotice, Hook, MAX_TICKS, Missed, NextDate, Overlap, RunSummary, RunSurvey, Schedule,
-    ScheduleDefinition, ScheduleDetails, ScheduleOperation, ScheduleRange, ScheduleRuns, ScheduleView, SkipReason,
-    SkippingSchedule, Skips, Timing,
+    DueDates, MAX_TICKS, Missed, NextDate, Overlap, RunSummary, RunSurvey, Schedule, ScheduleDefinition,
+    ScheduleDetails, ScheduleOperation, ScheduleRange, ScheduleRuns, ScheduleView, SkipReason, SkippingSchedule, Skips,
+    Timing,
 };
 pub use tasks::features::workflows::{
     ChildKey, NewChildren, PausedTasks, Resumed, StepAction, StepChildren, StepKind, StepOutcome, StepPage, StepPause,
@@ -299,6 +301,8 @@ impl State {
             Query::ScheduleRuns { prefix } => Answer::ScheduleRuns(self.survey_runs(prefix)),
             Query::Survey { prefix } => Answer::Survey(self.survey(prefix)),
             Query::Stalls { prefix } => Answer::Stalls(Box::new(self.stalls(prefix))),
+            Query::FailedTask { hook, part } => Answer::Details(vec![self.failed_task(*hook, *part)]),
+            Query::FailedHooks { prefix } => Answer::FailedHooks(self.tasks.failed_hooks(prefix)),
             Query::Details(tasks, part) => Answer::Details(self.tasks.details(tasks, *part, self.time)),
             Query::ScheduleDetails(range) => Answer::ScheduleDetails(self.schedules.details(range)),
             Query::Jobs(query) => self.tasks.query_jobs(query).map_or_else(Answer::Refused, Answer::Jobs),

@@ -293,6 +293,18 @@ pub enum Query {
     /// The last task of the newest work that was submitted with this once key, also after a replay. Answered with
     /// [`Answer::Found`], which names a task without a record as `next`. Since [`Version::V9`].
     NewestWithKey(String),
+    /// The task about which a hook tells. Answered with [`Answer::Details`]. Since [`Version::V9`].
+    FailedTask {
+        /// The task of the hook.
+        hook: TaskId,
+        /// The large part that the answer has.
+        part: TaskPart,
+    },
+    /// The hooks of tasks that have failed themselves. Answered with [`Answer::FailedHooks`]. Since [`Version::V9`].
+    FailedHooks {
+        /// The beginning of their kinds.
+        prefix: String,
+    },
 }
 
 impl Query {

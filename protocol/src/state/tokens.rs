@@ -149,6 +149,11 @@ impl Tokens {
         all
     }
 
+    /// Returns the permissions of all tokens.
+    pub(super) fn accesses(&self) -> impl Iterator<Item = &Access> {
+        self.tokens.values().map(|token| &token.access)
+    }
+
     fn is_valid(&self, hash: &TokenHash, token: &Token, now: Now) -> bool {
         token.expires.is_none_or(|end| !self.dates.left(hash, end, now).is_zero())
     }

@@ -29,6 +29,10 @@ impl NewTask {
         if let Some(keep_ms) = self.keep_ms {
             task.choose_keep(Duration::from_millis(keep_ms));
         }
+        if let Some(hook) = &self.on_failure {
+            task.options.on_failure =
+                Some(hook.definition().map_err(|why| why.cause("in the hook for failures"))?.into());
+        }
         Ok(task)
     }
 

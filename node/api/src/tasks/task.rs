@@ -14,7 +14,7 @@ use crate::endpoint::{Body, Endpoint, Name};
 use crate::pages::Paged;
 use crate::request::Raw;
 use crate::types::{
-    Budget, Encoding, ExplainedTask, Jitter, Schema, Step, StepPause, TaskOptions, TaskProgress, decoded,
+    Budget, Encoding, ExplainedTask, Hook, Jitter, Schema, Step, StepPause, TaskOptions, TaskProgress, decoded,
 };
 
 endpoints! {
@@ -236,6 +236,10 @@ pub struct NewTask {
     /// The task is cancelled if this session, such as `s42`, has ended before or during an attempt. Not for schedules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attached_to: Option<String>,
+    /// The task that the cluster submits once if this one fails for good or is lost. Without a payload, it gets the
+    /// failure. It has at most 8 KiB, and no once key, start, deadline, `after`, `attached_to` or `on_failure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<Box<NewTask>>,
 }
 
 impl NewTask {
@@ -550,6 +554,12 @@ pub struct Task {
     /// The options of the task. In the same answers as `replay`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<TaskOptions>,
+    /// The hook of the task, without its command. Shown with `options`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<Box<Hook>>,
+    /// The task about whose failure this one tells, if it is a hook. Shown with `options`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hook_for: Option<String>,
     /// The history of the task, oldest event first. If it is too long, the oldest events are missing.
     pub history: Vec<TaskEvent>,
 }

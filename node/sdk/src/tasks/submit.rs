@@ -19,6 +19,7 @@ use crate::error::{Error, TaskEnd};
 use crate::handler::task;
 use crate::handler::task::TaskHandler;
 use crate::tasks::details;
+use crate::tasks::hooks::Hook;
 use crate::tasks::once_keys::KeyUse;
 use crate::tasks::schedules::unix_time;
 
@@ -364,6 +365,31 @@ impl<T> Submit<T> {
     /// and cannot run at most once.
     pub fn survive_outage(self, outage: Duration) -> Self {
         self.with(|task| task.options.survive_outage = outage)
+    }
+
+    /// Sets the task that the cluster submits once if this one fails for good or is lost.
+    ///
+    /// ```no_run
+    /// # async fn example(client: tenure::Client) -> Result<(), tenure::Error> {
+    /// client.submit_raw("pay", "42").on_failure(tenure::Hook::kind("alert")).await?;
+    /// let urgent = client.submit_raw("alert", "").priority(9).into_hook()?;
+    /// client.submit_raw("pay", "43").on_failure(urgent).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
+    pub fn on_failure(self, hook: Hook) -> Self {
+        self.with(|task| task.options.on_failure = Some(hook.0.into()))
+    }
+
+    /// Returns this task with all its options as the hook of a task, a schedule or a job. If its input is empty, it gets
+    /// the [`Failure`](super::hooks::Failure).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Codec`] if the input has no JSON form.
+    pub fn into_hook(self) -> Result<Hook, Error> {
+        self.task.map(Hook)
     }
 
     pub(crate) fn into_definition(self) -> Result<TaskDefinition, Error> {

@@ -289,8 +289,10 @@ impl HttpState {
     /// Checks a new task and its kind, and adds the defaults.
     pub(crate) async fn definition(&self, task: &NewTask) -> Result<TaskDefinition, Diagnostic> {
         let definition = task.definition()?;
-        if !task.queue {
-            self.kinds.check(&*self.node, &task.kind).await?;
+        for task in std::iter::once(task).chain(task.on_failure.as_deref()) {
+            if !task.queue {
+                self.kinds.check(&*self.node, &task.kind).await?;
+            }
         }
         Ok(definition)
     }

@@ -1,11 +1,12 @@
 //! The facts in the answer for a task that its view lacks.
 
 use api::types::{Budget, Step, StepPause, Task, TaskOptions, TaskProgress, TaskState};
-use protocol::state::{Calendar, PlanView, TaskDetails};
+use protocol::state::{Calendar, PackedHook, PlanView, TaskDetails};
 use sdk::client::Client;
 use sdk::error::Error;
 use sdk::tasks::{details, held_tasks};
 
+use super::hooks;
 use super::task::task_id;
 use super::task_dates::date_of;
 use super::worker_sessions::add_runners;
@@ -41,6 +42,9 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Cale
     add_runners(task, &details.runners);
     task.budget = Some(Budget::from(&details));
     task.options = Some(TaskOptions::from(&details.definition));
+    let hook = details.definition.options.on_failure.as_ref().and_then(PackedHook::unpack);
+    task.on_failure = hook.map(|hook| Box::new(hooks::shown(&hook)));
+    task.hook_for = details.definition.options.hook_for.as_ref().and_then(|notice| Some(notice.task?.to_string()));
     task.attached_to = details.definition.options.attached_to.map(|session| session.to_string());
     task.parent = details.definition.options.parent.map(|parent| parent.task.to_string());
     task.is_detached = details.definition.options.is_detached;

@@ -12,7 +12,7 @@ async fn every_list_and_map_of_a_request_is_counted_while_it_is_read() {
     for (path, operations) in description["paths"].as_object().unwrap() {
         for (method, operation) in operations.as_object().unwrap() {
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
-            for (beginning, entry) in lists(&description, schema) {
+            for (beginning, entry) in lists(&description, schema, false) {
                 // `Completion` reads these.
                 if beginning == r#"{"effects":["# {
                     continue;
@@ -30,12 +30,13 @@ async fn every_list_and_map_of_a_request_is_counted_while_it_is_read() {
 }
 
 /// Returns the JSON up to the first entry of each list and map in a schema, and one entry.
-fn lists(description: &Value, schema: &Value) -> Vec<(String, &'static str)> {
+fn lists(description: &Value, schema: &Value, is_hook: bool) -> Vec<(String, &'static str)> {
     if let Some(reference) = schema["$ref"].as_str() {
-        return lists(description, description.pointer(&reference[1..]).unwrap());
+        return lists(description, description.pointer(&reference[1..]).unwrap(), is_hook);
     }
     let inside = |opening: String, schema| {
-        lists(description, schema).into_iter().map(move |(rest, entry)| (format!("{opening}{rest}"), entry))
+        let is_hook = is_hook || opening.contains("on_failure");
+        lists(description, schema, is_hook).into_iter().map(move |(rest, entry)| (format!("{opening}{rest}"), entry))
     };
     let mut found = Vec::new();
     if schema.get("items").is_some() {
@@ -46,10 +47,12 @@ fn lists(description: &Value, schema: &Value) -> Vec<(String, &'static str)> {
         found.push(("{".to_owned(), r#""a":"b","#));
     }
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-        found.extend(inside(format!(r#"{{"{name}":"#), field));
+        if !(is_hook && name == "on_failure") {
+            found.extend(inside(format!(r#"{{"{name}":"#), field));
+        }
     }
     for choice in ["anyOf", "oneOf", "allOf"].into_iter().filter_map(|word| schema[word].as_array()).flatten() {
-        found.extend(lists(description, choice));
+        found.extend(lists(description, choice, is_hook));
     }
     found
 }
@@ -65,6 +68,13 @@ async fn a_batch_at_its_limit_is_recorded_and_a_count_is_not_called_bytes() {
     let limits: Vec<String> = (0..17).map(|name| name.to_string()).collect();
     let refused = fixture.post("/v1/tasks", json!({ "kind": "tenure.echo", "limits": limits })).await.unwrap_err();
     assert_eq!((refused.code, &*refused.message), (Code::TooLarge, "the request has more than 16 limits for one task"));
+}
+
+#[tokio::test]
+async fn the_hook_of_a_hook_is_not_read() {
+    let request =
+        Request::new("POST".parse().unwrap(), "/v1/tasks".to_owned()).bytes(r#"{"on_failure":"#.repeat(10_000));
+    assert_eq!(fixture().once(request).await.map(drop).unwrap_err().message, "a hook cannot have a hook");
 }
 
 #[tokio::test]

@@ -6,11 +6,11 @@ use super::{Answer, Refused, Room, RosterView, Summary, WorkerView};
 use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
-    Counted, DeadLetter, Description, FrozenState, Holding, JobAnswer, JobView, JoinedWorker, KeyPage, KindView,
-    LimitView, LimitWait, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress,
-    ReplyState, ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey, Runner, ScheduleDetails,
-    ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls, StepPage, StepRecord,
-    StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
+    Counted, DeadLetter, Description, FailedHooks, FrozenState, Holding, JobAnswer, JobView, JoinedWorker, KeyPage,
+    KindView, LimitView, LimitWait, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView,
+    Progress, ReplyState, ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey, Runner,
+    ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls, StepPage,
+    StepRecord, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::task_history::HistoryPage;
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
@@ -54,6 +54,7 @@ contents! {
     Vec<Option<Description>>: Answer::Descriptions(descriptions) => descriptions,
     Option<PlanView>: Answer::Plan(plan) => plan,
     Vec<ScheduleView>: Answer::Schedules(schedules) => schedules,
+    Vec<FailedHooks>: Answer::FailedHooks(kinds) => kinds,
     RunSurvey: Answer::ScheduleRuns(survey) => survey,
     JobView: Answer::Jobs(JobAnswer::Job(job)) => *job,
     Vec<JobView>: Answer::Jobs(JobAnswer::Jobs(jobs)) => jobs,

@@ -205,6 +205,8 @@ pub enum Answer {
     },
     /// The results for the next tasks of a [`Replay`](super::Replay).
     Replayed(Vec<super::Replayed>),
+    /// The failed hooks of tasks, in the order of their kinds.
+    FailedHooks(Vec<super::FailedHooks>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -131,6 +131,10 @@ impl RefusalCode {
     pub const KEY_OF_OTHER_METHOD: Self = Self(200);
     /// The task with this [`Refusal::number`] has a name outside the prefix of the client that replays it.
     pub const REPLAYED_FOREIGN: Self = Self(210);
+    /// A hook has a hook.
+    pub const NESTED_HOOK: Self = Self(230);
+    /// The hook of a task cannot be decoded.
+    pub const UNREADABLE_HOOK: Self = Self(231);
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -14,7 +14,7 @@ use crate::numbered::Numbered as _;
 use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
 use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::definition::policy::PolicyChoices;
-use crate::state::{ChildKey, Depth, JobMembership, Options, Parent, Refused, Resources, Resumed};
+use crate::state::{ChildKey, Depth, FailureNotice, Hook, JobMembership, Options, Parent, Refused, Resources, Resumed};
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 
@@ -134,6 +134,16 @@ impl PackedOptions {
     /// Returns [`Options::child_key`] without unpacking the list.
     pub(crate) fn child_key(&self) -> Option<ChildKey> {
         self.numbered()?.child_key.as_deref().copied()
+    }
+
+    /// Returns [`Options::on_failure`] without unpacking the list.
+    pub(crate) fn on_failure(&self) -> Option<Hook> {
+        self.numbered()?.on_failure.as_ref()?.unpack()
+    }
+
+    /// Returns [`Options::hook_for`] without unpacking the list.
+    pub(crate) fn hook_for(&self) -> Option<&FailureNotice> {
+        self.numbered()?.hook_for.as_deref()
     }
 
     /// Returns [`Options::origin`] without unpacking the list.

@@ -4,6 +4,7 @@
 //! change, so a new fact is one more field of [`Options`].
 
 pub(in crate::state) mod changes;
+pub(in crate::state) mod hook;
 pub(in crate::state) mod once_keys;
 pub(in crate::state) mod owners;
 pub(in crate::state) mod parents;
@@ -15,11 +16,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::hook::{FailureNotice, PackedHook};
 use self::owners::Owner;
 use self::parents::{Depth, Parent};
 use self::policy::PolicyChoices;
 use self::resources::Resources;
-use super::features::schedules::FailureNotice;
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::answer::require;
 use crate::state::bounds::{
@@ -106,6 +107,8 @@ numbered! {
         32, V9 => pub is_lingering: bool,
         /// True if its submitter has chosen the standard `keep` time. [`TaskDefinition::choose_keep`] sets it.
         33, V9 => pub has_chosen_keep: bool,
+        /// The task that the state submits if this one fails for good or is lost.
+        34, V9 => pub on_failure: Option<PackedHook>,
     }
 }
 
@@ -134,10 +137,11 @@ impl TaskDefinition {
         self.spec.size() + self.plan.size() + self.options.size()
     }
 
-    /// Removes the input and the headers, for a reader that must not see them.
+    /// Removes the input and the headers, also those of the hook, for a reader that must not see them.
     pub(crate) fn clear_input(&mut self) {
         self.spec.payload.clear();
         self.options.headers.clear();
+        self.options.on_failure.iter_mut().for_each(|hook| hook.edit(Self::clear_input));
     }
 
     /// Refuses a task that no cluster would record.
@@ -179,6 +183,8 @@ impl Options {
             .filter_map(|first| first.once_key.as_deref())
             .try_for_each(check_key)?;
         self.hook_for.as_deref().map_or(Ok(()), FailureNotice::check)?;
+        require(self.hook_for.is_none() || self.on_failure.is_none(), RefusalCode::NESTED_HOOK, 0)?;
+        self.on_failure.iter().try_for_each(PackedHook::check)?;
         self.chosen.iter().chain(&self.defaults).try_for_each(|choices| choices.check())?;
         if self.survive_outage > MAX_OUTAGE {
             return Err(Refusal::new(RefusalCode::LONG_OUTAGE).into());

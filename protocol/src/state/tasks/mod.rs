@@ -24,6 +24,7 @@ use self::features::acknowledged::Acknowledged;
 pub(super) use self::features::doubts::Doubt;
 use self::features::doubts::Doubts;
 pub use self::features::doubts::{HeldQuery, HeldVerdict};
+use self::features::hooks::DeadHooks;
 use self::features::jobs::Jobs;
 use self::features::limits::permits::Permits;
 pub(super) use self::features::limits::permits::{LimitedTask, PermitSeat, Window};
@@ -84,6 +85,7 @@ pub(super) struct Tasks {
     undo: Undo,
     stopping: Stopping,
     lineages: Lineages,
+    dead_hooks: DeadHooks,
     unmet: UnmetNeeds,
     runners: Runners,
     reports: Reports,

@@ -5,10 +5,10 @@ use crate::message::Body;
 use crate::state::image::Item;
 use crate::state::tasks::features::jobs::Job;
 use crate::state::tasks::features::reports::Notes;
-use crate::state::tasks::features::schedules::{FailureNotice, RunSummary, ScheduleRecord};
+use crate::state::tasks::features::schedules::{RunSummary, ScheduleRecord};
 use crate::state::{
-    Command, Failing, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, PolicyChoices, Refusal,
-    ScheduleDefinition, ScheduleDetails, StepRecord, TaskDetails, WorkerOffer,
+    Command, Failing, FailureNotice, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, PolicyChoices,
+    Refusal, ScheduleDefinition, ScheduleDetails, StepRecord, TaskDetails, WorkerOffer,
 };
 use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::ClusterTime;

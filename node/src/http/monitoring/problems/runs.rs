@@ -1,10 +1,10 @@
-//! The check for schedules whose last run or hook has failed, and for jobs whose hook has.
+//! The check for schedules whose last run or hook has failed, and for jobs and tasks whose hook has.
 
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::TaskId;
-use protocol::state::ScheduleRuns;
-use sdk::client::Client;
+use protocol::state::{FailedHooks, Query, ScheduleRuns};
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::schedules;
 
@@ -23,6 +23,8 @@ pub(super) async fn failures(client: &Client, report: &Report) -> Result<(), Err
         failed_run(schedule).into_iter().chain(hook).for_each(|problem| report.add(problem));
     }
     survey.failed_job_hooks.iter().for_each(|(name, task)| report.add(failed_hook("job", name, *task)));
+    let of_tasks = client.read_if_known::<Vec<FailedHooks>>(Query::FailedHooks { prefix: String::new() }).await?;
+    of_tasks.iter().flatten().for_each(|hooks| report.add(failed_hooks(hooks)));
     Ok(())
 }
 
@@ -38,4 +40,10 @@ fn failed_hook(owner: &str, name: &str, task: TaskId) -> ClusterProblem {
     let message = format!("the hook of the {owner} `{}` has failed", name.escape_debug());
     let hint = format!("`tenure task get {task}` shows why; replay that task, or change the hook");
     ClusterProblem { task: Some(task.to_string()), ..warning(ProblemCode::FailedHook, name, message, hint) }
+}
+
+fn failed_hooks(FailedHooks { kind, tasks, example, .. }: &FailedHooks) -> ClusterProblem {
+    let message = format!("the kind `{}` has {}", kind.escape_debug(), counted(*tasks, "failed hook"));
+    let hint = format!("`tenure task get {example}` shows why; replay or drop these tasks");
+    ClusterProblem { task: Some(example.to_string()), ..warning(ProblemCode::FailedHook, kind, message, hint) }
 }

@@ -22,6 +22,8 @@ pub(crate) enum Shape {
     List(Count, &'static Shape),
     /// A map of plain values.
     Map(Count),
+    /// An object that must not be there, with the reason. It ends a type that contains itself.
+    Refused(&'static str),
 }
 
 /// A limit on the number of entries of a list or map.
@@ -133,6 +135,9 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        if let Shape::Refused(why) = self.shape {
+            return self.tally.refuse(Code::Invalid, (*why).into());
+        }
         let fields = if let Shape::Object(fields) = self.shape { *fields } else { &[] };
         let mut number = 0;
         while let Some(shape) = map.next_key_seed(Field(fields))? {

@@ -9,7 +9,7 @@ use protocol::state::bounds::{
 };
 
 use super::shape::Count;
-use super::shape::Shape::{self, List, Map, Object, Plain};
+use super::shape::Shape::{self, List, Map, Object, Plain, Refused};
 
 /// Maximum number of tasks in one request.
 pub(crate) const TASKS_MAX: usize = 1_000;
@@ -17,13 +17,7 @@ pub(crate) const TASKS_MAX: usize = 1_000;
 /// Maximum number of resources of one task or worker: the names of the user's own, with `cpus`, `memory` and `gpus`.
 pub(crate) const RESOURCES_MAX: usize = Resources::MAX_NAMES + 3;
 
-pub(crate) const TASK: Shape = Object(&[
-    ("needs", Map(Count::new(MAX_LABELS, "labels for one task", TooLarge))),
-    ("resources", RESOURCES),
-    ("headers", HEADERS),
-    ("after", List(Count::new(MAX_AFTER, "tasks to wait for", Invalid).together(MAX_BATCH), &Plain)),
-    ("limits", List(Count::new(MAX_TASK_LIMITS, "limits for one task", TooLarge), &Plain)),
-]);
+pub(crate) const TASK: Shape = Object(&task_fields(HOOK));
 
 pub(crate) const BATCH: Shape = Object(&[("tasks", TASKS)]);
 
@@ -31,7 +25,7 @@ pub(crate) const TASK_IDS: Shape = Object(&[("tasks", IDS)]);
 
 pub(crate) const DEAD_TASKS: Shape = Object(&[("tasks", IDS), ("resources", RESOURCES), ("changes", CHANGES)]);
 
-pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK), ("on_failure", TASK)]);
+pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK), ("on_failure", HOOK)]);
 
 pub(crate) const TRANSACTION: Shape = Object(&[
     ("when", List(Count::new(MAX_STEPS, "conditions", TooLarge), &Plain)),
@@ -91,6 +85,19 @@ pub(crate) const DEAD_LETTERS: Shape = Object(&[("ids", List(Count::new(MAX_ACTO
 pub(crate) const FOUNDING: Shape =
     Object(&[("without", List(Count::new(ADDRESSES_MAX, "addresses", Invalid), &Plain))]);
 
+const fn task_fields(hook: Shape) -> [(&'static str, Shape); 6] {
+    [
+        ("needs", Map(Count::new(MAX_LABELS, "labels for one task", TooLarge))),
+        ("resources", RESOURCES),
+        ("headers", HEADERS),
+        ("after", List(Count::new(MAX_AFTER, "tasks to wait for", Invalid).together(MAX_BATCH), &Plain)),
+        ("limits", List(Count::new(MAX_TASK_LIMITS, "limits for one task", TooLarge), &Plain)),
+        ("on_failure", hook),
+    ]
+}
+
+const HOOK: Shape = Object(&task_fields(Refused("a hook cannot have a hook")));
+
 const TASKS: Shape = List(Count::new(TASKS_MAX, "tasks in one batch", Invalid), &TASK);
 
 const IDS: Shape = List(Count::new(TASKS_MAX, "tasks", Usage), &Plain);
@@ -103,7 +110,7 @@ const CHANGES: Shape = Object(&[
     ("headers", Map(Count::new(2 * MAX_HEADERS, "changed headers", Invalid))),
 ]);
 
-const JOB_SETTINGS: Shape = Object(&[("on_failure", TASK)]);
+const JOB_SETTINGS: Shape = Object(&[("on_failure", HOOK)]);
 
 const BRANCH: Shape = List(Count::new(MAX_STEPS, "steps in one branch", TooLarge), &Plain);
 

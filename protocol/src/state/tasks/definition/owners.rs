@@ -5,6 +5,8 @@ use super::Options;
 /// The party to which an option belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::state) enum Owner {
+    /// The template, which is the same whenever the task runs. A hook can have the option.
+    Template,
     /// The work. Each task that repeats it has the option.
     Work,
     /// The submission. A retry keeps the option, because its job is still that submission, but a replay does not.
@@ -40,7 +42,8 @@ macro_rules! owners {
 }
 
 owners! {
-    Work: tenant, survive_outage, hook_for, headers, planned_at, chosen, resources, has_chosen_keep;
+    Template: tenant, survive_outage, headers, chosen, resources, has_chosen_keep;
+    Work: on_failure, hook_for, planned_at;
     Submission: trace, trace_state, attached_to, is_detached, parent;
     Task: replay_of, from_step, schedule, defaults, depth;
     State: job, has_steps, resumes, is_child, child_key, undoes_step, replayed_schedule, key_round, origin, is_lingering;

@@ -9,6 +9,7 @@
 //! | `jobs` | the numbered sets of tasks |
 //! | `workflows` | the steps of tasks |
 //! | `schedules` | the repeated submissions |
+//! | `hooks` | the failure hooks of tasks that have failed themselves |
 //! | `doubts` | the tasks that wait for an operator after a restore or a recovery |
 //! | `stopping` | the attempts that may outlast their grant |
 //! | `undo` | the tasks that undo an attempt |
@@ -23,6 +24,7 @@
 pub(super) mod acknowledged;
 pub(super) mod doubts;
 pub(in crate::state) mod effects;
+pub(in crate::state) mod hooks;
 pub(in crate::state) mod jobs;
 pub(super) mod limits;
 pub(in crate::state) mod lineages;

@@ -12,11 +12,11 @@
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
 
 mod details;
-mod hooks;
 mod inherited;
 mod last_skip;
 mod runs;
 mod ticks;
+mod unserved;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,6 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::details::{ScheduleDetails, ScheduleRange};
-pub use self::hooks::{FailureNotice, Hook};
 pub(in crate::state) use self::last_skip::LastSkip;
 pub use self::last_skip::{SkipReason, SkippingSchedule};
 pub use self::runs::{RunSummary, RunSurvey, ScheduleRuns};
@@ -43,7 +42,7 @@ use crate::state::tasks::Tasks;
 use crate::state::tasks::definition::check_survival;
 use crate::state::tasks::definition::once_keys::{overlap_key, schedule_key};
 use crate::state::{
-    Answer, Pauses, Refusal, RefusalCode, Refused, Submitted, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
+    Answer, Hook, Pauses, Refusal, RefusalCode, Refused, Submitted, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
 };
 use crate::types::{ClusterTime, TaskId, UnixTime};
 use crate::version::Version;

@@ -358,7 +358,7 @@ impl Tasks {
         ender: Ender,
         step: &mut Step<'_>,
     ) {
-        let has_result = matches!(state, TaskState::Done { .. });
+        let (has_result, is_dead) = (matches!(state, TaskState::Done { .. }), state.stage().is_dead());
         let by_worker = ender == Ender::Worker;
         // Version 3 learns of no stop, and waits for a fixed time instead.
         let may_still_run = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
@@ -370,6 +370,9 @@ impl Tasks {
         self.retire_keys(id, step.time);
         let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
         step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
+        if is_dead {
+            self.report_death(id, step);
+        }
         if self.stopping.has(id) {
             return;
         }

@@ -18,7 +18,7 @@ enum Keeper {
     Closing,
     /// It is the present task of a member of a job.
     Job,
-    /// A task that follows it may read its result (D30).
+    /// A task that follows it, or its hook, may read its outcome (D30, N8).
     Pin,
     /// A task that follows it has not been told of its end.
     UntoldFollower,
@@ -91,6 +91,7 @@ impl Tasks {
         self.permits.forget(id);
         self.acknowledged.forget(id);
         self.unmet.forget(id);
+        self.dead_hooks.forget(id);
         self.doubts.forget(id);
         self.runners.forget(id);
         self.reports.forget(id);

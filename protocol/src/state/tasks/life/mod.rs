@@ -130,6 +130,7 @@ impl Tasks {
     pub(super) fn enter(&mut self, record: Record) -> bool {
         self.join_line(&record);
         self.lineages.add_alias(&record);
+        self.dead_hooks.note(&record);
         self.queues.enter(&record);
         self.records.add(record)
     }

@@ -8,12 +8,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{FailureNotice, ScheduleRecord};
+use super::ScheduleRecord;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::numbered;
 use crate::state::bounds::MAX_PAGE;
 use crate::state::tasks::views::survey::VISITED_MAX;
-use crate::state::{ClusterChange, Options, State, Step, TaskStage};
+use crate::state::{ClusterChange, FailureNotice, Options, State, Step, TaskStage};
 use crate::types::{TaskId, UnixTime};
 
 numbered! {
@@ -34,6 +34,8 @@ numbered! {
         6, V8 => pub failed_hook: Option<TaskId>,
         /// The number of failures for which the hook was not submitted (N4).
         7, V8 => pub skipped_hooks: u64,
+        /// The last run that had no worker at the next date (N7).
+        8, V9 => pub unserved: Option<TaskId>,
     }
 }
 
@@ -76,6 +78,9 @@ impl State {
                 self.schedules.on_end(task);
                 self.follow_run(task, changes);
             }
+        }
+        if changes[first..].iter().any(|change| matches!(change, ClusterChange::NodeEnded { .. })) {
+            self.review_awaited_runs(changes);
         }
     }
 
@@ -129,7 +134,12 @@ impl State {
         self.schedules.insert(name.into(), record);
     }
 
-    fn start_hook(&mut self, record: &mut ScheduleRecord, notice: FailureNotice, changes: &mut Vec<ClusterChange>) {
+    pub(super) fn start_hook(
+        &mut self,
+        record: &mut ScheduleRecord,
+        notice: FailureNotice,
+        changes: &mut Vec<ClusterChange>,
+    ) {
         let Some(hook) = &record.schedule.on_failure else { return };
         // A long queue of small runs could otherwise turn into hooks of many times the quota (N4).
         let most = if is_on(Bug::HookNeedsRoom) { self.quota.0 } else { self.quota.with_results() };

@@ -256,7 +256,7 @@ impl Schedules {
 
 impl ScheduleRecord {
     /// Returns true if the leader has listed these dates for the schedule as it is.
-    fn expects(&self, due: &DueDates, now: UnixTime) -> bool {
+    pub(super) fn expects(&self, due: &DueDates, now: UnixTime) -> bool {
         let is_return = due.next < due.expected;
         !self.is_paused
             && (self.next == due.expected || is_on(Bug::TicksTwice))

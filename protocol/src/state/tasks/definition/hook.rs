@@ -1,18 +1,15 @@
-//! Failure hooks: tasks that the state submits when a run of a schedule, or a job, has failed.
-//!
-//! # Invariants
-//!
-//! * The task of a hook is never refused, neither for the quota nor because its kind is draining (N2).
-//! * It belongs to no schedule and to no job, so its own failure starts no hook (N3).
-//! * The failure is an option of that task. The state never changes the input.
+//! The definition of a failure hook, and the notice with which its task is submitted.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::owners::Owner;
 use crate::numbered::{Numbered as _, numbered};
-use crate::state::bounds::{MAX_KIND, check_size, cut};
-use crate::state::tasks::Tasks;
-use crate::state::{Options, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskPlan, TaskState};
+use crate::state::answer::require;
+use crate::state::bounds::{MAX_KIND, check_size};
+use crate::state::{Options, Refusal, RefusalCode, Refused, TaskDefinition, TaskPlan};
 use crate::types::TaskId;
+use crate::wire;
 
 /// A task that is stored until a failure submits it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -22,6 +19,11 @@ pub struct Hook {
     pub task: TaskDefinition,
 }
 
+/// A [`Hook`] among the options of a task. It stays encoded, or else nested hooks could make the decoder recurse without
+/// a bound.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PackedHook(Bytes);
+
 numbered! {
     /// The failure for which the task of a hook was submitted.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -30,7 +32,7 @@ numbered! {
         1, V8 => pub schedule: Option<String>,
         /// The job that has failed.
         2, V8 => pub job: Option<String>,
-        /// The run, or one dead task of the job.
+        /// The task with the hook, the run, or one dead task of the job.
         3, V8 => pub task: Option<TaskId>,
         /// The error message of that task, at most 1 KiB.
         4, V8 => pub error: String,
@@ -40,6 +42,8 @@ numbered! {
         6, V8 => pub failed: u64,
         /// The number of all tasks. A run has one.
         7, V8 => pub total: u64,
+        /// True if the run has not failed, but had no worker at the next date of its schedule (N7).
+        8, V9 => pub has_no_worker: bool,
     }
 }
 
@@ -56,20 +60,49 @@ impl Hook {
     ///
     /// [`Refused`] if the task is invalid or too large, or is tied to a time, a session or other tasks.
     pub fn check(&self) -> Result<(), Refused> {
+        let TaskDefinition { spec, plan, options } = &self.task;
+        // This comes first, because the check of the task would unpack the next level.
+        require(options.on_failure.is_none(), RefusalCode::NESTED_HOOK, 0)?;
         self.task.check()?;
         check_size(self.size(), HOOK_MAX)?;
-        let TaskDefinition { spec, plan, options } = &self.task;
-        let Options { headers, tenant, trace, chosen, survive_outage, resources, .. } = options.clone();
         let is_plain = spec.once_key.is_none()
             && *plan == TaskPlan { limits: plan.limits.clone(), ..TaskPlan::default() }
-            && *options == Options { headers, tenant, trace, chosen, survive_outage, resources, ..Options::new() };
-        if is_plain { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_HOOK).into()) }
+            && *options == Options { trace: options.trace.clone(), ..options.clone().up_to(Owner::Template) };
+        require(is_plain, RefusalCode::PLANNED_HOOK, 0)
     }
 }
 
 impl From<TaskDefinition> for Hook {
     fn from(task: TaskDefinition) -> Self {
         Self { task }
+    }
+}
+
+impl PackedHook {
+    /// Decodes the hook. Returns `None` for bytes that the state refuses.
+    #[must_use]
+    pub fn unpack(&self) -> Option<Hook> {
+        // In an answer, hidden names may be longer than the real ones.
+        wire::decode(&self.0, 2 * HOOK_MAX).ok()
+    }
+
+    /// Changes the task of the hook.
+    pub(crate) fn edit(&mut self, change: impl FnOnce(&mut TaskDefinition)) {
+        if let Some(mut hook) = self.unpack() {
+            change(&mut hook.task);
+            *self = hook.task.into();
+        }
+    }
+
+    pub(super) fn check(&self) -> Result<(), Refused> {
+        check_size(self.0.len(), HOOK_MAX)?;
+        self.unpack().ok_or(Refusal::new(RefusalCode::UNREADABLE_HOOK))?.check()
+    }
+}
+
+impl From<TaskDefinition> for PackedHook {
+    fn from(task: TaskDefinition) -> Self {
+        Self(wire::encode(&Hook { task }, usize::MAX).expect("a hook is plain data").into())
     }
 }
 
@@ -87,29 +120,8 @@ impl FailureNotice {
     }
 }
 
-impl Tasks {
-    /// Returns a notice about one dead task, to which the caller adds the schedule or the job.
-    pub(in crate::state) fn notice_of(&self, dead: TaskId) -> FailureNotice {
-        let notice = FailureNotice { task: Some(dead), failed: 1, total: 1, ..FailureNotice::new() };
-        match self.state(dead) {
-            Some(TaskState::Failed { message, .. }) => {
-                FailureNotice { error: cut(&message, ERROR_MAX).into(), ..notice }
-            }
-            Some(TaskState::Lost { .. }) => FailureNotice { is_lost: true, ..notice },
-            _ => notice,
-        }
-    }
-
-    /// Submits the task of a hook.
-    pub(in crate::state) fn fire(&mut self, hook: &Hook, notice: FailureNotice, step: &mut Step<'_>) -> TaskId {
-        let TaskDefinition { spec, plan, options } = &hook.task;
-        let options = Options { hook_for: Some(Box::new(notice)), ..options.clone() };
-        self.record(spec, (*plan != TaskPlan::default()).then_some(plan), Some(&options.into()), step).task
-    }
-}
-
 /// The greatest size of a hook, in bytes. It is small, because its tasks may exceed the quota.
 const HOOK_MAX: usize = 8 * 1024;
 
 /// The greatest length of the error in a notice, in bytes.
-const ERROR_MAX: usize = 1024;
+pub(in crate::state::tasks) const ERROR_MAX: usize = 1024;
