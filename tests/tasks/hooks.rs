@@ -1,4 +1,4 @@
-//! A test of failure hooks, and of the problems and metrics of schedules, with real processes.
+//! Tests of failure hooks, and of the problems and metrics of schedules, with real processes.
 
 use api::types::{ProblemCode, Schedule};
 
@@ -44,4 +44,23 @@ fn a_failed_run_is_told_by_its_hook_and_by_the_monitoring() {
     ask(&cluster, &["submit", "unknown", "1", "--queue"]);
     cluster.until("a critical problem fails the check", || check().status.code() == Some(1));
     assert_eq!(out(&check()).lines().count(), 1, "stdout has only the master");
+}
+
+#[test]
+fn the_hook_of_a_task_learns_its_input_and_outcome_and_its_failure_is_a_problem() {
+    let cluster = TestCluster::of_any_size();
+    let fail = |flags: &[&str]| {
+        let submit = [&["submit", "exec", "--retries", "0"][..], flags, &["--", "sh", "-c", "printf half; exit 3"]];
+        let submitted = ask(&cluster, &submit.concat());
+        assert!(submitted.status.success(), "{}", err(&submitted));
+        ask(&cluster, &["task", "wait", &out(&submitted)]);
+    };
+    let hook = "echo $TENURE_FAILED_TASK $TENURE_FAILED_KEY $TENURE_FAILED_EXIT_CODE $TENURE_FAILED_OUTPUT";
+    fail(&["--key", "pay-7", "--on-failure", &format!("{hook}; printenv TENURE_FAILED_INPUT")]);
+    let told = out(&ask(&cluster, &["task", "wait", "t2"]));
+    assert!(told.starts_with("t1 pay-7 3 half\n{") && told.contains("printf half; exit 3"), "{told}");
+
+    // This kind cannot read a failure.
+    fail(&["--on-failure-kind", "tenure.sleep"]);
+    cluster.until("the failed hook is a problem", || cluster.problems(&ProblemCode::FailedHook).len() == 1);
 }

@@ -1,6 +1,7 @@
 //! The commands of scripts that begin with `state`. They show rules about thousands of sessions or workers with join
 //! tokens, which the simulator cannot hold, and rules about jobs. Nodes are named by number, and node 1 is the only voter.
 
+mod hooks;
 mod retries;
 mod schedules;
 
@@ -54,6 +55,10 @@ impl Player for BareState {
             }
             "retry" => {
                 self.play_retry(&words);
+                assert!(restored(self.state.image()) == self.state, "a snapshot differs after `{line}`");
+            }
+            "hook" => {
+                self.play_hook(&words);
                 assert!(restored(self.state.image()) == self.state, "a snapshot differs after `{line}`");
             }
             "schedule" => self.play_schedule(&words),

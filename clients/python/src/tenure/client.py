@@ -26,7 +26,7 @@ from .batch.jobs import Job
 from .batch.views import JobStatus, status_of
 from .errors import NotFound
 from .kv import Kv
-from .schedules import RepeatOptions, Schedule, ScheduleOptions, Schedules, describe_schedule
+from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule
 from .sessions import Guard, Session
 from .shards import ShardMembership, Shards, ShardSetRow
 from .submitted import Task
@@ -145,11 +145,13 @@ class Client:
         time from now. It starts when the tasks in ``after`` are done, and fails if one of them ends without a result.
         Those in ``after_any`` may end in any way.
 
+        A task function or a :class:`tenure.Hook` in ``on_failure`` is submitted if the task fails for good or is lost.
+
         An attempt goes on for the time ``survive_outage`` while its worker has no master. Two attempts may then
         overlap, so this excludes ``limits``, ``one_per``, ``at_most_once`` and undo tasks.
         """
         kind, args = pop_first("kind", args, named)
-        options = pop_options(SubmitOptions, YIELDING, kind, args, named)
+        options = {"on_failure": pop_hook(kind, named), **pop_options(SubmitOptions, YIELDING, kind, args, named)}
         new = describe(call_of(kind, args, named), self.nodes, options)
         return Task(self._ends, *submit_once(self._http, new))
 
@@ -177,7 +179,7 @@ class Client:
         """
         name, args = pop_first("name", args, named)
         kind, args = pop_first("kind", args, named)
-        hook, options = pop_hook(kind, named), pop_options(RepeatOptions, YIELDING_IN_SCHEDULES, kind, args, named)
+        hook, options = pop_hook(kind, named), pop_options(ScheduleOptions, YIELDING_IN_SCHEDULES, kind, args, named)
         new = describe_schedule(describe(call_of(kind, args, named), self.nodes, options, "schedule"), options)
         if hook is not None:
             new["on_failure"] = describe_hook(hook, self.nodes)

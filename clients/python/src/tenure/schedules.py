@@ -11,7 +11,7 @@ from ._calls.options import TaskOptions
 from ._ends import Ends
 from ._forms.fields import date_of, millis, span_of
 from ._http import escape
-from .batch.hooks import OnFailure, hook_of
+from .batch.hooks import hook_of
 from .errors import NotFound
 from .submitted import Task
 
@@ -22,8 +22,8 @@ Overlap = Literal["skip", "queue", "parallel"]
 Missed = Literal["once", "skip", "all"]
 
 
-class RepeatOptions(TaskOptions, total=False):
-    """The dates of a schedule, and the options of its task."""
+class ScheduleOptions(TaskOptions, total=False):
+    """The named arguments of :meth:`tenure.Client.schedule`: its dates, and the options of its task."""
 
     cron: str | None
     tz: str | tzinfo | None
@@ -32,10 +32,8 @@ class RepeatOptions(TaskOptions, total=False):
     missed: Missed
 
 
-class ScheduleOptions(RepeatOptions, total=False):
-    """The named arguments of :meth:`tenure.Client.schedule`."""
-
-    on_failure: OnFailure | None
+#: The name under which release 0.8.0 has these options.
+RepeatOptions = ScheduleOptions
 
 
 @dataclass(frozen=True)

@@ -53,7 +53,8 @@ class TaskFunction(Generic[P, R]):
         #: The kind of task: the name of the function, unless another one is given.
         self.kind = name or function.__name__
         self._declared = given(options)
-        fields_of(self._declared)  # A wrong value fails at the definition.
+        # A wrong value fails at the definition. A hook is described later, because that calls `on_submit`.
+        fields_of({**self._declared, "on_failure": None})
         self.retries: int | None = self._declared.get("retries")
         self.timeout = options.get("timeout")
         #: The errors after which the task is tried again. ``None`` stands for all.

@@ -91,7 +91,7 @@ def run(call: Call[T]) -> T:
     """Run ``function.with_args(…)`` once in this thread, without a cluster, and return its result or raise its error.
 
     Steps follow the rules of a worker. Sleeps end at once, children run one after the other, and a failure runs the
-    undo tasks of the steps. A value that would pause the task raises :class:`tenure.Fatal`.
+    undo tasks of the steps and the hook. A value that would pause the task raises :class:`tenure.Fatal`.
     Effects change nothing.
     """
     result: T = _local.run_call(call)

@@ -1,4 +1,4 @@
-"""Failure hooks of schedules."""
+"""Failure hooks of tasks and schedules."""
 
 from __future__ import annotations
 
@@ -31,7 +31,30 @@ def sweep_with(**options: str | None) -> str | None:
     return options.get("on_failure", "stop")
 
 
+TOLD: list[tenure.Failure] = []
+
+
+@tenure.task(on_failure=mail)
+def note(failure: tenure.Failure) -> None:
+    TOLD.append(failure)
+
+
+@tenure.task(retries=0, on_failure=note)
+def invert(number: int) -> float:
+    return 1 / number
+
+
 class Hooks(RealCluster):
+    def test_the_hook_of_a_task_learns_its_input_and_outcome(self) -> None:
+        TOLD.clear()
+        self.stack.enter_context(tenure.testing._running(tenure.Worker([invert, note], client=self.client)))
+        task = self.client.submit(invert, 0, key="zero")
+        self.until(lambda: TOLD)
+        (failure,) = TOLD
+        assert failure.keys() == tenure.Failure.__annotations__.keys()
+        assert (failure["task"], failure["kind"], failure["key"], failure["input"]) == (task.id, "invert", "zero", "0")
+        assert "ZeroDivisionError" in (failure["output"] or "")
+
     def test_the_hook_of_a_schedule_gets_the_failure_and_can_be_removed(self) -> None:
         self.worker("--processes", "1")
         hook = tenure.Hook("same", retries=1)
@@ -52,6 +75,22 @@ class Hooks(RealCluster):
 
 
 class Descriptions(unittest.TestCase):
+    def test_a_submitted_function_keeps_its_own_argument(self) -> None:
+        with tenure.testing.cluster(sweep) as client:
+            assert client.submit(sweep, on_failure="skip").result(60) == "skip"
+
+    def test_a_run_without_a_cluster_tells_the_hook(self) -> None:
+        TOLD.clear()
+        assert tenure.testing.run(invert.with_args(1)) == 1
+        self.assertRaises(ZeroDivisionError, tenure.testing.run, invert.with_args(0))
+        (failure,) = TOLD
+        assert failure.keys() == tenure.Failure.__annotations__.keys()
+        assert (failure["kind"], failure["input"]) == ("invert", "0")
+
+    def test_a_hook_has_no_hook(self) -> None:
+        assert describe_hook(note, ()) == {"kind": "note", "queue": True}
+        self.assertRaises(TypeError, tenure.Hook, note, on_failure=mail)
+
     def test_a_scheduled_function_keeps_its_own_argument(self) -> None:
         with tenure.testing.cluster(sweep, sweep_with) as client:
             for function in (sweep, sweep_with):

@@ -30,6 +30,7 @@ SHARED = {
     "jitter": "full",
     "resources": {"cpus": 2},
     "at_most_once": True,
+    "on_failure": tenure.Hook("alert"),
 }
 
 #: The options that concern one task, which the server refuses for a schedule.
@@ -79,7 +80,8 @@ class Options(unittest.TestCase):
         assert TaskOptions.__annotations__.keys() == SHARED.keys()
         assert SubmitOptions.__annotations__.keys() == FIELDS.keys() == {*SHARED, *SINGLE}
         plain, marked = tenure.task(name="plain")(lambda: 0), tenure.task(name="marked", **SHARED)(lambda: 0)
-        plans = [self.scheduled(plain, every=1, **SHARED)["task"], self.scheduled(marked, every=1)["task"]]
+        plan = self.scheduled(plain, every=1, **SHARED)
+        plans = [{**plan["task"], "on_failure": plan["on_failure"]}, self.scheduled(marked, every=1)["task"]]
         for new in (self.sent(plain, **SHARED), self.sent(marked), *plans):
             assert fields_of(SHARED).items() <= new.items()
         assert not fields_of(SHARED).keys() & self.sent(plain).keys(), "a field would replace the default of a worker"

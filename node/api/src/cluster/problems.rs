@@ -102,7 +102,7 @@ words! {
         ScheduleSkips = "schedule-skips",
         /// The last run of a schedule has failed or was lost. The subject is the schedule.
         FailingSchedule = "failing-schedule",
-        /// The hook of a schedule or a job has failed, so a failure may be unreported. The subject is its name.
+        /// A hook has failed, so a failure may be unreported. The subject is its schedule, its job, or else its kind.
         FailedHook = "failed-hook",
         /// Tasks have failed for good or were lost, and were not replayed.
         DeadTasks = "dead-tasks",

@@ -48,6 +48,8 @@ pub async fn replay(client: &Client, tasks: &[TaskId], wanted: &Wanted) -> Resul
 fn request(client: &Client, tasks: &[TaskDetails], wanted: &Wanted, span: &SubmitSpan) -> Replay {
     let (ids, kinds) = tasks.iter().map(|dead| (dead.task, dead.definition.spec.kind.clone())).unzip();
     let mut request = Replay::new(ids, kinds, wanted.choice);
+    let hooks = tasks.iter().filter_map(|dead| dead.definition.options.on_failure.as_ref()?.unpack());
+    request.kinds.extend(hooks.map(|hook| hook.task.spec.kind));
     (request.changes, request.from_step) = (wanted.changes.clone(), wanted.from_step.clone());
     (request.trace, request.trace_state) = span.exported().as_ref().map(submission::trace).unwrap_or_default();
     (request.parent, request.prefix) = (client.slot.holder(), client.backend().name_prefix().to_owned());

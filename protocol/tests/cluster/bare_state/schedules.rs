@@ -1,4 +1,4 @@
-//! The commands of scripts that begin with `schedule`. They are about one schedule, whose runs may overlap.
+//! The commands of scripts that begin with `schedule`. They are about one schedule, whose runs overlap unless it is `serial`.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use bytes::Bytes;
 use protocol::access::{Access, ClientRole, Request, judge};
 use protocol::state::bounds::{QUOTAS, Quota};
 use protocol::state::{
-    Answer, ClusterChange, Command, Delivery, MasterCommand, Operation, Outcome, Overlap, PauseOperation, Refused,
-    ReleaseCause, RunSummary, ScheduleDefinition, ScheduleOperation, TaskDefinition, TaskSpec, TaskState, Timing, When,
-    WorkerOffer,
+    Answer, ClusterChange, Command, Delivery, DueDates, MasterCommand, Missed, Operation, Outcome, Overlap,
+    PauseOperation, Refused, ReleaseCause, RunSummary, ScheduleDefinition, ScheduleOperation, TaskDefinition, TaskSpec,
+    TaskState, Timing, When, WorkerOffer,
 };
 use protocol::types::{Attempt, Incarnation, NodeId, Seq, TaskId, UnixTime};
 use protocol::version::{Build, Version};
@@ -26,6 +26,8 @@ impl BareState {
             "run" => self.ask_aloud(Operation::Schedule(ScheduleOperation::Run(NAME.into()))),
             "cancel" => self.ask_aloud(Operation::Cancel { task: task(), reason: String::new() }),
             "drain" => self.request(Operation::Pause(PauseOperation::DrainKind(words.plain[2].into()))),
+            "pause" => self.request(Operation::Pause(PauseOperation::PauseKind(words.plain[2].into()))),
+            "tick" => self.tick(words),
             "finish" => self.play_attempt(task(), Some(Outcome::done(""))),
             "lose" => self.play_attempt(task(), None),
             "fail" => {
@@ -40,9 +42,10 @@ impl BareState {
                 self.request(Operation::SetQuota(Quota(*QUOTAS.start())));
             }
             "show" => {
-                let RunSummary { failures_in_a_row, failed_hook, skipped_hooks, .. } =
+                let RunSummary { failures_in_a_row, failed_hook, skipped_hooks, unserved, .. } =
                     hooks::schedule(&self.state, NAME.into()).expect("a schedule").runs;
                 self.lines.push(format!("failures in a row: {failures_in_a_row}"));
+                self.lines.extend(unserved.map(|run| format!("no worker for: {run}")));
                 self.lines.extend(failed_hook.map(|task| format!("failed hook: {task}")));
                 self.lines.extend((skipped_hooks > 0).then(|| format!("skipped hooks: {skipped_hooks}")));
             }
@@ -57,7 +60,8 @@ impl BareState {
             (run.delivery, run.retries) = (Delivery::AtMostOnce, 0);
         }
         let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(TTL), run.into()));
-        schedule.overlap = Overlap::Parallel;
+        schedule.overlap = if words.plain.contains(&"serial") { Overlap::Skip } else { Overlap::Parallel };
+        schedule.missed = if words.plain.contains(&"all") { Missed::All } else { Missed::Once };
         schedule.task.plan.deadline = time(words, "deadline").map(When::In);
         if let Some(&kind) = words.named.get("hook") {
             let mut hook = TaskDefinition::from(TaskSpec::new(kind, vec![0_u8; words.number("input", 0) as usize]));
@@ -75,6 +79,17 @@ impl BareState {
         } else {
             self.lines.push("the cluster is too old".into());
         }
+    }
+
+    /// Lets the next date come, on time or after an outage. It is proposed twice, as after an election.
+    fn tick(&mut self, words: &Words) {
+        let date = hooks::schedule(&self.state, NAME.into()).expect("a schedule").next;
+        self.apply(&Command::Date(UnixTime(date.0 + words.number("late_ms", 0))));
+        let next = UnixTime(date.0 + TTL.as_millis() as u64);
+        let ticks =
+            Command::Ticks(vec![DueDates { name: NAME.into(), expected: date, passed: 0, dates: vec![date], next }]);
+        self.apply_aloud(&ticks);
+        self.apply_aloud(&ticks);
     }
 
     /// Grants the next attempt and ends it. Without an outcome, it is lost. Its end comes twice, as after an election.
@@ -113,12 +128,13 @@ impl BareState {
     fn apply_aloud(&mut self, command: &Command) -> Answer {
         let mut changes = Vec::new();
         let answer = self.state.apply(self.state.time(), command, &mut changes);
-        assert_eq!(hooks::each_dead_run_has_one_hook(&self.state, &changes), Ok(()));
+        assert_eq!(hooks::each_failure_has_one_hook(&self.state, &changes), Ok(()));
         for change in changes {
             let ClusterChange::Submitted(task) = change else { continue };
             let notice = hooks::details(&self.state, task).and_then(|it| it.definition.options.hook_for);
             self.lines.push(match notice.map(|it| (it.task.expect("a run"), it)) {
                 None => format!("{task}: run"),
+                Some((run, notice)) if notice.has_no_worker => format!("{task}: hook for {run}, which has no worker"),
                 Some((run, notice)) if notice.is_lost => format!("{task}: hook for {run}, which is lost"),
                 Some((run, notice)) => format!("{task}: hook for {run}, with {} bytes of error", notice.error.len()),
             });

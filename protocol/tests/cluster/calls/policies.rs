@@ -1,6 +1,6 @@
 //! Tasks with choices about their retries, workers with defaults, and attempts that compute their pause (D32 to D34).
 //!
-//! These tasks also have headers (D31), and some follow a task whose record expires meanwhile (D30).
+//! These tasks also have headers (D31), and some have a hook (N6), or follow a task whose record expires meanwhile (D30).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -72,6 +72,10 @@ impl World {
         if dice.happens(200) {
             task.plan.after.extend(oracle.policies.last);
             (task.plan.any_end, task.plan.start) = (true, Some(When::In(MIN_KEEP + Duration::from_secs(2))));
+        }
+        if call.is_multiple_of(2) && oracle.version() >= Version::V9 {
+            task.options.on_failure =
+                Some(TaskDefinition::from(TaskSpec { retries: 0, ..TaskSpec::new(KIND, "") }).into());
         }
         oracle.policies.chosen.insert(token(&task.spec.payload), choices);
         Some((call, Work::Write(Operation::submit(vec![task])), timeout))

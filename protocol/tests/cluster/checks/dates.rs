@@ -7,6 +7,7 @@ use protocol::version::Version;
 use protocol::{ClusterTime, UnixTime};
 
 use crate::checks::check::Verdict;
+use crate::checks::hooks::new_hooks;
 use crate::checks::oracle::Oracle;
 
 /// The dates that leaders have told.
@@ -95,7 +96,8 @@ impl Oracle {
             expected += passed - skipped;
             least += if self.dates.returned.contains(&name) { 0 } else { passed - skipped };
         }
-        match changes.iter().filter(|change| matches!(change, ClusterChange::Submitted(_))).count() as u64 {
+        let tasks = changes.iter().filter(|change| matches!(change, ClusterChange::Submitted(_))).count();
+        match (tasks - new_hooks(&self.state, changes).count()) as u64 {
             submitted if (least..=expected).contains(&submitted) => Ok(()),
             submitted => Err(format!("D11 {expected} dates were not skipped, and {submitted} tasks were submitted")),
         }

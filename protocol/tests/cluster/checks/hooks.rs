@@ -1,10 +1,11 @@
-//! The check of the hooks of schedules (N1 to N4).
+//! The check of the hooks of tasks and schedules (N1 to N8).
 
 use std::borrow::Cow;
 
 use protocol::TaskId;
 use protocol::state::{
-    ClusterChange, Query, Room, ScheduleDetails, ScheduleRange, State, TaskDetails, TaskPart, TaskSpec,
+    ClusterChange, FailureNotice, Query, Room, ScheduleDetails, ScheduleRange, State, TaskDetails, TaskPart, TaskSpec,
+    TaskStage,
 };
 
 use crate::checks::check::Verdict;
@@ -14,19 +15,60 @@ use crate::host::KINDS;
 /// The kind of the runs of a schedule with a hook, and of that hook. Its tasks often fail.
 pub const KIND: &str = KINDS[1];
 
-/// Checks that a command has submitted one hook for each run that died in it, and no other one.
-pub fn each_dead_run_has_one_hook(state: &State, changes: &[ClusterChange]) -> Verdict {
-    let (mut dead, mut told) = (Vec::new(), Vec::new());
+/// Checks the hooks that a command has submitted.
+pub fn each_failure_has_one_hook(state: &State, changes: &[ClusterChange]) -> Verdict {
+    each_dead_task_has_its_hook(state, changes).and(each_dead_run_has_one_hook(state, changes))?;
+    new_hooks(state, changes).filter(|(_, notice)| notice.has_no_worker).try_for_each(|(hook, notice)| {
+        let waits = notice.task.and_then(|run| details(state, run)).is_some_and(|run| run.stage == TaskStage::Pending);
+        if waits { Ok(()) } else { Err(format!("N7 {hook} tells of a run that does not wait: {notice:?}")) }
+    })
+}
+
+/// Returns the hooks that the state has submitted in a command, without replays.
+pub fn new_hooks(state: &State, changes: &[ClusterChange]) -> impl Iterator<Item = (TaskId, FailureNotice)> {
+    changes.iter().filter_map(move |change| {
+        let ClusterChange::Submitted(task) = *change else { return None };
+        let options = details(state, task)?.definition.options;
+        options.replay_of.is_none().then_some((task, *options.hook_for?))
+    })
+}
+
+/// Checks that each task with a hook has submitted it at its death, and that each attempt of it finds that task.
+fn each_dead_task_has_its_hook(state: &State, changes: &[ClusterChange]) -> Verdict {
+    let mut dead = Vec::new();
     for change in changes {
-        match *change {
-            ClusterChange::Ended { task, .. } if needs_hook(state, task) => dead.push(task),
-            ClusterChange::Submitted(task) => {
-                let notice = details(state, task).and_then(|it| it.definition.options.hook_for);
-                told.extend(notice.filter(|it| it.schedule.is_some()).and_then(|it| it.task));
+        match change {
+            ClusterChange::Ended { task, .. } => {
+                let has_hook = |it: &TaskDetails| it.stage.is_dead() && it.definition.options.on_failure.is_some();
+                dead.extend(details(state, *task).filter(has_hook).map(|it| it.task));
+            }
+            ClusterChange::Assigned(hook) => {
+                let options = hook.options.unpack();
+                let find = || state.query(&Query::FailedTask { hook: hook.id, part: TaskPart::Brief });
+                let is_first = options.replay_of.is_none() && options.hook_for.as_deref().is_some_and(is_of_task);
+                if is_first && content::<Vec<Option<TaskDetails>>>(find()) == [None] {
+                    return Err(format!("N8 the hook {} does not find its task", hook.id));
+                }
             }
             _ => {}
         }
     }
+    let told = Vec::from_iter(new_hooks(state, changes).filter(|(_, it)| is_of_task(it)).filter_map(|(_, it)| it.task));
+    if dead == told { Ok(()) } else { Err(format!("N6 the tasks {dead:?} died, and hooks tell of {told:?}")) }
+}
+
+fn is_of_task(notice: &FailureNotice) -> bool {
+    notice.schedule.is_none() && notice.job.is_none()
+}
+
+/// Checks that a command has submitted one hook for each run that died in it, and no other one.
+fn each_dead_run_has_one_hook(state: &State, changes: &[ClusterChange]) -> Verdict {
+    let mut dead = Vec::from_iter(changes.iter().filter_map(|change| match *change {
+        ClusterChange::Ended { task, .. } if needs_hook(state, task) => Some(task),
+        _ => None,
+    }));
+    let of_runs = new_hooks(state, changes).filter(|(_, it)| it.schedule.is_some() && !it.has_no_worker);
+    let told = Vec::from_iter(of_runs.filter_map(|(_, it)| it.task));
     if dead == told {
         return Ok(());
     }

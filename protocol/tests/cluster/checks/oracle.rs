@@ -30,7 +30,7 @@ use crate::calls::undo::UndoRecords;
 use crate::checks::book::{Book, Moment, Version};
 use crate::checks::dates::{Dates, schedules};
 use crate::checks::depths::DepthBounds;
-use crate::checks::hooks::{each_dead_run_has_one_hook, submitted_by_state};
+use crate::checks::hooks::{each_failure_has_one_hook, submitted_by_state};
 use crate::checks::resources::grant_fits;
 use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
@@ -208,7 +208,7 @@ impl Oracle {
                         self.stops_since.get_or_insert(Fence(before.0));
                     }
                     self.follow_date(command)?;
-                    each_dead_run_has_one_hook(&self.state, &changes)?;
+                    each_failure_has_one_hook(&self.state, &changes)?;
                     self.every_date_is_accounted_for(command, &due, &changes)?;
                     self.follow_checkpoint(command, &answer, is_repeated)?;
                     self.tell(command, &answer, &changes);

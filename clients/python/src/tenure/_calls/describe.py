@@ -37,6 +37,8 @@ def describe(
     if way == "task":
         # A token may allow only names with a certain beginning, which the kind has.
         new["once_key"] = f"{new['kind'][:400]}#auto-{uuid.uuid4().hex}"
+    if way == "on_failure":
+        own["on_failure"] = None  # A hook has no hook, but its decorator also serves other calls.
     return {**new, "queue": True, **fields_of({**merged(declared, own), "headers": headers})}
 
 
@@ -79,8 +81,9 @@ def pop_options(
     """Remove the keys of a ``TypedDict`` from named arguments and return them.
 
     Those in ``yielding`` stay if the function takes them. A name that could mean either gets a warning.
+    ``on_failure`` stays, because its value decides: see ``pop_hook``.
     """
-    options = {name: named[name] for name in named if name in known.__annotations__}
+    options = {name: named[name] for name in named if name in known.__annotations__ and name != "on_failure"}
     if function := task_of(kind):
         for name in tuple(options):
             if name in yielding and function._parameters.takes_name(name, len(args)):

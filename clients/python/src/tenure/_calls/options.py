@@ -10,6 +10,7 @@ from .._forms.fields import millis, moment
 from .._forms.resources import Resources, amounts_of, resources_field
 
 if TYPE_CHECKING:
+    from ..batch.hooks import OnFailure
     from ..sessions import Session
     from ..submitted import Task
 
@@ -39,6 +40,7 @@ class TaskOptions(RunOptions, total=False):
 
     start: datetime | timedelta | None
     deadline: datetime | timedelta | None
+    on_failure: OnFailure | None
 
 
 class SubmitOptions(TaskOptions, total=False):
@@ -97,6 +99,12 @@ def _headers(headers: Mapping[str, str]) -> dict[str, str]:
     return dict(headers)
 
 
+def _hook(hook: object) -> dict[str, Any]:
+    from ..batch.hooks import describe_hook  # A hook has options itself.
+
+    return describe_hook(hook, ())
+
+
 #: For each option, the function that returns its fields.
 FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "retries": lambda count: {"retries": count},
@@ -116,6 +124,7 @@ FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "headers": lambda headers: {"headers": _headers(headers)} if headers else {},
     "start": lambda when: moment("start", when),
     "deadline": lambda when: moment("deadline", when),
+    "on_failure": lambda hook: {"on_failure": _hook(hook)},
     "key": lambda key: {"once_key": key} if key else {},
     "after": lambda tasks: {"after": [*map(_id, tasks)]} if tasks else {},
     "after_any": lambda tasks: {"after": [*map(_id, tasks)], "any_end": True} if tasks else {},

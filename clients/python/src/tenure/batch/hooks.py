@@ -1,4 +1,4 @@
-"""Failure hooks: tasks that the cluster submits when a job or a run of a schedule has failed."""
+"""Failure hooks: tasks that the cluster submits when a task, a job or a run of a schedule has failed."""
 
 from __future__ import annotations
 
@@ -30,7 +30,23 @@ class Hook:
 OnFailure = Union[Hook, TaskFunction[Any, Any]]
 
 
-class Failure(TypedDict):
+class _FailedTask(TypedDict, total=False):
+    """The keys that nodes send from release 0.9.0 on. Those from ``kind`` on are ``None`` if the record is gone."""
+
+    #: True if the run has not failed, but had no worker at the next date of its schedule.
+    has_no_worker: bool
+    kind: str | None
+    key: str | None
+    #: The input as text, which is JSON for a function. Other bytes are in ``input_base64``.
+    input: str | None
+    input_base64: str | None
+    #: The last 32 KiB of the output: the traceback of a function, or the stdout of a command.
+    output: str | None
+    stderr: str | None
+    exit_code: int | None
+
+
+class Failure(_FailedTask):
     """The argument of a hook."""
 
     #: A sentence for people.
@@ -47,21 +63,28 @@ class Failure(TypedDict):
     total: int
 
 
-def describe_hook(hook: object, nodes: tuple[str, ...]) -> dict[str, Any]:
+class NewHook(dict[str, Any]):
+    """The description of a hook. A run without a cluster also needs its call."""
+
+    call: Call[Any]
+
+
+def describe_hook(hook: object, nodes: tuple[str, ...]) -> NewHook:
     """Return the description of a hook. Raises :class:`TypeError` for a function that cannot take the failure."""
     if function := task_of(hook):
         hook = Hook(function)
     if not isinstance(hook, Hook):
         raise TypeError(f"`on_failure` takes a function with @tenure.task or a tenure.Hook(…), not {hook!r}")
-    if isinstance(hook._task, Call):
-        return describe(hook._task, nodes, hook._options, "on_failure")
-    new = describe(Call(hook._task, [{}]), nodes, hook._options, "on_failure")
-    del new["payload_text"]  # The node gives the failure to a hook without an input.
+    call = hook._task if isinstance(hook._task, Call) else Call(hook._task, [{}])
+    new = NewHook(describe(call, nodes, hook._options, "on_failure"))
+    new.call = call
+    if call is not hook._task:
+        del new["payload_text"]  # The node gives the failure to a hook without an input.
     return new
 
 
 def pop_hook(kind: object, kwargs: dict[str, Any]) -> object:
-    """Remove ``on_failure`` from named arguments and return it, unless it is an argument of the scheduled function."""
+    """Remove ``on_failure`` from named arguments and return it, unless it is an argument of the function."""
     value, function = kwargs.get("on_failure"), task_of(kind)
     is_hook = isinstance(value, Hook) or task_of(value)
     if not is_hook and function and function._parameters.takes_name("on_failure"):

@@ -79,7 +79,7 @@ class Job:
         """
         check_options(options, AddOptions)
         nodes = self._http.place.nodes
-        settings, shared = uploads.describe_settings(options, nodes), given(options)
+        settings, shared = uploads.describe_settings(options, nodes), given({**options, "on_failure": None})
         signature, closes = uploads.signature_of(shared), options.get("close", False)
         calls = uploads.calls_of(kind, inputs)
         tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, shared) for call in calls)

@@ -17,6 +17,7 @@ from .._calls.undo import describe_undo
 from .._forms.fields import value_of
 from .._forms.values import dumps
 from ..attempts import CURRENT, Attempt, Fatal, Settling
+from ..batch.hooks import Failure, NewHook
 from ..batch.uploads import describe_member
 from ..tasks import Call, TaskFunction, as_task
 from ._records import Record
@@ -107,8 +108,10 @@ def run_described(call: Call[Any], new: Mapping[str, Any], finish: Finish | None
             return context.run(finish or _finish, result) if inspect.isawaitable(result) else result
     except Suspended as pause:
         raise Fatal(str(pause)) from None
-    except BaseException:
+    except BaseException as error:
         _undo(store, finish)
+        if "on_failure" in new and isinstance(error, Exception):
+            _tell(new["on_failure"], _failure_of(new, error), finish)
         raise
 
 
@@ -131,6 +134,34 @@ def _undo(store: LocalStore, finish: Finish | None) -> None:
             run_described(call, new, finish)
         except Exception:
             logging.getLogger("tenure").exception("the undo task `%s` has failed", new["kind"])
+
+
+def _tell(hook: NewHook, failure: Failure, finish: Finish | None) -> None:
+    try:
+        run_described(hook.call, {"payload_text": dumps(failure), **hook}, finish)
+    except Exception:
+        logging.getLogger("tenure").exception("the hook `%s` has failed", hook["kind"])
+
+
+def _failure_of(new: Mapping[str, Any], error: Exception) -> Failure:
+    return Failure(
+        text=f"task t0 ({new['kind']}) failed: {message_of(error)}",
+        schedule=None,
+        job=None,
+        task="t0",
+        error=message_of(error),
+        is_lost=False,
+        failed=1,
+        total=1,
+        has_no_worker=False,
+        kind=new["kind"],
+        key=new.get("once_key"),
+        input=new["payload_text"],
+        input_base64=None,
+        output=traceback.format_exc(),
+        stderr=None,
+        exit_code=None,
+    )
 
 
 def _end_of(call: Call[Any], new: Mapping[str, Any]) -> Mapping[str, Any]:

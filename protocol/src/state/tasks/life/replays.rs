@@ -23,7 +23,7 @@ numbered! {
     pub struct Replay {
         /// At most 1,024 tasks, in the order of their [origins](Options::origin). Each then comes after those that it needs.
         pub tasks: Vec<TaskId>,
-        /// Their kinds. The client must be allowed to submit them.
+        /// Their kinds, and those of their hooks. The client must be allowed to submit them.
         pub kinds: BTreeSet<String>,
         /// The way in which they were chosen.
         pub choice: ReplayChoice,
@@ -119,18 +119,22 @@ impl Tasks {
     fn check_replay(&self, dead: TaskId, request: &Replay) -> Result<(), Refused> {
         let is_allowed = self.kind_of(dead).is_some_and(|kind| request.kinds.contains(&kind));
         require(is_allowed && self.is_replayable(dead), RefusalCode::NOT_DEAD, dead.0)?;
-        require(self.stays_within(dead, &request.prefix), RefusalCode::REPLAYED_FOREIGN, dead.0)?;
+        require(self.stays_within(dead, request), RefusalCode::REPLAYED_FOREIGN, dead.0)?;
         if request.choice == ReplayChoice::Named {
             self.check_independent(dead)?;
         }
         request.from_step.as_ref().map_or(Ok(()), |name| self.check_first_step(dead, name))
     }
 
-    /// Returns true if the limits of a task have this prefix, and so has the schedule or the job whose hook it is.
-    fn stays_within(&self, task: TaskId, prefix: &str) -> bool {
-        let (limits, notice) = (self.permits.named_by(task), self.records[&task].record().options().hook_for);
-        let mut names = limits.names.iter().chain(&limits.one_per).chain(notice.iter().flat_map(|it| it.names()));
-        names.all(|name| name.starts_with(prefix))
+    /// Returns true if the client may use the limits of a task, its hook, and the schedule or the job whose hook it is.
+    fn stays_within(&self, task: TaskId, request: &Replay) -> bool {
+        let record = self.records[&task].record();
+        let (own, hook) = (self.permits.named_by(task), record.options.on_failure());
+        let limits = hook.iter().map(|hook| &hook.task.plan.limits).chain([&own]);
+        let owners = record.options.hook_for().into_iter().flat_map(|notice| notice.names());
+        let mut names = limits.flat_map(|it| it.names.iter().chain(&it.one_per)).chain(owners);
+        names.all(|name| name.starts_with(&request.prefix))
+            && hook.iter().all(|hook| request.kinds.contains(&hook.task.spec.kind))
     }
 
     /// Returns the replay of a task, or the reason why it gets no new one.
