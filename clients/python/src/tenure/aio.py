@@ -115,6 +115,10 @@ class AsyncClient:
         """Return the status of the task with this key, as :meth:`tenure.Client.find_task` does."""
         return await self._call(self._client.find_task, key)
 
+    async def find_work(self, key: str) -> Task | None:
+        """Return a handle for the newest task with this key, as :meth:`tenure.Client.find_work` does."""
+        return await self._call(self._client.find_work, key)
+
     async def task_by_key(self, key: str) -> Task:
         """Return a handle for the task with this key, as :meth:`tenure.Client.task_by_key` does."""
         return await self._call(self._client.task_by_key, key)

@@ -20,7 +20,7 @@ from ._forms.fields import decoded, record
 from ._http import Transport, escape
 from ._tokens import Hidden
 from .actors import Actor, Actors
-from .batch.history import History, HistoryFilter, search
+from .batch.history import History, HistoryFilter, newest_with_key, search
 from .batch.hooks import describe_hook, pop_hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, status_of
@@ -196,9 +196,20 @@ class Client:
         return self.task(view["id"])
 
     def find_task(self, key: str) -> Any | None:
-        """Return the status of the task that was submitted with this ``key``, or ``None`` if it has no record."""
+        """Return the status of the task that was submitted with this ``key``, or ``None`` if the key is free."""
         page = self._http.send("GET", f"/v1/tasks?once_key={quote(key, safe='')}").json()
         return next(iter(page["tasks"]), None)
+
+    def find_work(self, key: str) -> Task | None:
+        """Return a handle for the newest task that was submitted with this ``key``, or for its last replay.
+
+        The task may be only in the :meth:`history`. Before cluster version 9, this finds what :meth:`find_task` does.
+        """
+        try:
+            id = newest_with_key(self._http, key)
+        except NotFound:  # A node of an earlier release lacks the route.
+            id = (self.find_task(key) or {}).get("id")
+        return self.task(id) if id else None
 
     def tasks(self, *, state: str | None = None, kind: str | None = None) -> Iterator[Any]:
         """Yield the status of each task that has this state and kind, oldest first.
@@ -219,6 +230,7 @@ class Client:
 
         ``task`` is an id, and ``job``, ``schedule`` and ``kind`` are names. ``state`` is one or several of ``done``,
         ``failed``, ``cancelled`` and ``lost``. ``since`` and ``until`` bound the end by a date or a time before now.
+        ``key`` finds the tasks that were submitted with it, and their replays.
         """
         return search(self._http, wanted, limit)
 

@@ -29,8 +29,20 @@ class History(RealCluster):
         last = asyncio.run(main())
         assert last.tasks == (run,) and last.has_more
 
+    def test_a_key_finds_its_work(self) -> None:
+        task = self.client.submit(shell("true"), key="order 17")
+        task.result(60)
+        assert self.client.find_work("order 17").id == task.id and self.client.find_work("order") is None
+        self.until(lambda: [past.key for past in self.client.history(key="order 17").tasks] == ["order 17"])
+
 
 class Pages(Cluster):
+    def test_the_search_for_a_key_goes_on_until_the_node_has_finished(self) -> None:
+        cluster, client = self.start()
+        answers = [{"id": None, "next": 7}, {"id": "t1", "next": None}]
+        cluster.fault = lambda method, path: (200, answers["before=7" in path])
+        assert client.find_work("order").id == "t1"
+
     def test_a_search_goes_on_after_an_empty_page_and_names_each_gap_once(self) -> None:
         cluster, client = self.start()
         gap = {"cause": "removed", "text": "removed", "until": "2026-01-02T03:04:05.6Z"}

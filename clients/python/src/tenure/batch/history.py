@@ -15,6 +15,7 @@ class HistoryFilter(TypedDict, total=False):
     """The named arguments of :meth:`tenure.Client.history`."""
 
     task: str | None
+    key: str | None
     job: str | None
     schedule: str | None
     kind: str | None
@@ -49,6 +50,8 @@ class PastTask:
     message: str | None
     #: The end of stderr or of the traceback.
     error: str | None
+    #: The ``key`` with which its work was submitted.
+    key: str | None = None
 
 
 @dataclass(frozen=True)
@@ -99,6 +102,15 @@ def search(http: Transport, wanted: HistoryFilter, limit: int) -> History:
         if not query["before"] or len(tasks) >= limit:
             # Two pages may report the same gap.
             return History(tuple(tasks), tuple(dict.fromkeys(gaps)), has_more=bool(query["before"]))
+
+
+def newest_with_key(http: Transport, key: str) -> str | None:
+    """Return the id of the newest task with a key. The node searches a part of its history for each request."""
+    query = {"key": key}
+    while (found := http.send("GET", with_query("/v1/tasks:find", query)).json())["next"]:
+        query["before"] = found["next"]
+    id: str | None = found["id"]
+    return id
 
 
 def _bound(when: datetime | timedelta | None) -> str | None:
