@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use crate::state::TaskStage;
-use crate::state::tasks::Tasks;
 use crate::state::tasks::definition::once_keys::REPLAY;
+use crate::state::tasks::{Removal, Tasks};
+use crate::state::{TaskDefinition, TaskStage, replay_key};
 use crate::types::TaskId;
 use crate::version::Version;
 
@@ -23,6 +23,17 @@ impl Tasks {
             && let Some(follower) = self.marked_by(id).and_then(|dead| self.pins.first_follower(dead))
         {
             self.pin(follower, id);
+        }
+    }
+
+    /// Makes the next task of a member the replay of the old one, if the record of that one must stay.
+    pub(in crate::state::tasks) fn mark_retry(&self, old: TaskId, next: &mut TaskDefinition) {
+        if self.version >= Version::V9 || self.may_go(old, Removal::Discard) || !self.is_replayable(old) {
+            return;
+        }
+        let key = replay_key(&next.spec.kind, old);
+        if !self.records.once_keys().contains_key(&*key) {
+            (next.spec.once_key, next.options.replay_of) = (Some(key), Some(old));
         }
     }
 

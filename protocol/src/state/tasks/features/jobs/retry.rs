@@ -4,7 +4,7 @@
 //!
 //! * A member gets a new task only after the old one has ended and stopped.
 //! * The new task of a retry takes the place of the old record, so the quota refuses only texts that the retry adds.
-//! * If the old record must stay, the new task has the once key of its replay.
+//! * If the old record must stay, the new task is its successor. So no replay repeats the member.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::state::bounds::{check_size, check_spec, fitting_page};
 use crate::state::compat::PackedOptions;
 use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::{Removal, Tasks};
-use crate::state::{RefusalCode, Refused, Step, TaskChanges, TaskDefinition, replay_key};
+use crate::state::{Options, RefusalCode, Refused, Step, TaskChanges, TaskDefinition};
 use crate::types::{JobId, TaskId};
 
 impl Tasks {
@@ -42,7 +42,9 @@ impl Tasks {
         let tasks = numbers.iter().take(PORTION).map(|&number| {
             let old = self.jobs.members[&(id, number)].task;
             let mut task = self.repetition_of(old, Owner::Submission, &changes);
-            task.options.job = Some(self.jobs.membership((id, number)));
+            // All releases must cut the same portion, and these options count for its size.
+            let Options { job, depth, has_steps, resumes, .. } = self.records[&old].record().options();
+            task.options = Options { job, depth, has_steps, resumes, ..task.options };
             (task, self.workflows.bytes_of(old))
         });
         let tasks = fitting_page(tasks, |(task, steps)| task.size() + steps);
@@ -85,13 +87,7 @@ impl Tasks {
     }
 
     fn retry_member(&mut self, old: TaskId, mut next: TaskDefinition, step: &mut Step<'_>) {
-        let key = replay_key(&next.spec.kind, old);
-        if !self.may_go(old, Removal::Discard)
-            && self.is_replayable(old)
-            && !self.records.once_keys().contains_key(&*key)
-        {
-            (next.spec.once_key, next.options.replay_of) = (Some(key), Some(old));
-        }
+        self.mark_retry(old, &mut next);
         self.run_again(old, next, step);
         self.remove(old, Removal::Discard);
     }
@@ -110,11 +106,7 @@ impl Jobs {
         if !self.statuses[&id].is_cancelling() {
             self.edit(id, Status::resume);
         }
-        Some(self.membership((id, number)))
-    }
-
-    fn membership(&self, (id, number): MemberKey) -> JobMembership {
-        JobMembership { id, name: self.name(id).to_owned(), number }
+        Some(JobMembership { id, name: self.name(id).to_owned(), number })
     }
 
     /// Gives a member the task that was just recorded.
