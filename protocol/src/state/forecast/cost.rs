@@ -20,6 +20,8 @@ impl State {
             Command::Client { session, operation, .. } => self.cost_of_operation(*session, operation),
             Command::Master(decision) => self.cost_of_decision(decision),
             Command::Expire { before } => self.cost_of_expiry(*before),
+            // A new version may visit all tasks.
+            Command::Raise { .. } => self.contents().tasks() as usize,
             Command::Renew { sessions } => sessions.len(),
             Command::Ticks(due) => due.iter().map(|due| due.dates.len()).sum::<usize>(),
             _ => 0,

@@ -6,7 +6,8 @@
 //! # Invariants
 //!
 //! * A task has at most one successor, which is younger. Only a task without one runs again.
-//! * A link lasts as long as the record of the older task. Only a cancelled successor that goes takes it along.
+//! * A link lasts as long as the record of the older task. It ends earlier only if all later tasks were cancelled
+//!   without a trace, and their records are gone.
 
 use std::sync::Arc;
 
@@ -38,6 +39,8 @@ pub(in crate::state) struct Successor {
     task: TaskId,
     /// True if it is done and its record is gone.
     is_done: bool,
+    /// True if a later task whose record is gone has left a trace, so that the link must stay.
+    is_lasting: bool,
 }
 
 impl Lineages {
@@ -51,7 +54,7 @@ impl Lineages {
     }
 
     /// Returns a task and the younger ones of its lineage, oldest first. The last one may have no record.
-    fn on_from(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
+    pub(in crate::state::tasks) fn on_from(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
         std::iter::successors(Some(task), |task| self.successor(*task))
     }
 
@@ -72,12 +75,13 @@ impl Lineages {
         let (task, stage) = (record.id(), record.state().stage());
         let next = self.unlink(task);
         let Some(&before) = self.predecessors.get(&task) else { return };
-        self.unlink(before);
+        let was_lasting = self.unlink(before).iter().chain(&next).any(|link| link.is_lasting);
         // Steps may have been undone under the keys of the older task, and a job has decided about its member.
         let is_void = stage == TaskStage::Cancelled && !record.options.has_steps() && record.options.job().is_none();
-        let own = (!is_void).then_some(Successor { task, is_done: stage == TaskStage::Done });
+        let is_lasting = was_lasting || !is_void;
+        let own = is_lasting.then_some(Successor { task, is_done: stage == TaskStage::Done, is_lasting });
         if let Some(next) = next.or(own).filter(|_| !is_on(Bug::ForgetsSuccessors)) {
-            self.link(before, next);
+            self.link(before, Successor { is_lasting, ..next });
         }
     }
 
@@ -107,7 +111,7 @@ impl Lineages {
 impl Tasks {
     /// Records that a task takes up the work of an ended one, unless either has such a link already.
     pub(in crate::state::tasks) fn link(&mut self, old: TaskId, new: TaskId) {
-        self.add_successor(old, Successor { task: new, is_done: false });
+        self.add_successor(old, Successor { task: new, is_done: false, is_lasting: false });
     }
 
     /// Adds a link. Returns false if it is invalid or a duplicate.
@@ -116,6 +120,7 @@ impl Tasks {
         let is_sound = self.version >= Version::V9
             && is_new
             && old < next.task
+            && next.task <= self.records.last_id()
             && self.stage(old).is_some_and(TaskStage::is_final);
         if is_sound {
             self.lineages.link(old, next);

@@ -95,7 +95,7 @@ impl Tasks {
         let (mut results, mut work) = (Vec::new(), 0);
         for &dead in tasks {
             let unmet = self.unmet_of(dead).unwrap_or_default();
-            work += NEED_BYTES as usize * unmet.after.len();
+            work += NEED_BYTES as usize * unmet.after.iter().flat_map(|need| self.lineages.on_from(*need)).count();
             let result = match self.replay_of(dead, &unmet, request) {
                 Ok(task) => {
                     work += task.size() + self.workflows.bytes_of(dead);

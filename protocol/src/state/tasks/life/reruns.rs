@@ -154,11 +154,18 @@ impl Tasks {
 
     /// Returns the first task of the work of a recorded task. A replay of version 8 does not know it.
     pub(in crate::state::tasks) fn origin_of(&self, id: TaskId) -> Resumed {
-        let known = |task: TaskId| self.records[&task].record().options.origin().cloned();
-        known(id).unwrap_or_else(|| {
-            let task = self.lineages.back_from(id).last().unwrap_or(id);
-            known(task)
-                .unwrap_or_else(|| Resumed { task, once_key: self.records[&task].record().spec().once_key.clone() })
-        })
+        let mut first = Resumed { task: id, once_key: None };
+        for task in self.lineages.back_from(id) {
+            let record = self.records[&task].record();
+            if let Some(origin) = record.options.origin() {
+                return origin.clone();
+            }
+            first = Resumed { task, once_key: record.spec().once_key.clone() };
+            // Origins give the order of replays, and a new submission may need tasks that are younger than its predecessor.
+            if record.options().replay_of.is_none() && self.unmet_of(task).is_some() {
+                break;
+            }
+        }
+        first
     }
 }
