@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * Only acknowledged records give way before their time: the oldest first, and those of dead tasks last (D22).
+//! * Only acknowledged records give way before their `keep` time: the oldest first, and those of dead tasks last (D22).
 //! * The once key of a task that runs at most once lasts for the whole `keep` time.
 
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl Tasks {
     }
 
     /// Acknowledges one task. Returns false if that was done before, or if its record is missing or still needed.
-    pub(in crate::state) fn add_acknowledged(&mut self, id: TaskId) -> bool {
+    pub(in crate::state::tasks) fn add_acknowledged(&mut self, id: TaskId) -> bool {
         let Some(stage) = self.stage(id).filter(|stage| stage.is_final()) else { return false };
         if !self.may_go(id, Removal::Drop) || self.marks_replay(id) {
             return false;
@@ -134,7 +134,7 @@ impl Tasks {
     }
 
     /// Keeps the once key of a removed record until `end`. Returns false if the key is invalid or in use.
-    pub(in crate::state) fn add_spent_key(&mut self, id: TaskId, key: Arc<str>, end: ClusterTime) -> bool {
+    pub(in crate::state::tasks) fn add_spent_key(&mut self, id: TaskId, key: Arc<str>, end: ClusterTime) -> bool {
         let is_used = self.records.once_keys().contains_key(&key) || self.acknowledged.spent.contains_key(&(end, id));
         if is_used || check_key(&key).is_err() {
             return false;

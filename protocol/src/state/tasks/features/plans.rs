@@ -384,7 +384,12 @@ impl Tasks {
     }
 
     /// Adds a plan from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(in crate::state) fn restore_plan(&mut self, id: TaskId, conditions: Conditions, after: &[TaskId]) -> bool {
+    pub(in crate::state::tasks) fn restore_plan(
+        &mut self,
+        id: TaskId,
+        conditions: Conditions,
+        after: &[TaskId],
+    ) -> bool {
         let stage = self.stage(id);
         // A task that has had an attempt was released before.
         let may_wait =

@@ -287,7 +287,7 @@ impl Tasks {
     }
 
     /// Adds a checkpoint from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(in crate::state) fn restore_checkpoint(&mut self, id: TaskId, revision: Revision, state: Bytes) -> bool {
+    pub(in crate::state::tasks) fn restore_checkpoint(&mut self, id: TaskId, revision: Revision, state: Bytes) -> bool {
         let is_sound =
             self.stage(id).is_some() && !self.reports.checkpoints.contains_key(&id) && state.len() <= MAX_VALUE;
         if is_sound {
@@ -297,7 +297,7 @@ impl Tasks {
     }
 
     /// Adds a progress from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(in crate::state) fn restore_progress(&mut self, id: TaskId, progress: Progress) -> bool {
+    pub(in crate::state::tasks) fn restore_progress(&mut self, id: TaskId, progress: Progress) -> bool {
         let is_new = self.stage(id) == Some(TaskStage::Assigned) && !self.reports.progress.contains_key(&id);
         let is_sound = is_new && progress.text.len() <= TEXT_MAX;
         if is_sound {
@@ -307,7 +307,7 @@ impl Tasks {
     }
 
     /// Adds notes from a snapshot image. Returns false if they are invalid or a duplicate.
-    pub(in crate::state) fn restore_notes(&mut self, id: TaskId, notes: Notes) -> bool {
+    pub(in crate::state::tasks) fn restore_notes(&mut self, id: TaskId, notes: Notes) -> bool {
         let is_new = notes != Notes::new() && !self.reports.notes.contains_key(&id);
         let is_sound = is_new && self.stage(id).is_some_and(|stage| notes.clone().kept_in(stage) == notes);
         if is_sound {

@@ -158,7 +158,7 @@ impl Tasks {
     }
 
     /// Adds a stopping attempt from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(in crate::state) fn restore_stopping(&mut self, stopping: StoppingAttempt) -> bool {
+    pub(in crate::state::tasks) fn restore_stopping(&mut self, stopping: StoppingAttempt) -> bool {
         let id = stopping.attempt.task;
         let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
         let (end, waits) = (record.end(), record.not_before() == ClusterTime::NEVER && record.attempts > 0);

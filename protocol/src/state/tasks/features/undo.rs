@@ -260,7 +260,7 @@ impl Tasks {
     }
 
     /// Adds an undo record from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
-    pub(in crate::state) fn restore_undo(&mut self, id: TaskId, number: u32, undo: Arc<TaskDefinition>) -> bool {
+    pub(in crate::state::tasks) fn restore_undo(&mut self, id: TaskId, number: u32, undo: Arc<TaskDefinition>) -> bool {
         let has_owner =
             self.running_fence(id).is_some() || self.undo.running.contains_key(&id) || self.workflows.is_closing(id);
         let is_next = number < MAX_UNDO && number == self.undo.next_number(id);
@@ -272,7 +272,7 @@ impl Tasks {
     }
 
     /// Adds the undo task of a task from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(in crate::state) fn restore_undoing(&mut self, id: TaskId, undoing: Undoing) -> bool {
+    pub(in crate::state::tasks) fn restore_undoing(&mut self, id: TaskId, undoing: Undoing) -> bool {
         let is_new = !self.undo.running.contains_key(&id) && !self.undo.tasks.contains_key(&undoing.by);
         let is_sound = is_new && id < undoing.by && !self.is_over(undoing.by);
         if is_sound {

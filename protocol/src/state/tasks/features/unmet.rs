@@ -94,7 +94,7 @@ impl Tasks {
     }
 
     /// Adds an entry from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(in crate::state) fn restore_unmet(&mut self, id: TaskId, unmet: Unmet) -> bool {
+    pub(in crate::state::tasks) fn restore_unmet(&mut self, id: TaskId, unmet: Unmet) -> bool {
         let is_new = self.is_replayable(id) && !self.unmet.tasks.contains_key(&id);
         let is_sound = is_new && unmet.after.len() <= MAX_AFTER;
         if is_sound {

@@ -30,7 +30,7 @@ impl Tasks {
     }
 
     /// Adds a job or a member from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
-    pub(in crate::state) fn restore_job(&mut self, item: JobItem) -> bool {
+    pub(in crate::state::tasks) fn restore_job(&mut self, item: JobItem) -> bool {
         let is_sound = match item {
             JobItem::Job(id, job, status) => {
                 let has_own_name =

@@ -80,7 +80,7 @@ impl Tasks {
     }
 
     /// Adds a limit from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(in crate::state) fn restore_limit(&mut self, name: &str, limit: Limit, window: Option<Window>) -> bool {
+    pub(in crate::state::tasks) fn restore_limit(&mut self, name: &str, limit: Limit, window: Option<Window>) -> bool {
         let is_sound =
             self.permits.limit(name).is_none() && limit.check().is_ok() && !name.is_empty() && name.len() <= MAX_KIND;
         self.permits.restore_limit(name, limit, window);
@@ -88,7 +88,7 @@ impl Tasks {
     }
 
     /// Adds the limits of a task from a snapshot image. Returns false if they are invalid or a duplicate.
-    pub(in crate::state) fn restore_limited(
+    pub(in crate::state::tasks) fn restore_limited(
         &mut self,
         id: TaskId,
         task: LimitedTask,

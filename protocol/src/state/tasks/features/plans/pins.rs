@@ -6,7 +6,6 @@
 //! # Invariants
 //!
 //! * A pinned record neither expires nor gives way. Only an operator can remove it, and only if its task is dead (D30).
-//! * The replay of a pinned task outlasts it, because only its once key prevents a second replay.
 
 use imbl::OrdSet;
 
@@ -84,7 +83,7 @@ impl Pins {
 
 impl Tasks {
     /// Keeps the record of a task until its follower has ended. Returns false if the pin is invalid or a duplicate.
-    pub(in crate::state) fn pin(&mut self, follower: TaskId, task: TaskId) -> bool {
+    pub(in crate::state::tasks) fn pin(&mut self, follower: TaskId, task: TaskId) -> bool {
         if follower.max(task) > self.records.last_id() || self.pins.by_follower.insert((follower, task)).is_some() {
             return false;
         }

@@ -255,7 +255,7 @@ impl Workflows {
 
 impl Tasks {
     /// Adds a row from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
-    pub(in crate::state) fn restore_workflow(&mut self, item: WorkflowItem) -> bool {
+    pub(in crate::state::tasks) fn restore_workflow(&mut self, item: WorkflowItem) -> bool {
         match item {
             WorkflowItem::Step(task, step) => {
                 let is_new = self.workflows.step(task, &step.record.name).is_none();
