@@ -3,6 +3,8 @@
 //! A **replay** repeats a dead task, which has failed for good or was lost. Its once key names that task, so a client
 //! can also send it as a submission. A **retry** repeats members of a job. Both end in [`Tasks::run_again`].
 
+use std::time::Duration;
+
 use crate::state::answer::require;
 use crate::state::compat::{PackedOptions, replayed_task};
 use crate::state::tasks::Tasks;
@@ -119,17 +121,18 @@ impl Tasks {
         changes: &TaskChanges,
     ) -> TaskDefinition {
         let record = self.records[&old].record();
-        // A purge has set the time to zero.
-        let mut keeps = self.lineages.back_from(old).map(|task| self.records[&task].record().spec().keep);
-        let spec = TaskSpec {
-            once_key: None,
-            keep: keeps.find(|keep| !keep.is_zero()).unwrap_or_default(),
-            ..record.spec().clone()
-        };
+        let spec = TaskSpec { once_key: None, keep: self.keep_before_purge(old), ..record.spec().clone() };
         let mut task = TaskDefinition::of_record(spec, self.permits.named_by(old), &record.options);
         task.options = task.options.up_to(kept);
         changes.apply_to(&mut task);
         task
+    }
+
+    /// Returns the `keep` time of a recorded task, or that of its predecessor if a purge has set its own to zero.
+    pub(in crate::state::tasks) fn keep_before_purge(&self, id: TaskId) -> Duration {
+        let mut records = self.lineages.back_from(id).map(|task| self.records[&task].record());
+        let unpurged = records.find(|it| !it.spec().keep.is_zero() || it.state().stage() != TaskStage::Cancelled);
+        unpurged.map_or(Duration::ZERO, |it| it.spec().keep)
     }
 
     /// Returns the task that has taken up the work of this one.

@@ -107,6 +107,7 @@ impl Tasks {
         let (stage, spec) = (record.state().stage(), record.spec().clone());
         let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
         if part == TaskPart::Input {
+            definition.spec.keep = self.keep_before_purge(task);
             // A client of version 8 would copy these into its replay, because it does not know them.
             definition.options = Options { origin: None, is_lingering: false, key_round: 0, ..definition.options };
         } else {
