@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 128] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 130] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -65,6 +65,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 128] = [
     ("RequestBody::Write::AddUndo", Submitter, Refused),
     ("RequestBody::Write::Undo", Submitter, Refused),
     ("RequestBody::Write::DeclareDefaults", Submitter, Refused),
+    ("RequestBody::Write::Replay", Submitter, Refused),
     ("RequestBody::Write::Job", Submitter, Refused),
     // The samples of the other actions have a task or an effect.
     ("RequestBody::Write::Step", Submitter, Refused),
@@ -93,6 +94,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 128] = [
     ("RequestBody::Read::Survey", Observer, Refused),
     ("RequestBody::Read::TaskHistory", Observer, Refused),
     ("RequestBody::Read::TaskWithKey", Observer, Refused),
+    ("RequestBody::Read::NewestWithKey", Observer, Refused),
     ("RequestBody::Read::Stalls", Observer, Refused),
     ("RequestBody::Read::ResourceDemands", Observer, Refused),
     ("RequestBody::Read::Jobs", Observer, Refused),

@@ -145,6 +145,7 @@ const OF_STEPS: &[(Bug, &str, &str)] = &[
     (Bug::ClosesWithoutKey, "W11", include_str!("scripts/steps/w11_a_closing_task_keeps_its_key.txt")),
     (Bug::ReplaysUndoneSteps, "W9", include_str!("scripts/steps/w9_a_replay_takes_steps_over.txt")),
     (Bug::ReplaysDecisions, "W9", include_str!("scripts/steps/w9_a_replay_keeps_decisions.txt")),
+    (Bug::ForgetsSuccessors, "D45", include_str!("scripts/replays/d45_a_task_has_one_successor.txt")),
     (Bug::ForgetsUndoneKeys, "W14", include_str!("scripts/steps/w14_undone_work_gets_new_keys.txt")),
     (Bug::ReusesUndoneKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
     (Bug::RenewsChildKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),

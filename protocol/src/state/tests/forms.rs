@@ -8,7 +8,7 @@ use crate::state::tasks::features::reports::Notes;
 use crate::state::tasks::features::schedules::{RunSummary, ScheduleRecord};
 use crate::state::{
     Command, Failing, FailureNotice, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, PolicyChoices,
-    Refusal, ScheduleDefinition, ScheduleDetails, StepRecord, TaskDetails, WorkerOffer,
+    Refusal, Replay, ScheduleDefinition, ScheduleDetails, StepRecord, TaskChanges, TaskDetails, WorkerOffer,
 };
 use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::ClusterTime;
@@ -34,6 +34,8 @@ fn forms_never_change() {
     NewJob::check_fields(&mut forms);
     JobSettings::check_fields(&mut forms);
     JobRetry::check_fields(&mut forms);
+    Replay::check_fields(&mut forms);
+    TaskChanges::check_fields(&mut forms);
     JobView::check_fields(&mut forms);
     MemberView::check_fields(&mut forms);
     StepRecord::check_fields(&mut forms);

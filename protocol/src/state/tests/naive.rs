@@ -235,6 +235,7 @@ impl Naive {
             | Operation::DeclareDefaults(..)
             | Operation::Job(..)
             | Operation::Step { .. }
+            | Operation::Replay(_)
             | Operation::Limit(_)
             | Operation::Pause(_)
             | Operation::Report { .. }

@@ -8,6 +8,7 @@ use crate::state::*;
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
 
 /// A state, its time and the changes of the last command.
+#[derive(Clone)]
 pub(super) struct World {
     pub(super) state: State,
     pub(super) now: ClusterTime,

@@ -186,6 +186,7 @@ impl Oracle {
                 Operation::Submit(_)
                     | Operation::SubmitPlanned { .. }
                     | Operation::SubmitWith { .. }
+                    | Operation::Replay(_)
                     | Operation::Schedule(_)
             );
             if *answer == Answer::Ok && !is_repeated {

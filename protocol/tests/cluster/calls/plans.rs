@@ -250,10 +250,10 @@ impl Planned {
                 ..
             } => plans.get(&(place as u32))?.clone(),
             Command::Client { operation: Operation::Schedule(operation), .. } => scheduled(operation.name())?,
-            // A retry does not contain the definitions of its members.
-            Command::Client { operation: Operation::Job(..) | Operation::Step { .. }, .. } => {
-                definition(state, id).map(|task| task.plan).filter(|plan| !plan.limits.is_empty())?
-            }
+            // A retry or a replay does not contain the definitions of its tasks.
+            Command::Client {
+                operation: Operation::Job(..) | Operation::Step { .. } | Operation::Replay(_), ..
+            } => definition(state, id).map(|task| task.plan).filter(|plan| !plan.limits.is_empty())?,
             Command::Ticks(_) => {
                 let Answer::Task(task) = state.query(&Query::Task(id)) else { return None };
                 scheduled(task.once_key?.split('/').nth(1)?)?

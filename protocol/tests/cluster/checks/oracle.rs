@@ -38,6 +38,7 @@ use crate::gateway::TreeRecord;
 use crate::host::KINDS;
 use crate::hosting::Ledger;
 use crate::jobs::laws::JobBook;
+use crate::jobs::laws::definition;
 use crate::naive_tree::Applied;
 use crate::workflows::{Laws, undo_of_step};
 
@@ -366,7 +367,7 @@ impl Oracle {
                 &ClusterChange::Submitted(id) => {
                     let undo = self.workflows.as_ref().and_then(|_| undo_of_step(&self.state, id)).map(Cow::Owned);
                     let unasked = undo.or_else(|| submitted_by_state(&self.state, id)).map(|spec| (0, spec));
-                    let (place, spec) = match unasked.or_else(|| submitted(command, answer, id)) {
+                    let (place, spec) = match unasked.or_else(|| submitted(command, answer, id, &self.state)) {
                         Some(submitted) => submitted,
                         None => (0, Cow::Owned(self.undone_by(id)?)),
                     };
@@ -632,11 +633,19 @@ fn sessions_in(command: &Command) -> Vec<SessionId> {
 }
 
 /// Returns the place and the description of a task that this command has recorded.
-fn submitted<'a>(command: &'a Command, answer: &Answer, id: TaskId) -> Option<(usize, Cow<'a, TaskSpec>)> {
+fn submitted<'a>(
+    command: &'a Command,
+    answer: &Answer,
+    id: TaskId,
+    state: &State,
+) -> Option<(usize, Cow<'a, TaskSpec>)> {
     // All schedules and actors submit this task.
     let scheduled = || Cow::Owned(TaskSpec::new(KINDS[0], ""));
     if let Command::Ticks(_) | Command::Client { operation: Operation::Actors(_), .. } = command {
         return Some((0, scheduled()));
+    }
+    if let Answer::Replayed(_) = answer {
+        return Some((0, Cow::Owned(definition(state, id)?.spec)));
     }
     let Answer::Submitted(tasks) = answer else { return None };
     let place = tasks.iter().position(|submitted| submitted.fresh && submitted.task == id)?;

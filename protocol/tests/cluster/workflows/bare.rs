@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use protocol::state::{
     Answer, ClusterChange, Command, Counted, Delivery, HeldQuery, JobTask, MasterCommand, NewChildren, Operation,
-    Outcome, Purge, Query, RefusalCode, Refused, ReleaseCause, ScheduleDefinition, ScheduleOperation, Stalls, State,
-    StepAction, StepOutcome, StepRecord, Suspension, TaskFilter, Timing, When,
+    Outcome, Purge, Query, RefusalCode, Refused, ReleaseCause, Replay, ReplayChoice, Replayed, ScheduleDefinition,
+    ScheduleOperation, Stalls, State, StepAction, StepOutcome, StepRecord, Suspension, TaskFilter, Timing, When,
 };
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Seq, SessionId, TaskId, UnixTime};
 
@@ -91,6 +91,7 @@ impl BareWorkflows {
     /// Lets time pass, and does all that is due then.
     fn advance(&mut self, span: Duration) {
         let before = self.state.time() + span;
+        self.apply(before, &Command::Renew { sessions: vec![self.client] });
         for _ in 0..100 {
             self.apply(before, &Command::Expire { before });
             if self.state.next_expiry() > before {
@@ -151,6 +152,12 @@ impl BareWorkflows {
                 let filter = TaskFilter::default();
                 Operation::Purge(Purge { filter, after: TaskId(0), before: None, reason: String::new() })
             }
+            "drop" => Operation::ForgetTasks(vec![task_in(words)]),
+            "ask-replay" => Operation::Replay(Box::new(Replay::new(
+                vec![task_in(words)],
+                [KIND.to_owned()].into(),
+                ReplayChoice::Named,
+            ))),
             "replay" => {
                 let dead = definition(&self.state, task_in(words)).expect("the task has a record");
                 let mut replay = dead.into_replay(task_in(words));
@@ -236,12 +243,17 @@ fn time(text: &str) -> Duration {
 fn answer_in_words(answer: &Answer) -> Option<String> {
     let why = match answer {
         Answer::Step(step) => return Some(step_in_words(step)),
-        Answer::Purged { count, .. } => return Some(format!("{count} removed")),
+        Answer::Replayed(results) => match results[..] {
+            [Replayed::Submitted(next)] => return (!next.fresh).then(|| format!("its successor is {}", next.task)),
+            _ => format!("{results:?}"),
+        },
+        Answer::Count(count) | Answer::Purged { count, .. } => return Some(format!("{count} removed")),
         Answer::Refused(Refused::Conflict { .. }) => return Some("refused".into()),
         Answer::Refused(Refused::NotHeld { .. }) => "the attempt is not live".into(),
         Answer::Refused(Refused::Coded(refusal)) => match refusal.code {
             RefusalCode::SIGNAL_DIFFERS => "the signal has another value".into(),
             RefusalCode::SIGNAL_LATE => "the wait has timed out".into(),
+            RefusalCode::NOT_DEAD => "it is not dead".into(),
             RefusalCode::REPLAYED_CHILD => "it is a child".into(),
             RefusalCode::REPLAYED_STEP => "it has not come to that step".into(),
             RefusalCode::REPLAYED_UNDONE => "its steps are undone".into(),

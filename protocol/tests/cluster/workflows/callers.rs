@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use protocol::TaskId;
 use protocol::client::Work;
-use protocol::state::{Operation, StepAction, TaskStage, When};
+use protocol::state::bounds::MIN_KEEP;
+use protocol::state::{Operation, Replay, ReplayChoice, StepAction, TaskStage, When};
 use protocol::version::Version;
 
 use super::laws::records;
@@ -37,11 +38,13 @@ impl World {
         if self.dice.happens(150) {
             task.plan.deadline = Some(When::In(Duration::from_millis(self.dice.between(50, 3_000))));
         }
+        // Some records outlast those of their replays.
+        task.spec.keep *= self.dice.pick(&[1, 3]);
         task.spec.once_key = self.dice.happens(300).then(|| format!("order-{}", self.dice.between(1, 4)));
         Operation::submit(vec![task])
     }
 
-    /// Draws the replay of a workflow that has ended without a result. That of a child must be refused.
+    /// Draws either form of the replay of a workflow without a result. That of a child must be refused.
     fn draw_replay(&mut self) -> Option<Operation> {
         let state = &self.check.oracle.state;
         let recent = (1..=self.check.oracle.tasks.len() as u64).rev().take(40).map(TaskId);
@@ -52,7 +55,13 @@ impl World {
         let (mut replay, mut steps) = (task.into_replay(id), records(state, id));
         steps.retain(|_| self.dice.happens(100));
         replay.options.from_step = steps.pop().map(|step| step.name);
-        Some(Operation::submit(vec![replay]))
+        if self.dice.happens(500) {
+            return Some(Operation::submit(vec![replay]));
+        }
+        let choice = self.dice.pick(&[ReplayChoice::Named, ReplayChoice::Found]);
+        let mut request = Replay::new(vec![id], [KIND.to_owned()].into(), choice);
+        (request.from_step, request.changes.keep) = (replay.options.from_step, Some(MIN_KEEP));
+        Some(Operation::Replay(Box::new(request)))
     }
 
     /// Draws a signal or a skip for any wait of a program, so it may be early, late or different.

@@ -29,6 +29,8 @@ pub struct Laws {
     ended_with_key: BTreeSet<TaskId>,
     /// The tasks that may have gone on in a lost cluster, with their replays and descendants.
     inherited: BTreeSet<TaskId>,
+    /// The last replay of each task.
+    replays: BTreeMap<TaskId, TaskId>,
     /// The children at each place, oldest first.
     places: BTreeMap<Place, Vec<TaskId>>,
     /// The names of the jobs of steps.
@@ -72,6 +74,7 @@ impl Laws {
                 self.end_waits(state.time().min(*before), state);
                 self.orphans_have_ended(&orphans)?;
                 self.children_last_with_their_parents(state)?;
+                self.replayed_tasks_know_it(state)?;
             }
             _ if !is_concerned => return Ok(()),
             _ => {}
@@ -171,7 +174,8 @@ impl Laws {
         })?;
         let parent = options.parent.filter(|_| options.is_child).map(|parent| parent.task);
         let once_key = options.resumes.as_ref().map_or(&found.spec.once_key, |first| &first.once_key);
-        let root_key = once_key.as_ref().map(|key| format!("{key} {}", options.key_round));
+        let round = details(state, id).map_or(0, |it| it.definition.options.key_round);
+        let root_key = once_key.as_ref().map(|key| format!("{key} {}", round));
         let undone = self.tasks.iter().find(|(_, other)| is_keyed && other.key == root_key && other.is_undone());
         require(undone.is_none(), || format!("W14 {id} has the keys of the undone {undone:?}"))?;
         let key = options.child_key.as_ref().map(|key| key.text("")).or(root_key);
@@ -185,7 +189,9 @@ impl Laws {
         let schedule = options.schedule.clone().or_else(|| self.tasks.get(&dead?)?.schedule.clone());
         self.tasks.insert(id, Task { parent, key, resumes, schedule, limits: found.plan.limits.clone(), ..task });
         self.open.insert(id);
-        if dead.is_some() {
+        if let Some(dead) = dead {
+            require(!self.is_replayed(dead), || format!("D45 {id} replays {dead} once more"))?;
+            self.replays.insert(dead, id);
             self.compare_steps(id, state).map_err(|why| format!("W9 a replay has other steps: {why}"))?;
         }
         Ok(true)
@@ -198,6 +204,7 @@ impl Laws {
             Command::Client { operation: Operation::SubmitWith { options, .. }, .. } => {
                 options.values().find_map(|options| options.unpack().from_step)
             }
+            Command::Client { operation: Operation::Replay(replay), .. } => replay.from_step.clone(),
             _ => None,
         };
         Ok(task.replay(dead, from_step.as_deref()))
@@ -382,6 +389,20 @@ impl Laws {
         let parents = self.tasks.iter().filter(|(id, _)| state.task_stage(**id).is_some());
         let lost = parents.flat_map(|(_, task)| task.children()).find(|child| state.task_stage(*child).is_none());
         require(lost.is_none(), || format!("W6 the record of {lost:?} is removed before that of its parent"))
+    }
+
+    /// Checks that no replayed task looks dead again (D45).
+    fn replayed_tasks_know_it(&self, state: &State) -> Verdict {
+        let looks_dead = |id: TaskId| details(state, id).is_some_and(|it| it.replay.is_none());
+        let found = self.replays.keys().find(|id| self.is_replayed(**id) && looks_dead(**id));
+        require(found.is_none(), || format!("D45 {found:?} has forgotten its replay"))
+    }
+
+    /// Returns true if a task has a replay that was not cancelled, directly or through others.
+    fn is_replayed(&self, id: TaskId) -> bool {
+        self.replays
+            .get(&id)
+            .is_some_and(|next| self.tasks[next].end != Some(TaskStage::Cancelled) || self.is_replayed(*next))
     }
 
     /// Checks that only tasks that run, stop or wait for a worker have permits (W4).

@@ -5,20 +5,6 @@ use super::*;
 use crate::dice::Dice;
 
 impl World {
-    fn change_job(&mut self, action: JobAction) -> Answer {
-        self.client(Operation::Job(JobRef::new("job", None), action))
-    }
-
-    /// Creates a closed job with a member for each plan.
-    fn start_job(&mut self, setting: JobSetting, plans: Vec<TaskPlan>) {
-        let total = plans.len() as u64;
-        let member =
-            |plan| JobTask::new(TaskDefinition { plan, ..TaskDefinition::from(TaskSpec { retries: 0, ..task() }) }, "");
-        self.change_job(JobAction::Open(Box::new(NewJob { settings: vec![setting], ..NewJob::new() })));
-        self.change_job(JobAction::Add { first: 1, tasks: plans.into_iter().map(member).collect() });
-        assert!(JobView::try_from(self.change_job(JobAction::Close { total })).is_ok());
-    }
-
     /// Returns the ids of the tasks that wait only for a worker.
     fn with_permits(&mut self) -> Vec<u64> {
         self.expire();

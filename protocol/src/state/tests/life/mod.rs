@@ -7,14 +7,15 @@ mod depths;
 mod doubts;
 mod headers;
 mod jobs;
-mod lineages;
 mod offers;
 mod options;
 mod outside;
 mod pins;
+mod replays;
 mod reports;
 mod steps;
 mod stops;
+mod successions;
 mod survey;
 mod turns;
 
@@ -73,6 +74,36 @@ impl World {
         Vec::<Submitted>::try_from(answer).unwrap()[0].task
     }
 
+    fn cancel(&mut self, task: TaskId) {
+        self.client(Operation::Cancel { task, reason: String::new() });
+    }
+
+    /// Lets time pass, and does all that is due then.
+    fn pass(&mut self, span: Duration) {
+        self.advance(span);
+        for _ in 0..100 {
+            self.expire();
+            if self.state.next_expiry() > self.now {
+                return;
+            }
+        }
+        panic!("something is due for ever");
+    }
+
+    fn change_job(&mut self, action: JobAction) -> Answer {
+        self.client(Operation::Job(JobRef::new("job", None), action))
+    }
+
+    /// Creates a closed job with a member for each plan.
+    fn start_job(&mut self, setting: JobSetting, plans: Vec<TaskPlan>) {
+        let total = plans.len() as u64;
+        let member =
+            |plan| JobTask::new(TaskDefinition { plan, ..TaskDefinition::from(TaskSpec { retries: 0, ..task() }) }, "");
+        self.change_job(JobAction::Open(Box::new(NewJob { settings: vec![setting], ..NewJob::new() })));
+        self.change_job(JobAction::Add { first: 1, tasks: plans.into_iter().map(member).collect() });
+        assert!(JobView::try_from(self.change_job(JobAction::Close { total })).is_ok());
+    }
+
     /// Continues with the state from a snapshot image, which must be the same.
     fn reload(&mut self) {
         let mut restore = Restore::default();
@@ -89,4 +120,11 @@ fn task() -> TaskSpec {
 
 fn keyed() -> TaskPlan {
     TaskPlan { limits: TaskLimits { one_per: Some("k".into()), ..TaskLimits::default() }, ..TaskPlan::default() }
+}
+
+fn code_of(answer: Answer) -> RefusalCode {
+    match answer {
+        Answer::Refused(Refused::Coded(refusal)) => refusal.code,
+        other => panic!("not refused with a code: {other:?}"),
+    }
 }

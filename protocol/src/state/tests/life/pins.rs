@@ -18,10 +18,6 @@ fn follow(world: &mut World, first: TaskId) -> TaskId {
     world.submit_with(task(), TaskPlan { after: [first].into(), any_end: true, ..TaskPlan::default() })
 }
 
-fn cancel(world: &mut World, task: TaskId) {
-    world.client(Operation::Cancel { task, reason: String::new() });
-}
-
 /// Returns true if a record outlasts its time and a snapshot.
 fn stays(world: &mut World, task: TaskId) -> bool {
     world.reload();
@@ -35,7 +31,7 @@ fn a_result_outlasts_all_attempts_of_all_followers() {
     let mut world = World::with_version(Version::NEWEST);
     let first = run(&mut world, brief(), done("1"));
     let [follower, other] = [first; 2].map(|first| follow(&mut world, first));
-    cancel(&mut world, other);
+    world.cancel(other);
     for (number, outcome) in [(1, failed("no", true)), (2, done("2"))] {
         assert!(stays(&mut world, first));
         let fence = world.assign(follower, number);
@@ -67,7 +63,7 @@ fn other_records_give_way_in_the_place_of_a_pinned_one() {
     world.expire();
     assert_eq!(next(&world), None);
     assert!(!world.details(first).is_acknowledged, "its node must keep the file of its output");
-    cancel(&mut world, follower);
+    world.cancel(follower);
     assert!(stays(&mut world, first), "its own time has not passed");
     assert_eq!(next(&world), Some(first));
 }
@@ -83,19 +79,19 @@ fn a_pinned_member_outlasts_its_job() {
     world.finish(member, fence, done("1"));
     world.client(on_job(JobAction::Remove));
     assert!(stays(&mut world, member));
-    cancel(&mut world, follower);
+    world.cancel(follower);
     assert!(!stays(&mut world, member));
 }
 
 #[test]
-fn a_pinned_dead_task_is_replayed_once() {
-    let mut world = World::with_version(Version::NEWEST);
+fn the_replay_of_a_pinned_task_outlasts_it_in_version_8() {
+    let mut world = World::with_version(Version::V8);
     let dead = run(&mut world, brief(), failed("no", false));
     let followers = [dead; 2].map(|dead| follow(&mut world, dead));
     let replay = run(&mut world, TaskSpec { once_key: Some(replay_key("a", dead)), ..brief() }, done("1"));
     for follower in followers {
         assert!(stays(&mut world, replay));
-        cancel(&mut world, follower);
+        world.cancel(follower);
     }
     assert!(!stays(&mut world, replay) && !stays(&mut world, dead));
 }

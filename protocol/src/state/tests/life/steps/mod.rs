@@ -57,10 +57,6 @@ impl World {
         self.submitted()
     }
 
-    fn cancel(&mut self, task: TaskId) {
-        self.client(Operation::Cancel { task, reason: String::new() });
-    }
-
     /// Returns the tasks that the last command has submitted.
     fn submitted(&self) -> Vec<TaskId> {
         self.changes
@@ -78,18 +74,6 @@ impl World {
 
     fn is_asleep(&self, id: TaskId) -> bool {
         self.details(id).awaited_step.is_some()
-    }
-
-    /// Lets time pass, and does all that is due then.
-    fn pass(&mut self, span: Duration) {
-        self.advance(span);
-        for _ in 0..100 {
-            self.expire();
-            if self.state.next_expiry() > self.now {
-                return;
-            }
-        }
-        panic!("something is due for ever");
     }
 
     /// Applies a command without the checks, which visit all tasks.
@@ -124,11 +108,4 @@ fn part(total: u64, first: u64, count: u64) -> NewChildren {
 
 fn waiting_for(name: &str) -> Outcome {
     Outcome::Suspended(Suspension::Wait(name.into()))
-}
-
-fn code_of(answer: Answer) -> RefusalCode {
-    match answer {
-        Answer::Refused(Refused::Coded(refusal)) => refusal.code,
-        other => panic!("not refused with a code: {other:?}"),
-    }
 }

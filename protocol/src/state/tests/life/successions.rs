@@ -13,16 +13,16 @@ use crate::types::Fence;
 fn no_work_runs_twice_in_a_cluster_and_its_successors() {
     let (mut released, mut dropped) = (0, 0);
     for seed in 0..120 {
-        let mut lineage = Lineage::new(seed);
-        (0..120).for_each(|_| lineage.step());
-        lineage.finish();
-        (released, dropped) = (released + lineage.released, dropped + lineage.dropped);
+        let mut succession = Succession::new(seed);
+        (0..120).for_each(|_| succession.step());
+        succession.finish();
+        (released, dropped) = (released + succession.released, dropped + succession.dropped);
     }
     assert!(released > 50 && dropped > 50, "only {released} were released and {dropped} dropped");
 }
 
 /// A cluster, and the facts that outlast it.
-struct Lineage {
+struct Succession {
     seed: u64,
     dice: Dice,
     world: World,
@@ -36,7 +36,7 @@ struct Lineage {
     dropped: u64,
 }
 
-impl Lineage {
+impl Succession {
     fn new(seed: u64) -> Self {
         let (mut dice, mut world) = (Dice(seed), World::dated());
         if dice.below(2) == 0 {
