@@ -74,7 +74,7 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, method, .. }: &Refu
             format!("{} cannot be replayed: it is not dead, or its record has expired", TaskId(*number))
         }
         RefusalCode::REPLAYED_FOREIGN => {
-            format!("{} names a limit, a schedule or a job outside the prefix of the token", TaskId(*number))
+            format!("{} names a limit, a hook, a schedule or a job outside the prefix of the token", TaskId(*number))
         }
         RefusalCode::REPLAYED_CHILD => {
             format!(

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 130] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 132] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
