@@ -39,10 +39,16 @@ impl Tasks {
         }
         // Without a margin, each further write would cause an `Expire`.
         let margin = quota.0 / 64;
+        let mut steps = 0;
         for _ in 0..MAX_EXPIRED_AT_ONCE {
             let Some(id) = self.next_to_give_way(quota, others + margin) else { break };
             let record = self.remove(id, Removal::Room).expect("it was chosen because it may go");
             self.spend_key(&record, now);
+            // Steps are removed later, so the sums do not show yet what they free.
+            steps += if record.options.is_lingering() { self.workflows.bytes_of(id) as u64 } else { 0 };
+            if steps > margin {
+                break;
+            }
         }
     }
 
