@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from ._calls.options import RunOptions
+from ._calls.options import TaskOptions
 from ._fork import PerProcess, process
 from ._forms.fields import check_options
 from ._forms.names import own_headers
@@ -225,12 +225,12 @@ class Attempt(StepMethods):
         """Do the same in an ``async`` function, without blocking the others."""
         await asyncio.to_thread(self.checkpoint, state)
 
-    def undo(self, kind: str | TaskFunction[Any, Any] | Call[Any], *args: Any, **options: Unpack[RunOptions]) -> None:
+    def undo(self, kind: str | TaskFunction[Any, Any] | Call[Any], *args: Any, **options: Unpack[TaskOptions]) -> None:
         """Record a task that runs if this attempt ends without a result. Call this before the side effect.
 
-        The options replace those of its decorator. It cannot have ``limits``, ``one_per`` or ``survive_outage``.
+        The options replace those of its decorator. It cannot have a start, a deadline, limits or ``survive_outage``.
         """
-        check_options(options, RunOptions)
+        check_options(options, TaskOptions)
         if self.stopped.is_set():
             raise Stopped
         self._require_task("this undo task is lost")
