@@ -95,6 +95,8 @@ class Ways(RealCluster):
             sample = samples(kind, self.session)[row["HTTP"]]
             if (option := form(row, sample)) is None:
                 continue
+            if expected == "HTTP":
+                expected = "yes" if self.id().endswith("http") else "no"
             with self.subTest(kind):
                 try:
                     create(kind, option)
@@ -179,21 +181,22 @@ class Ways(RealCluster):
         self.stack.enter_context(tenure.testing._running(tenure.Worker([parent], client=client)))
 
         def in_attempt(action: Callable[[tenure.Attempt], object]) -> None:
-            ended: Future[None] = Future()
+            ended: Future[BaseException | None] = Future()
 
             def run() -> None:
                 try:
                     action(tenure.current())
-                except Exception as error:
-                    ended.set_exception(error)
-                finally:
-                    if not ended.done():
-                        ended.set_result(None)
+                except BaseException as error:
+                    # A step ends its attempt to wait for a child, or because of an error.
+                    ended.set_result(error if isinstance(error, Exception) else error.__context__)
+                    raise
+                ended.set_result(None)
                 raise tenure.Fatal("its undo task shall run")
 
             actions.append(run)
             client.submit(parent, len(actions) - 1)
-            ended.result(60)
+            if error := ended.result(60):
+                raise error
 
         def marked(kind: str, options: Any) -> Any:
             return tenure.task(name=kind, **options)(lambda: 0).with_args()
