@@ -15,6 +15,5 @@ pub mod task_cx;
 pub mod task_error;
 pub mod task_logs;
 pub mod traces;
-pub mod undo;
 pub mod waits;
 pub mod word;

@@ -20,4 +20,5 @@ pub mod schedules;
 pub mod search;
 pub(crate) mod submission;
 pub mod submit;
+mod undo;
 pub mod work;
