@@ -43,7 +43,7 @@ fn texts_of_clients_are_escaped_and_their_values_are_not() {
 #[test]
 fn errors_and_the_log_are_escaped() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    for args in [&["task", "get", NAME][..], &["config", "show", "--config", NAME]] {
+    for args in [&["task", "ls", "--since", NAME][..], &["config", "show", "--config", NAME]] {
         assert_escaped(&err(&tenure(args, folder.path())));
     }
     // The node logs the name of its file, and then refuses the name of its cluster.

@@ -5,10 +5,10 @@ use std::time::Duration;
 use protocol::TaskId;
 use protocol::state::{Answer, Query, TaskStage};
 use protocol::task_history::HistorySearch;
-use protocol::version::Version;
 
 use super::history;
 use crate::client::{Client, ClientInternals as _, unexpected};
+use crate::compat;
 use crate::error::Error;
 
 /// The result of a search.
@@ -46,7 +46,7 @@ impl Client {
 
 /// Searches for the newest task with a key. Stops early when `timeout` has expired.
 pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Duration) -> Result<Newest, Error> {
-    if !client.has_reached(Version::V9).await? {
+    if !compat::replays::are_known(client).await? {
         return in_records(client, Query::TaskWithKey(key.to_owned())).await;
     }
     let recorded = in_records(client, Query::NewestWithKey(key.to_owned())).await?;

@@ -21,6 +21,8 @@ impl BareState {
             "submit" => {
                 let submission = Operation::submit(vec![definition(words)]);
                 match judge(&access, Request::Write(&submission)) {
+                    // The checks of N6 would take this claim for a hook without a death.
+                    Ok(_) if words.plain.contains(&"unchecked") => self.request(submission),
                     Ok(_) => self.ask_aloud(submission),
                     Err(why) => self.lines.push(why.to_string()),
                 }
@@ -59,7 +61,7 @@ fn definition(words: &Words) -> TaskDefinition {
     let mut task = TaskDefinition::from(TaskSpec { keep: MIN_KEEP, ..TaskSpec::new(words.plain[2], "input") });
     if let Some(&kind) = words.named.get("hook") {
         for _ in 0..words.number("levels", 1) {
-            let mut hook = TaskDefinition::from(TaskSpec { delivery, ..TaskSpec::new(kind, "") });
+            let mut hook = TaskDefinition::from(TaskSpec { delivery, retries: 0, ..TaskSpec::new(kind, "") });
             hook.options.on_failure = task.options.on_failure.take();
             task.options.on_failure = Some(hook.into());
         }
