@@ -1,6 +1,6 @@
 //! Lineages: the tasks that have done one work, one after the other (D45).
 //!
-//! An ended task records its **successor**: its replay, its retry, or a new task with its freed once key and its input.
+//! An ended task records its **successor**: its replay, its retry, or a new task with its freed once key and its kind.
 //! The records of a lineage may go in any order, because the link closes over the gap.
 //!
 //! # Invariants

@@ -146,11 +146,11 @@ impl Tasks {
         replayed_task(kind, Some(key)).filter(|dead| self.kind_of(*dead).is_some_and(|found| found == kind))
     }
 
-    /// Returns the dead task that a new one makes needless, although it inherits nothing: a replay with another input, or the
-    /// same work under a once key that is free again.
+    /// Returns the dead task that a new one makes needless, although it inherits nothing: a replay with another input, or a
+    /// task of the same kind under a once key that is free again. A key names its work, whatever the input is.
     pub(super) fn superseded_by(&self, spec: &TaskSpec) -> Option<TaskId> {
         let key = spec.once_key.as_deref()?;
-        let is_same = |old: &TaskId| self.is_replayable(*old) && self.records[old].record().has_work_of(spec);
+        let is_same = |old: &TaskId| self.is_replayable(*old) && self.records[old].record().spec().kind == spec.kind;
         let resubmitted = || self.lineages.has_aliases().then(|| self.newest_with_key(key))?.filter(is_same);
         self.named_by_replay(&spec.kind, key).or_else(resubmitted)
     }

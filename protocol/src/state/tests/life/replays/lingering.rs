@@ -83,13 +83,15 @@ fn a_follower_is_replayed_in_the_morning_after_the_tasks_that_it_needs() {
 }
 
 #[test]
-fn the_same_work_under_the_freed_key_takes_the_place_of_a_replay() {
-    for (input, is_same) in [("", true), ("other", false)] {
+fn the_same_kind_under_the_freed_key_takes_the_place_of_a_replay() {
+    for (kind, input, is_same) in [("a", "", true), ("a", "mended", true), ("b", "", false)] {
         let mut world = newest();
         let dead = world.submit_dead(nightly());
         world.idle(STANDARD_KEEP);
-        let next = world.submit(TaskSpec { payload: input.into(), ..nightly() });
-        world.end_with(next, done(""));
+        let next = world.submit(TaskSpec { kind: kind.into(), payload: input.into(), ..nightly() });
+        if is_same {
+            world.end_with(next, done(""));
+        }
         world.idle(STANDARD_KEEP);
         assert_eq!(world.successor(dead) == next, is_same);
     }
