@@ -91,3 +91,27 @@ fn a_task_is_shown_with_its_options_and_its_input() {
     let document: serde_json::Value = serde_json::from_str(&get("json")).expect("one document");
     assert_eq!(document["input"], input);
 }
+
+#[test]
+fn the_commands_lead_through_the_repair_of_a_pipeline() {
+    let cluster = TestCluster::of_any_size();
+    let run = |line: &str| ask(&cluster, &Vec::from_iter(line.split(' ')));
+    let has = |text: String, part: &str| assert!(text.contains(part), "`{part}` is not in {text}");
+    let submit = || run("submit exec --key conv --retries 0 -- false");
+    let conv = cluster.ended(&out(&submit())).id;
+    let [report, hasty] = [(); 2].map(|()| cluster.ended(&out(&run("submit exec --after conv -- true"))).id);
+    let listed = out(&run("task dead ls"));
+    assert_eq!(
+        Vec::from_iter(listed.lines().filter_map(|line| line.split_whitespace().last())),
+        ["KEY", "-", "-", "conv"]
+    );
+    has(err(&submit()), &format!("has failed; `tenure task replay {conv}`"));
+    has(err(&run(&format!("task replay {hasty}"))), &format!("`tenure task replay {conv} {hasty}`"));
+
+    let (replayed, hint) = (run("task replay conv"), format!("`tenure task replay {report}`"));
+    has(out(&replayed), "conv");
+    has(err(&replayed), &hint);
+    has(out(&run(&format!("explain {report}"))), &hint);
+    has(out(&run(&format!("task get {report}"))), &hint);
+    has(err(&submit()), "it was replayed as");
+}

@@ -101,6 +101,7 @@ fn a_key_names_its_work_after_a_replay_and_in_the_history() {
     run("task purge --ended --all");
     assert!(out(&run("task get order")).contains("its record has expired"));
     assert_eq!(out(&run("task replay order -o name")), replay);
+    assert_eq!(out(&run("submit exec --wait --after order -- echo late")), "late");
     assert_eq!(ids(&history(&cluster, 0, "--key order")), [&replay, &first]);
     let found = cluster.wait(cluster.library().find_work("order")).expect("it answers");
     assert_eq!(found.map(|task| task.to_string()), Some(replay));

@@ -88,6 +88,8 @@ class Task(Generic[R_co]):
         if fields and not found["fresh"]:
             message = f"{self.id} was replayed before as {found['replay']}, so the changes were not applied"
             warnings.warn(message, RuntimeWarning, stacklevel=2)
+        if "warning" in found:
+            warnings.warn(found["warning"], RuntimeWarning, stacklevel=2)
         return Task(self._ends, found["replay"], self._conflict)
 
     def signal(self, name: str, value: Any) -> None:

@@ -106,6 +106,12 @@ pub struct ReplayedTask {
     /// True if this request recorded the new task. False if the task was replayed, retried or submitted again before;
     /// `resources`, `changes` and `from_step` were then not applied.
     pub fresh: bool,
+    /// The once key of the work, if a user has chosen one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// A warning, if the new task runs without the result of a task that the dead one needed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The removal of the records of dead tasks.

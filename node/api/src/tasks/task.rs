@@ -422,6 +422,15 @@ pub struct Task {
     /// For a replay, the once key with which its work was submitted. Shown with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_key: Option<String>,
+    /// The once key of its work, if a user has chosen one. Shown with `options`, and in lists of dead tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The tasks for which it still waited when it died. Shown with `options`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unmet: Vec<String>,
+    /// At most 100 dead tasks without a replay that waited for its work, or for each other. Shown with `options`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dead_followers: Vec<String>,
     /// The date until which the record stays while there is room, if that is beyond its `keep_ms`. Shown with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_until: Option<String>,

@@ -288,7 +288,7 @@ impl Output {
 
     /// Begins a list that is printed page by page. `field` is the field of the JSON document that holds the rows.
     /// Without `columns`, a table is a list of the ids.
-    pub fn list(&self, field: &'static str, columns: &'static [&'static str]) -> List<'_> {
+    pub fn list<'a>(&'a self, field: &'static str, columns: &'a [&'static str]) -> List<'a> {
         List { output: self, field, columns, widths: Vec::new(), has_rows: false }
     }
 
@@ -336,7 +336,7 @@ impl Output {
 pub struct List<'a> {
     output: &'a Output,
     field: &'static str,
-    columns: &'static [&'static str],
+    columns: &'a [&'static str],
     /// The widths of the columns, if there are rows.
     widths: Vec<usize>,
     has_rows: bool,

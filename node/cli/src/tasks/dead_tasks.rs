@@ -1,18 +1,19 @@
 //! `tenure task dead`: lists dead tasks, submits them again, or removes their records.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::tasks::dead_tasks;
+use api::tasks::{dead_tasks, task};
 use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, TaskState, WantedDeadTasks, millis};
 use protocol::TaskId;
 use serde_json::json;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
-use crate::shell::output::Format;
+use crate::shell::output::{Format, Output, or_dash};
 use crate::tasks::options::changes::Changes;
 use crate::tasks::steps;
 use crate::tasks::task::{Conditions, get};
@@ -123,7 +124,7 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
     let is_settled = !alive.is_empty() && args.chosen.tasks.is_empty();
     let requests = if is_settled { Vec::new() } else { args.chosen.requests(&cluster).await? };
     let (mut first_replays, mut has_old_replays) = (Vec::new(), !alive.is_empty());
-    let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
+    let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE", "KEY"]);
     if !alive.is_empty() {
         replays.page(&alive, |task| &task.replay, row);
     }
@@ -137,6 +138,7 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
             let room = COMMENTED_MAX - first_replays.len();
             first_replays.extend(part.tasks.iter().filter(|task| task.fresh).take(room).cloned());
             replays.page(&part.tasks, |task| &task.replay, row);
+            part.tasks.iter().filter_map(|task| task.warning.as_deref()).for_each(|text| output.warning(text));
             for LeftOutTask { id, needs, is_child, is_closing } in &part.left_out {
                 output.note(if *is_child {
                     format!("{id} is left out: it is a child of {needs}, and runs again only if that task is replayed")
@@ -154,11 +156,25 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
     for task in &first_replays {
         steps::replays::comment(&cluster, task, output).await;
     }
+    note_followers(&cluster, &first_replays, output).await;
     if has_old_replays && (changes.is_some() || !amounts.is_empty() || args.from_step.is_some()) {
         output.warning("the changes were not applied to a task that was replayed before; replay its replay when that has failed or \
              was cancelled");
     }
     Ok(())
+}
+
+/// Names the tasks that died with the replayed ones. The replays are recorded, so a failed read is no error.
+async fn note_followers(cluster: &Cluster, replays: &[ReplayedTask], output: &Output) {
+    let mut followers = BTreeSet::new();
+    for ReplayedTask { id, .. } in replays {
+        let found = cluster.fetch(task::GET.at(id)).await.map(|task| task.dead_followers).unwrap_or_default();
+        followers.extend(found.iter().filter_map(|id| parse::task(id).ok()));
+    }
+    if !followers.is_empty() {
+        let ids = Vec::from_iter(followers.iter().take(NAMED).map(TaskId::to_string)).join(" ");
+        output.note(format!("tasks that waited for this work stay dead; replay them with `tenure task replay {ids}`"));
+    }
 }
 
 fn row(task: &ReplayedTask) -> Vec<String> {
@@ -169,7 +185,7 @@ fn row(task: &ReplayedTask) -> Vec<String> {
     } else {
         "replayed before"
     };
-    vec![task.id.clone(), task.replay.clone(), note.to_owned()]
+    vec![task.id.clone(), task.replay.clone(), note.to_owned(), or_dash(task.key.as_ref())]
 }
 
 async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
@@ -211,7 +227,8 @@ impl Chosen {
         for name in std::mem::take(&mut self.tasks) {
             match name.find(cluster).await? {
                 (id, Some(TaskState::Pending | TaskState::Assigned | TaskState::Done)) => {
-                    alive.push(ReplayedTask { id: id.to_string(), replay: id.to_string(), fresh: false });
+                    let key = if let TaskName::Key(key) = name { Some(key) } else { None };
+                    alive.push(ReplayedTask { id: id.to_string(), replay: id.to_string(), key, ..Default::default() });
                 }
                 (id, _) => self.tasks.push(TaskName::Id(id)),
             }
@@ -244,5 +261,5 @@ impl Chosen {
 /// Number of tasks that one request names.
 const NAMED: usize = 100;
 
-/// The number of replays whose steps one command reads.
+/// The number of replays whose steps and followers one command reads.
 const COMMENTED_MAX: usize = 10;

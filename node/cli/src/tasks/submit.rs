@@ -8,7 +8,7 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task::{CANCEL, GET, SUBMIT};
-use api::types::{CancelTask, Delivery, Document, NewTask, Recorded};
+use api::types::{CancelTask, Delivery, Document, NewTask, Recorded, Task, TaskState};
 use protocol::TaskId;
 use sdk::handler::exec;
 use sdk::tasks::once_keys::KeyUse;
@@ -101,7 +101,10 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut settings = new_task(&args)?;
     let command = args.command(frame.is_last_literal)?;
     let cluster = frame.cluster()?;
-    for awaited in args.after.iter().chain(&args.after_any) {
+    for needed in &args.after {
+        settings.after.extend(still_needed(needed, &cluster).await?.map(|id| id.to_string()));
+    }
+    for awaited in &args.after_any {
         settings.after.push(awaited.id(&cluster).await?.to_string());
     }
     let task = if let Some(command) = command {
@@ -124,6 +127,8 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         note.inspect(|note| frame.output.note(note));
         return task::wait(&[TaskName::Id(id_of(&recorded)?)], frame).await;
     }
+    // The submission has succeeded, so a failed read is no error.
+    let earlier = if recorded.fresh { None } else { cluster.fetch(GET.at(&recorded.id)).await.ok() };
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
             // This program made the key up, so it is of no use to the user.
@@ -135,8 +140,31 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         _ => frame.output.line(&recorded.id),
     }
     // Printed after the result, for scripts that read both streams as one.
-    note.inspect(|note| frame.output.note(note));
+    note.into_iter().chain(earlier.and_then(note_if_dead)).for_each(|note| frame.output.note(note));
     Ok(Exit::OK)
+}
+
+/// Returns the task to wait for, unless it is done and only the history knows that. A done task with a record stays
+/// named, so that the cluster keeps its result.
+async fn still_needed(name: &TaskName, cluster: &Cluster) -> Result<Option<TaskId>, Diagnostic> {
+    let (id, state) = name.find(cluster).await?;
+    let is_past = state == Some(TaskState::Done)
+        && cluster.fetch(GET.at(&id)).await.is_err_and(|error| error.code == Code::NotFound);
+    Ok((!is_past).then_some(id))
+}
+
+/// Returns a note if a once key has led to a dead task.
+fn note_if_dead(Task { id, state, replay, .. }: Task) -> Option<String> {
+    let end = match state {
+        TaskState::Failed => "has failed",
+        TaskState::Lost => "was lost",
+        _ => return None,
+    };
+    let next = match replay {
+        Some(replay) => format!("it was replayed as {replay}"),
+        None => format!("`tenure task replay {id}` runs it again"),
+    };
+    Some(format!("nothing was submitted: {id} has this once key, and {end}; {next}"))
 }
 
 /// Returns an error if a once key has led to a task of another kind.

@@ -10,6 +10,7 @@ use protocol::TaskId;
 use protocol::state::Resources;
 use sdk::handler::exec;
 use sdk::handler::exec::{Report, Usage, Waiting};
+use sdk::tasks::explanation::follower_hint;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -288,6 +289,8 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
             }
             if let Some(replay) = &task.replay {
                 output.line(format!("  it was replayed as {replay}"));
+            } else if !task.unmet.is_empty() {
+                output.line(format!("  {}", follower_hint(&task.id)));
             }
             if let Some(options) = &task.options {
                 output.line(format!("  options: {}", super::shown_options::options_in_words(task, options)));

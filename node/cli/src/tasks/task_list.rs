@@ -59,7 +59,10 @@ pub(crate) enum Selection {
 pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let is_wide = output.format() == Format::Wide;
-    let mut list = output.list("tasks", if is_wide { COLUMNS } else { &COLUMNS[..COLUMNS.len() - 1] });
+    let has_keys = filter.selection == Selection::Dead;
+    let columns =
+        Vec::from_iter(COLUMNS.into_iter().chain(is_wide.then_some("INPUT")).chain(has_keys.then_some("KEY")));
+    let mut list = output.list("tasks", &columns);
     let after = TaskName::optional_id(filter.after.as_ref(), &cluster).await?;
     let before = TaskName::optional_id(filter.before.as_ref(), &cluster).await?;
     let (mut pages, mut next) = (cluster.pages(task::LIST.rows(), filter.query(after, before), filter.limit), None);
@@ -71,7 +74,10 @@ pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic
         list.page(
             &page.tasks,
             |task| &task.id,
-            |task| row(task, now, output).into_iter().chain(inputs.get(&task.id).cloned()).collect(),
+            |task| {
+                let key = has_keys.then(|| or_dash(task.key.as_ref()));
+                row(task, now, output).into_iter().chain(inputs.get(&task.id).cloned()).chain(key).collect()
+            },
         );
         next = page.next;
     }
@@ -144,8 +150,8 @@ impl Filter {
     }
 }
 
-/// The columns. Only the format `wide` has the last one.
-const COLUMNS: &[&str] = &["TASK", "KIND", "STATE", "ATTEMPTS", "AGE", "DURATION", "DETAIL", "INPUT"];
+/// The columns that all lists have.
+const COLUMNS: [&str; 7] = ["TASK", "KIND", "STATE", "ATTEMPTS", "AGE", "DURATION", "DETAIL"];
 
 /// Maximum length of an error or another detail, in bytes.
 const DETAIL_MAX: usize = 60;

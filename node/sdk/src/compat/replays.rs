@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::tasks::details;
 use crate::tasks::replays::{Wanted, dead, describe_own, older};
 
-/// Returns true if the cluster makes replays itself.
+/// Returns true if the cluster makes replays itself, and finds them by the keys of their work.
 pub(crate) async fn are_known(client: &Client) -> Result<bool, Error> {
     client.has_reached(Version::V9).await
 }
@@ -63,7 +63,8 @@ async fn oldest_lines_first(client: &Client, known: &[TaskDetails]) -> Result<Ve
 struct Replays<'a> {
     client: &'a Client,
     wanted: &'a Wanted,
-    gathered: Vec<(TaskId, TaskDefinition)>,
+    /// Each dead task with a needed task that its replay lacks, and that replay.
+    gathered: Vec<((TaskId, Option<TaskId>), TaskDefinition)>,
     done: BTreeMap<TaskId, Replayed>,
 }
 
@@ -81,6 +82,7 @@ impl Replays<'_> {
         let mut replay = dead.definition.into_replay(dead.task);
         replay.options.from_step.clone_from(&self.wanted.from_step);
         self.wanted.changes.apply_to(&mut replay);
+        let mut lacks = None;
         if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
             let (after, lacking) = self.successors(&after).await?;
             let is_obstacle = |need: &TaskId| match choice {
@@ -88,13 +90,14 @@ impl Replays<'_> {
                 ReplayChoice::Listed => self.done.contains_key(need),
                 _ => true,
             };
+            lacks = lacking.first().copied().filter(|_| !any_end);
             if let Some(need) = lacking.into_iter().find(|need| !any_end && is_obstacle(need)) {
                 self.done.insert(dead.task, Replayed::Needs(need));
                 return Ok(());
             }
             (replay.plan.after, replay.plan.any_end) = (after, any_end);
         }
-        self.gathered.push((dead.task, replay));
+        self.gathered.push(((dead.task, lacks), replay));
         Ok(())
     }
 
@@ -103,7 +106,7 @@ impl Replays<'_> {
     /// Also returns those that have ended without a result or a replay, have expired, or are hidden from the client.
     async fn successors(&mut self, tasks: &[TaskId]) -> Result<(BTreeSet<TaskId>, Vec<TaskId>), Error> {
         let mut lasts = line_ends(self.client, tasks, newer).await?;
-        if lasts.values().any(|last| self.gathered.iter().any(|(task, _)| *task == last.task)) {
+        if lasts.values().any(|last| self.gathered.iter().any(|((task, _), _)| *task == last.task)) {
             self.submit().await?;
             lasts = line_ends(self.client, tasks, newer).await?;
         }
@@ -125,7 +128,9 @@ impl Replays<'_> {
         let (dead, tasks): (Vec<_>, Vec<_>) = self.gathered.drain(..).unzip();
         if !tasks.is_empty() {
             let submitted = self.client.record(tasks).await?;
-            self.done.extend(dead.into_iter().zip(submitted.into_iter().map(Replayed::Submitted)));
+            self.done.extend(
+                dead.into_iter().zip(submitted).map(|((task, lacks), replay)| (task, Replayed::new(replay, lacks))),
+            );
         }
         Ok(())
     }

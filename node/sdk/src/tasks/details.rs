@@ -6,7 +6,8 @@ use std::time::Duration;
 use protocol::TaskId;
 use protocol::state::{Query, TaskDetails, TaskPart, TaskStage, TaskView};
 
-use super::search::PAGE;
+use super::replays::describe_own;
+use super::search::{PAGE, has_prefix};
 use crate::client::{Client, ClientInternals as _};
 use crate::compat;
 use crate::error::Error;
@@ -41,6 +42,10 @@ pub async fn with_view(client: &Client, task: TaskId) -> Result<(TaskView, Optio
         return Ok((client.wait(task, Duration::ZERO).await?, None));
     }
     let mut details = one(client, task, TaskPart::View).await?;
+    if has_prefix(client) && !details.dead_followers.is_empty() {
+        let own = Box::pin(describe_own(client, &details.dead_followers)).await?;
+        details.dead_followers = own.into_iter().flatten().map(|it| it.task).collect();
+    }
     Ok((details.view.take().ok_or(Error::NotFound)?, Some(details)))
 }
 

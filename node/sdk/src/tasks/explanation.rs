@@ -150,7 +150,9 @@ impl Facts {
             }
             TaskState::Done { .. } => reasons.push(reason(ReasonCode::Done, "it is done, and its result is recorded")),
             TaskState::Failed { message, .. } => {
-                let text = format!("it failed for good: {message}{}", self.no_retry());
+                let waited = self.details.as_ref().filter(|known| known.unmet.is_some() && known.replay.is_none());
+                let hint = waited.map(|known| format!("; {}", follower_hint(known.task))).unwrap_or_default();
+                let text = format!("it failed for good: {message}{}{hint}", self.no_retry());
                 reasons.push(reason(ReasonCode::Failed, text));
             }
             TaskState::Cancelled { reason: why, .. } => {
@@ -482,6 +484,11 @@ impl Facts {
     fn name(&self, node: NodeId) -> String {
         self.names.get(&node).filter(|name| !name.is_empty()).cloned().unwrap_or_else(|| short(node))
     }
+}
+
+/// Says how to run a task again that died while it waited for others.
+pub fn follower_hint(task: impl std::fmt::Display) -> String {
+    format!("replay the dead tasks that it needs, and then this one with `tenure task replay {task}`")
 }
 
 /// Describes the failure of an attempt, if this event is one. `place` is empty or says where the attempt ran.

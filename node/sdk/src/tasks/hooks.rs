@@ -130,15 +130,17 @@ impl From<Hook> for state::Hook {
 }
 
 impl Failure {
-    fn of(notice: &FailureNotice, kind: Option<String>) -> Self {
+    fn of(notice: &FailureNotice, dead: Option<&TaskDefinition>) -> Self {
         let FailureNotice { schedule, job, task, error, is_lost, failed, total, has_no_worker, .. } = notice.clone();
         let task = task.map(|task| task.to_string());
         let id = task.as_deref().unwrap_or_default();
+        let kind = dead.map(|dead| dead.spec.kind.clone());
+        let key = dead.and_then(TaskDefinition::chosen_key).map(|key| format!(", key {key}")).unwrap_or_default();
         let what = match (&job, &schedule, &kind) {
             (Some(job), ..) => format!("job {job} failed in {failed} of {total} tasks"),
             (_, Some(schedule), _) if has_no_worker => format!("schedule {schedule} is stuck: no worker can run {id}"),
             (_, Some(schedule), _) => format!("schedule {schedule} failed"),
-            (.., Some(kind)) => format!("task {id} ({kind}) failed"),
+            (.., Some(kind)) => format!("task {id} ({kind}{key}) failed"),
             _ => format!("task {id} failed"),
         };
         let why = if is_lost { "the task was lost with its worker" } else { error.as_str() };
@@ -151,9 +153,9 @@ impl Failure {
     async fn read(cx: &TaskCx, notice: &FailureNotice) -> Self {
         let (ended, submitted) = tokio::join!(failed_task(cx, TaskPart::View), failed_task(cx, TaskPart::Input));
         let Some((ended, submitted)) = ended.zip(submitted) else { return Self::of(notice, None) };
+        let mut failure = Self::of(notice, Some(&ended.definition));
         let TaskDefinition { spec, options, .. } = ended.definition;
-        let key = options.origin.map_or(spec.once_key, |first| first.once_key);
-        let mut failure = Self { key, ..Self::of(notice, Some(spec.kind)) };
+        failure.key = options.origin.map_or(spec.once_key, |first| first.once_key);
         match String::from_utf8(submitted.definition.spec.payload.into()) {
             Ok(text) => failure.input = Some(text),
             Err(other) => failure.input_base64 = Some(base64(other.as_bytes())),
@@ -274,6 +276,19 @@ mod tests {
         let Order { env, stdin, .. } = Order::of_task(exec::KIND, &payload).unwrap();
         assert_eq!((env["TENURE_FAILED_INPUT"].0.len(), env["TENURE_FAILED_OUTPUT"].0.len()), (0, VARIABLE_MAX));
         assert_eq!(serde_json::from_str::<Failure>(&stdin.unwrap()).unwrap(), Failure::default());
+    }
+
+    #[test]
+    fn the_text_has_a_chosen_key_and_no_arguments() {
+        let (Hook(mut dead), mut notice) = (Hook::command(["login", "secret"]), FailureNotice::new());
+        notice.task = Some(protocol::TaskId(3));
+        let (drawn, attached) = (format!("exec#auto-{:032x}", 7), crate::tasks::attached::prefix("s7"));
+        for (key, shown) in
+            [("conv", "exec, key conv"), (&*drawn, "exec"), (&*attached, "exec"), ("exec/replay/t1", "exec")]
+        {
+            dead.spec.once_key = Some(key.into());
+            assert_eq!(Failure::of(&notice, Some(&dead)).text, format!("task t3 ({shown}) failed"));
+        }
     }
 
     #[test]

@@ -72,7 +72,7 @@ async fn send(client: &Client, mut request: Replay) -> Result<Vec<Replayed>, Err
 
 /// Returns the replay, unless the task was left out.
 pub(super) fn submitted(result: Replayed) -> Option<Submitted> {
-    if let Replayed::Submitted(replay) = result { Some(replay) } else { None }
+    if let Replayed::Submitted(replay) | Replayed::Without(replay, _) = result { Some(replay) } else { None }
 }
 
 /// Returns the task that this one replays. Any client can name a task in a once key, so only an earlier one counts.

@@ -35,17 +35,26 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
         dead = state.answer(under_own_limits(&client, &dead)).await?;
     }
     let wanted = Wanted { choice, changes, from_step: wanted.from_step };
+    let known = state.answer(client.describe(&dead)).await?;
     let results = state.answer(replays::replay(&client, &dead, &wanted)).await?;
     let mut answer = ReplayedTasks::default();
     let mut new = Vec::new();
-    for task in dead {
+    for (task, known) in dead.into_iter().zip(known) {
         let id = task.to_string();
         let left_out =
             |need: TaskId| LeftOutTask { id: task.to_string(), needs: need.to_string(), ..Default::default() };
         match results[&task] {
-            Replayed::Submitted(Submitted { task: replay, fresh }) => {
+            result @ (Replayed::Submitted(submitted) | Replayed::Without(submitted, _)) => {
+                let Submitted { task: replay, fresh } = submitted;
+                let key = known.and_then(|known| known.definition.chosen_key().map(str::to_owned));
                 new.extend(fresh.then_some(replay));
-                answer.tasks.push(ReplayedTask { id, replay: replay.to_string(), fresh });
+                answer.tasks.push(ReplayedTask {
+                    id,
+                    replay: replay.to_string(),
+                    fresh,
+                    key,
+                    warning: warning(task, result),
+                });
             }
             Replayed::Needs(need) => answer.left_out.push(left_out(need)),
             Replayed::Child(parent) => answer.left_out.push(LeftOutTask { is_child: true, ..left_out(parent) }),
@@ -55,6 +64,14 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     }
     let before = before.into_iter().chain(new).min().filter(|_| next.is_some());
     Ok(ReplayedTasks { next, before: before.map(|task| task.to_string()), ..answer })
+}
+
+fn warning(dead: TaskId, result: Replayed) -> Option<String> {
+    let Replayed::Without(Submitted { task: replay, .. }, need) = result else { return None };
+    Some(format!(
+        "{replay} runs without the result of {need}, which {dead} needed, so it may have to run again after that work; \
+         dead tasks keep their order if they are replayed together, as in `tenure task replay {need} {dead}`"
+    ))
 }
 
 async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<DroppedTasks> {

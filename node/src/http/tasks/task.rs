@@ -1,6 +1,6 @@
 //! The routes under `/v1/tasks`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
@@ -116,13 +116,19 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     let reader = state.report_reader(&headers);
     let both = Box::pin(try_join(found, held_tasks::count(&reader)));
     let (Found { mut tasks, mut tenants, next }, held) = state.answer(both).await?;
+    let mut keys = BTreeMap::new();
     if is_dead {
-        tasks = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;
+        let listed = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;
+        keys.extend(
+            listed.iter().filter_map(|(task, known)| Some((task.id, known.definition.chosen_key()?.to_owned()))),
+        );
+        tasks = listed.into_iter().map(|(task, _)| task).collect();
     }
     let notable = state.answer(details::notable(&reader, &tasks, query.held || held > 0)).await?;
     let calendar = state.calendar().await;
     let answer = |view: &TaskView| {
         let mut task = Task { tenant: tenants.remove(&view.id), ..task_answer::task(view, &*state.node) };
+        task.key = keys.remove(&view.id);
         if let Some(details) = notable.get(&view.id) {
             add_brief(&mut task, details, &calendar);
         }

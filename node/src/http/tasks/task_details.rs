@@ -48,6 +48,9 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Cale
     task.attached_to = details.definition.options.attached_to.map(|session| session.to_string());
     task.parent = details.definition.options.parent.map(|parent| parent.task.to_string());
     task.is_detached = details.definition.options.is_detached;
+    task.key = details.definition.chosen_key().map(str::to_owned);
+    task.unmet = details.unmet.iter().flat_map(|unmet| &unmet.after).map(ToString::to_string).collect();
+    task.dead_followers = details.dead_followers.iter().map(ToString::to_string).collect();
     task.first_key = details.definition.options.origin.and_then(|first| first.once_key);
     task.kept_until = details.lingers_until.and_then(|time| date_of(time, calendar));
     task.tenant = details.definition.options.tenant;

@@ -114,12 +114,31 @@ async fn a_task_is_replayed_after_the_resubmission_that_it_needs() {
     fixture.post("/v1/tasks", json!({ "kind": "render", "after": ["t1"] })).await.unwrap();
     fixture.toy.finish(worker, TaskId(1), failure());
     fixture.toy.pass(Duration::ZERO);
-    fixture.toy.pass(Duration::from_secs(7_200));
-    let worker = fixture.toy.add_worker("render");
+    let client = fixture.toy.state.lock().unwrap().1;
+    for _ in 0..130 {
+        fixture.toy.apply(&Command::Renew { sessions: vec![client, worker] });
+        fixture.toy.pass(Duration::from_secs(30));
+    }
     fixture.post("/v1/tasks", need).await.unwrap();
     fixture.toy.finish(worker, TaskId(3), failure());
     fixture.post("/v1/tasks:replay", json!({ "all": true })).await.unwrap();
     assert_eq!(fixture.get("/v1/tasks/t5").await["after"], json!(["t4"]));
+}
+
+#[tokio::test]
+async fn a_replay_without_a_needed_result_warns_in_an_old_and_a_new_cluster() {
+    for newest in [Version::V8, Version::NEWEST] {
+        let fixture = fixture();
+        let worker = fixture.toy.add_worker("render");
+        for version in (2..=newest.0).map(Version) {
+            fixture.toy.apply(&Command::Raise { version });
+        }
+        let need = failed(&fixture, worker, "render").await;
+        fixture.post("/v1/tasks", json!({ "kind": "render", "after": [need] })).await.unwrap();
+        fixture.toy.pass(Duration::ZERO);
+        let answer = fixture.post("/v1/tasks:replay", json!({ "tasks": ["t2"] })).await.unwrap();
+        assert!(answer["tasks"][0]["warning"].as_str().unwrap().starts_with("t3 runs without the result of t1"));
+    }
 }
 
 #[tokio::test]

@@ -144,8 +144,9 @@ def _tell(hook: NewHook, failure: Failure, finish: Finish | None) -> None:
 
 
 def _failure_of(new: Mapping[str, Any], error: Exception) -> Failure:
+    key = f", key {new['once_key']}" if new.get("once_key") and "#auto-" not in new["once_key"] else ""
     return Failure(
-        text=f"task t0 ({new['kind']}) failed: {message_of(error)}",
+        text=f"task t0 ({new['kind']}{key}) failed: {message_of(error)}",
         schedule=None,
         job=None,
         task="t0",

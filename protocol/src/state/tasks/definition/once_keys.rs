@@ -4,7 +4,25 @@
 //!
 //! * These forms are stored, and other releases build them too, so they never change.
 
+use super::TaskDefinition;
+use crate::state::compat::{attached_to, replayed_task, schedule_of};
 use crate::types::{TaskId, UnixTime};
+
+impl TaskDefinition {
+    /// Returns the once key with which its work was submitted, unless Tenure has made that key up.
+    #[must_use]
+    pub fn chosen_key(&self) -> Option<&str> {
+        let Self { spec, options, .. } = self;
+        let key = options.origin.as_ref().map_or(&spec.once_key, |first| &first.once_key).as_deref()?;
+        let is_made_up = options.is_child
+            || options.undoes_step
+            || is_drawn_key(key, &spec.kind)
+            || attached_to(key).is_some()
+            || schedule_of(key).is_some()
+            || replayed_task(&spec.kind, Some(key)).is_some();
+        (!is_made_up).then_some(key)
+    }
+}
 
 /// Returns the once key of the task that replays a dead task. It begins with the kind, so a client whose names are
 /// limited to a prefix may use it.

@@ -4,7 +4,9 @@
 //!
 //! * An entry exists as long as the record of its task.
 
-use imbl::OrdMap;
+use std::collections::BTreeSet;
+
+use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
 use crate::state::PlanView;
@@ -27,8 +29,8 @@ pub(in crate::state) struct Unmet {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::state::tasks) struct UnmetNeeds {
     tasks: Table<Unmet>,
-    /// The number of entries that name each task. None is zero.
-    named: OrdMap<TaskId, u32>,
+    /// Each needed task with each task whose entry names it.
+    followers: OrdSet<(TaskId, TaskId)>,
 }
 
 impl Row for Unmet {
@@ -45,16 +47,13 @@ impl UnmetNeeds {
     /// Removes the entry of a task, if it has one.
     pub(in crate::state::tasks) fn forget(&mut self, task: TaskId) {
         for need in self.tasks.remove(&task).into_iter().flat_map(|unmet| unmet.after) {
-            match self.named.get_mut(&need) {
-                Some(count) if *count > 1 => *count -= 1,
-                _ => drop(self.named.remove(&need)),
-            }
+            self.followers.remove(&(need, task));
         }
     }
 
     /// Returns true if a dead task has waited for this one.
     pub(in crate::state::tasks) fn names(&self, task: TaskId) -> bool {
-        self.named.contains_key(&task)
+        self.followers_of(task).next().is_some()
     }
 
     /// Returns the size of all entries, in bytes.
@@ -72,8 +71,12 @@ impl UnmetNeeds {
         self.tasks.into_rows().map(|(task, unmet)| Item::Unmet(task, unmet))
     }
 
+    fn followers_of(&self, need: TaskId) -> impl Iterator<Item = TaskId> {
+        self.followers.range((need, TaskId(0))..=(need, TaskId(u64::MAX))).map(|(_, follower)| *follower)
+    }
+
     fn insert(&mut self, task: TaskId, unmet: Unmet) {
-        unmet.after.iter().for_each(|need| *self.named.entry(*need).or_default() += 1);
+        self.followers.extend(unmet.after.iter().map(|need| (*need, task)));
         self.tasks.insert(&task, unmet);
     }
 }
@@ -93,6 +96,21 @@ impl Tasks {
         Some(PlanView { after, any_end, ..PlanView::default() })
     }
 
+    /// Returns some of the dead tasks without a replay that waited for the work of this one, or for each other.
+    pub(in crate::state::tasks) fn dead_followers(&self, id: TaskId) -> Vec<TaskId> {
+        let (mut found, mut needs, mut visits) = (BTreeSet::new(), vec![id], 0..VISITS_MAX);
+        while let Some(need) = needs.pop() {
+            let followers =
+                self.lineages.back_from(need).take(VISITS_MAX).flat_map(|task| self.unmet.followers_of(task));
+            for (_, follower) in visits.by_ref().zip(followers) {
+                if self.lineages.successor(follower).is_none() && found.insert(follower) {
+                    needs.push(follower);
+                }
+            }
+        }
+        found.into_iter().collect()
+    }
+
     /// Adds an entry from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(in crate::state::tasks) fn restore_unmet(&mut self, id: TaskId, unmet: Unmet) -> bool {
         let is_new = self.is_replayable(id) && !self.unmet.tasks.contains_key(&id);
@@ -103,3 +121,6 @@ impl Tasks {
         is_sound
     }
 }
+
+/// The number of entries that one search for followers visits.
+const VISITS_MAX: usize = 100;

@@ -69,6 +69,16 @@ pub enum Replayed {
     Child(TaskId),
     /// It was left out, because its children or its undo tasks have not ended.
     Closing,
+    /// The task that replays it, and a needed task without whose result that one runs.
+    Without(Submitted, TaskId),
+}
+
+impl Replayed {
+    /// Returns the result for a replay that may lack the result of a needed task.
+    #[must_use]
+    pub fn new(replay: Submitted, lacks: Option<TaskId>) -> Self {
+        lacks.map_or(Self::Submitted(replay), |need| Self::Without(replay, need))
+    }
 }
 
 impl Replay {
@@ -97,9 +107,10 @@ impl Tasks {
             let unmet = self.unmet_of(dead).unwrap_or_default();
             work += NEED_BYTES as usize * unmet.after.iter().flat_map(|need| self.lineages.on_from(*need)).count();
             let result = match self.replay_of(dead, &unmet, request) {
-                Ok(task) => {
+                Ok((task, lacks)) => {
                     work += task.size() + self.workflows.bytes_of(dead);
-                    self.submit_one(task, allowance.pauses, (&mut room, &mut share), step).map(Replayed::Submitted)
+                    self.submit_one(task, allowance.pauses, (&mut room, &mut share), step)
+                        .map(|replay| Replayed::new(replay, lacks))
                 }
                 Err(instead) => Ok(instead),
             };
@@ -137,8 +148,13 @@ impl Tasks {
             && hook.iter().all(|hook| request.kinds.contains(&hook.task.spec.kind))
     }
 
-    /// Returns the replay of a task, or the reason why it gets no new one.
-    fn replay_of(&self, dead: TaskId, unmet: &PlanView, request: &Replay) -> Result<TaskDefinition, Replayed> {
+    /// Returns the replay of a task and a needed task that it lacks, or the reason why it gets no new one.
+    fn replay_of(
+        &self,
+        dead: TaskId,
+        unmet: &PlanView,
+        request: &Replay,
+    ) -> Result<(TaskDefinition, Option<TaskId>), Replayed> {
         if let Some(task) = self.lineages.successor(dead) {
             return Err(Replayed::Submitted(Submitted { task, fresh: false }));
         }
@@ -149,21 +165,26 @@ impl Tasks {
             return Err(Replayed::Closing);
         }
         let mut task = self.repetition_of(dead, Owner::Work, &request.changes).into_replay(dead);
-        (task.plan.after, task.plan.any_end) = (self.awaited_again(unmet, request)?, unmet.any_end);
+        let (after, lacks) = self.awaited_again(unmet, request)?;
+        (task.plan.after, task.plan.any_end) = (after, unmet.any_end);
         let (from_step, trace, trace_state) =
             (request.from_step.clone(), request.trace.clone(), request.trace_state.clone());
         task.options = Options { from_step, trace, trace_state, parent: request.parent, ..task.options };
-        Ok(task)
+        Ok((task, lacks))
     }
 
-    /// Returns the tasks for which a replay waits instead of these.
-    fn awaited_again(&self, unmet: &PlanView, request: &Replay) -> Result<BTreeSet<TaskId>, Replayed> {
+    /// Returns the tasks for which a replay waits instead of these, and the first one whose result it lacks.
+    fn awaited_again(
+        &self,
+        unmet: &PlanView,
+        request: &Replay,
+    ) -> Result<(BTreeSet<TaskId>, Option<TaskId>), Replayed> {
         let is_obstacle = |need: TaskId| match request.choice {
             ReplayChoice::Named => false,
             ReplayChoice::Listed => request.tasks.contains(&need),
             ReplayChoice::Found => true,
         };
-        let mut after = BTreeSet::new();
+        let (mut after, mut lacks) = (BTreeSet::new(), None);
         for &need in &unmet.after {
             let is_visible = self.kind_of(need).is_some_and(|kind| kind.starts_with(&request.prefix));
             let end = if is_visible { self.last_of_lineage(need) } else { (need, None) };
@@ -171,10 +192,11 @@ impl Tasks {
                 (_, Some(TaskStage::Done)) => {}
                 // A replay that has failed is still awaited, so that the outcome does not depend on how fast it failed.
                 (last, Some(stage)) if !stage.is_final() || (last != need && stage.is_dead()) => _ = after.insert(last),
-                (last, _) if !unmet.any_end && is_obstacle(last) => return Err(Replayed::Needs(last)),
-                _ => {}
+                _ if unmet.any_end => {}
+                (last, _) if is_obstacle(last) => return Err(Replayed::Needs(last)),
+                (last, _) => lacks = lacks.or(Some(last)),
             }
         }
-        Ok(after)
+        Ok((after, lacks))
     }
 }

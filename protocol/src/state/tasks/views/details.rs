@@ -65,6 +65,8 @@ numbered! {
         29, V8 => pub is_closing: bool,
         /// The time until which it stays while there is room, if that is beyond its `keep` time. Only with [`TaskPart::View`].
         30, V9 => pub lingers_until: Option<ClusterTime>,
+        /// At most 100 dead tasks without a replay that waited for its work, or for each other. Only with [`TaskPart::View`].
+        31, V9 => pub dead_followers: Vec<TaskId>,
     }
 }
 
@@ -137,6 +139,7 @@ impl Tasks {
             TaskPart::View => TaskDetails {
                 view: Some(record.view()),
                 lingers_until: self.lingers_until(&record),
+                dead_followers: if self.version >= Version::V9 { self.dead_followers(task) } else { Vec::new() },
                 plan: self.plan_of(task),
                 unmet: self.unmet_of(task),
                 limit_wait: self.limit_wait(task, now),

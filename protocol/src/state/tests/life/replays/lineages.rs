@@ -94,3 +94,18 @@ fn the_replays_of_version_8_become_successors() {
     assert_eq!([first, second].map(|dead| world.successor(dead)), [second, third]);
     assert_eq!(world.submit_replay(second), Answer::Submitted(vec![Submitted { task: third, fresh: false }]));
 }
+
+#[test]
+fn a_task_and_its_replay_name_the_followers_that_are_still_dead() {
+    let mut world = newest();
+    let dead = world.submit_dead(task());
+    let near = world.submit_follower(&[dead]);
+    let far = world.submit_follower(&[near]);
+    let replay = world.successor(dead);
+    world.reload();
+    for task in [dead, replay] {
+        assert_eq!(world.details(task).dead_followers, [near, far]);
+    }
+    world.successor(near);
+    assert_eq!(world.details(dead).dead_followers, []);
+}

@@ -93,9 +93,10 @@ fn a_request_names_only_dead_tasks_of_its_kinds() {
 
 #[test]
 fn a_follower_runs_without_its_dead_task_only_if_it_is_named() {
+    let without = Replayed::Without(Submitted { task: TaskId(3), fresh: true }, TaskId(1));
     for (choice, expected) in [
-        (ReplayChoice::Named, fresh(3)),
-        (ReplayChoice::Listed, fresh(3)),
+        (ReplayChoice::Named, without),
+        (ReplayChoice::Listed, without),
         (ReplayChoice::Found, Replayed::Needs(TaskId(1))),
     ] {
         let mut world = newest();
