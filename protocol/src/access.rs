@@ -363,6 +363,7 @@ impl Judge<'_> {
             Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View | TaskPart::Notable) => {
                 self.tasks(Observer, tasks)
             }
+            Query::Waits(tasks) => self.tasks(Observer, tasks),
             // The inputs are for clients that may submit such tasks again.
             Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
             // The node that runs the hook asks this.

@@ -39,6 +39,7 @@ pub mod task_history;
 pub mod text;
 pub mod types;
 pub mod version;
+pub mod waits;
 pub mod wire;
 pub mod worker;
 

@@ -257,6 +257,8 @@ deliberate_bugs! {
     TrustsTheGrant,
     /// Forgets the devices of the attempts that an outside worker brings along (M2).
     ForgetsMovedDevices,
+    /// Answers that a worker would take a task for which it has no room (M6).
+    WaitsWithoutReason,
     /// Lets small tasks overtake a large one for ever (M3).
     NeverEarmarks,
     /// Lets small members take all places of a job while a large one waits (M3).

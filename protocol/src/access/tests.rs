@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 132] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 133] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -101,6 +101,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 132] = [
     ("RequestBody::Read::Steps", Observer, LookedUp),
     ("RequestBody::Read::ScheduleRuns", Observer, Refused),
     ("RequestBody::Read::FailedHooks", Observer, Refused),
+    ("RequestBody::Read::Waits", Observer, LookedUp),
     ("RequestBody::Read::FailedTask", Submitter, Refused),
     ("RequestBody::Read::Details", Observer, LookedUp),
     ("RequestBody::Read::Held", Observer, Refused),

@@ -46,6 +46,10 @@ impl Access {
                 schedules.retain(|view| self.covers(&view.name));
                 schedules.iter_mut().for_each(|view| self.hide_in_schedule(view));
             }
+            Answer::Waits(waits) => {
+                waits.retain(|wait| self.covers(&wait.kind));
+                waits.iter_mut().for_each(|wait| wait.hide_blockers(|kind| self.covers(kind)));
+            }
             Answer::Jobs(found) => self.hide_in_jobs(found),
             Answer::TaskHistory(page) => {
                 page.tasks.retain(|task| self.covers(&task.kind));

@@ -60,7 +60,7 @@ impl Master {
         let is_excused = now < self.adoption.until || worker.asked.is_some() || worker.proposed.is_some();
         is_excused
             && worker.session.as_ref().is_some_and(|session| session.deadline <= self.clock.time(now))
-            && worker.grants.values().any(|&task| self.survives(task))
+            && worker.ledger.grants().any(|(_, task)| self.survives(task))
     }
 
     /// Returns true if evidence of death must not take this task back, because the outage may have caused the evidence.

@@ -9,10 +9,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::ledger::{Holder, Holding, Stage};
 use super::live_tasks::{DispatchState, is_suspect, trial};
 use super::machine::Master;
 use super::message::{Grant, ToWorker};
-use super::resources::Holder;
 use super::worker_state::Report;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
@@ -68,7 +68,7 @@ impl Master {
 
     pub(super) fn on_hand_back(&mut self, node: NodeId, task: TaskId, fence: Fence, never_started: bool) {
         if let Some(worker) = self.workers.get_mut(&node)
-            && worker.grants.get(&fence) == Some(&task)
+            && worker.ledger.granted(fence) == Some(task)
         {
             let cause = if never_started { ReleaseCause::HandedBack } else { ReleaseCause::NotHeld };
             worker.is_full = never_started;
@@ -204,7 +204,7 @@ impl Master {
             && let Some(worker) = self.workers.get_mut(&node)
             && let Some(fence) = worker.unsent.pop_first()
         {
-            let Some(&task) = worker.grants.get(&fence) else { continue };
+            let Some(task) = worker.ledger.granted(fence) else { continue };
             if let Some((record, _, DispatchState::Missing)) = self.live_tasks.granted(task) {
                 bytes += record.spec.payload.len();
                 self.live_tasks.set_dispatch(task, DispatchState::Earlier);
@@ -226,12 +226,13 @@ impl Master {
         let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else { return };
         self.due.remove(&(self.due_time(&grant, record.spec.timeout), task, grant.fence));
         if let Some(worker) = self.workers.get_mut(&grant.node) {
-            worker.grants.remove(&grant.fence);
-            worker.finishing.remove(&grant.fence);
-            if !self.stopping.contains_key(&grant.fence) || is_on(Bug::GrantsWhileStopping) {
-                worker.holdings.remove(Holder::Attempt(grant.fence));
+            let may_run =
+                self.stopping.contains_key(&grant.fence) && worker.ledger.stage(grant.fence) != Some(Stage::Finishing);
+            if may_run && !is_on(Bug::GrantsWhileStopping) {
+                worker.ledger.advance(grant.fence, Stage::Stopping);
+            } else {
+                worker.ledger.remove(Holder::Attempt(grant.fence));
             }
-            worker.depths.remove(&task);
         }
         let cause = self.releases.remove(&(task, grant.fence));
         let is_given_up = matches!(cause, Some(ReleaseCause::HandedBack | ReleaseCause::NotHeld));
@@ -245,9 +246,7 @@ impl Master {
     pub(super) fn hold(&mut self, granted: &LiveTask, grant: &Assigned) {
         let (task, timeout) = (granted.id, granted.spec.timeout);
         let worker = self.workers.entry(grant.node).or_default();
-        worker.grants.insert(grant.fence, task);
-        worker.holdings.insert(Holder::Attempt(grant.fence), granted.options.resources().unwrap_or_default());
-        worker.note_depth(task, granted.options.depth());
+        worker.ledger.insert(Holder::Attempt(grant.fence), Holding::running(granted, grant.since));
         if !timeout.is_zero() && worker.route.is_none() {
             self.due.insert((self.due_time(grant, timeout), task, grant.fence));
         }
@@ -255,8 +254,7 @@ impl Master {
 
     /// Returns the grants of a node, in the order of their fences.
     pub(super) fn grants_of(&self, node: NodeId) -> Vec<(Fence, TaskId)> {
-        let grants = self.workers.get(&node).map(|worker| &worker.grants);
-        grants.into_iter().flatten().map(|(&fence, &task)| (fence, task)).collect()
+        self.workers.get(&node).into_iter().flat_map(|worker| worker.ledger.grants()).collect()
     }
 
     /// Takes back an attempt of which its worker certainly has not heard. This includes at-most-once tasks, because the
@@ -326,9 +324,7 @@ impl Master {
                 grant.since + trial(suspect) > time
             })
         };
-        let on_trial =
-            self.workers.get(&grant.node).map(|worker| worker.grants.values().filter(|task| is_on_trial(task)));
-        !on_trial.into_iter().flatten().eq([&task])
+        !self.grants_of(grant.node).into_iter().map(|(_, task)| task).filter(is_on_trial).eq([task])
     }
 
     /// Returns the time at which an attempt has run for too long. The worker's own clock stops it first, and the worker
@@ -342,9 +338,7 @@ impl Master {
         self.live_tasks.members.starting.remove(&task);
         let Some(node) = self.live_tasks.reserved_for(task) else { return false };
         let Some(worker) = self.workers.get_mut(&node) else { return false };
-        worker.depths.remove(&task);
-        worker.holdings.remove(Holder::Reserved(task));
-        worker.reserved.remove(&task).is_some()
+        worker.ledger.remove(Holder::Reserved(task)).is_some()
     }
 }
 

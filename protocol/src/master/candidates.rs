@@ -12,17 +12,16 @@ mod choice;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) use self::choice::Choice;
-#[cfg(test)]
-pub(super) use self::choice::rank;
-use super::depths::DepthRoom;
 use super::faults::Faults;
+use super::filter::{DepthRoom, Isolation, Spare, Trial};
 use super::jobs::JobRoom;
 use super::live_tasks::{LiveTasks, SETTLED};
 use super::offer_index::{Group, Standing};
-use super::resources::{LargestGaps, spare_beside};
+use super::resources::LargestGaps;
 use super::worker_table::WorkerTable;
-use crate::state::{Depth, Need, Resources, WorkerOffer};
+use crate::state::{Need, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, SessionId};
+use crate::waits::Unfit;
 use crate::worker::Room;
 
 /// The facts on which a placement is based.
@@ -38,15 +37,15 @@ pub(super) struct Ground<'a> {
 
 impl Ground<'_> {
     /// Returns the node at which the attempts of a known worker run.
-    fn location(&self, node: NodeId) -> NodeId {
+    pub(super) fn location(&self, node: NodeId) -> NodeId {
         self.workers[&node].location(node)
     }
 
     /// Returns the number of attempts on a worker that began less than [`SETTLED`] ago, or are about to begin.
     pub(super) fn count_new(&self, node: NodeId) -> usize {
         let Some(worker) = self.workers.get(&node) else { return 0 };
-        let granted = worker.grants.values().filter_map(|&task| self.live_tasks.granted(task));
-        worker.load() - granted.filter(|(_, grant, _)| grant.since + SETTLED <= self.now).count()
+        let settled = worker.ledger.iter().filter(|it| it.is_granted() && it.since + SETTLED <= self.now);
+        worker.ledger.load() - settled.count()
     }
 }
 
@@ -66,22 +65,25 @@ pub(super) struct Candidates<'a> {
 }
 
 /// A worker that is present, with or without room.
-struct Candidate<'a> {
+pub(super) struct Candidate<'a> {
+    node: NodeId,
+    is_at_master: bool,
     /// The node at which its attempts run. Failures count against that node, also those of an outside worker.
-    location: NodeId,
+    pub(super) location: NodeId,
     session: SessionId,
     load: usize,
     offer: &'a WorkerOffer,
-    /// The free slots of each kind. Attempts of which only the number is known are missing here.
+    /// The free slots of each kind.
     room: Room<'a>,
     depths: Option<Box<DepthRoom>>,
-    spare: Resources,
-    /// The amounts of its earmarks behind parents. They are still a part of `spare`.
-    behind_parents: Vec<&'a Resources>,
-    /// True if the worker may get any task: it has not said that it is full, and no suspect has just begun there.
-    is_open: bool,
+    /// The resources that no attempt holds.
+    pub(super) free: Resources,
+    pub(super) spare: Spare<'a>,
+    pub(super) isolation: Isolation,
+    /// True if the worker has said that it is full.
+    is_full: bool,
     /// True if the worker has got a probe in this placement.
-    is_probed: bool,
+    pub(super) is_probed: bool,
 }
 
 impl<'a> Candidates<'a> {
@@ -92,13 +94,6 @@ impl<'a> Candidates<'a> {
 
     pub(super) fn ground(&self) -> Ground<'a> {
         self.ground
-    }
-
-    /// Returns the resources of a worker that a task of this depth may still use.
-    pub(super) fn spare(&mut self, node: NodeId, depth: Depth) -> Resources {
-        let candidate = self.meet(node);
-        let earmarks = candidate.behind_parents.iter().copied().filter(|_| depth == Depth::TOP);
-        earmarks.fold(candidate.spare.clone(), spare_beside)
     }
 
     /// Returns false if no worker that may meet a need has its amounts left.
@@ -112,7 +107,7 @@ impl<'a> Candidates<'a> {
 
     fn gaps(&mut self, group: &'a Group) -> &LargestGaps {
         let known = self.gaps.iter().position(|(other, _)| std::ptr::eq(*other, group)).unwrap_or_else(|| {
-            let gaps = group.spare.largest_gaps(|node| self.met.get(&node).map(|candidate| &candidate.spare));
+            let gaps = group.spare.largest_gaps(|node| self.met.get(&node).map(|candidate| &candidate.spare.amounts));
             self.gaps.push((group, gaps));
             self.gaps.len() - 1
         });
@@ -123,11 +118,7 @@ impl<'a> Candidates<'a> {
     pub(super) fn earmark(&mut self, node: NodeId, asked: &'a Resources) {
         self.gaps.clear();
         let candidate = self.meet(node);
-        if candidate.offer.needs_parents_to_end(asked) {
-            candidate.behind_parents.push(asked);
-        } else {
-            candidate.spare = spare_beside(std::mem::take(&mut candidate.spare), asked);
-        }
+        candidate.spare.earmark(asked, candidate.offer);
     }
 
     /// Returns true if any worker has room.
@@ -154,7 +145,10 @@ impl<'a> Candidates<'a> {
         let candidate = self.meet(node);
         let (had_room, session) = (candidate.has_room(), candidate.session);
         candidate.load += 1;
-        candidate.spare -= &need.resources;
+        if !need.resources.is_empty() {
+            candidate.free -= &need.resources;
+            candidate.spare.amounts -= &need.resources;
+        }
         candidate.room.take(&need.kind);
         if let Some(depths) = &mut candidate.depths {
             depths.take(need.depth);
@@ -171,11 +165,18 @@ impl<'a> Candidates<'a> {
         candidate.offer.is_busy_at(candidate.load)
     }
 
-    /// Gives a worker no further tasks.
-    pub(super) fn close(&mut self, node: NodeId) {
+    /// Gives a worker no further tasks, for the sake of a trial.
+    pub(super) fn close(&mut self, node: NodeId, trial: Trial) {
         if self.ground.workers.offers().offer(node).is_some() && self.meet(node).has_room() {
-            self.meet(node).is_open = false;
+            self.meet(node).isolation.bars_all = Some(trial);
             self.free -= 1;
+        }
+    }
+
+    /// Gives a worker no further suspects.
+    pub(super) fn close_to_suspects(&mut self, node: NodeId, trial: Trial) {
+        if self.ground.workers.offers().offer(node).is_some() {
+            self.meet(node).isolation.bars_suspects = Some(trial);
         }
     }
 
@@ -185,30 +186,13 @@ impl<'a> Candidates<'a> {
         self.met.len()
     }
 
-    fn fits(&self, node: NodeId, need: &Need) -> bool {
-        let offer = self.ground.workers.offers().offer(node);
-        offer.is_some_and(|offer| need.is_met_by(offer) && (!self.skips_shared || offer.shares.is_empty()))
-    }
-
-    /// Returns the standing of a worker, if it has the slot and the resources for such a task.
-    fn standing(&mut self, node: NodeId, need: &Need) -> Option<Standing> {
-        self.slot(node, need)
-            .filter(|_| need.resources.is_empty() || self.spare(node, need.depth).covers(&need.resources))
-    }
-
-    /// Returns the standing of a worker, if it has room for this kind and depth.
-    pub(super) fn slot(&mut self, node: NodeId, need: &Need) -> Option<Standing> {
-        // Prefetched tasks would take every slot that becomes free.
-        let (own, may_prefetch) = (self.ground.own, self.may_prefetch && !self.ground.workers.earmarks().has(node));
-        let candidate = self.meet(node);
-        let closed = candidate.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
-        let standing = Standing::new(node, candidate.load, candidate.offer, closed, candidate.location == own);
-        let standing = standing.filter(|standing| may_prefetch || !standing.is_busy);
-        standing.filter(|_| candidate.is_open && candidate.room.has(&need.kind) && !closed.contains(need.depth))
+    /// Returns true if a worker could take such a task when it is idle.
+    pub(super) fn fits(&self, node: NodeId, need: &Need) -> bool {
+        self.check_offer(need, node).is_ok()
     }
 
     /// Returns the record of a worker that is in the index.
-    fn meet(&mut self, node: NodeId) -> &mut Candidate<'a> {
+    pub(super) fn meet(&mut self, node: NodeId) -> &mut Candidate<'a> {
         let ground = self.ground;
         self.met.entry(node).or_insert_with(|| Candidate::new(ground, node))
     }
@@ -220,26 +204,42 @@ impl<'a> Candidate<'a> {
         let session = worker.session.as_ref().expect("the index has only workers with a session");
         let mut room = Room::of(&session.offer);
         if room.is_shared() {
-            let running = worker.grants.iter().filter(|&(fence, _)| !worker.finishing.contains(fence));
-            let granted = running.filter_map(|(_, &task)| ground.live_tasks.item(task));
-            granted.for_each(|item| room.take(&item.task.spec.kind));
-            worker.reserved.values().for_each(|kind| room.take(kind));
+            worker.ledger.iter().filter(|it| it.takes_slot()).for_each(|it| room.take(&it.need.kind));
         }
         Self {
+            node,
+            is_at_master: worker.location(node) == ground.own,
             location: worker.location(node),
             session: session.session,
-            load: worker.busy_slots(),
+            load: worker.ledger.busy_slots(),
             offer: &session.offer,
             room,
             depths: DepthRoom::of(worker),
-            spare: ground.workers.offers().spare(node).cloned().unwrap_or_default(),
-            behind_parents: ground.workers.earmarks().behind_parents(node, &session.offer, ground.now),
-            is_open: !worker.is_full,
+            free: session.offer.free_beside(worker.ledger.resources()),
+            spare: Spare::of(node, &session.offer, ground),
+            isolation: Isolation::default(),
+            is_full: worker.is_full,
             is_probed: false,
         }
     }
 
+    /// Returns the standing of the worker, if it has a slot for this kind.
+    pub(super) fn check_slot(&self, kind: &str, may_prefetch: bool) -> Result<Standing, Unfit> {
+        Unfit::HANDED_BACK.unless(!self.is_full)?;
+        let closed = self.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
+        let standing = Standing::new(self.node, self.load, self.offer, closed, self.is_at_master);
+        standing.filter(|it| (may_prefetch || !it.is_busy) && self.room.has(kind)).ok_or(Unfit::SLOTS_TAKEN)
+    }
+
+    /// Refuses amounts that are not free.
+    pub(super) fn check_resources(&self, asked: &Resources) -> Result<(), Unfit> {
+        if self.free.covers(asked) {
+            return Ok(());
+        }
+        Err(if self.offer.needs_parents_to_end(asked) { Unfit::PARENTS } else { Unfit::IN_USE })
+    }
+
     fn has_room(&self) -> bool {
-        self.is_open && self.load < self.offer.max_load()
+        !self.is_full && self.isolation.bars_all.is_none() && self.load < self.offer.max_load()
     }
 }

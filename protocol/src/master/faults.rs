@@ -192,6 +192,12 @@ impl Fault {
         now >= self.probe_at && !self.lacks_retries
     }
 
+    /// Returns the time at which the node is trusted more, or that of its next probe if the task can be one.
+    pub(super) fn next_chance(&self, can_probe: bool, now: ClusterTime) -> ClusterTime {
+        let forgiven = self.last + if now.since(self.last) < FORGIVEN { FORGIVEN } else { 2 * FORGIVEN };
+        if can_probe && !self.lacks_retries { forgiven.min(self.probe_at) } else { forgiven }
+    }
+
     fn level(&self) -> Trust {
         match (self.tasks.len() >= DOUBTED || self.is_inherited, self.is_proven || self.is_inherited) {
             (false, _) => Trust::Full,

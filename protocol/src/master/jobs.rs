@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use super::ledger::Stage;
 use super::machine::Master;
-use super::resources::Holder;
-use crate::state::{Command, MasterCommand, Outcome, WaitingTasks};
+use super::shortcuts::Shortcut;
+use crate::state::{Command, MasterCommand, WaitingTasks};
 use crate::types::{JobId, TaskId};
 
 /// The members of jobs about which a decision is in flight through the log.
@@ -60,29 +61,27 @@ impl Master {
     pub(super) fn is_freed_already(&self, task: TaskId) -> bool {
         self.live_tasks.granted(task).is_some_and(|(granted, grant, _)| {
             granted.options.resources().is_some()
-                && self.workers.get(&grant.node).is_some_and(|worker| worker.finishing.contains(&grant.fence))
+                && self
+                    .workers
+                    .get(&grant.node)
+                    .is_some_and(|worker| worker.ledger.stage(grant.fence) == Some(Stage::Finishing))
         })
     }
 
     /// Frees the slots of the tasks whose results are among these commands, so that the same proposal fills them
     /// again (J12). That saves each task one commit. The handler has returned, so the slot is free even if the
     /// proposal is dropped.
-    ///
-    /// A failure frees nothing here, because it may stop the job or change the trust in the worker.
-    /// Outside of jobs, neither does a result that may submit or release a task, which could be first in line.
     pub(super) fn free_finished_slots(&mut self, commands: &[Command]) {
         for command in commands {
             if let Command::Master(MasterCommand::Finish { task, fence, outcome }) = command
-                && let Outcome::Done { effects, .. } = outcome
                 && let Some((granted, grant, _)) = self.live_tasks.granted(*task)
-                && (granted.options.job().is_some() || (effects.is_empty() && !self.live_tasks.has_held_back()))
+                && (Shortcut::Refill { options: &granted.options, outcome, waiting: self.live_tasks.fresh() })
+                    .is_allowed()
                 && grant.fence == *fence
                 && let Some(worker) = self.workers.get_mut(&grant.node)
             {
                 let member = granted.options.job().map(|job| (*task, job.id));
-                worker.finishing.insert(*fence);
-                worker.depths.remove(task);
-                worker.holdings.remove(Holder::Attempt(*fence));
+                worker.ledger.advance(*fence, Stage::Finishing);
                 self.live_tasks.members.finishing.extend(member);
                 self.has_news |= self.live_tasks.has_any_ready();
             }

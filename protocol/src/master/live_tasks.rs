@@ -23,6 +23,7 @@ use std::time::Duration;
 use super::jobs::{JobRoom, MembersInFlight};
 use super::order::ReadyTasks;
 use super::resources::WaitingTask;
+use super::shortcuts::Shortcut;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_DEATHS;
 use crate::state::{Assigned, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks, WorkerOffer};
@@ -134,7 +135,12 @@ pub(super) struct Wish<'a> {
     pub(super) is_isolated: bool,
 }
 
-impl Wish<'_> {
+impl<'a> Wish<'a> {
+    /// Returns the wish of a task without setbacks.
+    pub(super) fn plain(need: &'a Need) -> Self {
+        Self { need, avoids: &[], is_choosy: false, is_isolated: false }
+    }
+
     /// Returns true if both have the same job and the same choice of workers. Their needs are [alike](Need::is_like).
     pub(super) fn has_choice_of(&self, other: Wish<'_>) -> bool {
         self.need.job == other.need.job
@@ -156,14 +162,15 @@ impl LiveTasks {
         has_changed
     }
 
-    /// Returns true if a task without an attempt waits for its start, for another task or for a permit.
-    pub(super) fn has_held_back(&self) -> bool {
-        self.fresh.has_held_back()
+    /// Returns the queues of the tasks without an attempt.
+    pub(super) fn fresh(&self) -> &WaitingTasks {
+        &self.fresh
     }
 
     /// Returns true if a ready task may be granted before its worker has a free slot. That happens only once.
     pub(super) fn may_prefetch(&self, id: TaskId) -> bool {
-        !self.items.contains_key(&id) && self.fresh.may_prefetch(id)
+        Shortcut::Prefetch { task: id, is_first_attempt: !self.items.contains_key(&id), waiting: &self.fresh }
+            .is_allowed()
     }
 
     /// Returns true if a ready task may ask for resources.
@@ -389,6 +396,37 @@ impl LiveTasks {
         self.items.get(&id)
     }
 
+    /// Returns the demand that a pending task has, or will have when it becomes ready.
+    pub(super) fn demand_of(&self, task: &LiveTask, now: ClusterTime) -> Demand {
+        let care = self.care(task.id, now).unwrap_or_else(|| Care::of(task.setbacks.as_deref(), now, now));
+        Demand::of(task, care)
+    }
+
+    /// Returns the time until which a task waits for a better worker, if that is known.
+    pub(super) fn patient_until(&self, id: TaskId, now: ClusterTime) -> Option<ClusterTime> {
+        match self.care(id, now)? {
+            Care::Choosy(until) | Care::Alone(until) => Some(until),
+            Care::Nothing | Care::Hasty => None,
+        }
+    }
+
+    fn care(&self, id: TaskId, now: ClusterTime) -> Option<Care> {
+        match self.items.get(&id)? {
+            Item { stage: Stage::Ready(care), .. } => Some(*care),
+            Item { task, .. } => self.due_at(id).map(|due| Care::of(task.setbacks.as_deref(), due, due.max(now))),
+        }
+    }
+
+    /// Returns the time at which a waiting task becomes ready, if it has one.
+    pub(super) fn due_at(&self, id: TaskId) -> Option<ClusterTime> {
+        match (self.items.get(&id).map(|item| item.stage), self.taken.get(&id).copied()) {
+            (Some(Stage::Waiting(time)), _) | (None, Some(Taken::Until(time))) if time != ClusterTime::NEVER => {
+                Some(time)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns a task and its grant, if it has one.
     pub(super) fn granted(&self, id: TaskId) -> Option<(&LiveTask, Assigned, DispatchState)> {
         match self.items.get(&id)? {
@@ -406,10 +444,11 @@ impl LiveTasks {
         tenant: &str,
     ) -> impl Iterator<Item = (Wish<'a>, ReadyTasks<'a>)> + use<'a> {
         let offers = offers.iter().copied();
-        let fresh = self.fresh.for_workers(offers.clone(), tenant).into_iter().map(|(need, queue)| {
-            let wish = Wish { need, avoids: &[], is_choosy: false, is_isolated: false };
-            (wish, ReadyTasks::Fresh(queue, &self.taken))
-        });
+        let fresh = self
+            .fresh
+            .for_workers(offers.clone(), tenant)
+            .into_iter()
+            .map(|(need, queue)| (Wish::plain(need), ReadyTasks::Fresh(queue, &self.taken)));
         let others = self.ready_again(offers, tenant).into_iter();
         fresh.chain(others.map(|(demand, ranks)| (demand.wish(), ReadyTasks::Returned(ranks))))
     }

@@ -18,10 +18,10 @@ use super::candidates::Ground;
 use super::clock::Clock;
 use super::decisions::{Decisions, UNDER_WAY_MAX};
 use super::faults::Faults;
+use super::ledger::{Holder, Holding, Stage};
 use super::live_tasks::{DispatchState, LiveTasks, is_suspect};
 use super::message::{IncomingTask, ToWorker};
 use super::placement::{self, Placement, Plan};
-use super::resources::Holder;
 use super::turns::Turns;
 use super::worker_state::{Opening, Report};
 use super::worker_table::WorkerTable;
@@ -81,7 +81,7 @@ pub(super) struct Master {
     /// Nothing is proposed before this time.
     pub(super) hold_until: Nanos,
     /// The turns of tenants and of old tasks.
-    turns: Turns,
+    pub(super) turns: Turns,
     /// True if a task or a slot has become free since the last placement.
     pub(super) has_news: bool,
     /// True if the last placements were as many as may be under way. More may follow when one of them is applied.
@@ -142,8 +142,11 @@ impl Master {
             }
             master.open(session);
         }
-        view.stopping.into_iter().for_each(|stopping| master.on_stopping(stopping, effects));
-        view.stopping_resources.into_iter().for_each(|(fence, held)| master.hold_stopping(fence, held));
+        for stopping in view.stopping {
+            master.on_stopping(stopping, effects);
+            let held = view.stopping_resources.get(&stopping.fence).cloned().unwrap_or_default();
+            master.hold_stopping(stopping.fence, held, view.time);
+        }
         for task in view.tasks {
             let task = master.with_worker(task);
             if let Some(grant) = task.assigned {
@@ -218,10 +221,11 @@ impl Master {
         if now >= self.hold_until {
             let time = self.clock.time(now);
             self.workers.refresh(time);
-            for (ticket, kind, node, session) in placement::place_incoming(self.ground(time), &incoming) {
-                self.faults.on_placed(&kind, self.location(node), time);
+            for (ticket, need, node, session) in placement::place_incoming(self.ground(time), &incoming) {
+                self.faults.on_placed(&need.kind, self.location(node), time);
                 self.tickets.insert(ticket, node);
-                self.workers.entry(node).or_default().expected += 1;
+                let holding = Holding::new(Stage::Expected, None, need, time);
+                self.workers.entry(node).or_default().ledger.insert(Holder::Ticket(ticket), holding);
                 commands.push(Command::Master(MasterCommand::AssignSubmitted { ticket, session }));
             }
         }
@@ -243,14 +247,11 @@ impl Master {
         self.tickets.clear();
         self.live_tasks.members.starting.clear();
         let time = self.clock.time(now);
-        let in_flight = self.workers.iter().filter(|(_, it)| it.load() > it.grants.len() || it.proposed.is_some());
+        let in_flight = self.workers.iter().filter(|(_, it)| it.ledger.in_flight() > 0 || it.proposed.is_some());
         let in_flight: Vec<NodeId> = in_flight.map(|(&node, _)| node).collect();
         for node in in_flight {
             let worker = self.workers.entry(node).or_default();
-            worker.expected = 0;
-            for task in std::mem::take(&mut worker.reserved).into_keys() {
-                worker.depths.remove(&task);
-                worker.holdings.remove(Holder::Reserved(task));
+            for task in worker.ledger.drop_in_flight() {
                 self.live_tasks.put_back(task, time, time);
             }
             // A renewal that was requested in the meantime is more recent.
@@ -359,7 +360,7 @@ impl Master {
                 if let Some(node) = self.tickets.remove(&ticket)
                     && let Some(worker) = self.workers.get_mut(&node)
                 {
-                    worker.expected -= 1;
+                    worker.ledger.remove(Holder::Ticket(ticket));
                     self.has_news = true;
                     self.forget_if_nothing(node);
                 }
@@ -479,15 +480,15 @@ impl Master {
             self.workers.index_resources();
         }
         let limit = self.room_for_grants(time);
-        for (tenant, placement) in placement::place_earmarked(self.ground(time), limit) {
-            self.turns.take(&tenant);
+        for placement in placement::place_earmarked(self.ground(time), limit) {
+            self.turns.take(&placement.need.tenant);
             self.reserve(placement, time, commands);
         }
         let limit = self.room_for_grants(time);
         // The next placement sees what the ended earmarks have freed. Only a further complete one is news.
         self.has_news &= self.workers.collected().next().is_some();
         let mut turns = std::mem::take(&mut self.turns);
-        let Plan { placements, earmarks } = placement::place(self.ground(time), &mut turns, limit);
+        let Plan { placements, earmarks, .. } = placement::place(self.ground(time), &mut turns, limit);
         self.turns = turns;
         self.had_no_room = placements.len() == limit;
         earmarks.into_iter().for_each(|(node, task)| self.workers.earmark(node, task));
@@ -505,15 +506,14 @@ impl Master {
     /// Proposes a grant, and counts it until the log has judged it.
     fn reserve(&mut self, placement: Placement, time: ClusterTime, commands: &mut Vec<Command>) {
         let attempts = self.live_tasks.item(placement.task).map_or(0, |item| item.task.attempts);
-        self.faults.on_placed(&placement.kind, self.location(placement.node), time);
+        self.faults.on_placed(&placement.need.kind, self.location(placement.node), time);
         let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
         self.live_tasks.reserve(placement.task, placement.node);
-        self.live_tasks.members.starting.extend(placement.job.map(|job| (placement.task, job)));
+        self.live_tasks.members.starting.extend(placement.need.job.map(|job| (placement.task, job)));
         self.has_news |= self.workers.end_earmarks(placement.task);
         let worker = self.workers.entry(placement.node).or_default();
-        worker.note_depth(placement.task, placement.depth);
-        worker.holdings.insert(Holder::Reserved(placement.task), placement.resources);
-        worker.reserved.insert(placement.task, placement.kind);
+        let holding = Holding::new(Stage::Reserved, Some(placement.task), placement.need, time);
+        worker.ledger.insert(Holder::Reserved(placement.task), holding);
         commands.push(Command::Master(MasterCommand::Assign { attempt, session: placement.session }));
     }
 

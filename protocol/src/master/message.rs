@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::compat::PackedOptions;
 use crate::state::{ClusterChange, Delivery, MasterView, Need, Refused, Ticket, WaitingTasks};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
+use crate::waits::PendingTask;
 use crate::worker::{FromOutside, ToMaster};
 
 /// Inputs of the master.
@@ -38,6 +39,13 @@ pub enum Input {
         epoch: Epoch,
         /// The tasks, in the order of their submission.
         tasks: Vec<IncomingTask>,
+    },
+    /// A client asks why tasks wait. The answer is always [`crate::replica::Input::Explained`].
+    Explain {
+        /// The number of the question.
+        context: u64,
+        /// The tasks.
+        tasks: Vec<PendingTask>,
     },
     /// Proposals were dropped, because too much is in flight or the epoch has ended. The master decides again.
     Dropped {

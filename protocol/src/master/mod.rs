@@ -22,9 +22,11 @@ mod candidates;
 mod choices;
 mod clock;
 mod decisions;
-mod depths;
+mod explanation;
 mod faults;
+mod filter;
 mod jobs;
+mod ledger;
 mod live_tasks;
 mod machine;
 mod message;
@@ -35,6 +37,7 @@ mod outside;
 mod placement;
 mod resources;
 mod sessions;
+mod shortcuts;
 mod stops;
 #[cfg(test)]
 mod tests;
@@ -43,6 +46,7 @@ mod worker_state;
 mod worker_table;
 
 pub use message::{Grant, IncomingTask, Input, ToWorker};
+pub(crate) use shortcuts::Shortcut;
 
 use std::collections::BTreeMap;
 
@@ -54,6 +58,7 @@ use crate::replica;
 use crate::state::MasterView;
 use crate::state::bounds::MAX_NODES;
 use crate::types::{Epoch, Incarnation, Nanos, NodeId};
+use crate::waits::{PendingTask, TaskWait};
 
 /// The master while this node leads, and the facts that a new master needs at once: the links, and the nodes that seem
 /// to be dead.
@@ -143,8 +148,17 @@ impl Mastership {
                     master.on_dropped(now);
                 }
             }
+            Input::Explain { context, tasks } => {
+                let waits = self.explain(now, tasks);
+                effects.local.push(Local::Replica(replica::Input::Explained { context, waits }));
+            }
             Input::Tick => {}
         }
+    }
+
+    /// Returns the reasons why these tasks wait, if this node is master.
+    pub fn explain(&mut self, now: Nanos, tasks: Vec<PendingTask>) -> Option<Vec<TaskWait>> {
+        Some(self.master.as_mut()?.explain(now, tasks))
     }
 
     /// Returns the time at which [`Input::Tick`] has something to do.

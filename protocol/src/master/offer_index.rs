@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::depths::Depths;
+use super::filter::Depths;
 use super::resources::SizeIndex;
 use crate::state::{Need, Resources, WorkerOffer};
 use crate::types::NodeId;

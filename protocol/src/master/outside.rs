@@ -79,7 +79,10 @@ impl Master {
     /// Forgets the outside workers that have no session and will get none.
     pub(super) fn forget_outside(&mut self) {
         self.workers.retain(|id, worker| {
-            worker.route.is_none() || worker.session.is_some() || worker.load() > 0 || self.openings.get(id).is_some()
+            worker.route.is_none()
+                || worker.session.is_some()
+                || worker.ledger.load() > 0
+                || self.openings.get(id).is_some()
         });
     }
 

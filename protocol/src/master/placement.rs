@@ -6,7 +6,7 @@
 //!   certain kinds, no other kind uses them: see [`Share`](crate::worker::Share).
 //! * As an exception, a worker that prefetches gets tasks for which no equally good worker has a slot. Nothing is
 //!   prefetched past a task that must wait for a slot (D44).
-//! * A worker at which parents wait gets a limited number of tasks of each depth; see `depths`.
+//! * A worker at which parents wait gets a limited number of tasks of each depth; see `filter`.
 //! * The highest priority that any worker can take goes first. Among equal priorities, tenants take turns: the one
 //!   whose last start is longest ago goes first, with its oldest task.
 //! * One of [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) placements is for the oldest task of all, whatever its priority,
@@ -15,7 +15,7 @@
 //!   them.
 //! * No task of a paused kind is placed, and none on a drained worker. The log refuses both, too.
 //! * No member of a job is placed beyond the limit of the job, or after its stop. The log refuses these, too.
-//! * A retry goes to a node on which the task has not failed, if there is one; see [`Choice`].
+//! * A retry goes to a node on which the task has not failed, if there is one; see `filter`.
 //! * A task under which several workers have died begins where nothing else does, so that the cause is found; see
 //!   [`isolate`].
 //! * Among equally good workers, the least loaded one gets the task, relative to its slots. On a tie, it is not the
@@ -26,22 +26,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::candidates::{Candidates, Choice, Ground};
 use super::choices::Choices;
+use super::filter::{Applicant, Trial};
 use super::live_tasks::{Stage, TIMEOUT, Wish, trial};
 use super::message::IncomingTask;
 use super::order::{Order, ReadyTasks};
-use super::resources::{Overtaking, WaitingTask};
+use super::resources::{KeptPlaces, Overtaking, WaitingTask};
 use super::turns::Turns;
-use crate::state::{Depth, Need, Resources, Ticket};
-use crate::types::{JobId, NodeId, SessionId, TaskId};
+use crate::state::{Need, Ticket};
+use crate::types::{NodeId, SessionId, TaskId};
 
 /// A task and the worker that gets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Placement {
     pub(super) task: TaskId,
-    pub(super) kind: String,
-    pub(super) resources: Resources,
-    pub(super) job: Option<JobId>,
-    pub(super) depth: Depth,
+    pub(super) need: Need,
     pub(super) node: NodeId,
     pub(super) session: SessionId,
 }
@@ -51,23 +49,23 @@ impl Placement {
     fn take(candidates: &mut Candidates<'_>, node: NodeId, task: TaskId, need: &Need) -> Self {
         candidates.jobs.take(need.job);
         let session = candidates.take(node, need);
-        let (kind, resources) = (need.kind.clone(), need.resources.clone());
-        Self { task, kind, resources, job: need.job, depth: need.depth, node, session }
+        Self { task, need: need.clone(), node, session }
     }
 }
 
 /// The decisions of one placement.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct Plan<'a> {
     pub(super) placements: Vec<Placement>,
     pub(super) earmarks: Vec<(NodeId, WaitingTask)>,
+    pub(super) kept_places: KeptPlaces<'a>,
 }
 
 /// The ready tasks of a demand, with the number of their choice of workers.
 type Queue<'a> = (Wish<'a>, usize, ReadyTasks<'a>);
 
 /// Places at most `limit` ready tasks.
-pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Plan {
+pub(super) fn place<'a>(ground: Ground<'a>, turns: &mut Turns, limit: usize) -> Plan<'a> {
     let mut candidates = Candidates::new(ground);
     if !candidates.has_room() {
         return Plan::default();
@@ -76,7 +74,7 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Plan
     candidates.may_prefetch = ground.live_tasks.isolated().next().is_none();
     let (queues, mut choices) = ready_queues(&mut candidates, turns);
     if !choices.may_have_room(&mut candidates) {
-        return Plan { placements, earmarks: Vec::new() };
+        return Plan { placements, ..Plan::default() };
     }
     let (mut order, mut overtaking) = (Order::with_capacity(queues.len()), Overtaking::default());
     for (wish, number, tasks) in queues {
@@ -124,7 +122,7 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Plan
             break;
         }
     }
-    Plan { placements, earmarks: overtaking.earmarks }
+    Plan { placements, earmarks: overtaking.earmarks, kept_places: overtaking.kept_places }
 }
 
 /// Returns the worker for a task, if one has room.
@@ -169,8 +167,8 @@ fn ready_queues<'a>(candidates: &mut Candidates<'a>, turns: &mut Turns) -> (Vec<
     (queues, choices)
 }
 
-/// Places at most `limit` tasks that have collected their earmarked resources. The result also has their tenants.
-pub(super) fn place_earmarked(ground: Ground<'_>, limit: usize) -> Vec<(String, Placement)> {
+/// Places at most `limit` tasks that have collected their earmarked resources.
+pub(super) fn place_earmarked(ground: Ground<'_>, limit: usize) -> Vec<Placement> {
     // A task may have collected them at two workers.
     let collected: BTreeMap<_, _> = ground.workers.collected().map(|(node, task)| (task.id, (node, task))).collect();
     if collected.is_empty() {
@@ -180,18 +178,15 @@ pub(super) fn place_earmarked(ground: Ground<'_>, limit: usize) -> Vec<(String, 
     isolate(ground, &mut candidates, 0);
     let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, need, .. })| {
         let may_start = ground.live_tasks.is_ready(task) && candidates.jobs.has(need.job);
-        (may_start && ground.can_collect(node, need) && candidates.slot(node, need).is_some())
-            .then(|| (need.tenant.clone(), Placement::take(&mut candidates, node, *id, need)))
+        (may_start && candidates.admit(&Applicant::collecting(need), node).is_ok())
+            .then(|| Placement::take(&mut candidates, node, *id, need))
     });
     placed.take(limit).collect()
 }
 
 /// Places tasks that are about to be recorded, in the given order, which has the highest priority first. None of them
-/// overtakes a ready task of the same demand. The result also contains the kind of each task.
-pub(super) fn place_incoming(
-    ground: Ground<'_>,
-    incoming: &[IncomingTask],
-) -> Vec<(Ticket, String, NodeId, SessionId)> {
+/// overtakes a ready task of the same demand. The result also contains the need of each task.
+pub(super) fn place_incoming(ground: Ground<'_>, incoming: &[IncomingTask]) -> Vec<(Ticket, Need, NodeId, SessionId)> {
     let mut placements = Vec::new();
     let mut candidates = Candidates::new(ground);
     if !candidates.has_room() {
@@ -199,18 +194,16 @@ pub(super) fn place_incoming(
     }
     // No suspect is placed here, but the workers that are reserved for suspects get nothing.
     isolate(ground, &mut candidates, 0);
-    // Until such a task has an id, only the number of its slots is known, and not whose slot it takes.
     candidates.skips_shared = true;
     let mut choices = BTreeMap::new();
     for IncomingTask { ticket, need, .. } in incoming {
         if ground.live_tasks.has_ready(need) || ground.live_tasks.pauses().is_paused(&need.kind) {
             continue;
         }
-        let wish = Wish { need, avoids: &[], is_choosy: false, is_isolated: false };
         let alike = (&need.kind, &need.labels, need.is_last_try);
-        let choice = choices.entry(alike).or_insert_with(|| Choice::new(wish, &candidates));
+        let choice = choices.entry(alike).or_insert_with(|| Choice::new(Wish::plain(need), &candidates));
         if let Some(node) = choice.as_mut().and_then(|choice| choice.pick(&mut candidates)) {
-            placements.push((*ticket, need.kind.clone(), node, candidates.take(node, need)));
+            placements.push((*ticket, need.clone(), node, candidates.take(node, need)));
         }
     }
     placements
@@ -221,7 +214,7 @@ pub(super) fn place_incoming(
 /// A suspect was there when workers died, like other tasks that ran beside it. If the next worker dies soon after it began, and everything
 /// else has run there for a while, the suspect is the cause. So it waits for a worker on which nothing has just begun. If there is none, the
 /// least loaded one gets nothing more until that is so. All of this concerns at most half of the workers at a time.
-fn isolate<'a>(ground: Ground<'a>, candidates: &mut Candidates<'a>, limit: usize) -> Vec<Placement> {
+pub(super) fn isolate<'a>(ground: Ground<'a>, candidates: &mut Candidates<'a>, limit: usize) -> Vec<Placement> {
     let mut placements = Vec::new();
     if ground.live_tasks.suspects().is_empty() {
         return placements;
@@ -238,19 +231,21 @@ fn isolate<'a>(ground: Ground<'a>, candidates: &mut Candidates<'a>, limit: usize
         if since + trial <= ground.now || !on_trial.insert(node) {
             continue;
         }
+        let lasting = |span| Trial { suspect: item.task.id, until: Some(since + span) };
+        candidates.close_to_suspects(node, lasting(trial));
         // After a while, other tasks may begin there even during a long trial, because they soon have run long enough
         // themselves.
         if left > 0 && since + trial.min(TIMEOUT) > ground.now {
             left -= 1;
-            candidates.close(node);
+            candidates.close(node, lasting(trial.min(TIMEOUT)));
         }
     }
     for (demand, ranks) in ground.live_tasks.isolated() {
         let Some(mut choice) = Choice::new(demand.wish(), candidates) else { continue };
         for &(.., task) in ranks {
             let may_start = left > 0 && candidates.jobs.has(choice.job());
-            let Some(node) = choice.least_loaded(candidates, &on_trial).filter(|_| may_start) else { break };
-            candidates.close(node);
+            let Some(node) = choice.least_loaded(candidates).filter(|_| may_start) else { break };
+            candidates.close(node, Trial { suspect: task, until: None });
             left -= 1;
             if placements.len() >= limit || ground.count_new(node) > 0 {
                 return placements;

@@ -246,7 +246,7 @@ impl Master {
         if let Some(worker) = self.workers.get(&node)
             && !worker.is_linked
             && worker.session.is_none()
-            && worker.load() == 0
+            && worker.ledger.load() == 0
         {
             self.workers.remove(&node);
         }

@@ -5,12 +5,12 @@
 //! * A stop is proposed only on the word of the attempt's own worker. A report that lacks the attempt is no such word,
 //!   because the dispatch may still be in flight.
 
+use super::ledger::{Holder, Holding, Stage};
 use super::machine::Master;
 use super::message::ToWorker;
-use super::resources::Holder;
 use crate::effects::Effects;
-use crate::state::{Resources, StoppingAttempt};
-use crate::types::{Fence, NodeId, TaskId};
+use crate::state::{Need, Resources, StoppingAttempt};
+use crate::types::{ClusterTime, Fence, NodeId, TaskId};
 
 impl Master {
     /// Handles an attempt that has lost its grant and may still run.
@@ -22,12 +22,13 @@ impl Master {
         self.ask_to_stop(&stopping, effects);
     }
 
-    /// Counts the resources of an attempt that began to stop under an earlier master.
-    pub(super) fn hold_stopping(&mut self, fence: Fence, resources: Resources) {
+    /// Counts an attempt that began to stop under an earlier master.
+    pub(super) fn hold_stopping(&mut self, fence: Fence, resources: Resources, now: ClusterTime) {
         if let Some(stopping) = self.stopping.get(&fence)
             && let Some(worker) = self.workers.get_mut(&stopping.node)
         {
-            worker.holdings.insert(Holder::Attempt(fence), resources);
+            let (task, need) = (stopping.attempt.task, Need { resources, ..Need::default() });
+            worker.ledger.insert(Holder::Attempt(fence), Holding::new(Stage::Stopping, Some(task), need, now));
         }
     }
 
@@ -50,8 +51,11 @@ impl Master {
     pub(super) fn on_stopped(&mut self, task: TaskId, fence: Fence) {
         if let Some(stopping) = self.stopping.remove(&fence) {
             self.stopping_at.remove(&(stopping.node, fence));
-            let worker = self.workers.get_mut(&stopping.node);
-            self.has_news |= worker.is_some_and(|worker| worker.holdings.remove(Holder::Attempt(fence)));
+            if let Some(worker) = self.workers.get_mut(&stopping.node)
+                && worker.ledger.stage(fence) == Some(Stage::Stopping)
+            {
+                self.has_news |= worker.ledger.remove(Holder::Attempt(fence)).is_some_and(|it| it.has_resources());
+            }
         }
         self.stops.remove(&(task, fence));
     }

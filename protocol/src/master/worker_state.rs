@@ -2,15 +2,14 @@
 //!
 //! # Invariants
 //!
-//! * `expected` is the number of the master's tickets that name this node.
-//! * `grants` and `reserved` contain exactly the tasks whose stage names this node.
+//! * The ledger has exactly the tickets, reservations and grants that name this node, and its stopping attempts.
 //! * Nothing is dispatched to a worker before it was welcomed on the present link. By then, it knows its session.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::resources::Holdings;
-use crate::state::{Depth, NodeSession, Outside, Program, WorkerOffer};
-use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
+use super::ledger::Ledger;
+use crate::state::{NodeSession, Outside, Program, WorkerOffer};
+use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId};
 use crate::worker::Held;
 
 /// One worker as the master sees it.
@@ -34,19 +33,9 @@ pub(super) struct WorkerState {
     pub(super) is_dead: bool,
     /// True if it has handed back an attempt since its last report, because it had no room.
     pub(super) is_full: bool,
-    /// The attempts that are granted to it.
-    pub(super) grants: BTreeMap<Fence, TaskId>,
-    /// Grants whose slots are free again, because their results are proposed (J12).
-    pub(super) finishing: BTreeSet<Fence>,
+    pub(super) ledger: Ledger,
     /// Grants whose dispatch found no room on the present link.
     pub(super) unsent: BTreeSet<Fence>,
-    /// Tasks for which a grant to it is in flight, with their kinds.
-    pub(super) reserved: BTreeMap<TaskId, String>,
-    /// The depths of the tasks that take its slots, except [`Depth::TOP`].
-    pub(super) depths: BTreeMap<TaskId, Depth>,
-    pub(super) holdings: Holdings,
-    /// The number of tasks without an id for which a grant to it is in flight.
-    pub(super) expected: usize,
     /// A renewal that it has requested and that is not proposed yet.
     pub(super) asked: Option<Asked>,
     /// A renewal that is in flight through the log.
@@ -123,23 +112,6 @@ impl WorkerState {
     /// Returns the node at which its attempts run. `id` is its own id.
     pub(super) fn location(&self, id: NodeId) -> NodeId {
         self.route.map_or(id, |route| route.via)
-    }
-
-    /// Returns the number of attempts that it has or will have.
-    pub(super) fn load(&self) -> usize {
-        self.grants.len() + self.reserved.len() + self.expected
-    }
-
-    /// Returns the number of its slots that are taken.
-    pub(super) fn busy_slots(&self) -> usize {
-        self.load().saturating_sub(self.finishing.len())
-    }
-
-    /// Records the depth of a task that takes a slot.
-    pub(super) fn note_depth(&mut self, task: TaskId, depth: Depth) {
-        if depth != Depth::TOP {
-            self.depths.insert(task, depth);
-        }
     }
 
     /// Resets the facts about the link, because nothing that was sent on the earlier one is known to have arrived.

@@ -11,7 +11,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-use super::depths::DepthRoom;
+use super::filter::DepthRoom;
+use super::ledger::Stage;
 use super::offer_index::{Listing, OfferIndex, Standing};
 use super::resources::{Earmarks, WaitingTask};
 use super::worker_state::WorkerState;
@@ -90,6 +91,11 @@ impl WorkerTable {
         let affected = self.workers.iter().filter(|&(&node, worker)| differs(node) || differs(worker.location(node)));
         self.changed.extend(affected.map(|(&node, _)| node));
         self.pauses = pauses.clone();
+    }
+
+    /// Returns true if an operator has drained a worker or its node.
+    pub(super) fn is_drained(&self, node: NodeId, worker: &WorkerState) -> bool {
+        self.pauses.is_drained(node) || self.pauses.is_drained(worker.location(node))
     }
 
     /// Indexes the spare resources from here on. The first call visits all workers.
@@ -200,14 +206,14 @@ impl WorkerTable {
         let mut has_collected = false;
         let listed = self.workers.get(&node).and_then(|worker| {
             let (offer, location) = (&worker.present(self.now)?.offer, worker.location(node));
-            if offer.capacity() == 0 || self.pauses.is_drained(node) || self.pauses.is_drained(location) {
+            if offer.capacity() == 0 || self.is_drained(node, worker) {
                 return None;
             }
             let closed = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
-            let standing = Standing::new(node, worker.busy_slots(), offer, closed, location == self.own);
+            let standing = Standing::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
             let mut listing = Listing { location, standing: standing.filter(|_| !worker.is_full), spare: None };
             if self.indexes_resources && listing.standing.is_some() {
-                let (spare, complete) = self.earmarks.divide(node, offer, worker.holdings.sum());
+                let (spare, complete) = self.earmarks.divide(node, offer, worker.ledger.resources());
                 (listing.spare, has_collected) = (Some(spare).filter(|spare| !spare.is_empty()), complete.is_some());
             }
             Some((offer, listing))
@@ -223,7 +229,7 @@ impl WorkerTable {
     /// Returns [`Earmarks::divide`] for a worker with a session.
     fn divide(&self, node: NodeId) -> Option<(Resources, Option<&WaitingTask>)> {
         let worker = self.workers.get(&node)?;
-        Some(self.earmarks.divide(node, &worker.session.as_ref()?.offer, worker.holdings.sum()))
+        Some(self.earmarks.divide(node, &worker.session.as_ref()?.offer, worker.ledger.resources()))
     }
 }
 
@@ -240,7 +246,12 @@ impl Keys {
         let deadline = worker.session.as_ref().map(|session| session.deadline);
         let stage = if worker.proposed.is_some() { Renewal::Deferred } else { Renewal::Due };
         let renewal = (deadline.is_some() && worker.asked.is_some()).then_some(stage);
-        Self { deadline, via: worker.route.map(|route| route.via), renewal, reserved: worker.reserved.len() }
+        Self {
+            deadline,
+            via: worker.route.map(|route| route.via),
+            renewal,
+            reserved: worker.ledger.count(Stage::Reserved),
+        }
     }
 }
 

@@ -12,7 +12,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::master;
+use crate::master::{self, Shortcut};
 use crate::state::compat::PackedOptions;
 use crate::state::{Need, Submission, Ticket};
 use crate::types::{Nanos, Seq, SessionId};
@@ -31,13 +31,16 @@ pub(super) struct EarlyGrants {
 impl EarlyGrants {
     /// Adds the tasks of a submission that has joined the batch. If there are too many, those with the highest priority
     /// are taken.
-    pub(super) fn note(&mut self, client: SessionId, seq: Seq, Submission { tasks, options, .. }: Submission<'_>) {
+    pub(super) fn note(
+        &mut self,
+        client: SessionId,
+        seq: Seq,
+        Submission { tasks, options, plans, .. }: Submission<'_>,
+    ) {
         let room = TASKS_MAX.saturating_sub(self.tasks.len());
         let mut tasks: Vec<_> = tasks.iter().zip(0..).collect();
-        // The depth of a child is known only when it is recorded.
-        tasks.retain(|(_, place)| options.get(place).and_then(PackedOptions::parent).is_none());
-        // A task with resources could overtake a larger one that waits.
-        tasks.retain(|(_, place)| options.get(place).and_then(PackedOptions::resources).is_none());
+        let has_plans = !plans.is_empty();
+        tasks.retain(|(_, place)| Shortcut::EarlyGrant { options: options.get(place), has_plans }.is_allowed());
         tasks.sort_by_key(|(task, _)| Reverse(task.priority));
         self.tasks.extend(tasks.into_iter().take(room).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },

@@ -10,6 +10,7 @@ use crate::client::{Request, Response};
 use crate::state::Command;
 use crate::types::{Epoch, Incarnation, NodeId};
 use crate::version::Version;
+use crate::waits::TaskWait;
 use crate::{consensus, founding, image};
 
 /// Inputs of a replica.
@@ -99,6 +100,13 @@ pub enum Input {
         epoch: Epoch,
         /// The grants. There are none if no worker has room.
         commands: Vec<Command>,
+    },
+    /// The master's answer to [`crate::master::Input::Explain`].
+    Explained {
+        /// The number of the question.
+        context: u64,
+        /// The reasons. `None` if this node is not master.
+        waits: Option<Vec<TaskWait>>,
     },
     /// All batches up to this one are durable.
     Persisted {

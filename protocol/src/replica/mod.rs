@@ -33,6 +33,7 @@ mod stats;
 mod task_times;
 mod upgrade;
 mod voters;
+mod waits;
 mod wall_clock;
 mod warnings;
 
@@ -65,7 +66,7 @@ use crate::state::{Answer, State, WorkerList};
 use crate::types::{ClusterId, Epoch, Index, Nanos, NodeId};
 use crate::version::Version;
 
-use batch::{Batch, Placed, Proposed};
+use batch::{Batch, Placed, Proposed, Waiter};
 use blocking_queries::BlockingQueries;
 use early_grants::EarlyGrants;
 use gathering::Gathering;
@@ -185,6 +186,8 @@ pub struct Replica {
     placed: BTreeMap<Index, (Epoch, Vec<Placed>)>,
     /// Reads that consensus has not confirmed yet.
     reads: BTreeMap<u64, Question>,
+    /// The clients that wait for the master's reasons, by context.
+    explaining: BTreeMap<u64, Waiter>,
     /// Queries that wait for a change.
     blocking_queries: BlockingQueries,
     /// Recent changes of keys, for watches.
@@ -300,6 +303,7 @@ impl Replica {
             proposed: BTreeMap::new(),
             placed: BTreeMap::new(),
             reads: BTreeMap::new(),
+            explaining: BTreeMap::new(),
             blocking_queries: BlockingQueries::default(),
             change_history,
             untold: None,
@@ -404,6 +408,7 @@ impl Replica {
                 self.early_grants.on_answer();
                 self.on_propose(epoch, commands, effects);
             }
+            Input::Explained { context, waits } => self.on_explained(context, waits, effects),
             Input::Persisted { seq } => self.on_persisted(now, seq, effects),
             Input::StorageFailed { why } => self.core(now, consensus::Input::StorageFailed { why }, effects),
             Input::Evidence { node, incarnation } => {

@@ -117,8 +117,7 @@ impl Replica {
                 if self.state.is_crowded(&operation) && !self.state.has_answered(session, seq) {
                     return self.respond(waiter, Err(Denied::Busy), effects);
                 }
-                let unplanned = operation.submission().filter(|submission| submission.plans.is_empty());
-                if let (Some(submission), Some(_)) = (unplanned, self.mastering) {
+                if let (Some(submission), Some(_)) = (operation.submission(), self.mastering) {
                     self.early_grants.note(session, seq, submission);
                 }
                 Command::Client { session, seq, first_incomplete, operation }
@@ -160,10 +159,10 @@ impl Replica {
     }
 
     /// Returns true if this node can answer the query from its own state, because it holds the log and follows a
-    /// leader. The roster needs facts that only the leader knows.
+    /// leader. The roster and the waits of tasks need facts that only the leader knows.
     pub(super) fn reads_here(&self, query: &Query) -> bool {
         let follows = self.consensus.role() == Role::Follower && self.consensus.leader().is_some();
-        follows && self.consensus.is_member() && !self.is_outside() && *query != Query::Roster
+        follows && self.consensus.is_member() && !self.is_outside() && !matches!(query, Query::Roster | Query::Waits(_))
     }
 
     /// Forwards a request to the leader. A request is forwarded only once.
@@ -214,6 +213,7 @@ impl Replica {
             Query::Events(events) => return self.answer_events(waiter, events, effects),
             Query::Actors(ActorQuery::Mail(_)) => self.hosting_until = self.now + BETWEEN_FETCHES,
             Query::TaskHistory(search) => return self.ask_history(waiter, search, effects),
+            Query::Waits(tasks) if self.mastering.is_some() => return self.ask_master(waiter, tasks, effects),
             Query::Tokens { with } => return self.respond(waiter, Ok(self.tokens(with.as_ref())), effects),
             Query::Freeze { number } => return self.frozen_states.ask(waiter, *number),
             Query::FrozenChunk { of, place } => {

@@ -13,6 +13,7 @@ use crate::state::{
 };
 use crate::types::{Attempt, Incarnation, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
+use crate::waits::TaskWait;
 use crate::wire;
 
 /// A cluster of one node, with a virtual disk that answers at once.
@@ -60,6 +61,9 @@ impl Alone {
             self.replica.step(self.now, input, &mut effects);
             inputs.extend(effects.persist.iter().map(|batch| Input::Persisted { seq: batch.seq }));
             inputs.extend(effects.local.iter().filter_map(|local| match local {
+                Local::Master(master::Input::Explain { context, .. }) => {
+                    Some(Input::Explained { context: *context, waits: Some(vec![of_master()]) })
+                }
                 // No worker has room.
                 Local::Master(master::Input::Submitting { epoch, .. }) => {
                     Some(Input::Placed { epoch: *epoch, commands: Vec::new() })
@@ -119,6 +123,23 @@ fn a_task_is_granted_in_the_entry_that_records_it() {
     alone.step(Input::Placed { epoch, commands: vec![Command::Master(grant)] });
     assert_eq!(alone.replica.consensus.applied(), before.next(), "one entry");
     assert!(matches!(alone.replica.state.task_state(TaskId(1)), Some(TaskState::Assigned { .. })));
+}
+
+#[test]
+fn the_master_answers_why_a_bounded_number_of_tasks_wait() {
+    let mut alone = Alone::new();
+    let read = |tasks| RequestBody::Read {
+        query: Query::Waits(vec![TaskId(1); tasks]),
+        consistency: Consistency::Linearizable,
+    };
+    for number in 1..20 {
+        assert_eq!(alone.ask(number, read(1)), Some(Answer::Waits(vec![of_master()])));
+    }
+    assert!(matches!(alone.ask(20, read(TaskWait::MAX_TASKS + 1)), Some(Answer::Refused(_))));
+}
+
+fn of_master() -> TaskWait {
+    TaskWait { is_from_master: true, ..TaskWait::new(TaskId(1), "echo".into()) }
 }
 
 #[test]

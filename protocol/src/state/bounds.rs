@@ -28,6 +28,7 @@ use crate::state::{
 use crate::text::{MAX_REFUSAL, abridged};
 use crate::types::Revision;
 use crate::version::Version;
+use crate::waits::TaskWait;
 use crate::wire::{MAX_COMMAND, MAX_MESSAGE, MAX_TREE_COMMAND, MAX_TREE_VALUE, MAX_VALUE};
 
 /// The greatest number of requests in flight per client session.
@@ -563,6 +564,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
             search.names().chain(&search.key).try_for_each(|name| check_size(name.len(), MAX_KEY))
         }
         Query::TaskWithKey(key) | Query::NewestWithKey(key) => check_size(key.len(), MAX_KEY),
+        Query::Waits(tasks) => check_size(tasks.len(), TaskWait::MAX_TASKS),
         Query::Held(query) => query.check(),
         Query::Survey { prefix }
         | Query::Stalls { prefix }

@@ -307,6 +307,7 @@ impl State {
             Query::ScheduleDetails(range) => Answer::ScheduleDetails(self.schedules.details(range)),
             Query::Jobs(query) => self.tasks.query_jobs(query).map_or_else(Answer::Refused, Answer::Jobs),
             Query::Steps(query) => self.tasks.query_steps(query).map_or_else(Answer::Refused, Answer::Steps),
+            Query::Waits(tasks) => Answer::Waits(self.waits(tasks)),
             Query::Held(query) => self.tasks.query_held(query),
             Query::TaskHistory(_) => Answer::TaskHistory(Box::new(HistoryPage::missing(GapCause::Off))),
             Query::Version => Answer::Version(self.version),

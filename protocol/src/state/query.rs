@@ -305,6 +305,9 @@ pub enum Query {
         /// The beginning of their kinds.
         prefix: String,
     },
+    /// The reasons why these tasks wait, for at most [`MAX_TASKS`](crate::waits::TaskWait::MAX_TASKS) of them. The master
+    /// answers with [`Answer::Waits`]. A stale read at another node judges only the offers. Since [`Version::V9`].
+    Waits(Vec<TaskId>),
 }
 
 impl Query {

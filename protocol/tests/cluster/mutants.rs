@@ -108,6 +108,7 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
     (Bug::GrantsWhileStopping, "M1", include_str!("scripts/resources/m1_a_stopping_attempt_keeps_its_resources.txt")),
     (Bug::ForgetsMovedDevices, "M2", include_str!("scripts/resources/m2_a_moved_attempt_keeps_its_gpu.txt")),
     (Bug::EarmarksEverything, "I13", include_str!("scripts/resources/m4_a_wait_for_a_gpu_keeps_only_gpus.txt")),
+    (Bug::WaitsWithoutReason, "Unexplained", include_str!("scripts/resources/m4_a_wait_for_a_gpu_keeps_only_gpus.txt")),
     (Bug::LendsNoProcessors, "I13", include_str!("scripts/resources/m5_a_parent_lends_its_processors.txt")),
     (Bug::BlamesOrderlyHosts, "H7", include_str!("scripts/actors/h7_a_drain_is_no_crash.txt")),
     (Bug::OverlapsTurns, "H11", include_str!("scripts/actors/h11_a_removal_starts_no_second_turn.txt")),

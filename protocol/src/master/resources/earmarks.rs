@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::master::candidates::Ground;
-use crate::master::depths::DepthRoom;
+use crate::master::filter::DepthRoom;
 use crate::master::machine::Master;
 use crate::master::offer_index::Group;
 use crate::mutants::{Bug, is_on};
@@ -105,8 +105,7 @@ impl Earmarks {
         used: &Resources,
     ) -> (Resources, Option<&WaitingTask>) {
         let (mut free, mut complete) = (offer.free_beside(used), None);
-        let tasks = self.at(node).map(|earmarker| &earmarker.task);
-        for task in tasks.filter(|task| !offer.needs_parents_to_end(&task.need.resources)) {
+        for task in self.tasks_at(node).filter(|task| !offer.needs_parents_to_end(&task.need.resources)) {
             complete = complete.or(free.covers(&task.need.resources).then_some(task));
             free = spare_beside(free, &task.need.resources);
         }
@@ -123,6 +122,16 @@ impl Earmarks {
     ) -> Vec<&Resources> {
         let holding = self.at(node).filter(|it| period(now.since(it.since)).is_multiple_of(2));
         holding.map(|it| &it.task.need.resources).filter(|asked| offer.needs_parents_to_end(asked)).collect()
+    }
+
+    /// Returns the tasks for which a worker keeps resources, in their order.
+    pub(in crate::master) fn tasks_at(&self, node: NodeId) -> impl Iterator<Item = &WaitingTask> {
+        self.at(node).map(|earmarker| &earmarker.task)
+    }
+
+    /// Returns the workers that keep resources for a task.
+    pub(in crate::master) fn workers_of(&self, task: TaskId) -> &[NodeId] {
+        self.by_task.get(&task).map_or(&[], |earmarker| &earmarker.nodes)
     }
 
     fn at(&self, node: NodeId) -> impl Iterator<Item = &Earmarker> {

@@ -1,4 +1,4 @@
-//! The master's part in resources: it counts them, finds workers with enough of them, and keeps them for large tasks.
+//! The master's part in resources: it finds workers with enough of them, and keeps them for large tasks.
 //!
 //! A worker's **free** resources are those that no attempt holds. Its **spare** resources are the free ones that are
 //! not earmarked for a waiting task. A placement uses only those.
@@ -10,11 +10,9 @@
 //! * Nothing is indexed until a task asks for resources.
 
 mod earmarks;
-mod holdings;
 mod overtaking;
 mod size_index;
 
 pub(super) use earmarks::{Earmarks, WaitingTask, spare_beside};
-pub(super) use holdings::{Holder, Holdings};
-pub(super) use overtaking::Overtaking;
+pub(super) use overtaking::{KeptPlaces, Overtaking};
 pub(super) use size_index::{LargestGaps, SizeIndex};

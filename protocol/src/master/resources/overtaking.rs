@@ -8,11 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::earmarks::{WaitingTask, spare_beside};
-use crate::master::candidates::{Candidates, Choice};
+use crate::master::candidates::Candidates;
+use crate::master::filter::Applicant;
 use crate::master::order::Next;
 use crate::mutants::{Bug, is_on};
-use crate::state::Depth;
-use crate::types::{NodeId, TaskId};
+use crate::state::{Depth, Need};
+use crate::types::{JobId, NodeId, TaskId};
 
 /// The tasks that one placement has passed over, and its new earmarks.
 #[derive(Default)]
@@ -22,7 +23,11 @@ pub(in crate::master) struct Overtaking<'a> {
     pub(in crate::master) earmarks: Vec<(NodeId, WaitingTask)>,
     /// The tasks of these earmarks.
     served: BTreeSet<TaskId>,
+    pub(in crate::master) kept_places: KeptPlaces<'a>,
 }
+
+/// The jobs whose remaining places are kept for larger members, each with one of these.
+pub(in crate::master) type KeptPlaces<'a> = BTreeMap<JobId, (TaskId, &'a Need)>;
 
 impl<'a> Overtaking<'a> {
     /// Records a task that has found no room.
@@ -33,7 +38,7 @@ impl<'a> Overtaking<'a> {
     }
 
     /// Returns true if all places that the job of `next` has left are kept for larger members.
-    pub(in crate::master) fn is_job_taken(&self, next: Next<'a>, candidates: &Candidates<'a>) -> bool {
+    pub(in crate::master) fn is_job_taken(&mut self, next: Next<'a>, candidates: &Candidates<'a>) -> bool {
         let Some(job) = next.wish.need.job.filter(|_| !is_on(Bug::KeepsNoPlaceInJob)) else { return false };
         let (ground, left) = (candidates.ground(), candidates.jobs.left(Some(job)));
         if left == 0 || !ground.live_tasks.is_limited(job) {
@@ -42,9 +47,12 @@ impl<'a> Overtaking<'a> {
         let passed = self.passed.iter().filter(|passed| passed.wish.need.job == Some(job) && !passed.yields_to(next));
         let earmarked = ground.workers.earmarks().of_job(job).map(|task| (task.id, &task.need));
         let larger: BTreeMap<_, _> = passed.map(|passed| (passed.task, passed.wish.need)).chain(earmarked).collect();
-        larger.len() >= left
-            && !larger.contains_key(&next.task)
-            && larger.values().filter(|need| ground.can_collect_anywhere(need)).count() >= left
+        if larger.len() < left || larger.contains_key(&next.task) {
+            return false;
+        }
+        let last = larger.into_iter().filter(|(_, need)| ground.can_collect_anywhere(need)).nth(left - 1);
+        self.kept_places.extend(last.map(|member| (job, member)));
+        last.is_some()
     }
 
     /// Earmarks a worker if `next` must not overtake there, and returns true then.
@@ -53,7 +61,7 @@ impl<'a> Overtaking<'a> {
         if asked.is_empty() || self.passed.is_empty() {
             return false;
         }
-        let spare = candidates.spare(node, next.wish.need.depth);
+        let spare = candidates.meet(node).spare.at(next.wish.need.depth);
         let offer = ground.workers.offers().offer(node).expect("the worker was picked");
         let binds = |larger| next.wish.need.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
         for passed in self.passed.iter().filter(|passed| !passed.yields_to(next)) {
@@ -66,7 +74,8 @@ impl<'a> Overtaking<'a> {
                 && ground.can_collect(node, need)
                 && binds(&need.resources)
                 && let Some((priority, id)) = passed.ahead_of(next).take(candidates.jobs.left(need.job)).find(may_add)
-                && Choice::accepts(passed.wish, node, candidates)
+                && let Some(larger) = Applicant::new(passed.wish, Some(node), candidates)
+                && larger.blame.check(larger.purpose, candidates.meet(node)).is_ok()
             {
                 candidates.earmark(node, &need.resources);
                 self.served.insert(id);

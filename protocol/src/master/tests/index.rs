@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::dice::Dice;
-use crate::master::candidates::{Candidates, Choice, Ground, rank};
+use crate::master::candidates::{Candidates, Choice, Ground};
 use crate::master::faults::{Faults, Trust};
+use crate::master::filter::rank;
+use crate::master::ledger::{Holder, Holding, Stage};
 use crate::master::live_tasks::{LiveTasks, Wish};
 use crate::master::worker_state::{Route, WorkerState};
 use crate::master::worker_table::WorkerTable;
@@ -87,7 +89,7 @@ impl Walk<'_> {
             let fault = faults.of(&wish.need.kind).and_then(|nodes| nodes.get(&at));
             let (trust, is_avoided) = (fault.map_or(Trust::Full, |it| it.trust(now)), wish.avoids.contains(&at));
             best = best.min(rank(trust, is_avoided));
-            let load = worker.load() + self.taken.iter().filter(|&&other| other == node).count();
+            let load = worker.ledger.load() + self.taken.iter().filter(|&&other| other == node).count();
             if worker.is_full || load >= slots {
                 continue;
             }
@@ -136,7 +138,13 @@ fn change(dice: &mut Dice, workers: &mut WorkerTable, faults: &mut Faults, now: 
         1 => workers.entry(node).or_default().is_full ^= true,
         2 => workers.entry(node).or_default().is_dead ^= true,
         3 | 4 => workers.entry(node).or_default().route = Some(Route { via: at, moves: Incarnation(1) }),
-        5 | 6 => workers.entry(node).or_default().expected = dice.below(4) as usize,
+        5 | 6 => {
+            let ledger = &mut workers.entry(node).or_default().ledger;
+            ledger.drop_in_flight();
+            for task in (0..dice.below(4)).map(TaskId) {
+                ledger.insert(Holder::Reserved(task), Holding::new(Stage::Reserved, Some(task), Need::default(), now));
+            }
+        }
         7 | 8 => faults.on_failed(&word(dice), (at, Incarnation(1), task), &[], "no", now),
         9 => faults.on_done(&word(dice), (node, task), &[at]),
         _ => {

@@ -2,6 +2,7 @@
 //! applied when the test says so.
 
 mod adoption;
+mod explanation;
 mod fleet;
 mod index;
 mod loss;

@@ -171,7 +171,7 @@ fn neither_the_next_master_nor_the_log_grants_the_gpu_of_a_stopping_attempt() {
 }
 
 /// Returns a master and a small member that waits. Its job keeps its one place for a member that only B can run.
-fn behind_a_large_member() -> (Bench, TaskId) {
+pub(super) fn behind_a_large_member() -> (Bench, TaskId) {
     let mut bench = with_offers(&[("cpus", 4)], &[("cpus", 1)]);
     bench.ask(("cpus", 4), 0);
     let job = || JobRef::new("job", None);
@@ -196,7 +196,7 @@ fn nearly_full() -> Bench {
     bench
 }
 
-fn with_offers(of_b: &[(&str, u64)], of_c: &[(&str, u64)]) -> Bench {
+pub(super) fn with_offers(of_b: &[(&str, u64)], of_c: &[(&str, u64)]) -> Bench {
     let mut bench = Bench::new();
     bench.commit(&Vec::from_iter((2..=Version::V8.0).map(|next| Command::Raise { version: Version(next) })));
     bench.hello_with(B, of_b);
@@ -209,7 +209,7 @@ fn offering(offered: &[(&str, u64)]) -> WorkerOffer {
     WorkerOffer { slots: 8, build, resources: offered.iter().copied().collect(), ..offer().into() }
 }
 
-fn asking(asked: (&str, u64), priority: i32) -> TaskDefinition {
+pub(super) fn asking(asked: (&str, u64), priority: i32) -> TaskDefinition {
     let mut task = TaskDefinition::from(TaskSpec { priority, ..echo() });
     task.options.resources = Resources::from_iter([asked]);
     task
@@ -230,7 +230,7 @@ impl Bench {
         }
     }
 
-    fn ask(&mut self, asked: (&str, u64), priority: i32) -> TaskId {
+    pub(super) fn ask(&mut self, asked: (&str, u64), priority: i32) -> TaskId {
         let Answer::Submitted(submitted) = self.operate(Operation::submit(vec![asking(asked, priority)])) else {
             panic!("it was refused")
         };

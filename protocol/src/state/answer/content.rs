@@ -15,6 +15,7 @@ use crate::state::{
 use crate::task_history::HistoryPage;
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
 use crate::version::Version;
+use crate::waits::TaskWait;
 
 /// An answer that does not fit its request. The cluster is newer than the client, or there is a bug.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,6 +56,7 @@ contents! {
     Option<PlanView>: Answer::Plan(plan) => plan,
     Vec<ScheduleView>: Answer::Schedules(schedules) => schedules,
     Vec<FailedHooks>: Answer::FailedHooks(kinds) => kinds,
+    Vec<TaskWait>: Answer::Waits(waits) => waits,
     RunSurvey: Answer::ScheduleRuns(survey) => survey,
     JobView: Answer::Jobs(JobAnswer::Job(job)) => *job,
     Vec<JobView>: Answer::Jobs(JobAnswer::Jobs(jobs)) => jobs,

@@ -25,6 +25,7 @@ use crate::state::{
 use crate::task_history::HistoryPage;
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
+use crate::waits::TaskWait;
 
 /// The answer to an operation or a query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -207,6 +208,8 @@ pub enum Answer {
     Replayed(Vec<super::Replayed>),
     /// The failed hooks of tasks, in the order of their kinds.
     FailedHooks(Vec<super::FailedHooks>),
+    /// Those tasks of the query that are pending, in its order.
+    Waits(Vec<TaskWait>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -13,6 +13,7 @@ use crate::state::{
 use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::ClusterTime;
 use crate::version::{Build, Version};
+use crate::waits;
 
 #[test]
 fn forms_never_change() {
@@ -25,6 +26,12 @@ fn forms_never_change() {
     WorkerOffer::check_fields(&mut forms);
     Notes::check_fields(&mut forms);
     TaskDetails::check_fields(&mut forms);
+    waits::TaskWait::check_fields(&mut forms);
+    waits::TaskHold::check_fields(&mut forms);
+    waits::WorkerGroup::check_fields(&mut forms);
+    waits::WorkerExample::check_fields(&mut forms);
+    waits::WaitEnd::check_fields(&mut forms);
+    waits::Blocker::check_fields(&mut forms);
     ScheduleDefinition::check_fields(&mut forms);
     FailureNotice::check_fields(&mut forms);
     RunSummary::check_fields(&mut forms);

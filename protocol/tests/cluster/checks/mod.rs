@@ -8,6 +8,7 @@ pub(crate) mod hooks;
 pub(crate) mod locks;
 pub(crate) mod oracle;
 pub(crate) mod progress;
+pub(crate) mod reasons;
 pub(crate) mod resources;
 pub(crate) mod rights;
 pub(crate) mod sessions;

@@ -27,6 +27,8 @@ pub enum Stall {
     Offer { worker: NodeId, slots: usize, recorded: Option<usize> },
     /// A task is ready, and a worker that it may use has a free slot.
     Task(TaskId),
+    /// A task is ready, and the master has no true reason why it waits (M6).
+    Unexplained(TaskId),
     /// An attempt is granted to a live worker that does not run it.
     Attempt(TaskId, Fence),
     /// A claim could be granted, or its owner does not know of the grant.
@@ -97,7 +99,9 @@ impl World {
             // Their waits last, so a few parents are soon overdue, and lend to any task (D41).
             workers.iter_mut().filter(|it| it.parents <= SOON_OVERDUE).for_each(|it| it.parents = 0);
         }
-        let mut stalls = stalls_of_workers(&workers, &oracle.state.master_view(Epoch(0)));
+        let view = oracle.state.master_view(Epoch(0));
+        let mut stalls = stalls_of_workers(&workers, &view);
+        stalls.extend(self.unexplained(&workers, &view).into_iter().map(Stall::Unexplained));
         let awaited = served(self).into_iter().flat_map(|at| self.hosts[at].guards.awaited());
         let untold = awaited.filter(|&claim| oracle.rights.grant(claim).flatten().is_some());
         stalls.extend(oracle.rights.grantable(&oracle.state).chain(untold).map(Stall::Claim));

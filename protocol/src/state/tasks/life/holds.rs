@@ -10,7 +10,7 @@ use crate::types::TaskId;
 /// A task whose last attempt is stopping or being undone needs none: it is pending until
 /// [`NEVER`](crate::types::ClusterTime::NEVER).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Hold {
+pub(in crate::state::tasks) enum Hold {
     /// It waits for its start, or for other tasks.
     Plan,
     /// It waits for an operator, because a lost cluster may have run it.
@@ -25,7 +25,7 @@ pub(super) enum Hold {
 
 impl Tasks {
     /// Returns the first reason why a pending task may not start.
-    pub(super) fn hold(&self, id: TaskId) -> Option<Hold> {
+    pub(in crate::state::tasks) fn hold(&self, id: TaskId) -> Option<Hold> {
         if self.plans.holds_back(id) {
             Some(Hold::Plan)
         } else if self.doubts.is_held(id) {

@@ -20,7 +20,7 @@
 
 mod attempts;
 mod expiry;
-mod holds;
+pub(super) mod holds;
 pub(super) mod keepers;
 pub(super) mod purges;
 pub(super) mod queues;

@@ -34,6 +34,7 @@ use crate::state::tasks::records::record::Record;
 use crate::state::{Delivery, Depth, Pauses, Resources, TaskDefinition, TaskSpec, WorkerOffer};
 use crate::types::{JobId, TaskId};
 use crate::version::Version;
+use crate::waits::Unfit;
 
 /// The needs of a task: a worker with the handler of its kind, labels and resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -144,9 +145,14 @@ impl Need {
     /// Returns true if a worker with this offer may run such a task.
     #[must_use]
     pub fn is_met_by(&self, offer: &WorkerOffer) -> bool {
-        offer.resources.covers(&self.resources)
-            && offer.kinds.contains(&self.kind)
-            && self.labels.iter().all(|(name, value)| offer.has_label(name, value))
+        self.check(offer).is_ok()
+    }
+
+    /// Refuses an offer with which a worker can never run such a task.
+    pub(crate) fn check(&self, offer: &WorkerOffer) -> Result<(), Unfit> {
+        Unfit::KIND.unless(offer.kinds.contains(&self.kind))?;
+        Unfit::LABEL.unless(self.labels.iter().all(|(name, value)| offer.has_label(name, value)))?;
+        Unfit::TOO_SMALL.unless(offer.resources.covers(&self.resources))
     }
 
     /// Returns the labels under which a search finds a worker with this offer. A label may occur twice.
@@ -381,9 +387,9 @@ impl WaitingTasks {
         self
     }
 
-    /// Returns true if a task in the queues may be granted before its worker has a free slot.
-    pub(crate) fn may_prefetch(&self, task: TaskId) -> bool {
-        !self.slot_bound.contains(task)
+    /// Returns true if the grant of a task counts as its start, so that it needs a free slot.
+    pub(crate) fn is_slot_bound(&self, task: TaskId) -> bool {
+        self.slot_bound.contains(task)
     }
 
     /// Adds the rules of a cluster version, for the master.

@@ -5,3 +5,4 @@ mod for_master;
 pub(super) mod kinds;
 pub(super) mod search;
 pub(in crate::state) mod survey;
+mod waits;

@@ -6,36 +6,38 @@
 //! No child starves: it competes only with attempts of its own depth, and these run or wait for deeper ones.
 //! [`Depth::MAX`] has no bound, because its tasks wait for each other.
 
-use super::worker_state::WorkerState;
+use crate::master::ledger::{Ledger, SlotsByDepth};
+use crate::master::worker_state::WorkerState;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Depth, Nesting};
+use crate::state::{Depth, Need, Nesting};
+use crate::waits::{Unfit, WaitEnd};
 
 /// The attempts of one worker by depth, and its bounds.
-pub(super) struct DepthRoom {
+pub(in crate::master) struct DepthRoom {
     nesting: Nesting,
-    loads: [usize; Depth::MAX.index() + 1],
+    loads: SlotsByDepth,
 }
 
 /// A set of depths, with one bit for each. A set comes before its supersets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Depths(u32);
+pub(in crate::master) struct Depths(u32);
 
 impl DepthRoom {
     /// Counts the attempts of a worker. Returns `None` at once if no parent waits there.
-    pub(super) fn of(worker: &WorkerState) -> Option<Box<Self>> {
-        let mut room = Box::new(Self { nesting: worker.session.as_ref()?.offer.nesting?, loads: Default::default() });
-        worker.depths.values().for_each(|&depth| room.take(depth));
-        room.loads[Depth::TOP.index()] = worker.busy_slots().saturating_sub(worker.depths.len());
-        Some(room)
+    pub(in crate::master) fn of(worker: &WorkerState) -> Option<Box<Self>> {
+        Some(Box::new(Self {
+            nesting: worker.session.as_ref()?.offer.nesting?,
+            loads: *worker.ledger.slots_by_depth(),
+        }))
     }
 
     /// Counts one more attempt.
-    pub(super) fn take(&mut self, depth: Depth) {
+    pub(in crate::master) fn take(&mut self, depth: Depth) {
         self.loads[depth.index()] += 1;
     }
 
     /// Returns the depths of which the worker gets no task.
-    pub(super) fn closed(&self) -> Depths {
+    pub(in crate::master) fn closed(&self) -> Depths {
         let Nesting { per_depth, min_depth, .. } = self.nesting;
         let per_depth = if is_on(Bug::IgnoresDepths) { u32::MAX } else { per_depth };
         let min_depth = if min_depth > Depth::TOP && is_on(Bug::EndsWithoutChildren) { Depth::MAX } else { min_depth };
@@ -45,7 +47,17 @@ impl DepthRoom {
 }
 
 impl Depths {
-    pub(super) fn contains(self, depth: Depth) -> bool {
+    /// Refuses a task of one of these depths.
+    pub(super) fn check(self, need: &Need) -> Result<(), Unfit> {
+        Unfit::DEPTH.unless(!self.contains(need.depth))
+    }
+
+    pub(in crate::master) fn contains(self, depth: Depth) -> bool {
         self.0 & (1 << depth.index()) != 0
     }
+}
+
+/// Names the attempts of the same depth, and the deeper ones for which these may wait.
+pub(super) fn end(need: &Need, ledger: &Ledger) -> WaitEnd {
+    ledger.end_of(|holding| holding.takes_slot() && holding.need.depth >= need.depth)
 }

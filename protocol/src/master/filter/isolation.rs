@@ -1,0 +1,35 @@
+//! The rule of isolation: nothing begins beside a task under which workers have died. `placement` chooses its worker.
+
+use super::Applicant;
+use crate::master::live_tasks::LiveTasks;
+use crate::types::{ClusterTime, TaskId};
+use crate::waits::{Blocker, Unfit, WaitEnd};
+
+/// The trials at one worker, during one placement.
+#[derive(Default)]
+pub(in crate::master) struct Isolation {
+    /// A trial that bars all tasks, because it has just begun or is about to.
+    pub(in crate::master) bars_all: Option<Trial>,
+    /// A trial that bars other suspects.
+    pub(in crate::master) bars_suspects: Option<Trial>,
+}
+
+/// A suspect, and the time until which it bars other tasks.
+#[derive(Clone, Copy)]
+pub(in crate::master) struct Trial {
+    pub(in crate::master) suspect: TaskId,
+    /// `None` if it has not begun.
+    pub(in crate::master) until: Option<ClusterTime>,
+}
+
+impl Isolation {
+    pub(super) fn check(&self, task: &Applicant<'_>) -> Result<(), Unfit> {
+        Unfit::ISOLATION.unless(self.bars_all.is_none() && (!task.wish.is_isolated || self.bars_suspects.is_none()))
+    }
+
+    pub(super) fn end(&self, live_tasks: &LiveTasks) -> WaitEnd {
+        let Some(Trial { suspect, until }) = self.bars_all.or(self.bars_suspects) else { return WaitEnd::new() };
+        let suspect = live_tasks.item(suspect).map(|item| Blocker::new(suspect, item.task.spec.kind.clone()));
+        WaitEnd { time: until, ..WaitEnd::after(suspect) }
+    }
+}

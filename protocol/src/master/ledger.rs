@@ -1,0 +1,220 @@
+//! The ledger of one worker: an entry for each attempt that it has or is about to get.
+//!
+//! | stage | takes a slot | holds resources |
+//! |---|---|---|
+//! | expected, reserved, running | yes | yes |
+//! | finishing | no | no |
+//! | stopping | no | yes |
+//!
+//! # Invariants
+//!
+//! * The sums follow from the entries. Only [`Ledger::insert`] and [`Ledger::remove`] change them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::state::{Depth, LiveTask, Need, Resources, Ticket};
+use crate::types::{ClusterTime, Fence, JobId, TaskId};
+use crate::waits::{Blocker, WaitEnd};
+
+/// The holdings of one worker, and their sums.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Ledger {
+    entries: BTreeMap<Holder, Box<Holding>>,
+    /// The number of entries in each stage.
+    stages: [usize; Stage::Stopping as usize + 1],
+    slots: SlotsByDepth,
+    resources: Resources,
+}
+
+/// The number of taken slots for each depth.
+pub(super) type SlotsByDepth = [usize; Depth::MAX.index() + 1];
+
+/// The key of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Holder {
+    Attempt(Fence),
+    Reserved(TaskId),
+    Ticket(Ticket),
+}
+
+/// One entry.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Holding {
+    pub(super) stage: Stage,
+    /// `None` for a ticket.
+    pub(super) task: Option<TaskId>,
+    /// The kind, tenant, job, depth and resources. Only the resources are known of an attempt that began to stop under
+    /// an earlier master.
+    pub(super) need: Need,
+    /// The time of the grant, or of its proposal.
+    pub(super) since: ClusterTime,
+    /// The time limit. It is known from the grant on.
+    pub(super) limit: Option<Duration>,
+}
+
+/// The stage of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Stage {
+    /// An early grant is in flight through the log, and the task has no id yet.
+    Expected,
+    /// A grant is in flight through the log.
+    Reserved,
+    Running,
+    /// The attempt still has its grant, but its result is proposed (J12).
+    Finishing,
+    /// The attempt has lost its grant, and may still run.
+    Stopping,
+}
+
+impl Ledger {
+    /// Adds an entry, or replaces it.
+    pub(super) fn insert(&mut self, holder: Holder, holding: impl Into<Box<Holding>>) {
+        let holding = holding.into();
+        self.stages[holding.stage as usize] += 1;
+        self.slots[holding.need.depth.index()] += usize::from(holding.takes_slot());
+        if holding.has_resources() {
+            self.resources += &holding.need.resources;
+        }
+        if let Some(replaced) = self.entries.insert(holder, holding) {
+            self.subtract(&replaced);
+        }
+    }
+
+    pub(super) fn remove(&mut self, holder: Holder) -> Option<Box<Holding>> {
+        self.entries.remove(&holder).inspect(|holding| self.subtract(holding))
+    }
+
+    /// Moves an attempt to another stage.
+    pub(super) fn advance(&mut self, fence: Fence, stage: Stage) {
+        if let Some(mut holding) = self.remove(Holder::Attempt(fence)) {
+            holding.stage = stage;
+            self.insert(Holder::Attempt(fence), holding);
+        }
+    }
+
+    /// Removes the grants in flight, and returns those of their tasks that have ids.
+    pub(super) fn drop_in_flight(&mut self) -> Vec<TaskId> {
+        let holders: Vec<_> = self.entries.keys().copied().filter(|it| !matches!(it, Holder::Attempt(_))).collect();
+        holders.into_iter().filter_map(|holder| self.remove(holder)?.task).collect()
+    }
+
+    /// Returns all entries, the oldest attempt first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Holding> {
+        self.entries.values().map(Box::as_ref)
+    }
+
+    pub(super) fn stage(&self, fence: Fence) -> Option<Stage> {
+        self.entries.get(&Holder::Attempt(fence)).map(|holding| holding.stage)
+    }
+
+    /// Returns the task that is granted with this fence.
+    pub(super) fn granted(&self, fence: Fence) -> Option<TaskId> {
+        self.entries.get(&Holder::Attempt(fence)).filter(|holding| holding.is_granted())?.task
+    }
+
+    /// Returns the grants, in the order of their fences.
+    pub(super) fn grants(&self) -> impl Iterator<Item = (Fence, TaskId)> {
+        self.entries.iter().filter_map(|(holder, holding)| match *holder {
+            Holder::Attempt(fence) if holding.is_granted() => Some((fence, holding.task?)),
+            _ => None,
+        })
+    }
+
+    pub(super) fn count(&self, stage: Stage) -> usize {
+        self.stages[stage as usize]
+    }
+
+    /// Returns the number of grants in flight.
+    pub(super) fn in_flight(&self) -> usize {
+        self.count(Stage::Expected) + self.count(Stage::Reserved)
+    }
+
+    /// Returns the number of grants that the worker has or will have.
+    pub(super) fn load(&self) -> usize {
+        self.busy_slots() + self.count(Stage::Finishing)
+    }
+
+    pub(super) fn busy_slots(&self) -> usize {
+        self.in_flight() + self.count(Stage::Running)
+    }
+
+    pub(super) fn slots_by_depth(&self) -> &SlotsByDepth {
+        &self.slots
+    }
+
+    pub(super) fn resources(&self) -> &Resources {
+        &self.resources
+    }
+
+    /// Names the entries for whose end a task waits.
+    pub(super) fn end_of(&self, is_in_the_way: impl Fn(&Holding) -> bool) -> WaitEnd {
+        WaitEnd::after(self.iter().filter(|holding| is_in_the_way(holding)).filter_map(Holding::blocker))
+    }
+
+    fn subtract(&mut self, holding: &Holding) {
+        self.stages[holding.stage as usize] -= 1;
+        self.slots[holding.need.depth.index()] -= usize::from(holding.takes_slot());
+        if holding.has_resources() {
+            self.resources -= &holding.need.resources;
+        }
+    }
+}
+
+impl Holding {
+    /// Returns an entry whose time limit is not known.
+    pub(super) fn new(stage: Stage, task: Option<TaskId>, need: Need, since: ClusterTime) -> Self {
+        Self { stage, task, need, since, limit: None }
+    }
+
+    pub(super) fn running(task: &LiveTask, since: ClusterTime) -> Self {
+        let need = Need::of(&task.spec).with_options(&task.options);
+        let limit = Some(task.spec.timeout).filter(|limit| !limit.is_zero());
+        Self { stage: Stage::Running, task: Some(task.id), need, since, limit }
+    }
+
+    pub(super) fn is_granted(&self) -> bool {
+        matches!(self.stage, Stage::Running | Stage::Finishing)
+    }
+
+    pub(super) fn takes_slot(&self) -> bool {
+        matches!(self.stage, Stage::Expected | Stage::Reserved | Stage::Running)
+    }
+
+    pub(super) fn has_resources(&self) -> bool {
+        self.stage != Stage::Finishing && !self.need.resources.is_empty()
+    }
+
+    pub(super) fn is_member_of(&self, job: JobId) -> bool {
+        self.need.job == Some(job)
+    }
+
+    /// Returns the end of the time limit, counted from the grant.
+    pub(super) fn ends_by(&self) -> Option<ClusterTime> {
+        self.limit.map(|limit| self.since + limit)
+    }
+
+    pub(super) fn blocker(&self) -> Option<Blocker> {
+        Some(Blocker { ends_by: self.ends_by(), ..Blocker::new(self.task?, self.need.kind.clone()) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sums_follow_the_stage_of_an_attempt() {
+        let need = Need { resources: Resources::from_iter([("gpus", 2)]), ..Need::default() };
+        let (mut ledger, fence) = (Ledger::default(), Fence(1));
+        ledger.insert(Holder::Attempt(fence), Holding::new(Stage::Running, Some(TaskId(1)), need, ClusterTime(0)));
+        for (stage, sums) in [(Stage::Running, (1, 1, 2)), (Stage::Finishing, (1, 0, 0)), (Stage::Stopping, (0, 0, 2))]
+        {
+            ledger.advance(fence, stage);
+            assert_eq!((ledger.load(), ledger.busy_slots(), ledger.resources().gpus), sums, "{stage:?}");
+            assert_eq!((ledger.grants().count(), ledger.slots_by_depth()[0]), (sums.0, sums.1), "{stage:?}");
+        }
+        ledger.remove(Holder::Attempt(fence));
+        assert_eq!(ledger, Ledger::default());
+    }
+}

@@ -1,0 +1,37 @@
+//! Shortcuts: three ways to save a task the time of one commit. No guarantee depends on them.
+
+use crate::state::compat::PackedOptions;
+use crate::state::{Outcome, WaitingTasks};
+use crate::types::TaskId;
+
+/// A shortcut, with the facts about the task that are known at its moment.
+#[derive(Clone, Copy)]
+pub(crate) enum Shortcut<'a> {
+    /// The entry that records the task also grants it (D8).
+    EarlyGrant { options: Option<&'a PackedOptions>, has_plans: bool },
+    /// The entry with the task's result also fills its slot again (J12).
+    Refill { options: &'a PackedOptions, outcome: &'a Outcome, waiting: &'a WaitingTasks },
+    /// The task is granted before its worker has a free slot (D44).
+    Prefetch { task: TaskId, is_first_attempt: bool, waiting: &'a WaitingTasks },
+}
+
+impl Shortcut<'_> {
+    /// Returns true if the task may take this shortcut.
+    pub(crate) fn is_allowed(self) -> bool {
+        match self {
+            // The holds and the depth of a task are known only when it is recorded. A task with resources could
+            // overtake a larger one that waits.
+            Self::EarlyGrant { options, has_plans } => {
+                !has_plans && options.is_none_or(|it| it.parent().is_none() && it.resources().is_none())
+            }
+            // A failure may stop the job or change the trust in the worker. Outside of jobs, a task that the result
+            // submits or releases could be first in line.
+            Self::Refill { options, outcome, waiting } => {
+                let Outcome::Done { effects, .. } = outcome else { return false };
+                options.job().is_some() || (effects.is_empty() && !waiting.has_held_back())
+            }
+            // A task that has come back must not wait at a busy worker again.
+            Self::Prefetch { task, is_first_attempt, waiting } => is_first_attempt && !waiting.is_slot_bound(task),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The law of reasons: the master says why a ready task waits, and when that reason ends (M6).
+//!
+//! The check asks a copy of the master, and compares its answer with the log and the simulated handlers. An answer may
+//! lag for a moment, so a wrong one is a stall.
+
+use protocol::state::MasterView;
+use protocol::waits::{HoldCode, TaskWait, Unfit, WaitEnd};
+use protocol::{NodeId, TaskId};
+
+use crate::checks::progress::{LiveWorker, ready_tasks};
+use crate::world::World;
+
+impl World {
+    /// Returns the ready tasks for which the master has no true reason.
+    pub fn unexplained(&self, workers: &[LiveWorker], view: &MasterView) -> Vec<TaskId> {
+        let ready: Vec<TaskId> = ready_tasks(view).map(|(task, _)| task).collect();
+        let waits = self.leader().filter(|_| !ready.is_empty()).and_then(|at| {
+            let host = &self.hosts[at];
+            let mut master = host.machines.as_ref()?.mastership.clone()?;
+            master.explain(host.local(self.time), self.check.oracle.state.pending_tasks(&ready))
+        });
+        waits.into_iter().flatten().filter(|wait| !is_explained(wait, workers, view)).map(|wait| wait.task).collect()
+    }
+}
+
+fn is_explained(wait: &TaskWait, workers: &[LiveWorker], view: &MasterView) -> bool {
+    let has_slot = |id: NodeId| workers.iter().any(|it| it.id == id && it.attempts.len() < it.slots);
+    let is_held = wait.holds.iter().any(|hold| hold.code != HoldCode::STARTING);
+    is_held
+        || wait.workers.iter().all(|group| match group.unfit {
+            None => false,
+            Some(unfit) if unfit.is_never() || unfit == Unfit::DRAINED => true,
+            Some(unfit) => {
+                group.examples.iter().filter(|it| has_slot(it.worker)).all(|it| is_ahead(unfit, &it.end, view))
+            }
+        })
+}
+
+/// Returns true if the end of a reason is a later time, or depends on a task that is really in the way.
+fn is_ahead(unfit: Unfit, end: &WaitEnd, view: &MasterView) -> bool {
+    let has_attempt =
+        |task| view.tasks.iter().any(|it| it.id == task) || view.stopping.iter().any(|it| it.attempt.task == task);
+    let names_waiting_tasks = [Unfit::EARMARKED, Unfit::ISOLATION].contains(&unfit);
+    end.time > Some(view.time) || end.tasks.iter().any(|it| names_waiting_tasks || has_attempt(it.task))
+}
