@@ -235,6 +235,10 @@ deliberate_bugs! {
     HearsFormerNode,
     /// Starts an attempt at the new node of an outside worker, although the worker may have had it before (D18).
     ForgetsLastFence,
+    /// Counts even the first lost attempt of a task as a failure (D47).
+    CountsEveryLoss,
+    /// Counts no lost attempt as a failure, so that a task can end programs for ever (D47).
+    ForgivesEveryLoss,
     /// Compares the offer of a `Hello` only once and only with the log, although another one is in flight (D21).
     OverlooksPendingOffer,
     /// Takes the answer to an earlier request as proof that the master knows the worker's new offer (D21).

@@ -149,7 +149,7 @@ pub const MAX_UNDO: u32 = 64;
 pub const MAX_BEGUN: usize = 8_192;
 /// The greatest number of lines in a task's history. Older lines are removed.
 pub const MAX_HISTORY: usize = 32;
-/// The number of attempts with a dead worker after which a task fails, because it probably kills its workers.
+/// The number of attempts with a dead worker from which on each counts as a failure, because the task may be the cause.
 pub const MAX_DEATHS: u32 = 3;
 
 /// Size of a command in the log in addition to its content, in bytes.

@@ -128,7 +128,6 @@ use self::nodes::Nodes;
 pub use self::nodes::defaults::KindDefaults;
 use self::rights::Rights;
 use self::roster::former_voters::FormerVoters;
-pub(crate) use self::tasks::Submission;
 use self::tasks::Tasks;
 pub use self::tasks::definition::changes::TaskChanges;
 pub use self::tasks::definition::header_bytes;
@@ -145,6 +144,7 @@ pub use self::tasks::{
     TaskFilter, TaskLimits, TaskPart, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket,
     WaitingTasks, When,
 };
+pub(crate) use self::tasks::{Loss, Submission};
 use self::tokens::Tokens;
 use self::tree::Passwords;
 use crate::mutants::{Bug, is_on};

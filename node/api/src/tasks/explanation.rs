@@ -124,7 +124,7 @@ pub struct Budget {
     pub backoff_ms: u64,
     /// The number of attempts whose worker died.
     pub worker_deaths: u32,
-    /// The number of such attempts after which the task fails.
+    /// The number of such attempts after which the task fails, unless it has a retry left for each from then on.
     pub worker_deaths_max: u32,
 }
 

@@ -328,7 +328,8 @@ pub(crate) fn budget_in_words(budget: &Budget, backoff_max_ms: Option<u64>) -> S
         _ => format!(", the first after {first} and each later one after twice the time{bound}"),
     };
     let used = failures.min(retries);
-    format!("retries: {used} of {retries} used{pause}; dead workers: {worker_deaths} of {worker_deaths_max}")
+    let limit = if worker_deaths > worker_deaths_max { String::new() } else { format!(" of {worker_deaths_max}") };
+    format!("retries: {used} of {retries} used{pause}; dead workers: {worker_deaths}{limit}")
 }
 
 /// Prints the processor time and the peak memory of an ended command, as far as they are known.
@@ -377,6 +378,7 @@ mod tests {
         let pause = "the first after 1s and each later one after twice the time";
         assert_eq!(budget_in_words(&budget, None), format!("retries: 3 of 3 used, {pause}; dead workers: 1 of 3"));
         assert!(budget_in_words(&budget, Some(5_000)).contains("time, up to 5s;"));
+        assert!(budget_in_words(&Budget { worker_deaths: 4, ..budget }, None).ends_with("dead workers: 4"));
         let once = Budget { retries: 0, failures: 1, worker_deaths: 0, ..budget };
         assert_eq!(budget_in_words(&once, None), "retries: 0 of 0 used; dead workers: 0 of 3");
     }

@@ -46,6 +46,7 @@ pub(super) use self::features::unmet::Unmet;
 use self::features::unmet::UnmetNeeds;
 use self::features::workflows::Workflows;
 use self::life::keepers::Removal;
+pub(crate) use self::life::losses::Loss;
 pub use self::life::purges::Purge;
 use self::life::queues::Queues;
 pub use self::life::replays::{Replay, ReplayChoice, Replayed};

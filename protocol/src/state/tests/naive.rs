@@ -501,8 +501,12 @@ impl Naive {
         }
         if matches!(cause, ReleaseCause::Evidence | ReleaseCause::SessionEnded) {
             self.task_mut(id).deaths += 1;
-            if self.task(id).unwrap().deaths == 3 {
-                let message = "its worker died in 3 attempts".into();
+            let deaths = self.task(id).unwrap().deaths;
+            if deaths >= 3 {
+                let message = format!("its worker died in {deaths} attempts");
+                if self.content.version >= Version::V9 && deaths < 32 {
+                    return self.fail(id, grant.number, true, message, Bytes::new());
+                }
                 return self.set(id, TaskState::Failed { message, output: Bytes::new(), at });
             }
         }

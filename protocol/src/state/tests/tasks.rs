@@ -372,6 +372,23 @@ fn a_task_that_kills_three_workers_is_not_given_to_a_fourth() {
 }
 
 #[test]
+fn from_version_9_the_third_death_and_each_later_one_uses_a_retry() {
+    for (version, retries, deaths) in [(8, 10, 3), (9, 0, 3), (9, 1, 4), (9, 10, 13), (9, u32::MAX, 32)] {
+        let mut world = World::with_worker();
+        for next in Version::FIRST.0..=version {
+            world.apply(Command::Raise { version: Version(next) });
+        }
+        let task = world.submit(TaskSpec { retries, backoff: Duration::ZERO, ..TaskSpec::new("a", "") });
+        for number in 1..=deaths {
+            let fence = world.assign(task, number);
+            world.release(task, fence, ReleaseCause::Evidence);
+        }
+        let (state, expected) = (world.view(task).state, format!("its worker died in {deaths} attempts"));
+        assert!(matches!(&state, TaskState::Failed { message, .. } if *message == expected), "{retries}: {state:?}");
+    }
+}
+
+#[test]
 fn a_cancelled_task_has_ended_and_its_worker_is_told_to_stop() {
     let mut world = World::with_worker();
     let (waiting, granted) = (world.submit(TaskSpec::new("a", "")), world.submit(TaskSpec::new("b", "")));

@@ -359,7 +359,9 @@ impl Laws {
     fn compare_standing(&self, found: &TaskDetails, state: &State) -> Verdict {
         let (id, task) = (found.task, &self.tasks[&found.task]);
         let failures = found.failures;
-        require(failures == task.failures, || format!("W2, W4 {id} has used {failures} retries: {task:?}"))?;
+        // Each death from the third on is a failure, too (D47).
+        let expected = task.failures + found.deaths.saturating_sub(2);
+        require(failures == expected, || format!("W2, W4 {id} has used {failures} retries: {task:?}"))?;
         require(found.pause.is_some() == task.is_paused, || format!("W10 {id} has {:?}: {task:?}", found.pause))?;
         let awaited = found.awaited_step.as_ref().map(|step| step.name.as_str());
         require(awaited == task.sleeps_for(), || format!("W4 {id} sleeps for {awaited:?}: {task:?}"))?;

@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::losses::{Loss, is_poisonous};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_DEATHS, NO_ROOM_FOR_RESULT};
+use crate::state::bounds::NO_ROOM_FOR_RESULT;
 use crate::state::tasks::features::effects::{Metadata, check_result};
 use crate::state::tasks::features::stopping::Process;
 use crate::state::tasks::features::undo::UNDO_PAUSE;
@@ -299,12 +300,16 @@ impl Tasks {
             (_, Delivery::AtMostOnce) => self.end(id, Some(grant), TaskState::Lost { at }, ender, step),
             (ReleaseCause::Evidence | ReleaseCause::SessionEnded, Delivery::AtLeastOnce) => {
                 record.deaths += 1;
-                if record.deaths < MAX_DEATHS {
+                let deaths = record.deaths;
+                if (Loss::Machine { deaths }).is_free() {
                     return self.wait(id, grant, at, process, step);
                 }
-                let message = format!("its worker died in {MAX_DEATHS} attempts");
+                let message = format!("its worker died in {deaths} attempts");
                 let state = TaskState::Failed { message, output: Bytes::new(), at };
-                self.end(id, Some(grant), state, ender, step);
+                if is_poisonous(deaths, self.version) {
+                    return self.end(id, Some(grant), state, ender, step);
+                }
+                self.fail(id, grant, true, state, ender, step);
             }
         }
     }

@@ -22,6 +22,7 @@ mod attempts;
 mod expiry;
 pub(super) mod holds;
 pub(super) mod keepers;
+pub(super) mod losses;
 pub(super) mod purges;
 pub(super) mod queues;
 mod replay_marks;

@@ -38,7 +38,7 @@ pub(in crate::state) struct Record {
     pub(in crate::state::tasks) attempts: u32,
     /// Attempts that failed or timed out. They count as used retries.
     pub(in crate::state::tasks) failures: u32,
-    /// Attempts whose worker died. They do not count as used retries, but the task fails when there are too many.
+    /// Attempts whose worker died. From the third on, they are failures, too (D47).
     pub(in crate::state::tasks) deaths: u32,
     /// The last attempts, oldest first.
     past: VecDeque<Past>,

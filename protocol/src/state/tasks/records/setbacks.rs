@@ -13,7 +13,7 @@ use crate::types::{ClusterTime, NodeId};
 pub struct Setbacks {
     /// Attempts that failed or timed out.
     pub failures: u32,
-    /// Attempts whose worker died. At [`MAX_DEATHS`](crate::state::bounds::MAX_DEATHS) the task fails without a retry.
+    /// Attempts whose worker died. From [`MAX_DEATHS`](crate::state::bounds::MAX_DEATHS) on, they are failures, too.
     pub deaths: u32,
     /// Attempts that were lost, but do not count against the task. See [`ReleaseCause::NotHeld`].
     pub spared: u32,

@@ -27,7 +27,7 @@ numbered! {
         1, V8 => pub view: Option<TaskView>,
         /// Attempts that failed or timed out. They count as used retries.
         2, V8 => pub failures: u32,
-        /// Attempts whose worker died. They do not count as used retries.
+        /// Attempts whose worker died. From the third on, they are failures, too.
         3, V8 => pub deaths: u32,
         /// The task that has taken up its work. That one may have no record.
         4, V8 => pub replay: Option<TaskId>,
