@@ -1,15 +1,13 @@
 //! HTTP workers: programs outside of the node, in any language, that run attempts.
 //!
-//! This module connects their requests (`http::workers`) to the state machine that decides about their sessions and
-//! leases (`protocol::worker::Workers`).
+//! This module translates their requests (`http::workers`) for the state machines in `protocol::worker`. `Workers` decides
+//! about sessions and leases, [`Intake`] about the attempts that a program may fetch, and [`Handout`] about each attempt.
 //!
 //! 1. A program registers for kinds of task at any node, and gets a session of its own (`registration`). In cluster
 //!    version 3, the node offers its kinds and slots as a share of the node's own ones.
 //! 2. The node gets attempts as for its own handlers. Their handler (`relay`) waits until the program has fetched the
 //!    attempt (`polls`) and has sent its result.
-//! 3. If the program leaves or is silent for too long, the node hands its attempts back. This does not count as a failure
-//!    of the task, which then runs again under a new fence. But from attempt [`FREE_LOSSES`] on it does, because the task
-//!    may be the cause.
+//! 3. If the program leaves or is silent for too long, its attempts are handed back or fail.
 //!
 //! # Invariants
 //!
@@ -31,7 +29,7 @@ use api::diagnostic::{Code, Diagnostic};
 use bytes::Bytes;
 use futures_util::future::select_all;
 use protocol::state::{Resources, TokenHash, WorkerOffer};
-use protocol::worker::{Address, Input, Loan, OutsideInput};
+use protocol::worker::{Address, Handout, HandoutInput, Input, Intake, Loan, OutsideInput, Unreported};
 use protocol::{Fence, NodeId};
 use sdk::handler::task_cx::TaskCxInternals as _;
 use sdk::handler::task_error::TaskError;
@@ -73,12 +71,7 @@ struct Table {
 /// A program that has registered.
 struct Worker {
     kinds: BTreeSet<String>,
-    /// The number of attempts that it runs at the same time. Zero if it takes no more.
-    slots: u32,
-    /// True if it is ending, and takes attempts only for its waiting parents.
-    is_closed: bool,
-    /// True if its last poll has named waiting parents.
-    has_parents: bool,
+    intake: Intake,
     /// Time for which it may be silent.
     ttl: Duration,
     seen: Instant,
@@ -89,10 +82,6 @@ struct Worker {
     overlap: Overlap,
     /// Wakes it while it waits for attempts.
     news: Arc<Notify>,
-    /// The number of its polls that wait.
-    open_polls: usize,
-    /// True if it has closed the connection of its last poll.
-    has_hung_up: bool,
     /// True if it sends heartbeats, and so learns which attempts must stop.
     has_heartbeats: bool,
     /// `None` for a share of the node.
@@ -108,12 +97,7 @@ struct Relayed {
     loan: Loan,
     /// The worker that has fetched it.
     holder: Option<String>,
-    /// The key of the poll that has fetched it.
-    key: Option<String>,
-    /// True if the worker has named it in a request. So the answer to that poll has arrived.
-    has_begun: bool,
-    /// The reason for which the node has refused its last report.
-    refusal: Option<String>,
+    handout: Handout,
     /// Takes the result. `None` after it has come.
     reply: Option<oneshot::Sender<Result<Bytes, TaskError>>>,
 }
@@ -163,7 +147,7 @@ impl HttpWorkers {
         let Some(worker) = table.workers.get_mut(id) else { return };
         worker.has_heartbeats = true;
         let owner = worker.address();
-        let stopping = table.attempts.of(owner).filter(|one| one.has_begun && one.attempt.cx.is_cancelled());
+        let stopping = table.attempts.of(owner).filter(|one| one.handout.has_begun() && one.attempt.cx.is_cancelled());
         stopping
             .filter(|one| one.runs_at(id) && !held.contains(&one.fence()))
             .for_each(|one| one.pace.is_told.cancel());
@@ -171,14 +155,14 @@ impl HttpWorkers {
 
     /// Returns true if an attempt waits for a worker or for its result.
     pub(crate) fn runs(&self, fence: Fence) -> bool {
-        self.lock().attempts.get(fence).is_some_and(|relayed| relayed.reply.is_some())
+        self.lock().attempts.get(fence).is_some_and(|relayed| !relayed.handout.has_ended())
     }
 
     /// Returns an attempt that a worker has named, if the worker has it.
     pub(crate) fn held(&self, id: &str, fence: Fence) -> Option<Outside> {
         let mut table = self.lock();
         let relayed = table.attempts.get_mut(fence).filter(|relayed| relayed.runs_at(id))?;
-        relayed.has_begun = true;
+        self.step(relayed, HandoutInput::Named);
         Some(relayed.attempt.clone())
     }
 
@@ -191,29 +175,23 @@ impl HttpWorkers {
         let own = table.attempts.of_mut(owner).filter(|relayed| relayed.runs_at(id));
         let mut meant = own.filter(|own| fence.is_none_or(|fence| fence == own.fence()));
         if let (Some(relayed), None) = (meant.next(), meant.next()) {
-            (relayed.has_begun, relayed.refusal) = (true, Some(why.chars().take(REFUSAL_MAX).collect()));
+            self.step(relayed, HandoutInput::Refused(why));
         }
     }
 
     /// Takes the result of an attempt. Returns false if the worker does not have the attempt any more.
     pub(crate) fn finish(&self, id: &str, fence: Fence, result: Result<Bytes, TaskError>) -> bool {
         let mut table = self.lock();
-        let own = table.attempts.get_mut(fence).filter(|relayed| relayed.runs_at(id));
-        let Some(reply) = own.and_then(|relayed| relayed.reply.take()) else { return false };
-        if let Some(worker) = table.workers.get_mut(id) {
-            worker.overlap.note_report(Instant::now(), fence);
-        }
-        reply.send(result).is_ok()
+        let Some(relayed) = table.note_report(id, fence) else { return false };
+        self.step(relayed, HandoutInput::Reported);
+        relayed.answer(result)
     }
 
-    /// Hands back an attempt that a worker no longer runs. Does nothing if the worker does not have it.
-    pub(crate) fn release(&self, id: &str, fence: Fence, why: String) {
-        let Some(held) = self.held(id, fence) else { return };
-        if held.is_loss_free() && !held.cx.is_cancelled() {
-            // This comes before the end of the handler, which would otherwise count as a failure.
-            self.tell(Input::Lost { fence, may_have_started: true });
+    /// Ends an attempt that a worker no longer runs. Does nothing if the worker does not have it.
+    pub(crate) fn release(&self, id: &str, fence: Fence, why: &str) {
+        if let Some(relayed) = self.lock().note_report(id, fence) {
+            self.step(relayed, HandoutInput::Released(why));
         }
-        self.finish(id, fence, Err(TaskError::retry(why)));
     }
 
     /// Waits until a report of this worker may be answered.
@@ -228,11 +206,11 @@ impl HttpWorkers {
     pub(crate) fn close(&self, id: &str) {
         let mut table = self.lock();
         let Some(worker) = table.workers.get_mut(id) else { return };
-        worker.is_closed = true;
+        worker.intake.is_closed = true;
         let address = worker.address();
         match address {
             Some(address) => self.tell(Input::Outside(address, OutsideInput::Close)),
-            None => worker.slots = 0,
+            None => worker.intake.slots = 0,
         }
         self.update(&mut table, address);
     }
@@ -241,7 +219,7 @@ impl HttpWorkers {
     pub(crate) fn drain(&self, id: &str) {
         let mut table = self.lock();
         if let Some(worker) = table.workers.get_mut(id) {
-            worker.slots = 0;
+            worker.intake.slots = 0;
             let address = worker.address();
             self.offer(worker);
             self.update(&mut table, address);
@@ -266,8 +244,7 @@ impl HttpWorkers {
     /// Tells the state machine how many attempts a worker with a session takes.
     fn offer(&self, worker: &Worker) {
         if let Some(stay) = &worker.stay {
-            let slots = if stay.is_away { 0 } else { worker.slots };
-            self.tell(Input::Outside(stay.address, OutsideInput::Slots(slots)));
+            self.tell(Input::Outside(stay.address, OutsideInput::Slots(worker.intake.offered_slots())));
         }
     }
 
@@ -282,19 +259,27 @@ impl HttpWorkers {
 
     /// Hands back those attempts of an owner that no worker has or may fetch.
     fn call_off(&self, table: &mut Table, owner: Option<Address>) {
-        let mut unserved = Vec::new();
-        for relayed in table.attempts.of(owner).filter(|one| one.reply.is_some() && !table.serves(one)) {
-            let fence = relayed.fence();
-            let may_be_cause = relayed.holder.is_some() && !relayed.attempt.is_loss_free();
-            // An attempt that has exceeded its time limit has failed, whatever becomes of its worker.
-            let is_stopped = relayed.attempt.cx.is_cancelled();
-            if !may_be_cause && !is_stopped {
-                // This comes before the end of the handler, which would otherwise count as a failure.
-                self.tell(Input::Lost { fence, may_have_started: relayed.holder.is_some() });
-            }
-            unserved.push(fence);
+        let unserved = table.attempts.of(owner).filter(|one| !one.handout.has_ended() && !table.serves(one));
+        let fences: Vec<Fence> = unserved.map(Relayed::fence).collect();
+        fences.into_iter().for_each(|fence| self.abandon(table, fence));
+    }
+
+    fn abandon(&self, table: &mut Table, fence: Fence) {
+        if let Some(mut relayed) = table.attempts.remove(fence) {
+            self.step(&mut relayed, HandoutInput::Abandoned);
         }
-        unserved.into_iter().for_each(|fence| table.attempts.remove(fence));
+    }
+
+    /// Gives an input to the state machine of an attempt, and ends the handler if that says so.
+    fn step(&self, relayed: &mut Relayed, input: HandoutInput<'_>) {
+        if relayed.attempt.cx.is_cancelled() {
+            relayed.handout.step(HandoutInput::Stop);
+        }
+        let Some(Unreported { hand_back, message, retry, .. }) = relayed.handout.step(input) else { return };
+        if let Some(hand_back) = hand_back {
+            self.tell(hand_back);
+        }
+        relayed.answer(Err(if retry { TaskError::retry(message) } else { TaskError::fatal(message) }));
     }
 
     fn tell(&self, input: Input) {
@@ -316,9 +301,18 @@ impl Table {
         found.filter(|(_, worker)| worker.address() == Some(address))
     }
 
+    /// Notes that a worker reports the end of an attempt. Returns the attempt, if the worker has it.
+    fn note_report(&mut self, id: &str, fence: Fence) -> Option<&mut Relayed> {
+        let relayed = self.attempts.get_mut(fence).filter(|relayed| relayed.runs_at(id))?;
+        if let Some(worker) = self.workers.get_mut(id) {
+            worker.overlap.note_report(Instant::now(), fence);
+        }
+        Some(relayed)
+    }
+
     /// Returns true if a worker has the attempt, or may still fetch it.
     fn serves(&self, relayed: &Relayed) -> bool {
-        let may_fetch = |worker: &Worker| worker.takes(relayed.fence()) && relayed.is_free_for(worker);
+        let may_fetch = |worker: &Worker| worker.intake.takes(relayed.fence()) && relayed.is_free_for(worker);
         match (relayed.owner, &relayed.holder) {
             (Some(owner), holder) => self.at(owner).is_some_and(|(_, worker)| holder.is_some() || may_fetch(worker)),
             (None, Some(holder)) => self.workers.contains_key(holder),
@@ -328,12 +322,6 @@ impl Table {
 }
 
 impl Worker {
-    /// Returns true if the worker may still fetch the attempt with this fence.
-    fn takes(&self, fence: Fence) -> bool {
-        let is_recalled = self.stay.as_ref().is_some_and(|stay| fence <= stay.recalled);
-        self.slots > 0 && (!self.is_closed || self.has_parents) && !is_recalled
-    }
-
     fn address(&self) -> Option<Address> {
         self.stay.as_ref().map(|stay| stay.address)
     }
@@ -345,27 +333,32 @@ impl Relayed {
     }
 
     fn is_free_for(&self, worker: &Worker) -> bool {
-        self.holder.is_none() && self.owner == worker.address() && worker.kinds.contains(&self.attempt.kind)
+        self.handout.is_queued() && self.owner == worker.address() && worker.kinds.contains(&self.attempt.kind)
     }
 
     /// Returns true if this worker has fetched the attempt, and its result has not come.
     fn runs_at(&self, id: &str) -> bool {
-        self.holder.as_deref() == Some(id) && self.reply.is_some()
+        self.holder.as_deref() == Some(id) && !self.handout.has_ended()
     }
 
     /// Returns true if the poll repeats the one that has fetched the attempt. So the worker has not read that answer.
     fn is_unanswered(&self, id: &str, poll: Poll<'_>) -> bool {
-        self.runs_at(id) && !self.has_begun && poll.key.is_some() && self.key.as_deref() == poll.key
+        self.runs_at(id) && self.handout.is_unanswered(poll.key)
+    }
+
+    /// Lets the handler return. Returns false if it was stopped meanwhile.
+    fn answer(&mut self, result: Result<Bytes, TaskError>) -> bool {
+        self.reply.take().is_some_and(|reply| reply.send(result).is_ok())
     }
 }
 
 impl Outside {
-    /// Returns true if the loss of this attempt does not count as a failure of its task.
-    fn is_loss_free(&self) -> bool {
+    /// Returns the number of this attempt, without those that certainly never began or were suspended at a step.
+    fn tries(&self) -> u32 {
         // The history is not read for an attempt that comes from another node. In a task with steps, each earlier
         // attempt may have been suspended.
         let unknown = if self.is_brought && !self.cx.has_steps() { self.cx.attempt().number } else { 1 };
-        self.previous.as_ref().map_or(unknown, |previous| previous.number - previous.skipped + 1) < FREE_LOSSES
+        self.previous.as_ref().map_or(unknown, |previous| previous.number - previous.skipped + 1)
     }
 }
 
@@ -373,13 +366,6 @@ fn unknown(id: &str) -> Diagnostic {
     Diagnostic::new(Code::NotFound, format!("this node has no worker `{}`", id.escape_debug()))
         .hint("it did not poll in time, or the node has restarted; register again with POST /v1/workers")
 }
-
-/// The number of the attempt from which on the loss of its worker counts as a failure. Attempts that
-/// certainly never began, or were suspended at a step, are left out.
-const FREE_LOSSES: u32 = 10;
-
-/// Maximum length of the reason for a refused report, in characters.
-const REFUSAL_MAX: usize = 256;
 
 /// Maximum number of kinds of all shares of a node together. Each needs a label in the offer of the node.
 const SHARED_KINDS_MAX: usize = 48;

@@ -37,6 +37,8 @@ pub use allocations::Allocation;
 pub use loans::LENT_MAX;
 pub use machine::{GRACE, LAST_WORDS, Worker};
 pub use message::{AbortCause, Config, Held, Input, Loan, Run, ToMaster};
+pub use outside::handout::{Handout, HandoutInput, Unreported};
+pub use outside::intake::Intake;
 pub use outside::{Address, FromOutside, Moved, News, OutsideInput, Registration};
 pub use prefetch::{PREFETCH_MAX, PREFETCH_WAIT};
 pub use workers::Workers;

@@ -1,6 +1,6 @@
 //! An outside worker at its present node: a [`Worker`] that the node runs for a program, and the lease of that program.
 //!
-//! 1. The program registers. The node gets a session for it, and passes its attempts on.
+//! 1. The program registers. The node gets a session for it, and passes its attempts on (`intake`, `handout`).
 //! 2. The program sends signs of life. Each answer lets it run its attempts for its time to live, counted from the
 //!    request. The node answers only while the session lasts longer than that.
 //! 3. If the node does not answer, the program moves to another one, and names the attempts that it has. They go on.
@@ -13,6 +13,9 @@
 //! * After a move, no attempt starts that the program may have had before (D18).
 //! * A worker that has lost its session ends. It never gets another one.
 //! * In an outage, the node hands back no attempt that survives it. The program brings it along with a move (D26).
+
+pub(super) mod handout;
+pub(super) mod intake;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -124,6 +124,8 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
         "D19",
         include_str!("scripts/outside_workers/d19_a_node_without_a_master_renews_no_lease.txt"),
     ),
+    (Bug::CountsEveryLoss, "D47", include_str!("scripts/outside_workers/d47_the_tenth_loss_counts.txt")),
+    (Bug::ForgivesEveryLoss, "D47", include_str!("scripts/outside_workers/d47_the_tenth_loss_counts.txt")),
     (Bug::ForgetsLastFence, "I5", include_str!("scripts/outside_workers/d18_a_move_repeats_no_attempt.txt")),
 ];
 

@@ -13,6 +13,7 @@ mod application;
 mod crowds;
 mod endings;
 mod errands;
+mod handouts;
 mod inside;
 mod offers;
 mod prefetch;

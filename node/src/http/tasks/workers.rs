@@ -172,7 +172,7 @@ async fn release(state: HttpState, _: HeaderMap, id: Name, body: Body<ReleaseAtt
     let ReleaseAttempt { fence, message, .. } = read(body, r#"{"fence": 7, "message": "another task has crashed"}"#)?;
     let workers = state.node.http_workers();
     workers.touch(&id, admission::token())?;
-    workers.release(&id, Fence(fence), message);
+    workers.release(&id, Fence(fence), &message);
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 

@@ -22,10 +22,9 @@ impl Attempts {
         self.by_owner.insert((relayed.owner, fence), relayed);
     }
 
-    pub(super) fn remove(&mut self, fence: Fence) {
-        if let Some(owner) = self.owners.remove(&fence) {
-            self.by_owner.remove(&(owner, fence));
-        }
+    pub(super) fn remove(&mut self, fence: Fence) -> Option<Relayed> {
+        let owner = self.owners.remove(&fence)?;
+        self.by_owner.remove(&(owner, fence))
     }
 
     pub(super) fn get(&self, fence: Fence) -> Option<&Relayed> {

@@ -1,11 +1,4 @@
 //! The polls with which HTTP workers fetch attempts.
-//!
-//! If a poll shows that the program does not have an attempt that it has fetched, the attempt ends. Its report may have
-//! been refused on the way, so the node cannot assume that it has not begun.
-//!
-//! # Invariants
-//!
-//! * An attempt is handed out once. Only a repetition of the same poll, by its key, gets it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -16,8 +9,7 @@ use api::diagnostic::Diagnostic;
 use protocol::Fence;
 use protocol::sorting::CollectTree as _;
 use protocol::state::Delivery;
-use protocol::worker::{Input, Loan, OutsideInput};
-use sdk::handler::task_error::TaskError;
+use protocol::worker::{HandoutInput, Input, Loan, OutsideInput};
 use tokio::sync::Notify;
 
 use super::{HttpWorkers, Outside, Relayed, Table, unknown};
@@ -96,8 +88,7 @@ impl HttpWorkers {
     fn open_poll<'a>(&'a self, id: &'a str) -> Result<OpenPoll<'a>, Diagnostic> {
         let mut table = self.lock();
         let worker = table.workers.get_mut(id).ok_or_else(|| unknown(id))?;
-        worker.open_polls += 1;
-        if worker.stay.as_mut().is_some_and(|stay| std::mem::take(&mut stay.is_away)) {
+        if worker.intake.open_poll() {
             self.offer(worker);
         }
         Ok(OpenPoll { workers: self, id, news: Arc::clone(&worker.news), is_answered: false })
@@ -114,7 +105,7 @@ impl HttpWorkers {
             return Ok(worker.polls);
         }
         worker.polls += u64::from(poll.held.is_some());
-        worker.has_parents = !poll.parents.is_empty();
+        worker.intake.has_parents = !poll.parents.is_empty();
         if let Some(stay) = worker.stay.as_mut().filter(|stay| poll.prefetch && !stay.prefetches) {
             stay.prefetches = true;
             self.tell(Input::Outside(stay.address, OutsideInput::AllowPrefetch));
@@ -128,36 +119,10 @@ impl HttpWorkers {
             if std::mem::replace(&mut relayed.loan, loan) != loan {
                 self.tell(Input::Lend { fence, loan });
             }
-            let is_cancelled = relayed.attempt.cx.is_cancelled();
-            // No timer ends a stopped attempt with resources, even if the worker has never got it.
-            let has_resources = !relayed.attempt.cx.resources().is_empty();
-            match held.as_ref().map(|held| held.contains(&fence)) {
-                // An attempt that must stop ends without a report.
-                Some(false) if is_cancelled && (relayed.has_begun || has_resources) => relayed.reply = None,
-                _ if is_cancelled => {}
-                Some(true) => relayed.has_begun = true,
-                Some(false) if !relayed.is_unanswered(id, poll) => self.end_dropped(relayed),
-                None if relayed.refusal.is_some() => self.end_dropped(relayed),
-                _ => {}
-            }
+            let is_held = held.as_ref().map(|held| held.contains(&fence));
+            self.step(relayed, HandoutInput::Polled { is_held, key: poll.key });
         }
         Ok(worker.polls)
-    }
-
-    /// Ends an attempt that its worker has dropped. It has failed if it had begun. Otherwise it is handed back.
-    fn end_dropped(&self, relayed: &mut Relayed) {
-        let cx = &relayed.attempt.cx;
-        let error = match &relayed.refusal {
-            Some(why) => TaskError::fatal(format!("the report of the worker was refused: {why}")),
-            None => TaskError::retry("the worker has dropped the attempt, and no report has reached the node"),
-        };
-        if !relayed.has_begun && relayed.attempt.is_loss_free() {
-            self.tell(Input::Lost { fence: cx.fence(), may_have_started: true });
-        }
-        if let Some(reply) = relayed.reply.take() {
-            // The handler may have been stopped meanwhile.
-            let _ = reply.send(Err(error));
-        }
     }
 
     /// Returns true if an attempt waits that this poll could get.
@@ -179,7 +144,7 @@ impl HttpWorkers {
         }
         let runs = |one: &&Relayed| one.runs_at(id) && one.loan == Loan::None && !one.is_unanswered(id, poll);
         let taken_slots = if poll.prefetch { 0 } else { attempts.of(worker.address()).filter(runs).count() };
-        let room = poll.max.min((worker.slots as usize).saturating_sub(taken_slots));
+        let room = poll.max.min((worker.intake.slots as usize).saturating_sub(taken_slots));
         // Repeated attempts come first. One that found no room would count as dropped at the next poll.
         let (repeated, others): (Vec<_>, Vec<_>) =
             attempts.of_mut(worker.address()).partition(|one| one.is_unanswered(id, poll));
@@ -191,7 +156,8 @@ impl HttpWorkers {
                 break;
             }
             self.begin(relayed, Duration::ZERO);
-            (relayed.holder, relayed.key) = (Some(id.to_owned()), poll.key.map(str::to_owned));
+            relayed.holder = Some(id.to_owned());
+            self.step(relayed, HandoutInput::Fetched(poll.key));
             taken.push(relayed.attempt.clone());
         }
         if !exposed.is_empty() && taken.iter().any(|attempt| attempt.delivery == Delivery::AtMostOnce) {
@@ -204,8 +170,7 @@ impl HttpWorkers {
 impl Drop for OpenPoll<'_> {
     fn drop(&mut self) {
         if let Some(worker) = self.workers.lock().workers.get_mut(self.id) {
-            worker.open_polls = worker.open_polls.saturating_sub(1);
-            worker.has_hung_up = !self.is_answered;
+            worker.intake.close_poll(self.is_answered);
         }
     }
 }

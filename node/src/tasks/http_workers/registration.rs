@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use protocol::sorting::{CollectTree as _, OrderBy as _};
 use protocol::state::bounds::MAX_KIND;
 use protocol::state::{KindDefaults, Program, Refused, TokenHash, WorkerOffer};
-use protocol::worker::{self, Address, Input, Moved, News, OutsideInput, Share};
+use protocol::worker::{self, Address, Input, Intake, Moved, News, OutsideInput, Share};
 use protocol::{Fence, Incarnation, NodeId};
 use sdk::error::Error;
 use sdk::os::service_thread::vital;
@@ -49,12 +49,8 @@ pub(super) struct Stay {
     pub(super) address: Address,
     /// The attempts that it has brought along, and the time for which each had run.
     pub(super) brought: BTreeMap<Fence, Duration>,
-    /// True if it gets no attempts until it polls again.
-    pub(super) is_away: bool,
     /// True if it has allowed prefetching.
     pub(super) prefetches: bool,
-    /// The highest fence of a recall. It also holds for an attempt whose handler has not begun yet.
-    pub(super) recalled: Fence,
     /// Its defaults, until the cluster has recorded them.
     undeclared: KindDefaults,
     /// The number of its signs of life.
@@ -98,13 +94,12 @@ impl HttpWorkers {
         program.ttl = program.ttl.clamp(TTL_MIN, TTL_MAX);
         let (moved, brought) = moved.map(|moved| (moved.moved, moved.ran)).unzip();
         // No attempt may be granted before the first poll has declared the defaults.
-        let is_away = !defaults.is_empty();
+        let intake = Intake::new(offer.slots, gets_session && !defaults.is_empty());
+        offer.slots = intake.offered_slots();
         let stay = gets_session.then(|| Stay {
             address,
             brought: brought.unwrap_or_default(),
-            is_away,
             prefetches: false,
-            recalled: Fence(0),
             undeclared: defaults,
             heard: 0,
             renewed: watch::Sender::new(Ok(0)),
@@ -112,17 +107,13 @@ impl HttpWorkers {
         let ended = stay.as_ref().map(|stay| stay.renewed.subscribe());
         let worker = Worker {
             kinds: offer.kinds.clone(),
-            slots: offer.slots,
-            is_closed: false,
-            has_parents: false,
+            intake,
             ttl: program.ttl,
             seen: Instant::now(),
             token,
             polls: 0,
             overlap: Overlap::default(),
             news: if gets_session { Arc::default() } else { Arc::clone(&self.news) },
-            open_polls: 0,
-            has_hung_up: false,
             has_heartbeats: moved.is_some(),
             stay,
         };
@@ -132,9 +123,6 @@ impl HttpWorkers {
             table.secrets.insert(address.worker, id.clone());
             if offer.label.is_empty() {
                 offer.label = api::types::short(address.worker);
-            }
-            if is_away {
-                offer.slots = 0;
             }
             // This comes before the end of the handlers of an earlier stay, which would otherwise count as failures.
             let registration = Box::new(worker::Registration { program, offer, gpu_ids, moved });
@@ -217,8 +205,8 @@ impl HttpWorkers {
 
     /// Hands back the attempts up to a fence that a worker has not fetched.
     fn recall(&self, table: &mut Table, id: &str, through: Fence) {
-        if let Some(Worker { stay: Some(stay), .. }) = table.workers.get_mut(id) {
-            stay.recalled = stay.recalled.max(through);
+        if let Some(Worker { stay: Some(stay), intake, .. }) = table.workers.get_mut(id) {
+            intake.recall(through);
             let owner = stay.address;
             self.call_off(table, Some(owner));
         }
@@ -267,7 +255,8 @@ impl HttpWorkers {
                 return full(format!("in cluster version 3, a node has HTTP workers for {} kinds", self.kinds_max));
             }
         }
-        let used: u32 = table.workers.values().filter(|worker| !worker.is_closed).map(|worker| worker.slots).sum();
+        let used: u32 =
+            table.workers.values().filter(|worker| !worker.intake.is_closed).map(|worker| worker.intake.slots).sum();
         if table.workers.len() >= WORKERS_MAX || used + slots > ALL_SLOTS_MAX {
             return full(format!("a node has at most {WORKERS_MAX} HTTP workers with {ALL_SLOTS_MAX} slots together"));
         }
@@ -328,8 +317,8 @@ pub(crate) fn worker_id(secret: &str, token: Option<TokenHash>) -> NodeId {
 /// Returns the slots of the workers that are shares. Those with a kind in common share their slots.
 pub(super) fn shares<'a>(workers: impl Iterator<Item = &'a Worker>) -> Vec<Share> {
     let mut shares: Vec<Share> = Vec::new();
-    for worker in workers.filter(|worker| worker.slots > 0 && worker.stay.is_none()) {
-        let mut share = Share { kinds: worker.kinds.clone(), slots: worker.slots };
+    for worker in workers.filter(|worker| worker.intake.slots > 0 && worker.stay.is_none()) {
+        let mut share = Share { kinds: worker.kinds.clone(), slots: worker.intake.slots };
         let (same, others): (Vec<Share>, Vec<Share>) =
             shares.into_iter().partition(|other| !other.kinds.is_disjoint(&share.kinds));
         for other in same {

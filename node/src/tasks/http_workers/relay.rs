@@ -3,7 +3,6 @@
 //! # Invariants
 //!
 //! * The handler of a stopped attempt does not return while the program may run it without knowing of the stop.
-//! * An attempt does not wait long for a worker that has stopped fetching, while another one could run it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,7 +13,7 @@ use futures_util::future::BoxFuture;
 use protocol::Fence;
 use protocol::master::Grant;
 use protocol::state::Delivery;
-use protocol::worker::{Address, Input, Loan};
+use protocol::worker::{Address, Handout, HandoutInput, Input, Intake, Loan};
 use sdk::handler::lost_attempt::{LostAttempt, past_of};
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
@@ -97,7 +96,8 @@ impl HttpWorkers {
         if let Some((id, Worker { stay: Some(stay), .. })) = owner
             && let Some(&ran) = stay.brought.get(&fence)
         {
-            (relayed.holder, relayed.has_begun) = (Some(id.clone()), true);
+            relayed.holder = Some(id.clone());
+            self.step(&mut relayed, HandoutInput::Named);
             self.begin(&relayed, ran);
         }
         let news = Arc::clone(owner.map_or(&self.news, |(_, worker)| &worker.news));
@@ -112,22 +112,18 @@ impl HttpWorkers {
         Entry { workers: self, fence }
     }
 
-    /// Hands back an attempt that its worker has not fetched, if that worker has hung up or another one waits. The worker
-    /// gets no more attempts until it polls again.
+    /// Handles an attempt that its worker has not fetched in time.
     fn pass_on(&self, owner: Address, fence: Fence) {
         let mut table = self.lock();
-        let Some(relayed) = table.attempts.get(fence).filter(|relayed| relayed.holder.is_none()) else { return };
-        let Some((id, worker)) = table.at(owner).filter(|(_, worker)| worker.open_polls == 0) else { return };
-        let is_ready = |other: &Worker| other.open_polls > 0 && other.kinds.contains(&relayed.attempt.kind);
-        if !worker.has_hung_up && !table.workers.values().any(is_ready) {
-            return;
-        }
-        let id = id.clone();
+        let Some(relayed) = table.attempts.get(fence).filter(|relayed| relayed.handout.is_queued()) else { return };
+        let Some(id) = table.at(owner).map(|(id, _)| id.clone()) else { return };
+        let is_ready = |other: &Worker| other.intake.is_polling() && other.kinds.contains(&relayed.attempt.kind);
+        let is_another_polling = table.workers.values().any(is_ready);
         let worker = table.workers.get_mut(&id).expect("it was found above");
-        worker.stay.iter_mut().for_each(|stay| stay.is_away = true);
-        self.offer(worker);
-        self.tell(Input::Lost { fence, may_have_started: false });
-        table.attempts.remove(fence);
+        if worker.intake.on_overdue(is_another_polling) {
+            self.offer(worker);
+            self.abandon(&mut table, fence);
+        }
     }
 }
 
@@ -139,25 +135,24 @@ impl RawHandler for Relay {
             let (previous, checkpoint) = if is_brought { (None, None) } else { past_of(cx).await };
             let (reply, result) = oneshot::channel();
             let (kind, delivery, timeout) = (self.kind.clone(), self.delivery, self.timeout);
+            let attempt = Outside {
+                cx: cx.clone(),
+                kind,
+                payload,
+                delivery,
+                timeout,
+                previous,
+                checkpoint,
+                is_brought,
+                output: Arc::default(),
+            };
             let _entry = self.workers.add(Relayed {
-                attempt: Outside {
-                    cx: cx.clone(),
-                    kind,
-                    payload,
-                    delivery,
-                    timeout,
-                    previous,
-                    checkpoint,
-                    is_brought,
-                    output: Arc::default(),
-                },
+                handout: Handout::new(cx.fence(), attempt.tries(), !cx.resources().is_empty()),
+                attempt,
                 owner: self.owner,
                 pace: Arc::clone(&self.pace),
                 loan: Loan::None,
                 holder: None,
-                key: None,
-                has_begun: false,
-                refusal: None,
                 reply: Some(reply),
             });
             tokio::select! {
@@ -178,7 +173,7 @@ impl Relay {
             tokio::select! {
                 _ = self.pace.began.wait() => {}
                 () = cx.cancelled() => {}
-                () = tokio::time::sleep(FETCH_TIMEOUT) => self.workers.pass_on(owner, cx.fence()),
+                () = tokio::time::sleep(Intake::FETCH_TIMEOUT) => self.workers.pass_on(owner, cx.fence()),
             }
         }
         cx.cancelled().await;
@@ -221,6 +216,3 @@ impl Outside {
         *known = (*known).max(offset.saturating_add(bytes.len() as u64));
     }
 }
-
-/// Time after which an attempt that was not fetched may go to another worker.
-const FETCH_TIMEOUT: Duration = Duration::from_millis(250);

@@ -270,7 +270,7 @@ async fn the_attempts_of_a_silent_worker_are_handed_back_and_its_result_is_refus
 async fn a_task_that_lost_many_workers_fails() {
     let fixture = Fixture::new();
     let id = fixture.register(&["resize"], 1, LONG).unwrap();
-    let attempt = fixture.start_again(1, FREE_LOSSES, CancellationToken::new());
+    let attempt = fixture.start_again(1, 10, CancellationToken::new());
     fixture.fetch(&id, &[]).await;
     fixture.workers.remove(&id);
     assert!(attempt.await.unwrap().unwrap_err().is_retryable());
@@ -281,20 +281,20 @@ async fn a_task_that_lost_many_workers_fails() {
 async fn attempts_that_never_began_use_up_no_free_losses() {
     let fixture = Fixture::new();
     let id = fixture.register(&["resize"], 1, LONG).unwrap();
-    fixture.start_again(1, FREE_LOSSES, CancellationToken::new());
+    fixture.start_again(1, 10, CancellationToken::new());
     let poll = Poll { max: 1, ..Poll::default() };
     let mut attempt = fixture.workers.fetch(&id, poll, LONG, allow).await.unwrap().remove(0);
-    assert!(!attempt.is_loss_free());
+    assert_eq!(attempt.tries(), 10);
     attempt.previous.as_mut().unwrap().skipped = 1;
-    assert!(attempt.is_loss_free());
+    assert_eq!(attempt.tries(), 9);
     // Without its history, each earlier attempt may have begun.
     let brought = Outside { previous: None, is_brought: true, ..attempt };
-    assert!(!brought.is_loss_free());
+    assert_eq!(brought.tries(), 10);
     // In a task with steps, each may also have been suspended.
-    let mut run = fixture.run(1, FREE_LOSSES);
+    let mut run = fixture.run(1, 10);
     run.options.has_steps = true;
     let cx = TaskCx::new(&run, "test", CancellationToken::new(), crate::fixtures::idle_client());
-    assert!(Outside { cx, ..brought }.is_loss_free());
+    assert_eq!(Outside { cx, ..brought }.tries(), 1);
 }
 
 #[tokio::test]

@@ -5,11 +5,11 @@ use std::time::Duration;
 use protocol::client::Work;
 use protocol::state::{Delivery, TaskSpec};
 use protocol::version::Version;
-use protocol::worker::{Address, Input, PREFETCH_WAIT};
+use protocol::worker::{Address, HandoutInput, PREFETCH_WAIT};
 use protocol::{Epoch, Fence};
 
 use super::World;
-use super::programs::{Relayed, SLOTS, stopped};
+use super::programs::{Relayed, SLOTS};
 use crate::calls::work::value;
 use crate::checks::check::Verdict;
 use crate::host::KINDS;
@@ -71,10 +71,10 @@ impl World {
 
     /// Hands back the attempts up to a fence that a program has not fetched.
     pub(super) fn recall(&mut self, at: usize, address: Address, through: Fence) {
-        let own = self.hosts[at].relayed.range(..=through).filter(|(_, it)| it.address == address && !it.is_fetched);
+        let own =
+            self.hosts[at].relayed.range(..=through).filter(|(_, it)| it.address == address && it.handout.is_queued());
         for fence in own.map(|(&fence, _)| fence).collect::<Vec<_>>() {
-            self.tell_worker(at, Input::Lost { fence, may_have_started: false });
-            self.end_relayed(at, fence, stopped());
+            self.step_handout(at, fence, HandoutInput::Abandoned);
         }
     }
 
@@ -85,7 +85,7 @@ impl World {
         // An attempt may also wait for a slot that was lent until a moment ago (D17).
         let wrong = self.hosts.iter().filter(|host| self.options.has_prefetch && !host.has_lent).find_map(|host| {
             let is_wrong = |it: &&Relayed| {
-                let is_late = |at: u64| !it.is_fetched && at.max(host.paused_until) + longest < self.time;
+                let is_late = |at: u64| it.handout.is_queued() && at.max(host.paused_until) + longest < self.time;
                 it.queued_at.is_some_and(|at| is_late(at) || it.run.grant.delivery == Delivery::AtMostOnce)
             };
             host.relayed

@@ -11,7 +11,9 @@ use protocol::master::Grant;
 use protocol::profile::shortened;
 use protocol::state::{self, Answer, Offer, Outcome, Query};
 use protocol::version::Version;
-use protocol::worker::{AbortCause, Address, Input, Moved, News, OutsideInput, Registration, Run};
+use protocol::worker::{
+    AbortCause, Address, Handout, HandoutInput, Input, Intake, Moved, News, OutsideInput, Registration, Run,
+};
 use protocol::{Fence, Incarnation, NodeId, TaskId};
 
 use super::resources::offered;
@@ -39,8 +41,7 @@ pub struct Program {
     pub cut_until: u64,
     /// The time by which its poll for the next attempt is too late, if it is.
     pub late_by: Option<u64>,
-    /// True if its node offers no slots for it, until it polls again.
-    is_away: bool,
+    intake: Intake,
     held: BTreeMap<Fence, Held>,
     last_fence: Fence,
 }
@@ -60,10 +61,9 @@ struct Held {
 pub struct Relayed {
     pub(super) address: Address,
     pub(super) run: Run,
-    pub(super) is_fetched: bool,
+    pub(super) handout: Handout,
     /// The time at which it came, if it has found no free slot.
     pub(super) queued_at: Option<u64>,
-    must_stop: bool,
 }
 
 /// An event of a program.
@@ -76,7 +76,7 @@ pub enum ToProgram {
 impl Relayed {
     /// Returns true if the program has the attempt, and may go on with it.
     pub(super) fn is_running(&self) -> bool {
-        self.is_fetched && !self.must_stop
+        !self.handout.is_queued() && !self.handout.is_stopping()
     }
 }
 
@@ -119,7 +119,7 @@ impl Program {
             has_arrived: false,
             cut_until,
             late_by: None,
-            is_away: false,
+            intake: Intake::new(SLOTS, false),
             held,
             last_fence: Fence(0),
         }
@@ -137,7 +137,9 @@ impl World {
 
     /// Returns the programs that have a lease from their present node, and poll there.
     pub fn live_programs(&self) -> impl Iterator<Item = LiveWorker> {
-        let is_live = |it: &&Program| it.has_arrived && !it.is_away && (it.cut_until..it.patience).contains(&self.time);
+        let is_live = |it: &&Program| {
+            it.has_arrived && it.intake.offered_slots() > 0 && (it.cut_until..it.patience).contains(&self.time)
+        };
         self.programs.iter().filter(is_live).map(|&Program { address, at, .. }| {
             let own = self.hosts[at].relayed.iter().filter(|(_, relayed)| relayed.address == address);
             self.hosts[at].live_worker(address.worker, SLOTS, own.map(|(fence, _)| *fence))
@@ -150,7 +152,12 @@ impl World {
                 self.queue.add(self.time + BEAT, Happening::Program { program, what: ToProgram::Beat });
                 self.beat(program);
             }
-            ToProgram::Polls => self.set_away(program, false),
+            ToProgram::Polls => {
+                let intake = &mut self.programs[program].intake;
+                intake.open_poll();
+                intake.close_poll(true);
+                self.offer_intake(program);
+            }
             ToProgram::Returns(fence, outcome) => {
                 // A program reports nothing about an attempt that it has stopped.
                 let held = &mut self.programs[program].held;
@@ -171,9 +178,13 @@ impl World {
         match news {
             News::Start(run) => {
                 let fence = run.grant.fence;
-                let is_fetched = run.grant.payload == BROUGHT;
-                let queued_at = (!is_fetched && self.lacks_slot(at, address)).then_some(self.time);
-                self.hosts[at].relayed.insert(fence, Relayed { address, run, is_fetched, queued_at, must_stop: false });
+                let is_brought = run.grant.payload == BROUGHT;
+                let queued_at = (!is_brought && self.lacks_slot(at, address)).then_some(self.time);
+                let handout = self.new_handout(&run);
+                self.hosts[at].relayed.insert(fence, Relayed { address, run, handout, queued_at });
+                if is_brought {
+                    self.step_handout(at, fence, HandoutInput::Named);
+                }
                 if let Some(held) = program.and_then(|program| self.programs[program].held.get(&fence)) {
                     self.tell_worker(at, Input::Began { fence, ran: Duration::from_nanos(self.time - held.since) });
                 }
@@ -189,9 +200,8 @@ impl World {
             }
             News::Silent => {
                 let own = self.hosts[at].relayed.iter().filter(|(_, relayed)| relayed.address == address);
-                for (fence, may_have_started) in own.map(|(&fence, it)| (fence, it.is_fetched)).collect::<Vec<_>>() {
-                    self.tell_worker(at, Input::Lost { fence, may_have_started });
-                    self.end_relayed(at, fence, stopped());
+                for fence in own.map(|(&fence, _)| fence).collect::<Vec<_>>() {
+                    self.step_handout(at, fence, HandoutInput::Abandoned);
                 }
             }
             News::Ended(_) => reached.into_iter().for_each(|program| self.programs[program].patience = 0),
@@ -202,8 +212,8 @@ impl World {
     /// Handles the order to stop an attempt. Returns false if no program has it.
     pub(super) fn abort_relayed(&mut self, at: usize, fence: Fence, why: AbortCause) -> bool {
         let Some(relayed) = self.hosts[at].relayed.get_mut(&fence) else { return false };
-        relayed.must_stop = true;
-        if why == AbortCause::SessionLost || !relayed.is_fetched {
+        relayed.handout.step(HandoutInput::Stop);
+        if why == AbortCause::SessionLost || relayed.handout.is_queued() {
             self.end_relayed(at, fence, stopped());
         }
         true
@@ -293,14 +303,16 @@ impl World {
         }
         let own = self.hosts[at].relayed.iter().filter(|(_, relayed)| relayed.address == address);
         for (fence, is_fetched, must_stop) in
-            own.map(|(&fence, it)| (fence, it.is_fetched, it.must_stop)).collect::<Vec<_>>()
+            own.map(|(&fence, it)| (fence, !it.handout.is_queued(), it.handout.is_stopping())).collect::<Vec<_>>()
         {
             if !is_fetched && self.lacks_slot(at, address) {
                 continue;
             }
             match self.programs[index].held.get_mut(&fence) {
                 _ if !is_fetched => self.poll_for(index, fence),
-                None => self.end_relayed(at, fence, stopped()),
+                // The time for the last words of an attempt ends, also if the program has never named it.
+                None if must_stop => self.end_relayed(at, fence, stopped()),
+                None => self.step_handout(at, fence, HandoutInput::Polled { is_held: Some(false), key: None }),
                 Some(Held { outcome: Some(outcome), .. }) => {
                     let outcome = outcome.clone();
                     self.end_relayed(at, fence, outcome);
@@ -311,7 +323,7 @@ impl World {
                     self.queue
                         .add(self.time + self.dice.between(0, SECOND), Happening::Program { program: index, what });
                 }
-                Some(_) => {}
+                Some(_) => self.step_handout(at, fence, HandoutInput::Polled { is_held: Some(true), key: None }),
             }
         }
     }
@@ -322,22 +334,23 @@ impl World {
             return self.fetch(index, fence);
         };
         let at = self.programs[index].at;
-        self.set_away(index, true);
-        self.tell_worker(at, Input::Lost { fence, may_have_started: false });
-        self.end_relayed(at, fence, stopped());
+        if self.programs[index].intake.on_overdue(true) {
+            self.offer_intake(index);
+            self.step_handout(at, fence, HandoutInput::Abandoned);
+        }
         self.queue.add(self.time + late_by, Happening::Program { program: index, what: ToProgram::Polls });
     }
 
-    fn set_away(&mut self, index: usize, is_away: bool) {
-        self.programs[index].is_away = is_away;
+    fn offer_intake(&mut self, index: usize) {
+        let slots = self.programs[index].intake.offered_slots();
         let Program { address, at, .. } = self.programs[index];
-        self.tell_worker(at, Input::Outside(address, OutsideInput::Slots(if is_away { 0 } else { SLOTS })));
+        self.tell_worker(at, Input::Outside(address, OutsideInput::Slots(slots)));
     }
 
     fn fetch(&mut self, index: usize, fence: Fence) {
         let Program { address, at, .. } = self.programs[index];
         let relayed = self.hosts[at].relayed.get_mut(&fence).expect("the caller has found it");
-        relayed.is_fetched = true;
+        relayed.handout.step(HandoutInput::Fetched(None));
         let run = relayed.run.clone();
         self.check_start(address.worker, &run);
         let others = self.programs[index].held.values().filter(|held| held.outcome.is_none()).map(|held| &held.holder);
@@ -373,7 +386,7 @@ impl World {
     }
 }
 
-pub(super) fn stopped() -> Outcome {
+fn stopped() -> Outcome {
     Outcome::Failed { message: "stopped".into(), retry: true, output: bytes::Bytes::new() }
 }
 
