@@ -27,8 +27,10 @@ class RealCluster(unittest.TestCase):
 
     def python(self, *words: str, wrapper: tuple[str, ...] = (), **options: Any) -> subprocess.Popen[bytes]:
         """Start Python in the folder of the test."""
+        return self.process([*wrapper, sys.executable, *words], **options)
+
+    def process(self, command: list[str], **options: Any) -> subprocess.Popen[bytes]:
         with open(self.folder / "said", "ab") as said:
-            command = [*wrapper, sys.executable, *words]
             process = subprocess.Popen(command, cwd=self.folder, stdout=said, stderr=said, **options)
         self.stack.callback(process.wait)
         self.stack.callback(process.kill)
