@@ -21,13 +21,16 @@ pub struct Command {
     pub variables: BTreeMap<OsString, OsString>,
     /// The folder in which it starts, or `None` for that of this process.
     pub folder: Option<PathBuf>,
+    /// The most bytes for its soft limit of resident memory. Linux does not enforce that limit, but `sort` reads it.
+    /// The fallback sets none, because macOS would limit the address space.
+    pub advised_memory: Option<u64>,
 }
 
 impl Command {
     /// Describes a command with the environment and the folder of this process.
     pub fn new(program: impl Into<OsString>, arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         let arguments = arguments.into_iter().map(Into::into).collect();
-        Self { program: program.into(), arguments, variables: std::env::vars_os().collect(), folder: None }
+        Self { program: program.into(), arguments, variables: std::env::vars_os().collect(), ..Self::default() }
     }
 
     /// Sets variables of the environment.

@@ -29,7 +29,7 @@ use std::os::fd::{OwnedFd, RawFd};
 use std::os::unix::net::{self, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
@@ -138,6 +138,11 @@ pub trait System: Sync {
         0
     }
 
+    /// Returns true if the machine is known to have no GPUs other than those that [`Self::gpus`] counts.
+    fn counts_all_gpus(&self) -> bool {
+        false
+    }
+
     /// Asks the allocator to return unused memory to the system, unless it does so by itself.
     fn trim_memory(&self);
 
@@ -207,9 +212,9 @@ pub trait System: Sync {
         None
     }
 
-    /// Returns the memory of the processes of a [`Sample`] in bytes, with each shared page counted once. This may block,
-    /// and its cost grows with the memory.
-    fn joint_memory(&self, _processes: &[Pid]) -> Option<u64> {
+    /// Returns the bytes that the processes of a [`Sample`] own, with each shared page counted once. Their command has
+    /// started at `begun`, so older files are not theirs. This may block, and its cost grows with the memory.
+    fn own_memory(&self, _processes: &[Pid], _begun: SystemTime) -> Option<u64> {
         None
     }
 

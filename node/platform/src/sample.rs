@@ -6,16 +6,19 @@ use nix::unistd::Pid;
 
 /// A measurement of the running processes of a session.
 ///
-/// Its memory is resident, and anonymous or shared. Mapped files do not count, because the kernel can drop their pages.
+/// Its memory comes from cheap counters. They include pages that a process has given back, and mapped files of a tmpfs.
+/// [`System::own_memory`](crate::System::own_memory) tells these apart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Sample {
     /// The processor time of the processes, and of the children that they have collected.
     pub cpu_time: Duration,
-    /// The memory of the largest process, in bytes.
-    pub memory_min: u64,
+    /// The anonymous memory of the largest process, in bytes.
+    pub memory_of_largest: u64,
     /// The sum of the memory of all processes, in bytes. It counts a shared page once for each of them.
     pub memory_max: u64,
     /// The processes in that sum.
     pub processes: Vec<Pid>,
+    /// True if the system hides a process, which is therefore not measured.
+    pub has_hidden: bool,
 }

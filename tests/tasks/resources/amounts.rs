@@ -3,7 +3,7 @@
 use api::types::{ClusterProblems, TaskState};
 use serde_json::json;
 
-use super::{node, run, submit};
+use super::{node, run, submit, worker_below};
 use crate::command_line::{ask, err};
 use crate::support::command;
 
@@ -17,6 +17,22 @@ fn a_command_learns_its_amounts_and_may_choose_its_threads_but_not_its_gpus() {
     let env = json!({ "OMP_NUM_THREADS": "1", "CUDA_VISIBLE_DEVICES": "0" });
     let input = json!({ "command": ["sh", "-c", script], "env": env }).to_string();
     assert_eq!(run(&cluster, &["submit", "exec", &input, "--cpus=2", "--gpus=1", "--wait"]), "2,1,,7");
+}
+
+#[test]
+fn runtimes_learn_the_resources_unless_the_task_or_the_worker_tells_them() {
+    let cluster = node(&["--memory=2GiB", "--gpu-ids=7"]);
+    let script = "echo $(ulimit -m),$GOMEMLIMIT,$JAVA_TOOL_OPTIONS,$CUDA_DEVICE_ORDER,$HIP_VISIBLE_DEVICES";
+    let told = |task: &[&str]| {
+        run(&cluster, &[&["submit"], task, &["--memory=1GiB", "--gpus=1", "--queue", "--wait"]].concat())
+    };
+    let env = json!({ "JAVA_TOOL_OPTIONS": "-Xmx1g", "HIP_VISIBLE_DEVICES": "0" });
+    let input = json!({ "command": ["sh", "-c", script], "env": env }).to_string();
+    assert_eq!(told(&["exec", &input]), "917504,939524096,-Xmx1g,PCI_BUS_ID,7");
+
+    let wrapper = ["env", "GOMEMLIMIT=off", "HIP_VISIBLE_DEVICES=2,3"];
+    let _worker = worker_below(&wrapper, &cluster, &["--memory=1GiB", "--gpus=2"], script);
+    assert_eq!(told(&["job"]), "917504,off,-XX:ErgoHeapSizeLimit=805306368,,2");
 }
 
 #[test]

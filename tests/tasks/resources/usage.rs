@@ -1,13 +1,14 @@
 //! Tests of the measurement of commands, and of the limit of their memory.
 
+use std::process::Command;
 use std::time::Duration;
 
 use api::types::{Task, TaskState};
 use tenure::builtin::exec::Usage;
 
-use super::{node, run, submit, worker};
-use crate::command_line::{ask, err};
-use crate::support::TestCluster;
+use super::{node, run, submit, worker, worker_below};
+use crate::command_line::{ask, err, out};
+use crate::support::{TestCluster, skipped};
 
 #[test]
 fn a_command_that_outgrows_its_memory_fails_once_and_its_neighbour_goes_on() {
@@ -50,6 +51,20 @@ fn the_program_of_a_worker_has_the_same_limit() {
     let cluster = node(&[]);
     let _worker = worker(&cluster, &["--memory=1GiB"], HOLD_20_MIB);
     assert_out_of_memory(&cluster, &run(&cluster, &["submit", "job", "--queue", "--memory=8MiB"]), "8MiB");
+}
+
+#[test]
+fn the_log_says_that_a_hidden_process_has_no_limit() {
+    let hide = "mount -t proc -o hidepid=2,gid=1 proc /proc && exec setpriv --bounding-set=-sys_ptrace \"$@\"";
+    let wrapper = ["unshare", "--mount", "sh", "-c", hide, "sh"];
+    if !Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").output().is_ok_and(|end| end.status.success()) {
+        return skipped("only root can mount /proc");
+    }
+    let cluster = node(&[]);
+    let _worker = worker_below(&wrapper, &cluster, &["--memory=1GiB"], "setpriv --reuid=65534 sleep 200; true");
+    let task = run(&cluster, &["submit", "job", "--queue", "--memory=8MiB"]);
+    cluster
+        .until("the log says so", || out(&ask(&cluster, &["task", "logs", &task])).contains("/proc hides a process"));
 }
 
 #[test]

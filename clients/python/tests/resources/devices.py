@@ -39,6 +39,11 @@ def look():
 
 
 @tenure.task(retries=0)
+def echo(words):
+    return subprocess.check_output(f"echo {words}", shell=True, text=True).strip()
+
+
+@tenure.task(retries=0)
 def hold(name):
     Path(name).touch()
     while not Path("open").exists():

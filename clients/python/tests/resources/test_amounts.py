@@ -8,6 +8,7 @@ from mock_cluster import MockCluster
 
 import tenure
 from tenure._forms.resources import amounts_of
+from tenure._processes.runtimes import environment_with
 from tenure._worker.command import _offer
 from tenure._worker.offer import offer_of
 
@@ -36,3 +37,9 @@ class Amounts(unittest.TestCase):
             assert offer_of({"gpus": 1}, None) == offer_of({}, [5]) == {"resources": {"gpus": 1}, "gpu_ids": ["5"]}
             for wrong in [({"gpus": 3}, None), ({"gpus": 1}, "0,1"), ({}, "0,0"), ({}, "0,")]:
                 self.assertRaises(ValueError, offer_of, *wrong)
+
+    def test_inherited_gpus_keep_their_meaning(self) -> None:
+        for variable in ("CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES"):
+            with mock.patch.dict(os.environ, {variable: "2,3"}, clear=True):
+                assert offer_of({"gpus": 2}, None)["gpu_ids"] == ["2", "3"]
+                assert environment_with({"CUDA_VISIBLE_DEVICES": "3"}) == {"CUDA_VISIBLE_DEVICES": "3", variable: "3"}

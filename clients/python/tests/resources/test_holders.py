@@ -36,7 +36,7 @@ class Holders(RealCluster):
     def give(self, gpus: str, kind: str, *args: Any, **given: Any) -> tenure.Task[Any]:
         """Submit a task whose attempts get these GPUs."""
         task, ids = self.client.submit("not yet", *args, retries=0), gpus.split(",")
-        env = {"CUDA_VISIBLE_DEVICES": gpus, "TENURE_TASK_CPUS": "1"}
+        env = {"CUDA_VISIBLE_DEVICES": gpus, "TENURE_TASK_CPUS": "1", "TENURE_TASK_MEMORY": str(1 << 30)}
         with self.cluster.changed:
             self.cluster.tasks[task.id].update(
                 kind=kind, resources={"gpus": len(ids)}, gpu_ids=ids, env=env, given=given
@@ -55,6 +55,12 @@ class Holders(RealCluster):
         self.stack.callback(lambda: is_alive(daemon) and os.kill(daemon, signal.SIGKILL))
         assert is_alive(daemon)
         return child, daemon
+
+    @on_linux
+    def test_runtimes_learn_the_resources_unless_the_worker_tells_them(self) -> None:
+        self.start_processes("env", "GOMEMLIMIT=off", "HIP_VISIBLE_DEVICES=")
+        words = "$(ulimit -m) $GOMEMLIMIT $JAVA_TOOL_OPTIONS $CUDA_DEVICE_ORDER $HIP_VISIBLE_DEVICES"
+        assert self.give("a", "echo", words).result(60) == "917504 off -XX:ErgoHeapSizeLimit=805306368 PCI_BUS_ID a"
 
     @on_linux
     def test_a_daemon_ends_before_the_result(self) -> None:

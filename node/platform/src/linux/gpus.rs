@@ -1,6 +1,7 @@
 //! The NVIDIA devices of this machine.
 
 use std::fs::{self, File};
+use std::path::Path;
 
 use nix::unistd::{AccessFlags, access};
 
@@ -18,9 +19,19 @@ pub(super) fn count() -> usize {
     devices.filter(|file| access(&file.path(), AccessFlags::R_OK | AccessFlags::W_OK).is_ok()).count().min(installed)
 }
 
+/// Returns true if the machine has no driver whose devices [`count`] misses.
+pub(super) fn counts_all() -> bool {
+    let exists = |path| Path::new(path).exists();
+    // NVIDIA's driver creates the files of its devices at their first use.
+    !OTHER_DRIVERS.into_iter().any(exists) && (!exists("/proc/driver/nvidia") || count() > 0)
+}
+
 fn is_gpu(name: &str) -> bool {
     name.strip_prefix("nvidia").is_some_and(|number| number.parse::<u8>().is_ok())
 }
+
+/// The files of the drivers of AMD, WSL 2 and Jetson.
+const OTHER_DRIVERS: [&str; 3] = ["/dev/kfd", "/dev/dxg", "/dev/nvmap"];
 
 #[cfg(test)]
 mod tests {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use super::field;
+
 /// Returns the name of the file system that holds `path`. `mounts` is the content of `/proc/self/mountinfo`.
 pub(super) fn file_system<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
     let mount = |line: &'a str| {
@@ -21,20 +23,27 @@ pub(super) fn group_limit(root: &Path, own: &str) -> Option<u64> {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next()?, parts.next()?.trim_start_matches('/'));
         // Version 2 has one hierarchy for all controllers, and does not name them.
-        let (root, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
-            "memory" => (root.join("memory"), "memory.limit_in_bytes"),
+        let (root, limits) = match controllers {
+            "" => (root.to_owned(), LIMITS_V2),
+            "memory" => (root.join("memory"), LIMITS_V1),
             _ => return None,
         };
-        Path::new(path).ancestors().filter_map(|folder| number(&root.join(folder).join(file))).min()
+        let groups = Path::new(path).ancestors().map(|folder| root.join(folder));
+        groups.flat_map(|group| limits.map(|(file, name)| number(&group.join(file), name))).flatten().min()
     });
     limits.min()
 }
 
 /// Reads a limit. A group without one has the word `max`.
-fn number(file: &Path) -> Option<u64> {
-    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+fn number(file: &Path, name: &str) -> Option<u64> {
+    field(&std::fs::read_to_string(file).ok()?, name)?.parse().ok()
 }
+
+/// The files with limits, each with the name before its number. The second one includes parents that a container hides.
+const LIMITS_V1: [(&str, &str); 2] = [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit")];
+
+/// The same for version 2. Above `memory.high`, the kernel throttles a group.
+const LIMITS_V2: [(&str, &str); 2] = [("memory.max", ""), ("memory.high", "")];
 
 #[cfg(test)]
 mod tests {
@@ -66,5 +75,9 @@ mod tests {
         assert_eq!(group_limit(root.path(), "0::/a/b\n"), Some(2000));
         assert_eq!(group_limit(root.path(), "4:cpu:/c\n3:memory:/c\n0::/a/b\n"), Some(1000));
         assert_eq!(group_limit(root.path(), "0::/elsewhere\n"), None);
+        write("a/b/memory.high", "1500\n");
+        write("memory/memory.stat", "cache 1\nhierarchical_memory_limit 700\n");
+        assert_eq!(group_limit(root.path(), "0::/a/b\n"), Some(1500));
+        assert_eq!(group_limit(root.path(), "3:memory:/hidden/parent\n"), Some(700));
     }
 }

@@ -6,6 +6,7 @@ mod gpus;
 mod machine;
 mod mark;
 mod oom;
+mod pages;
 mod proc;
 mod sockets;
 mod spawn;
@@ -19,7 +20,7 @@ use std::os::fd::{OwnedFd, RawFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise, posix_fallocate};
 use nix::libc;
@@ -166,6 +167,10 @@ impl System for Linux {
         gpus::count()
     }
 
+    fn counts_all_gpus(&self) -> bool {
+        gpus::counts_all()
+    }
+
     #[cfg(target_env = "gnu")]
     #[expect(unsafe_code, reason = "the allocator has no safe interface for this")]
     fn trim_memory(&self) {
@@ -245,8 +250,8 @@ impl System for Linux {
         Some(usage::sample(leader, mark))
     }
 
-    fn joint_memory(&self, processes: &[Pid]) -> Option<u64> {
-        Some(usage::joint_memory(processes))
+    fn own_memory(&self, processes: &[Pid], begun: SystemTime) -> Option<u64> {
+        Some(pages::own_memory(processes, begun))
     }
 
     fn final_processor_time(&self, child: Pid) -> Option<Duration> {

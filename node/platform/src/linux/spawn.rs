@@ -23,6 +23,7 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::sched::{CloneFlags, clone};
 use nix::sys::prctl::set_pdeathsig;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setsid};
@@ -109,6 +110,7 @@ impl<'a> Child<'a> {
             mark::set_own(self.launch.mark);
         }
         self.launch.open_files.into_iter().for_each(lower_open_files);
+        self.launch.command.advised_memory.into_iter().for_each(advise_memory);
         if let Some(folder) = &self.folder {
             // SAFETY: The pointer is that of a C string.
             Errno::result(unsafe { libc::chdir(folder.as_ptr()) })?;
@@ -147,6 +149,14 @@ fn announce(pipe: BorrowedFd<'_>) {
     if rustix::io::write(pipe, &Pid::this().as_raw().to_ne_bytes()).is_err() {
         // A reader that has ended must not end the child. This drops the signal, which is still blocked.
         set(libc::SIGPIPE, libc::SIG_IGN);
+    }
+}
+
+/// Lowers the soft limit of resident memory. Runs in the child.
+fn advise_memory(bytes: u64) {
+    if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_RSS) {
+        // Most programs do not need the advice.
+        let _ = setrlimit(Resource::RLIMIT_RSS, soft.min(bytes), hard);
     }
 }
 

@@ -1,13 +1,13 @@
 //! The processor time and the memory that the processes of a session use.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::Duration;
-use std::{mem, thread};
 
 use nix::libc;
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getsid};
 
-use super::{census, field, kib, read};
+use super::{census, field, kib, proc, read};
 use crate::{Mark, Sample};
 
 /// Measures a session and its inner ones by the counters of the kernel, which are cheap to read.
@@ -17,26 +17,24 @@ use crate::{Mark, Sample};
 pub(super) fn sample(leader: Pid, mark: Option<Mark>) -> Sample {
     let ids = census::with_inner(leader, mark).into_iter().flat_map(|(_, members)| members);
     let members: BTreeMap<Pid, Member> = ids.filter_map(|id| Some((id, Member::numbered(id)?))).collect();
-    let mut sample = Sample::default();
+    let mut known = members.keys().copied().flat_map(proc::children_of).chain([leader]);
+    let has_hidden = known.any(|id| !members.contains_key(&id) && is_hidden(id));
+    let mut sample = Sample { has_hidden, ..Sample::default() };
     for (id, member) in &members {
         sample.cpu_time += member.cpu_time;
         // After `vfork`, a child shows the memory of its parent until it runs its program.
         if members.get(&member.parent).is_none_or(|parent| parent.sizes != member.sizes) {
-            sample.memory_min = sample.memory_min.max(member.memory);
-            sample.memory_max += member.memory;
+            sample.memory_of_largest = sample.memory_of_largest.max(member.anonymous);
+            sample.memory_max += member.anonymous + member.shared;
             sample.processes.push(*id);
         }
     }
     sample
 }
 
-/// Returns the memory of these processes in bytes, with each shared page counted once.
-pub(super) fn joint_memory(processes: &[Pid]) -> u64 {
-    let share_of = |id: &Pid| share(&read(&format!("/proc/{id}/smaps_rollup"))).unwrap_or_default();
-    // The share of a process that ends passes to the others, so a single round could count it twice.
-    let first: Vec<u64> = processes.iter().map(share_of).collect();
-    thread::sleep(BETWEEN_ROUNDS);
-    processes.iter().map(share_of).zip(first).map(|(second, first)| second.min(first)).sum()
+/// Returns true if a process exists, but `/proc` does not show it.
+fn is_hidden(id: Pid) -> bool {
+    proc::numbered(id).is_none() && getsid(Some(id)).is_ok()
 }
 
 /// Returns the processor time of an ended child and of the children that it has collected. Does not collect it.
@@ -57,7 +55,8 @@ pub(super) fn final_processor_time(child: Pid) -> Option<Duration> {
 struct Member {
     parent: Pid,
     cpu_time: Duration,
-    memory: u64,
+    anonymous: u64,
+    shared: u64,
     /// Sizes that are equal for two processes in the same address space.
     sizes: [Option<u64>; 4],
 }
@@ -73,7 +72,8 @@ impl Member {
         Some(Self {
             parent: pid("PPid:")?,
             cpu_time: cpu_time(&read(&format!("/proc/{id}/stat")))?,
-            memory: ["RssAnon:", "RssShmem:"].into_iter().filter_map(|name| kib(&status, name)).sum(),
+            anonymous: kib(&status, "RssAnon:").unwrap_or_default(),
+            shared: kib(&status, "RssShmem:").unwrap_or_default(),
             sizes: ["VmPeak:", "VmSize:", "RssAnon:", "RssFile:"].map(|name| kib(&status, name)),
         })
     }
@@ -86,26 +86,15 @@ fn cpu_time(stat: &str) -> Option<Duration> {
     Some(Duration::from_millis(ticks * TICK_MS))
 }
 
-/// Returns the proportional share of memory in the text of a file `smaps_rollup`, in bytes.
-fn share(rollup: &str) -> Option<u64> {
-    let size = |name| kib(rollup, name);
-    match size("Pss_Anon:") {
-        Some(anonymous) => Some(anonymous + size("Pss_Shmem:")?),
-        // Kernels before 5.3 have only the total, which includes files.
-        None => (size("Pss:")? + size("Anonymous:")?).checked_sub(size("Rss:")?),
-    }
-}
-
 /// The unit of times in `/proc`. It does not depend on the timer frequency of the kernel.
 const TICK_MS: u64 = 10;
-
-/// Pause between the two readings of the shares, in which a new child can start its program.
-const BETWEEN_ROUNDS: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
     use std::fs::File;
     use std::io::{self, Read as _};
+    use std::thread;
+    use std::time::SystemTime;
 
     use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 
@@ -122,9 +111,10 @@ mod tests {
         let id = crate::linux::spawn::spawn(&launch).unwrap();
         output.read_exact(&mut [0; 7]).unwrap();
         let (sample, early) = (sample(id, None), final_processor_time(id));
-        let joint = joint_memory(&sample.processes);
+        let joint = crate::linux::pages::own_memory(&sample.processes, SystemTime::now());
         ProcessSession::led_by(id).kill();
-        assert!(sample.memory_min >= SIZE && (SIZE..sample.memory_max / 3).contains(&joint), "{joint} {sample:?}");
+        assert!(sample.memory_of_largest >= SIZE && !sample.has_hidden, "{sample:?}");
+        assert!((SIZE..sample.memory_max / 3).contains(&joint), "{joint} {sample:?}");
 
         waitid(Id::Pid(id), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).unwrap();
         assert!(early.is_none() && final_processor_time(id) > Some(Duration::ZERO));
@@ -138,9 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn collected_children_count_and_mapped_files_do_not() {
+    fn collected_children_count() {
         assert_eq!(cpu_time("7 (a) b) S 3 4 5 0 -1 9 9 9 9 9 1 2 30 40 20 0"), Some(Duration::from_millis(730)));
-        assert_eq!(share("Pss: 90 kB\nPss_Anon: 3 kB\nPss_File: 86 kB\nPss_Shmem: 1 kB\n"), Some(4096));
-        assert_eq!(share("Rss: 94 kB\nPss: 90 kB\nAnonymous: 8 kB\n"), Some(4096));
     }
 }

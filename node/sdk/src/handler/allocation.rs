@@ -13,10 +13,13 @@ pub fn variables(allocation: &Allocation) -> Vec<(&'static str, String)> {
         variables.extend(THREADS.map(|name| (name, resources.cpus.to_string())));
     }
     if resources.memory > 0 {
-        variables.push(("TENURE_TASK_MEMORY", resources.memory.to_string()));
+        variables.push((MEMORY, resources.memory.to_string()));
     }
     variables
 }
+
+/// The variable with the bytes of memory.
+pub(super) const MEMORY: &str = "TENURE_TASK_MEMORY";
 
 /// The variables with the number of processors. Without them, libraries start a thread for each one of the machine.
 const THREADS: [&str; 8] = [

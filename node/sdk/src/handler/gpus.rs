@@ -3,13 +3,17 @@
 /// The variable that restricts a process to some GPUs.
 pub const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 
+/// The variable that AMD's runtime prefers to [`VARIABLE`].
+pub(super) const AMD_VARIABLE: &str = "HIP_VISIBLE_DEVICES";
+
 /// The greatest number of GPUs of one worker.
 pub const MAX: usize = 256;
 
 /// Returns the GPUs to which this process is restricted, if it is.
 #[must_use]
 pub fn inherited() -> Option<Vec<String>> {
-    std::env::var_os(VARIABLE).map(|list| visible(&list.to_string_lossy()))
+    let listed = |name| std::env::var_os(name).map(|list| visible(&list.to_string_lossy()));
+    listed(AMD_VARIABLE).filter(|ids| !ids.is_empty()).or_else(|| listed(VARIABLE))
 }
 
 /// Returns the first `count` of these ids, or all without a count. Without ids, the GPUs are numbered from 0.

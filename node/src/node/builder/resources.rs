@@ -48,6 +48,9 @@ impl Builder {
         let count = self.resources.get("gpus").copied();
         let ids = match (self.gpu_ids.clone(), gpus::inherited().filter(|_| detects || count.is_some())) {
             (Some(ids), _) => gpus::choose(count, ids),
+            (None, Some(ids)) if count.is_none() && platform::system().counts_all_gpus() => {
+                Ok(existing(ids, resources.gpus))
+            }
             (None, Some(ids)) => gpus::choose_inherited(count, ids),
             (None, None) => gpus::choose(Some(resources.gpus), Vec::new()),
         };
@@ -72,6 +75,11 @@ fn detected() -> Resources {
         ("memory", platform::system().memory_limit().map_or(0, memory_for_tasks)),
         ("gpus", platform::system().gpus().min(gpus::MAX) as u64),
     ])
+}
+
+/// Returns the inherited ids that a machine with `count` GPUs can have. As in CUDA, too high a number ends the list.
+fn existing(ids: Vec<String>, count: u64) -> Vec<String> {
+    ids.into_iter().take_while(|id| id.parse::<u64>().map_or(count > 0, |number| number < count)).collect()
 }
 
 /// Returns the memory that is left beside the node and the system, rounded down to whole MiB.
@@ -105,6 +113,13 @@ mod tests {
         let (resources, ids) = builder.offered_resources().unwrap();
         assert_eq!(resources.to_string(), "cpus=96 gpus=1 seats=2");
         assert_eq!(ids, ["4"]);
+    }
+
+    #[test]
+    fn inherited_gpus_that_the_machine_lacks_are_not_offered() {
+        let ids = ["MIG-8f6e", "1", "2", "0"].map(String::from);
+        assert_eq!(existing(ids.to_vec(), 2), ["MIG-8f6e", "1"]);
+        assert!(existing(ids.to_vec(), 0).is_empty());
     }
 
     #[test]

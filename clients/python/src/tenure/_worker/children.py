@@ -16,6 +16,7 @@ from typing import Any, Protocol
 
 from .._processes.lifeline import Tied
 from .._processes.marks import Janitor, give_mark
+from .._processes.runtimes import advise_memory, environment_with
 from ..tasks import TaskFunction
 from .messages import READ_MAX, Channel, Exit, Message, Output, Setup, frames
 from .runner import Runner
@@ -142,13 +143,14 @@ class ChildProcess(Child):
         flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
         command = [sys.executable, *flags, "-c", _PROGRAM, str(Path(__file__).parents[2]), str(theirs.fileno())]
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "bufsize": 0}
-        variables = {**os.environ, **env} if env else None
+        variables = environment_with(env) if env else None
         with theirs:
             try:
                 self._tied = Tied(command, signal.SIGKILL, pass_fds=[theirs.fileno()], env=variables, **pipes)
             except OSError:
                 ours.close()
                 raise
+        advise_memory(self._tied.process.pid, env or {})
         mark = give_mark(self._tied.process.pid) if env else None
         try:
             self._janitor = Janitor(self._tied.process.pid, mark) if mark else None

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable
-from itertools import takewhile
 from typing import Any
 
 from .._forms.resources import Resources, amounts_of, resources_field
+from .._processes import gpus
 
 
 def offer_of(resources: Resources, gpu_ids: Iterable[str | int] | None) -> dict[str, Any]:
@@ -15,19 +14,15 @@ def offer_of(resources: Resources, gpu_ids: Iterable[str | int] | None) -> dict[
     amounts = amounts_of(resources)
     ids = _inherited(amounts.get("gpus", 0)) if gpu_ids is None else _checked(gpu_ids)
     if ids is not None and amounts.setdefault("gpus", len(ids)) != len(ids):
-        source = "CUDA_VISIBLE_DEVICES" if gpu_ids is None else "the list of their ids"
+        source = gpus.source() if gpu_ids is None else "the list of their ids"
         raise ValueError(f"the number of GPUs to offer is {amounts['gpus']}, but {source} has {len(ids)}")
     return {**resources_field(amounts), **({"gpu_ids": ids} if ids else {})}
 
 
 def _inherited(count: int) -> list[str] | None:
     """Return the first GPUs to which this process is limited. Without a limit, the node numbers them from 0."""
-    visible = os.environ.get("CUDA_VISIBLE_DEVICES")
-    if visible is None:
-        return None
-    # CUDA ignores an invalid id such as -1, and all after it.
-    ids = takewhile(lambda one: one and not one.startswith("-"), map(str.strip, visible.split(",")))
-    return _checked(list(ids)[:count])
+    ids = gpus.inherited()
+    return None if ids is None else _checked(ids[:count])
 
 
 def _checked(gpu_ids: Iterable[str | int]) -> list[str]:

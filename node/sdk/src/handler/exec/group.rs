@@ -83,7 +83,7 @@ impl Group {
             Err(error) = read => return Err(error.into()),
             end = self.supervise(stdin, &input, &open, &log, stop) => end,
             // Processes that exceed their memory get no grace, in which they would grow.
-            never = self.kill_after(meter.watch(self.leader.id(), self.leader.mark())) => match never {},
+            never = self.kill_after(meter.watch(self.leader.id(), self.leader.mark(), &log)) => match never {},
             never = self.kill_after(dropped.cancelled()) => match never {},
         };
         if let (Cause::Itself, Some(excess)) = (end.cause, meter.excess()) {

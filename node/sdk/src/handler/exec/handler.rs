@@ -102,8 +102,9 @@ impl ExecHandler {
         }
         command
             .set(self.http.iter().map(|http| ("TENURE_NODES", http)))
-            .set(order.env.iter().map(|(name, value)| (name, &value.0)))
-            .set(variables.of_allocation(order))
+            .set(order.env.iter().map(|(name, value)| (name, &value.0)));
+        variables.tell_resources(&mut command, order);
+        command
             .set(variables.into_pairs())
             .set([("TENURE_EFFECTS", &files.effects), ("TENURE_PROGRESS", &files.progress)])
             .set([(waiting::VARIABLE, &files.waiting)]);

@@ -2,12 +2,12 @@
 //!
 //! # Invariants
 //!
-//! * The measured memory is a lower bound, so a command is not killed for pages that its processes share.
+//! * A command is killed only for its own pages, and those that its processes share count once.
 //! * Samples are taken on threads for blocking work. A sample that hangs delays the others only once, and briefly.
 //! * A pause in proportion to its cost follows each sample. So with many commands, each one is sampled less often.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use nix::time::ClockId;
 use nix::unistd::Pid;
@@ -17,21 +17,27 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Usage;
+use crate::handler::task_logs::AttemptLog;
 
 /// The highest values that the samples of a command have shown.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Meter {
     /// The memory that the task has asked for, in bytes.
     limit: Option<u64>,
     /// `None` before the first sample.
     cpu_time: Option<Duration>,
     peak_memory: u64,
+    /// A time just before the start of the command.
+    begun: SystemTime,
+    /// True if a sample has missed a hidden process.
+    has_hidden: bool,
 }
 
 impl Meter {
     /// Creates the meter for a task that has asked for these amounts.
     pub(super) fn new(asked: &Resources) -> Self {
-        Self { limit: (asked.memory > 0).then_some(asked.memory), ..Self::default() }
+        let limit = (asked.memory > 0).then_some(asked.memory);
+        Self { limit, cpu_time: None, peak_memory: 0, begun: SystemTime::now(), has_hidden: false }
     }
 
     /// Returns true if the command has a limit that this system cannot enforce.
@@ -40,7 +46,7 @@ impl Meter {
     }
 
     /// Samples a session until it exceeds the limit. Cancellation safe.
-    pub(super) async fn watch(&mut self, leader: Pid, mark: Option<Mark>) {
+    pub(super) async fn watch(&mut self, leader: Pid, mark: Option<Mark>, log: &AttemptLog) {
         if platform::is_portable() {
             return std::future::pending().await;
         }
@@ -51,6 +57,9 @@ impl Meter {
             let before = *self;
             let Some((after, cost)) = pacer.run(move || before.sampled(leader, mark)).await else { continue };
             *self = after;
+            if self.limit.is_some() && after.has_hidden && !before.has_hidden {
+                log.write_now(b"[tenure: /proc hides a process of this command, so its memory is not limited]\n");
+            }
             pause = (pause * 3 / 2).min(pacer.interval).max(cost * pacer.rest);
         }
     }
@@ -75,11 +84,17 @@ impl Meter {
         }
         let Some(sample) = system().sample(leader, mark) else { return self };
         self.cpu_time = self.cpu_time.max(Some(sample.cpu_time));
-        self.peak_memory = self.peak_memory.max(sample.memory_min);
+        self.has_hidden |= sample.has_hidden;
+        let limit = self.limit.unwrap_or(u64::MAX);
+        // The counter is good enough for the peak, but not for a kill.
+        if sample.memory_of_largest <= limit {
+            self.peak_memory = self.peak_memory.max(sample.memory_of_largest);
+        }
         // The exact amount is expensive. It matters only if it may exceed the limit, or be clearly above the peak.
-        let threshold = (self.peak_memory + self.peak_memory / 32 + NEGLIGIBLE).min(self.limit.unwrap_or(u64::MAX));
-        if sample.memory_max > threshold && self.excess().is_none() {
-            self.peak_memory = self.peak_memory.max(system().joint_memory(&sample.processes).unwrap_or_default());
+        let threshold = (self.peak_memory + self.peak_memory / 32 + NEGLIGIBLE).min(limit);
+        if sample.memory_max > threshold {
+            let own = system().own_memory(&sample.processes, self.begun);
+            self.peak_memory = self.peak_memory.max(own.unwrap_or_default());
         }
         self
     }

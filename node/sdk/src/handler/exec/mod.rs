@@ -30,6 +30,7 @@ mod place;
 mod program;
 mod report;
 mod runner;
+mod runtimes;
 mod step_files;
 mod tail;
 mod usage;

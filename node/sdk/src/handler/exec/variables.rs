@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use api::tasks::parent;
 use api::trace_context::Span;
 use api::types::{PolledTask, PreviousAttempt};
+use platform::Command;
 use serde_json::{Value, json};
 
-use super::{Order, STEP_PREFIX};
-use crate::handler::allocation;
+use super::{Order, STEP_PREFIX, runtimes};
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
+use crate::handler::{allocation, gpus};
 
 /// The facts about an attempt that its command gets, at a node and at an outside worker alike.
 pub(super) struct Variables {
@@ -57,10 +58,12 @@ impl Variables {
         }
     }
 
-    /// Returns the variables about resources that the task does not set itself. A task cannot choose its GPUs, because
-    /// other attempts may hold them.
-    pub(super) fn of_allocation(&self, order: &Order) -> impl Iterator<Item = (&String, &String)> {
-        self.allocation.iter().filter(move |&(name, _)| name == "CUDA_VISIBLE_DEVICES" || !order.env.contains_key(name))
+    /// Tells a command its resources, except in variables that the task sets itself. A task cannot choose its GPUs,
+    /// because other attempts may hold them.
+    pub(super) fn tell_resources(&self, command: &mut Command, order: &Order) {
+        command
+            .set(self.allocation.iter().filter(|&(name, _)| name == gpus::VARIABLE || !order.env.contains_key(name)));
+        runtimes::tell(command, &self.allocation);
     }
 
     /// Returns the other names and values. A missing fact is empty, so that the command inherits no other value.

@@ -1,0 +1,51 @@
+"""The settings that make Java, Go, ``sort`` and the libraries for GPUs keep to the resources of an attempt.
+
+Commands get the same ones. The reasons for the values are in ``node/sdk/src/handler/exec/runtimes.rs``.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+
+from . import gpus
+
+
+def environment_with(env: Mapping[str, str]) -> dict[str, str]:
+    """Return the whole environment of a child whose attempts have these variables."""
+    variables = {**os.environ, **env}
+    if memory := _memory(env):
+        heap = max(_usable(memory) - BESIDE_JAVA_HEAP, memory // 2)
+        variables.setdefault("GOMEMLIMIT", str(_usable(memory)))
+        variables.setdefault("JAVA_TOOL_OPTIONS", f"-XX:ErgoHeapSizeLimit={heap}")
+    if gpus.VARIABLE in env:
+        if not gpus.inherited():
+            variables.setdefault("CUDA_DEVICE_ORDER", "PCI_BUS_ID")
+        if gpus.AMD_VARIABLE in variables:
+            variables[gpus.AMD_VARIABLE] = env[gpus.VARIABLE]
+    return variables
+
+
+def advise_memory(pid: int, env: Mapping[str, str]) -> None:
+    """Lower the soft limit of resident memory of such a child. Linux does not enforce it, but ``sort`` reads it."""
+    if sys.platform == "linux" and (usable := _usable(_memory(env))):
+        import resource
+
+        with suppress(OSError):
+            soft, hard = resource.prlimit(pid, resource.RLIMIT_RSS)
+            if soft == resource.RLIM_INFINITY or soft > usable:
+                resource.prlimit(pid, resource.RLIMIT_RSS, (usable, hard))
+
+
+def _memory(env: Mapping[str, str]) -> int:
+    return int(env.get("TENURE_TASK_MEMORY", 0))
+
+
+def _usable(memory: int) -> int:
+    return memory // 8 * 7
+
+
+#: The bytes that are left for the classes, compiled code and stacks of Java.
+BESIDE_JAVA_HEAP = 128 << 20

@@ -1,0 +1,127 @@
+//! The pages of memory that belong to a command, read from the page tables of its processes.
+//!
+//! A page that may belong to another program does not count, because a command is killed for this amount.
+
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+use std::{fs, thread};
+
+use nix::unistd::Pid;
+
+use super::{kib, machine, read};
+
+/// Returns the bytes that the processes of a command own, with each shared page counted once.
+pub(super) fn own_memory(processes: &[Pid], begun: SystemTime) -> u64 {
+    let round = || processes.iter().map(|&id| Pages::of(id, begun));
+    // The share of a process that ends passes to the others, so a single round could count it twice.
+    let first: Vec<Pages> = round().collect();
+    thread::sleep(BETWEEN_ROUNDS);
+    let shares = round().zip(&first).map(|(second, first)| second.share.min(first.share)).sum();
+    first.iter().map(|pages| pages.anonymous).fold(shares, u64::max)
+}
+
+/// The memory of one process, in bytes.
+#[derive(Debug, PartialEq, Eq)]
+struct Pages {
+    /// Its anonymous pages, also those that it shares after a `fork`.
+    anonymous: u64,
+    /// All its own pages, each divided by the number of processes that have it.
+    share: u64,
+}
+
+impl Pages {
+    fn of(id: Pid, begun: SystemTime) -> Self {
+        let file = |name| read(&format!("/proc/{id}/{name}"));
+        let own_shared = || {
+            let mounts = read("/proc/self/mountinfo");
+            writable_share(&file("smaps"), |name| is_own(name, &mounts, begun))
+        };
+        // A process that forbids core files shows only its counters.
+        Self::parse(&file("smaps_rollup"), own_shared)
+            .unwrap_or_else(|| Self { anonymous: kib(&file("status"), "RssAnon:").unwrap_or_default(), share: 0 })
+    }
+
+    /// Reads the text of a file `smaps_rollup`. Calls `own_shared` only if the process may have shared memory.
+    fn parse(rollup: &str, own_shared: impl FnOnce() -> u64) -> Option<Self> {
+        let size = |name| kib(rollup, name);
+        let anonymous = size("Anonymous:")?;
+        // Kernels before 5.3 have only the total, which includes files.
+        let share = size("Pss_Anon:").or_else(|| Some((size("Pss:")? + anonymous).saturating_sub(size("Rss:")?)))?;
+        let shared = if size("Pss_Shmem:") == Some(0) { 0 } else { own_shared() };
+        // Pages that were given back with `MADV_FREE` stay until the kernel needs them.
+        let freed = size("LazyFree:").unwrap_or_default();
+        Some(Self { anonymous: anonymous.saturating_sub(freed), share: share.saturating_sub(freed) + shared })
+    }
+}
+
+/// Returns the bytes of the shared, writable mappings whose names count, in the text of a file `smaps`.
+fn writable_share(smaps: &str, counts: impl Fn(&str) -> bool) -> u64 {
+    let (mut lines, mut sum) = (smaps.lines(), 0);
+    while let Some(line) = lines.next() {
+        // A mapping begins with its addresses, permissions, offset, device, inode and name.
+        let mut words = line.splitn(6, ' ');
+        if matches!(words.nth(1), Some("rw-s" | "rwxs" | "-w-s"))
+            && words.nth(3).map(str::trim_start).is_some_and(&counts)
+        {
+            sum += lines.find_map(|line| kib(line, "Pss:")).unwrap_or_default();
+        }
+    }
+    sum
+}
+
+/// Returns true if a mapping with this name has no disk behind it, and is not known to be older than the command.
+fn is_own(name: &str, mounts: &str, begun: SystemTime) -> bool {
+    let is_older = || {
+        // Older kernels keep no time of creation in a tmpfs.
+        let created = fs::metadata(name).and_then(|file| file.created().or_else(|_| file.modified()));
+        created.is_ok_and(|created| created < begun - FILE_CLOCK_LAG)
+    };
+    WITHOUT_FILE.iter().any(|prefix| name.starts_with(prefix))
+        || (machine::file_system(mounts, Path::new(name)) == Some("tmpfs") && !is_older())
+}
+
+/// The prefixes of the kernel's names for shared memory that is in no folder.
+const WITHOUT_FILE: [&str; 4] = ["/dev/zero", "/memfd:", "/SYSV", "[anon_shmem:"];
+
+/// The longest tick of the clock that gives files their times.
+const FILE_CLOCK_LAG: Duration = Duration::from_millis(10);
+
+/// Pause between the two readings of the shares, in which a new child can start its program.
+const BETWEEN_ROUNDS: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn freed_pages_and_mapped_files_do_not_count() {
+        let rollup = "Pss: 90 kB\nPss_Anon: 7 kB\nPss_Shmem: 50 kB\nAnonymous: 8 kB\nLazyFree: 4 kB\n";
+        assert_eq!(Pages::parse(rollup, || 5), Some(Pages { anonymous: 4096, share: 3072 + 5 }));
+        let old = "Rss: 94 kB\nPss: 90 kB\nAnonymous: 8 kB\n";
+        assert_eq!(Pages::parse(old, || 0), Some(Pages { anonymous: 8192, share: 4096 }));
+        assert_eq!(Pages::parse("", || 5), None);
+    }
+
+    #[test]
+    fn only_shared_and_writable_mappings_count_in_any_order() {
+        let kinds = [("rw-s", "/a b", 1), ("rw-s", "/a", 0), ("r--s", "/a b", 0), ("rw-p", "/a b", 0), ("rw-s", "", 0)];
+        for seed in 0..kinds.len().pow(4) {
+            let (mut smaps, mut expected) = (String::new(), 0);
+            for index in 0..4 {
+                let (access, name, weight) = kinds[seed / kinds.len().pow(index) % kinds.len()];
+                smaps += &format!("10-20 {access} 00 00:1f 7    {name}\nRss:  99 kB\nPss:  {} kB\n", 1 << index);
+                expected += weight * (1024 << index);
+            }
+            assert_eq!(writable_share(&smaps, |name| name == "/a b"), expected, "{smaps}");
+        }
+    }
+
+    #[test]
+    fn a_command_owns_only_new_files_in_memory() {
+        let (before, file) = (SystemTime::now() - Duration::from_secs(5), tempfile::NamedTempFile::new().unwrap());
+        let (name, after) = (file.path().to_str().unwrap(), SystemTime::now() + Duration::from_secs(5));
+        let [memory, disk] = ["tmpfs", "ext4"].map(|kind| format!("22 1 8:1 / / rw - {kind} none rw"));
+        assert!(is_own(name, &memory, before) && is_own("/dev/zero (deleted)", &disk, after));
+        assert!(!is_own(name, &memory, after) && !is_own(name, &disk, before));
+    }
+}
