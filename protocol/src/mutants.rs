@@ -265,6 +265,12 @@ deliberate_bugs! {
     WaitsWithoutReason,
     /// Lets small tasks overtake a large one for ever (M3).
     NeverEarmarks,
+    /// Lets tenants take turns, whatever they hold (M7).
+    IgnoresShares,
+    /// Lets any task with a time limit pass an earmark (M8).
+    BackfillsTooLong,
+    /// Lets the small tasks of other tenants overtake a large one for ever (M9).
+    YieldsToAllTenants,
     /// Lets small members take all places of a job while a large one waits (M3).
     KeepsNoPlaceInJob,
     /// Keeps processors idle for a task that waits for a GPU (M4).

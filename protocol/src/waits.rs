@@ -172,6 +172,9 @@ impl Unfit {
     pub const IN_USE: Self = Self(120);
     /// The resources are free, but earmarked for another task.
     pub const EARMARKED: Self = Self(121);
+    /// The same, but the task would start with a time limit that ends in time. The end of the reason has the latest start
+    /// of the other task. If that is unknown, any limit will do.
+    pub const NO_TIME_LIMIT: Self = Self(122);
 
     /// This task has failed there, and waits for another worker.
     pub const AVOIDED: Self = Self(130);

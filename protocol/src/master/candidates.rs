@@ -20,7 +20,7 @@ use super::offer_index::{Group, Standing};
 use super::resources::LargestGaps;
 use super::worker_table::WorkerTable;
 use crate::state::{Need, Resources, WorkerOffer};
-use crate::types::{ClusterTime, NodeId, SessionId};
+use crate::types::{ClusterTime, NodeId, SessionId, TaskId};
 use crate::waits::Unfit;
 use crate::worker::Room;
 
@@ -114,11 +114,11 @@ impl<'a> Candidates<'a> {
         &self.gaps[known].1
     }
 
-    /// Keeps resources of a worker for a task that has asked for these.
-    pub(super) fn earmark(&mut self, node: NodeId, asked: &'a Resources) {
+    /// Keeps resources of a worker for a task, and returns them.
+    pub(super) fn earmark(&mut self, node: NodeId, task: (TaskId, &Need)) -> Resources {
         self.gaps.clear();
-        let candidate = self.meet(node);
-        candidate.spare.earmark(asked, candidate.offer);
+        let (ground, candidate) = (self.ground, self.meet(node));
+        candidate.spare.earmark(task, node, candidate.offer, ground)
     }
 
     /// Returns true if any worker has room.
@@ -216,7 +216,7 @@ impl<'a> Candidate<'a> {
             room,
             depths: DepthRoom::of(worker),
             free: session.offer.free_beside(worker.ledger.resources()),
-            spare: Spare::of(node, &session.offer, ground),
+            spare: Spare::of(node, ground),
             isolation: Isolation::default(),
             is_full: worker.is_full,
             is_probed: false,

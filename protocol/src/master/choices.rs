@@ -39,6 +39,15 @@ impl<'a> Choices<'a> {
         if let Entry::Open(choice) = entry { Some(choice) } else { None }
     }
 
+    /// Begins a choice again for a task with another time limit, which other workers may admit.
+    pub(super) fn adapt(&mut self, number: usize, wish: Wish<'a>) {
+        match self.0.get_mut(number) {
+            Some(Entry::Open(choice)) if choice.wish().time_limit == wish.time_limit => {}
+            Some(Entry::Closed) | None => {}
+            Some(entry) => *entry = Entry::Deferred(wish),
+        }
+    }
+
     pub(super) fn close(&mut self, number: usize) {
         if let Some(entry) = self.0.get_mut(number) {
             *entry = Entry::Closed;

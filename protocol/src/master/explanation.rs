@@ -27,7 +27,8 @@ impl Master {
         let kept = LazyCell::new(|| placement::place(ground, &mut self.turns.clone(), UNDER_WAY_MAX).kept_places);
         let explain = |PendingTask { task, holds }| {
             let demand = ground.live_tasks.demand_of(&task, time);
-            let mut wait = judge_workers(task.id, demand.wish(), &mut candidates);
+            let time_limit = demand.wish().need.time_limit(&task.spec);
+            let mut wait = judge_workers(task.id, Wish { time_limit, ..demand.wish() }, &mut candidates);
             wait.holds = with_own_holds(holds, task.id, demand.wish(), ground);
             if wait.may_start()
                 && let Some(&(larger, need)) = demand.wish().need.job.and_then(|job| kept.get(&job))

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::order::ShareChange;
 use crate::state::{Depth, LiveTask, Need, Resources, Ticket};
 use crate::types::{ClusterTime, Fence, JobId, TaskId};
 use crate::waits::{Blocker, WaitEnd};
@@ -24,6 +25,8 @@ pub(super) struct Ledger {
     /// The number of entries in each stage.
     stages: [usize; Stage::Stopping as usize + 1],
     slots: SlotsByDepth,
+    /// The changes that the shares of the tenants still lack. `None` until they are asked for.
+    unreported: Option<Vec<ShareChange>>,
     resources: Resources,
 }
 
@@ -49,7 +52,7 @@ pub(super) struct Holding {
     pub(super) need: Need,
     /// The time of the grant, or of its proposal.
     pub(super) since: ClusterTime,
-    /// The time limit. It is known from the grant on.
+    /// The time limit. Without resources, it is known only from the grant on.
     pub(super) limit: Option<Duration>,
 }
 
@@ -71,6 +74,7 @@ impl Ledger {
     /// Adds an entry, or replaces it.
     pub(super) fn insert(&mut self, holder: Holder, holding: impl Into<Box<Holding>>) {
         let holding = holding.into();
+        self.note(&holding, true);
         self.stages[holding.stage as usize] += 1;
         self.slots[holding.need.depth.index()] += usize::from(holding.takes_slot());
         if holding.has_resources() {
@@ -152,7 +156,20 @@ impl Ledger {
         WaitEnd::after(self.iter().filter(|holding| is_in_the_way(holding)).filter_map(Holding::blocker))
     }
 
+    /// Returns the changes since the last call. The first call returns all entries.
+    pub(super) fn report(&mut self) -> impl Iterator<Item = ShareChange> {
+        let all = || self.entries.values().filter_map(|holding| ShareChange::of(holding, true)).collect();
+        self.unreported.get_or_insert_with(all).drain(..)
+    }
+
+    fn note(&mut self, holding: &Holding, is_added: bool) {
+        if let Some(unreported) = &mut self.unreported {
+            unreported.extend(ShareChange::of(holding, is_added));
+        }
+    }
+
     fn subtract(&mut self, holding: &Holding) {
+        self.note(holding, false);
         self.stages[holding.stage as usize] -= 1;
         self.slots[holding.need.depth.index()] -= usize::from(holding.takes_slot());
         if holding.has_resources() {

@@ -52,6 +52,9 @@ pub(super) struct LiveTasks {
     pub(super) members: MembersInFlight,
     /// True if a task with resources has ever been in `ready`.
     had_resources: bool,
+    /// The same for a task that also has a time limit, and for one with a tenant.
+    had_time_limits: bool,
+    had_tenants: bool,
 }
 
 /// The reason why a task without an attempt must not be placed now.
@@ -130,6 +133,8 @@ pub(super) struct Demand {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wish<'a> {
     pub(super) need: &'a Need,
+    /// The [time limit](Need::time_limit) of the task that asks. Those of one demand can differ.
+    pub(super) time_limit: Option<Duration>,
     pub(super) avoids: &'a [NodeId],
     pub(super) is_choosy: bool,
     pub(super) is_isolated: bool,
@@ -138,7 +143,7 @@ pub(super) struct Wish<'a> {
 impl<'a> Wish<'a> {
     /// Returns the wish of a task without setbacks.
     pub(super) fn plain(need: &'a Need) -> Self {
-        Self { need, avoids: &[], is_choosy: false, is_isolated: false }
+        Self { need, time_limit: None, avoids: &[], is_choosy: false, is_isolated: false }
     }
 
     /// Returns true if both have the same job and the same choice of workers. Their needs are [alike](Need::is_like).
@@ -176,6 +181,27 @@ impl LiveTasks {
     /// Returns true if a ready task may ask for resources.
     pub(super) fn has_resources(&self) -> bool {
         self.had_resources || self.fresh.has_resources()
+    }
+
+    /// Returns true if a ready task may have resources and a time limit.
+    pub(super) fn has_time_limits(&self) -> bool {
+        self.had_time_limits || self.fresh.has_time_limits()
+    }
+
+    /// Returns true if a ready task may have a tenant.
+    pub(super) fn has_tenants(&self) -> bool {
+        self.had_tenants || self.fresh.has_tenants()
+    }
+
+    /// Returns the [time limit](Need::time_limit) of a ready task.
+    pub(super) fn time_limit(&self, id: TaskId, priority: i32, need: &Need) -> Option<Duration> {
+        if !self.has_time_limits() {
+            return None;
+        }
+        match self.items.get(&id) {
+            Some(item) => need.time_limit(&item.task.spec),
+            None => self.fresh.queue(need)?.time_limit((Reverse(priority), id)),
+        }
     }
 
     /// Returns true if a task is still ready, and its kind is not paused.
@@ -344,6 +370,8 @@ impl LiveTasks {
         }
         item.stage = Stage::Ready(care);
         self.had_resources |= !demand.need.resources.is_empty();
+        self.had_time_limits |= demand.need.time_limit(&item.task.spec).is_some();
+        self.had_tenants |= !demand.need.tenant.is_empty();
         self.ready.entry(demand).or_default().insert(rank(&item.task, care));
     }
 
@@ -596,7 +624,7 @@ impl Demand {
     /// Returns the same demand without a copy.
     pub(super) fn wish(&self) -> Wish<'_> {
         let Self { is_isolated, need, avoids, is_choosy } = self;
-        Wish { need, avoids, is_choosy: *is_choosy, is_isolated: *is_isolated }
+        Wish { need, time_limit: None, avoids, is_choosy: *is_choosy, is_isolated: *is_isolated }
     }
 }
 

@@ -479,6 +479,12 @@ impl Master {
         if self.live_tasks.has_resources() {
             self.workers.index_resources();
         }
+        if self.live_tasks.has_time_limits() {
+            self.workers.index_earmarked();
+        }
+        if self.live_tasks.has_tenants() {
+            self.workers.index_tenants();
+        }
         let limit = self.room_for_grants(time);
         for placement in placement::place_earmarked(self.ground(time), limit) {
             self.turns.take(&placement.need.tenant);
@@ -491,7 +497,7 @@ impl Master {
         let Plan { placements, earmarks, .. } = placement::place(self.ground(time), &mut turns, limit);
         self.turns = turns;
         self.had_no_room = placements.len() == limit;
-        earmarks.into_iter().for_each(|(node, task)| self.workers.earmark(node, task));
+        earmarks.into_iter().for_each(|(node, task, kept)| self.workers.earmark(node, task, kept));
         placements.into_iter().for_each(|placement| self.reserve(placement, time, commands));
         let changes_by_itself = !self.faults.is_empty() || !self.live_tasks.suspects().is_empty();
         self.review_at = if changes_by_itself && self.live_tasks.has_any_ready() { now + REVIEW } else { Nanos::NEVER };
@@ -513,7 +519,7 @@ impl Master {
         self.has_news |= self.workers.end_earmarks(placement.task);
         let worker = self.workers.entry(placement.node).or_default();
         let holding = Holding::new(Stage::Reserved, Some(placement.task), placement.need, time);
-        worker.ledger.insert(Holder::Reserved(placement.task), holding);
+        worker.ledger.insert(Holder::Reserved(placement.task), Holding { limit: placement.time_limit, ..holding });
         commands.push(Command::Master(MasterCommand::Assign { attempt, session: placement.session }));
     }
 

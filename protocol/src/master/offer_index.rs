@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::filter::Depths;
+use super::order::Amounts;
 use super::resources::SizeIndex;
 use crate::state::{Need, Resources, WorkerOffer};
 use crate::types::NodeId;
@@ -22,6 +23,8 @@ pub(super) struct OfferIndex {
     listed: BTreeMap<NodeId, (WorkerOffer, Listing)>,
     groups: AllGroups,
     custom: ByAmount,
+    /// The sum of the offers with each kind.
+    offered: BTreeMap<String, Amounts>,
 }
 
 /// The workers with spare resources by each name of the user's own, and then by the amount.
@@ -96,10 +99,12 @@ impl OfferIndex {
         let other = self.listed.values().next().map(|(offer, _)| offer);
         if let Some((offer, old)) = old {
             self.groups.remove(node, &offer, &old, other);
+            sum_up(&mut self.offered, &offer, Amounts::subtract);
             reorder_custom(&mut self.custom, node, Some(&old), None);
         }
         if let Some((offer, new)) = new {
             self.groups.insert(node, offer, &new, other);
+            sum_up(&mut self.offered, offer, Amounts::add);
             reorder_custom(&mut self.custom, node, None, Some(&new));
             self.listed.insert(node, (offer.clone(), new));
         }
@@ -120,6 +125,10 @@ impl OfferIndex {
     /// Returns the offer of a worker, if it may get tasks.
     pub(super) fn offer(&self, node: NodeId) -> Option<&WorkerOffer> {
         self.listed.get(&node).map(|(offer, _)| offer)
+    }
+
+    pub(super) fn offered(&self, kind: &str) -> Option<&Amounts> {
+        self.offered.get(kind)
     }
 
     /// Returns the group of all workers.
@@ -261,6 +270,12 @@ impl Standing {
     }
 }
 
+fn sum_up(offered: &mut BTreeMap<String, Amounts>, offer: &WorkerOffer, change: fn(&mut Amounts, u64, &Resources)) {
+    for kind in &offer.kinds {
+        change_entry(offered, kind, |sum| change(sum, offer.capacity().into(), &offer.resources));
+    }
+}
+
 fn spare_of(listing: Option<&Listing>) -> Option<&Resources> {
     listing?.spare.as_ref()
 }
@@ -275,7 +290,11 @@ fn reorder_custom(custom: &mut ByAmount, node: NodeId, old: Option<&Listing>, ne
 }
 
 /// Changes a value in a map that holds no default values. The key is copied only if it is new.
-fn change_entry<V: Default + PartialEq>(map: &mut BTreeMap<String, V>, key: &str, change: impl FnOnce(&mut V)) {
+pub(super) fn change_entry<V: Default + PartialEq>(
+    map: &mut BTreeMap<String, V>,
+    key: &str,
+    change: impl FnOnce(&mut V),
+) {
     let value = match map.get_mut(key) {
         Some(value) => value,
         None => map.entry(key.to_owned()).or_default(),

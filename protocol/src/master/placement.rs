@@ -7,8 +7,8 @@
 //! * As an exception, a worker that prefetches gets tasks for which no equally good worker has a slot. Nothing is
 //!   prefetched past a task that must wait for a slot (D44).
 //! * A worker at which parents wait gets a limited number of tasks of each depth; see `filter`.
-//! * The highest priority that any worker can take goes first. Among equal priorities, tenants take turns: the one
-//!   whose last start is longest ago goes first, with its oldest task.
+//! * The highest priority that any worker can take goes first. Among equal priorities, the tenant that holds least goes
+//!   first, with its oldest task. No shortcut decides between tenants.
 //! * One of [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) placements is for the oldest task of all, whatever its priority,
 //!   so that no task waits for ever. Only placements with a choice between priorities count.
 //! * If very many tenants have tasks with equal needs, both rules hold among the next [`Need::TENANTS_VISITED`] of
@@ -22,17 +22,19 @@
 //!   master's own node, so that the crash of a master loses less.
 //! * A task with resources goes to the worker that it fits most tightly. Smaller ones cannot starve it; see `resources`.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::candidates::{Candidates, Choice, Ground};
 use super::choices::Choices;
 use super::filter::{Applicant, Trial};
 use super::live_tasks::{Stage, TIMEOUT, Wish, trial};
 use super::message::IncomingTask;
-use super::order::{Order, ReadyTasks};
+use super::order::{Next, Order, ReadyTasks, Shares};
 use super::resources::{KeptPlaces, Overtaking, WaitingTask};
 use super::turns::Turns;
-use crate::state::{Need, Ticket};
+use crate::state::{Need, Resources, Ticket};
 use crate::types::{NodeId, SessionId, TaskId};
 
 /// A task and the worker that gets it.
@@ -40,16 +42,22 @@ use crate::types::{NodeId, SessionId, TaskId};
 pub(super) struct Placement {
     pub(super) task: TaskId,
     pub(super) need: Need,
+    pub(super) time_limit: Option<Duration>,
     pub(super) node: NodeId,
     pub(super) session: SessionId,
 }
 
 impl Placement {
     /// Takes a slot of a worker for a task.
-    fn take(candidates: &mut Candidates<'_>, node: NodeId, task: TaskId, need: &Need) -> Self {
+    fn take<'a>(candidates: &mut Candidates<'a>, node: NodeId, task: TaskId, priority: i32, need: &'a Need) -> Self {
         candidates.jobs.take(need.job);
         let session = candidates.take(node, need);
-        Self { task, need: need.clone(), node, session }
+        let Ground { live_tasks, now, .. } = candidates.ground();
+        let time_limit = live_tasks.time_limit(task, priority, need);
+        if !need.resources.is_empty() {
+            candidates.meet(node).spare.book((time_limit.map(|limit| now + limit), &need.resources));
+        }
+        Self { task, need: need.clone(), time_limit, node, session }
     }
 }
 
@@ -57,7 +65,7 @@ impl Placement {
 #[derive(Default)]
 pub(super) struct Plan<'a> {
     pub(super) placements: Vec<Placement>,
-    pub(super) earmarks: Vec<(NodeId, WaitingTask)>,
+    pub(super) earmarks: Vec<(NodeId, WaitingTask, Resources)>,
     pub(super) kept_places: KeptPlaces<'a>,
 }
 
@@ -84,20 +92,28 @@ pub(super) fn place<'a>(ground: Ground<'a>, turns: &mut Turns, limit: usize) -> 
             order.close(number);
         }
     }
+    let mut shares = Shares::new(ground);
     while placements.len() < limit
         && candidates.has_room()
-        && let Some(next) = order.next(turns)
+        && let Some(mut next) = order.next(turns, &shares)
     {
         if overtaking.is_job_taken(next, &candidates) {
             order.close(next.choice);
             choices.close(next.choice);
             continue;
         }
+        let may_backfill = ground.live_tasks.has_time_limits()
+            && !next.wish.need.resources.is_empty()
+            && candidates.may_cover(next.wish.need);
+        if may_backfill {
+            next.wish.time_limit = ground.live_tasks.time_limit(next.task, next.priority, next.wish.need);
+            choices.adapt(next.choice, next.wish);
+        }
         let mut choice = choices.get(next.choice, &mut candidates);
-        let mut pick = |candidates: &mut Candidates<'_>| pick(choice.as_mut()?, next.task, candidates);
+        let mut pick = |candidates: &mut Candidates<'_>| pick(choice.as_mut()?, next, &order, candidates);
         let mut picked = pick(&mut candidates);
         let had_room = picked.is_some();
-        while picked.is_some_and(|node| overtaking.prevent(next, node, &mut candidates)) {
+        while picked.is_some_and(|node| overtaking.prevent(next, node, &shares, &mut candidates)) {
             // The earmark is the turn of the old task.
             if order.has_choice() && turns.is_for_the_oldest() {
                 turns.count();
@@ -105,7 +121,10 @@ pub(super) fn place<'a>(ground: Ground<'a>, turns: &mut Turns, limit: usize) -> 
             picked = pick(&mut candidates);
         }
         if let Some(node) = picked {
-            placements.push(Placement::take(&mut candidates, node, next.task, next.wish.need));
+            placements.push(Placement::take(&mut candidates, node, next.task, next.priority, next.wish.need));
+            if order.has_rivals() {
+                shares.take(next.wish.need);
+            }
             if order.has_choice() {
                 turns.count();
             }
@@ -113,9 +132,15 @@ pub(super) fn place<'a>(ground: Ground<'a>, turns: &mut Turns, limit: usize) -> 
                 turns.take(&next.wish.need.tenant);
             }
         } else {
-            order.close(next.choice);
-            choices.close(next.choice);
-            overtaking.pass(next);
+            if !order.has_skipped(next.choice) {
+                overtaking.pass(next);
+            }
+            if may_backfill && candidates.jobs.has(next.wish.need.job) {
+                order.skip(next, ground.live_tasks);
+            } else {
+                order.close(next.choice);
+                choices.close(next.choice);
+            }
         }
         // Only a grant or an earmark takes room away.
         if had_room && !choices.may_have_room(&mut candidates) {
@@ -126,14 +151,21 @@ pub(super) fn place<'a>(ground: Ground<'a>, turns: &mut Turns, limit: usize) -> 
 }
 
 /// Returns the worker for a task, if one has room.
-fn pick(choice: &mut Choice<'_>, task: TaskId, candidates: &mut Candidates<'_>) -> Option<NodeId> {
+fn pick(choice: &mut Choice<'_>, next: Next<'_>, order: &Order<'_>, candidates: &mut Candidates<'_>) -> Option<NodeId> {
     let node = choice.pick(candidates)?;
-    if !candidates.is_busy(node) || candidates.ground().live_tasks.may_prefetch(task) {
+    if !candidates.is_busy(node) || may_prefetch(next, node, order, candidates) {
         return Some(node);
     }
     // No slot would ever be free for this task if those after it were prefetched.
     candidates.may_prefetch = false;
     choice.pick(candidates)
+}
+
+/// Returns true if a task may wait at a busy worker. It would take the next free slot whatever the shares are then, so
+/// no other tenant may want that slot.
+fn may_prefetch(next: Next<'_>, node: NodeId, order: &Order<'_>, candidates: &Candidates<'_>) -> bool {
+    candidates.ground().live_tasks.may_prefetch(next.task)
+        && !order.rivals_of(next.wish.need).any(|rival| candidates.jobs.has(rival.job) && candidates.fits(node, rival))
 }
 
 /// Returns the queues that this placement visits, and their choices of workers.
@@ -176,10 +208,10 @@ pub(super) fn place_earmarked(ground: Ground<'_>, limit: usize) -> Vec<Placement
     }
     let mut candidates = Candidates::new(ground);
     isolate(ground, &mut candidates, 0);
-    let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, need, .. })| {
+    let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, priority, need })| {
         let may_start = ground.live_tasks.is_ready(task) && candidates.jobs.has(need.job);
         (may_start && candidates.admit(&Applicant::collecting(need), node).is_ok())
-            .then(|| Placement::take(&mut candidates, node, *id, need))
+            .then(|| Placement::take(&mut candidates, node, *id, *priority, need))
     });
     placed.take(limit).collect()
 }
@@ -205,6 +237,12 @@ pub(super) fn place_incoming(ground: Ground<'_>, incoming: &[IncomingTask]) -> V
         if let Some(node) = choice.as_mut().and_then(|choice| choice.pick(&mut candidates)) {
             placements.push((*ticket, need.clone(), node, candidates.take(node, need)));
         }
+    }
+    // If tenants compete for the room, their shares decide once the tasks are recorded.
+    if (1..incoming.len()).contains(&placements.len())
+        && incoming.iter().any(|task| task.need.tenant != incoming[0].need.tenant)
+    {
+        placements.clear();
     }
     placements
 }
@@ -242,7 +280,7 @@ pub(super) fn isolate<'a>(ground: Ground<'a>, candidates: &mut Candidates<'a>, l
     }
     for (demand, ranks) in ground.live_tasks.isolated() {
         let Some(mut choice) = Choice::new(demand.wish(), candidates) else { continue };
-        for &(.., task) in ranks {
+        for &(Reverse(priority), _, task) in ranks {
             let may_start = left > 0 && candidates.jobs.has(choice.job());
             let Some(node) = choice.least_loaded(candidates).filter(|_| may_start) else { break };
             candidates.close(node, Trial { suspect: task, until: None });
@@ -250,7 +288,7 @@ pub(super) fn isolate<'a>(ground: Ground<'a>, candidates: &mut Candidates<'a>, l
             if placements.len() >= limit || ground.count_new(node) > 0 {
                 return placements;
             }
-            placements.push(Placement::take(candidates, node, task, choice.need()));
+            placements.push(Placement::take(candidates, node, task, priority, choice.need()));
         }
     }
     placements

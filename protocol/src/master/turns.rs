@@ -1,4 +1,4 @@
-//! The turns of tenants and of old tasks, so that nothing waits for ever.
+//! The turns of tenants with equal shares and of old tasks, so that nothing waits for ever.
 //!
 //! # Invariants
 //!

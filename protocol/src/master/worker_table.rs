@@ -14,7 +14,8 @@ use std::ops::Deref;
 use super::filter::DepthRoom;
 use super::ledger::Stage;
 use super::offer_index::{Listing, OfferIndex, Standing};
-use super::resources::{Earmarks, WaitingTask};
+use super::order::TenantSums;
+use super::resources::{Earmarks, Outlook, WaitingTask};
 use super::worker_state::WorkerState;
 use crate::state::{Pauses, Resources};
 use crate::types::{ClusterTime, NodeId, TaskId};
@@ -38,6 +39,8 @@ pub(super) struct WorkerTable {
     /// True if `offers` has the spare resources.
     indexes_resources: bool,
     earmarks: Earmarks,
+    /// `None` until a task has a tenant.
+    tenant_sums: Option<TenantSums>,
     /// The workers with a slot at which a task has collected its resources.
     collected: BTreeSet<NodeId>,
 }
@@ -77,12 +80,16 @@ impl WorkerTable {
 
     pub(super) fn remove(&mut self, node: &NodeId) {
         self.changed.insert(*node);
-        self.workers.remove(node);
+        if let (Some(worker), Some(sums)) = (self.workers.remove(node), &mut self.tenant_sums) {
+            sums.forget(worker.ledger);
+        }
     }
 
     /// Removes the workers that are not to be kept. It visits all workers.
     pub(super) fn retain(&mut self, keeps: impl Fn(&NodeId, &WorkerState) -> bool) {
-        self.changed.extend(self.workers.extract_if(.., |node, worker| !keeps(node, worker)).map(|(node, _)| node));
+        let removed = self.workers.iter().filter(|(node, worker)| !keeps(node, worker));
+        let removed: Vec<NodeId> = removed.map(|(&node, _)| node).collect();
+        removed.iter().for_each(|node| self.remove(node));
     }
 
     /// Records the orders of operators. It visits all workers.
@@ -105,13 +112,32 @@ impl WorkerTable {
         }
     }
 
+    /// Indexes earmarked resources as spare from here on, because tasks may use them for a limited time.
+    pub(super) fn index_earmarked(&mut self) {
+        if !std::mem::replace(&mut self.earmarks.are_spare, true) {
+            self.changed.extend(self.workers.keys());
+        }
+    }
+
+    /// Sums up the holdings of each tenant from here on. The first call visits all workers.
+    pub(super) fn index_tenants(&mut self) {
+        if self.tenant_sums.is_none() {
+            self.tenant_sums = Some(TenantSums::default());
+            self.changed.extend(self.workers.keys());
+        }
+    }
+
+    pub(super) fn tenant_sums(&self) -> Option<&TenantSums> {
+        self.tenant_sums.as_ref()
+    }
+
     pub(super) fn earmarks(&self) -> &Earmarks {
         &self.earmarks
     }
 
-    pub(super) fn earmark(&mut self, node: NodeId, task: WaitingTask) {
+    pub(super) fn earmark(&mut self, node: NodeId, task: WaitingTask, kept: Resources) {
         self.changed.insert(node);
-        self.earmarks.insert(node, task, self.now);
+        self.earmarks.insert(node, task, kept, self.now);
     }
 
     /// Ends the earmark of a task at one worker.
@@ -129,7 +155,7 @@ impl WorkerTable {
 
     /// Returns the tasks that had collected their earmarked resources at the last refresh, with their workers.
     pub(super) fn collected(&self) -> impl Iterator<Item = (NodeId, &WaitingTask)> {
-        self.collected.iter().filter_map(|&node| Some((node, self.divide(node)?.1?)))
+        self.collected.iter().filter_map(|&node| Some((node, self.earmarks.complete(node)?)))
     }
 
     /// Brings the indexes up to this time. The master's estimate of the time may also fall.
@@ -186,6 +212,11 @@ impl WorkerTable {
         while let Some(node) = self.changed.pop_first() {
             self.index_keys(node);
             self.index_offer(node);
+            if let Some(sums) = &mut self.tenant_sums
+                && let Some(worker) = self.workers.get_mut(&node)
+            {
+                sums.follow(&mut worker.ledger);
+            }
         }
     }
 
@@ -204,6 +235,11 @@ impl WorkerTable {
 
     fn index_offer(&mut self, node: NodeId) {
         let mut has_collected = false;
+        if self.earmarks.has(node)
+            && let Some(WorkerState { session: Some(session), ledger, .. }) = self.workers.get(&node)
+        {
+            self.earmarks.update(node, &Outlook::new(&session.offer, ledger, &[]));
+        }
         let listed = self.workers.get(&node).and_then(|worker| {
             let (offer, location) = (&worker.present(self.now)?.offer, worker.location(node));
             if offer.capacity() == 0 || self.is_drained(node, worker) {
@@ -213,8 +249,9 @@ impl WorkerTable {
             let standing = Standing::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
             let mut listing = Listing { location, standing: standing.filter(|_| !worker.is_full), spare: None };
             if self.indexes_resources && listing.standing.is_some() {
-                let (spare, complete) = self.earmarks.divide(node, offer, worker.ledger.resources());
-                (listing.spare, has_collected) = (Some(spare).filter(|spare| !spare.is_empty()), complete.is_some());
+                let spare = self.earmarks.spare(node, offer.free_beside(worker.ledger.resources()));
+                listing.spare = Some(spare).filter(|spare| !spare.is_empty());
+                has_collected = self.earmarks.complete(node).is_some();
             }
             Some((offer, listing))
         });
@@ -224,12 +261,6 @@ impl WorkerTable {
         } else {
             self.collected.remove(&node);
         }
-    }
-
-    /// Returns [`Earmarks::divide`] for a worker with a session.
-    fn divide(&self, node: NodeId) -> Option<(Resources, Option<&WaitingTask>)> {
-        let worker = self.workers.get(&node)?;
-        Some(self.earmarks.divide(node, &worker.session.as_ref()?.offer, worker.ledger.resources()))
     }
 }
 

@@ -238,6 +238,10 @@ impl Stage {
                 let loan = if is_to_any { worker::Loan::ToAny } else { worker::Loan::ToChildren };
                 self.world.toggle_lending(at, fence, loan);
             }
+            "check-order" => {
+                self.world.check.oracle.order.get_or_insert_default();
+                self.world.check_progress();
+            }
             "check-progress" => self.world.check_progress(),
             "slow-errand" => {
                 for name in all() {
@@ -504,6 +508,7 @@ impl Stage {
             let tasks = specs.map(|spec| {
                 let mut task = state::TaskDefinition::new(spec, plan.clone());
                 task.options.parent = parent;
+                task.options.tenant = words.named.get("tenant").map(|name| (*name).to_owned());
                 task.options.resources = jobs::words::amounts(words);
                 task.options.survive_outage = outage;
                 task.options.headers.extend(words.named.get("program").copied().map(workflows::program_header));

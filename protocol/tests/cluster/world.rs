@@ -16,6 +16,7 @@ mod errands;
 mod handouts;
 mod inside;
 mod offers;
+pub(crate) mod order;
 mod prefetch;
 pub mod programs;
 pub mod resources;

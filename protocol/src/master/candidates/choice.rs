@@ -52,6 +52,10 @@ impl<'a> Choice<'a> {
         self.task.wish.need
     }
 
+    pub(in crate::master) fn wish(&self) -> Wish<'a> {
+        self.task.wish
+    }
+
     /// Returns the job of these tasks.
     pub(in crate::master) fn job(&self) -> Option<JobId> {
         self.task.wish.need.job

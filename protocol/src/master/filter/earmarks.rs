@@ -1,51 +1,88 @@
-//! The rule of earmarks: a task takes no resources that are kept for another one. `resources` makes the earmarks.
+//! The rule of earmarks: a task delays none for which resources are kept. `resources` makes the earmarks.
 
 use super::{Applicant, Purpose};
 use crate::master::candidates::Ground;
-use crate::master::resources::spare_beside;
-use crate::state::{Depth, Resources, WorkerOffer};
-use crate::types::{NodeId, TaskId};
+use crate::master::resources::{Booking, Earmark, Outlook, collected_from};
+use crate::state::{Need, Resources, WorkerOffer};
+use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
 
-/// The free resources of a worker that are not earmarked, during one placement.
+/// The spare resources and the earmarks of a worker, during one placement.
 pub(in crate::master) struct Spare<'a> {
     pub(in crate::master) amounts: Resources,
-    /// The amounts of the earmarks behind parents. They are still a part of `amounts`.
-    behind_parents: Vec<&'a Resources>,
+    earmarks: Vec<Earmark>,
+    /// The grants with resources of this placement.
+    placed: Vec<Booking<'a>>,
 }
 
 impl<'a> Spare<'a> {
-    pub(in crate::master) fn of(node: NodeId, offer: &WorkerOffer, ground: Ground<'a>) -> Self {
+    pub(in crate::master) fn of(node: NodeId, ground: Ground<'a>) -> Self {
         Self {
             amounts: ground.workers.offers().spare(node).cloned().unwrap_or_default(),
-            behind_parents: ground.workers.earmarks().behind_parents(node, offer, ground.now),
+            earmarks: ground.workers.earmarks().in_force(node, ground.now).cloned().collect(),
+            placed: Vec::new(),
         }
     }
 
-    pub(super) fn check(&self, task: &Applicant<'_>) -> Result<(), Unfit> {
-        let need = task.wish.need;
-        let is_exempt = need.resources.is_empty() || task.purpose == Purpose::Collect;
-        Unfit::EARMARKED.unless(is_exempt || self.at(need.depth).covers(&need.resources))
-    }
-
-    /// Returns the resources that a task of this depth may use.
-    pub(in crate::master) fn at(&self, depth: Depth) -> Resources {
-        let earmarks = self.behind_parents.iter().copied().filter(|_| depth == Depth::TOP);
-        earmarks.fold(self.amounts.clone(), spare_beside)
-    }
-
-    /// Keeps resources for a task that has asked for these.
-    pub(in crate::master) fn earmark(&mut self, asked: &'a Resources, offer: &WorkerOffer) {
-        if offer.needs_parents_to_end(asked) {
-            self.behind_parents.push(asked);
-        } else {
-            self.amounts = spare_beside(std::mem::take(&mut self.amounts), asked);
+    pub(super) fn check(&self, task: &Applicant<'_>, now: ClusterTime) -> Result<(), Unfit> {
+        let passes = |end| self.in_the_way(task.wish.need, end).next().is_none();
+        match task.wish.time_limit.map(|limit| now + limit) {
+            end if task.purpose == Purpose::Collect || passes(end) => Ok(()),
+            None if passes(Some(now)) => Err(Unfit::NO_TIME_LIMIT),
+            _ => Err(Unfit::EARMARKED),
         }
     }
-}
 
-/// Names the other tasks for which a worker keeps resources.
-pub(super) fn end(task: TaskId, node: NodeId, ground: Ground<'_>) -> WaitEnd {
-    let others = ground.workers.earmarks().tasks_at(node).filter(|other| other.id != task);
-    WaitEnd::after(others.map(|other| Blocker::new(other.id, other.need.kind.clone())))
+    /// Names the other tasks for which the worker keeps resources, and the time by which a task would have to end.
+    pub(super) fn end(&self, id: TaskId, task: &Applicant<'_>, ground: Ground<'_>) -> WaitEnd {
+        let end = task.wish.time_limit.map(|limit| ground.now + limit);
+        let starts = self.in_the_way(task.wish.need, end).filter_map(|earmark| earmark.latest_start);
+        let time = starts.min().filter(|&time| time > ground.now);
+        let tasks = self.binding(task.wish.need).map(|earmark| ground.workers.earmarks().task_of(earmark));
+        let tasks = tasks.filter(|other| other.id != id).map(|other| Blocker::new(other.id, other.need.kind.clone()));
+        WaitEnd { time, ..WaitEnd::after(tasks) }
+    }
+
+    /// Counts a grant.
+    pub(in crate::master) fn book(&mut self, booking: Booking<'a>) {
+        self.earmarks.iter_mut().for_each(|earmark| earmark.count(booking));
+        self.placed.push(booking);
+    }
+
+    /// Returns true if `next` would take a resource that a task collects, and no older task has earmarked it (M9).
+    pub(in crate::master) fn is_contested(&self, free: &Resources, (id, need): (TaskId, &Need), next: &Need) -> bool {
+        let mut left = free.clone();
+        self.binding(next).for_each(|earmark| left -= &earmark.kept);
+        collected_from(&left, &need.resources).iter().any(|(name, amount)| {
+            left.get(name).saturating_sub(amount) < next.resources.get(name)
+                && self.binding(next).all(|earmark| id < earmark.task || earmark.kept.get(name) == 0)
+        })
+    }
+
+    /// Keeps resources of a worker for a task, and returns them.
+    pub(in crate::master) fn earmark(
+        &mut self,
+        (id, need): (TaskId, &Need),
+        node: NodeId,
+        offer: &WorkerOffer,
+        ground: Ground<'_>,
+    ) -> Resources {
+        let (mut earmark, outlook) =
+            (Earmark::new(id, Resources::default()), Outlook::new(offer, &ground.workers[&node].ledger, &self.placed));
+        earmark.update(&need.resources, &self.earmarks, &outlook);
+        if !ground.workers.earmarks().are_spare {
+            earmark.withhold(&mut self.amounts);
+        }
+        let kept = earmark.kept.clone();
+        self.earmarks.push(earmark);
+        kept
+    }
+
+    fn binding(&self, need: &Need) -> impl Iterator<Item = &Earmark> {
+        self.earmarks.iter().filter(move |earmark| earmark.binds(need.depth))
+    }
+
+    fn in_the_way(&self, need: &Need, end: Option<ClusterTime>) -> impl Iterator<Item = &Earmark> {
+        self.binding(need).filter(move |earmark| !earmark.lets_pass((end, &need.resources)))
+    }
 }

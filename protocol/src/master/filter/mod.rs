@@ -77,7 +77,7 @@ impl Candidates<'_> {
         worker.isolation.check(task)?;
         standing.closed.check(need)?;
         worker.check_resources(&need.resources)?;
-        worker.spare.check(task)?;
+        worker.spare.check(task, ground.now)?;
         let blame = task.blame.check(task.purpose, worker)?;
         Ok(Rank { blame, standing })
     }
@@ -114,7 +114,7 @@ impl Candidates<'_> {
                     .ledger
                     .end_of(|it| it.has_resources() && lacking().any(|(name, _)| it.need.resources.get(name) > 0))
             }
-            Unfit::EARMARKED => earmarks::end(id, node, ground),
+            Unfit::EARMARKED | Unfit::NO_TIME_LIMIT => self.meet(node).spare.end(id, task, ground),
             Unfit::AVOIDED | Unfit::FAILING => task.blame.end(id, node, ground),
             _ => WaitEnd::new(),
         }

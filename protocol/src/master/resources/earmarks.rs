@@ -20,19 +20,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::backfill::{Earmark, Outlook};
 use crate::master::candidates::Ground;
 use crate::master::filter::DepthRoom;
 use crate::master::machine::Master;
 use crate::master::offer_index::Group;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Need, Resources, WorkerOffer};
+use crate::state::{Need, Resources};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 
 /// All earmarks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct Earmarks {
-    /// The tasks of each worker, in the order of their earmarks.
-    by_worker: BTreeMap<NodeId, Vec<TaskId>>,
+    /// True if earmarked resources count as spare. Until a task has a time limit, no search needs to find them.
+    pub(in crate::master) are_spare: bool,
+    /// The earmarks of each worker, in their order.
+    by_worker: BTreeMap<NodeId, Vec<Earmark>>,
     by_task: BTreeMap<TaskId, Earmarker>,
     /// Those of these tasks that are members of jobs.
     by_job: BTreeSet<(JobId, TaskId)>,
@@ -57,11 +60,11 @@ pub(in crate::master) struct WaitingTask {
 }
 
 impl Earmarks {
-    pub(in crate::master) fn insert(&mut self, node: NodeId, task: WaitingTask, now: ClusterTime) {
+    pub(in crate::master) fn insert(&mut self, node: NodeId, task: WaitingTask, kept: Resources, now: ClusterTime) {
         let Earmarker { task, nodes, .. } =
             self.by_task.entry(task.id).or_insert(Earmarker { task, since: now, nodes: Vec::new() });
         nodes.push(node);
-        self.by_worker.entry(node).or_default().push(task.id);
+        self.by_worker.entry(node).or_default().push(Earmark::new(task.id, kept));
         self.by_job.extend(task.need.job.map(|job| (job, task.id)));
     }
 
@@ -71,7 +74,7 @@ impl Earmarks {
             earmarker.nodes.retain(|other| *other != node);
         }
         let tasks = self.by_worker.entry(node).or_default();
-        tasks.retain(|other| *other != task);
+        tasks.retain(|other| other.task != task);
         if tasks.is_empty() {
             self.by_worker.remove(&node);
         }
@@ -97,36 +100,35 @@ impl Earmarks {
         self.by_worker.contains_key(&node)
     }
 
-    /// Returns the spare part of a worker's free resources, and the first task that has collected all of its own.
-    pub(in crate::master) fn divide(
-        &self,
-        node: NodeId,
-        offer: &WorkerOffer,
-        used: &Resources,
-    ) -> (Resources, Option<&WaitingTask>) {
-        let (mut free, mut complete) = (offer.free_beside(used), None);
-        for task in self.tasks_at(node).filter(|task| !offer.needs_parents_to_end(&task.need.resources)) {
-            complete = complete.or(free.covers(&task.need.resources).then_some(task));
-            free = spare_beside(free, &task.need.resources);
+    /// Follows a change of a worker.
+    pub(in crate::master) fn update(&mut self, node: NodeId, outlook: &Outlook<'_>) {
+        let Some(earmarks) = self.by_worker.get_mut(&node) else { return };
+        for index in 0..earmarks.len() {
+            let (earlier, rest) = earmarks.split_at_mut(index);
+            rest[0].update(&self.by_task[&rest[0].task].task.need.resources, earlier, outlook);
         }
-        (free, complete)
     }
 
-    /// Returns the amounts of the earmarks behind parents that hold at this time. A parent may need any task, so such an
-    /// earmark is suspended in every second period.
-    pub(in crate::master) fn behind_parents(
-        &self,
-        node: NodeId,
-        offer: &WorkerOffer,
-        now: ClusterTime,
-    ) -> Vec<&Resources> {
-        let holding = self.at(node).filter(|it| period(now.since(it.since)).is_multiple_of(2));
-        holding.map(|it| &it.task.need.resources).filter(|asked| offer.needs_parents_to_end(asked)).collect()
+    /// Returns the spare part of a worker's free resources.
+    pub(in crate::master) fn spare(&self, node: NodeId, mut free: Resources) -> Resources {
+        self.at(node).filter(|_| !self.are_spare).for_each(|earmark| earmark.withhold(&mut free));
+        free
     }
 
-    /// Returns the tasks for which a worker keeps resources, in their order.
-    pub(in crate::master) fn tasks_at(&self, node: NodeId) -> impl Iterator<Item = &WaitingTask> {
-        self.at(node).map(|earmarker| &earmarker.task)
+    /// Returns the first task that has collected its resources at a worker.
+    pub(in crate::master) fn complete(&self, node: NodeId) -> Option<&WaitingTask> {
+        self.at(node).find(|earmark| earmark.is_complete).map(|earmark| self.task_of(earmark))
+    }
+
+    /// Returns the earmarks that hold at this time. A parent may need any task, so one behind parents is suspended in
+    /// every second period.
+    pub(in crate::master) fn in_force(&self, node: NodeId, now: ClusterTime) -> impl Iterator<Item = &Earmark> {
+        let period = move |task| period(now.since(self.by_task[&task].since));
+        self.at(node).filter(move |it| !it.is_behind_parents || period(it.task).is_multiple_of(2))
+    }
+
+    pub(in crate::master) fn task_of(&self, earmark: &Earmark) -> &WaitingTask {
+        &self.by_task[&earmark.task].task
     }
 
     /// Returns the workers that keep resources for a task.
@@ -134,8 +136,8 @@ impl Earmarks {
         self.by_task.get(&task).map_or(&[], |earmarker| &earmarker.nodes)
     }
 
-    fn at(&self, node: NodeId) -> impl Iterator<Item = &Earmarker> {
-        self.by_worker.get(&node).into_iter().flatten().map(|id| &self.by_task[id])
+    fn at(&self, node: NodeId) -> impl Iterator<Item = &Earmark> {
+        self.by_worker.get(&node).into_iter().flatten()
     }
 
     /// Returns true if a task may earmark this worker. The attempts on its other workers may never end, so it gets
@@ -206,20 +208,8 @@ impl Master {
             self.workers.end_earmarks(task);
         }
         useless.into_iter().for_each(|(node, task)| self.workers.end_earmark(node, task));
-        new.into_iter().for_each(|(node, task)| self.workers.earmark(node, task));
+        new.into_iter().for_each(|(node, task)| self.workers.earmark(node, task, Resources::default()));
     }
-}
-
-/// Returns the resources that others may use while a task collects those that it has asked for.
-pub(in crate::master) fn spare_beside(mut free: Resources, asked: &Resources) -> Resources {
-    let mut kept = asked.clone();
-    if !free.covers_devices(asked) && !is_on(Bug::EarmarksEverything) {
-        (kept.memory, kept.cpus) = (0, 0);
-    } else if free.memory < asked.memory {
-        kept.cpus = 0;
-    }
-    free -= &kept;
-    free
 }
 
 /// Returns the number of periods that a task has waited since its first earmark. Each one doubles its wait.

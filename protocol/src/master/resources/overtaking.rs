@@ -3,24 +3,26 @@
 //! If it would take resources that such a task lacks, that task earmarks the worker instead (M3). So nothing is kept
 //! idle unless a task is about to be overtaken.
 //!
+//! A tenant makes no earmark for more than its share. Otherwise its large tasks would drive out the small ones of others.
+//!
 //! In a job with a limit, a larger member also keeps one place. Otherwise the job could be full whenever a worker has room.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::earmarks::{WaitingTask, spare_beside};
+use super::earmarks::WaitingTask;
 use crate::master::candidates::Candidates;
 use crate::master::filter::Applicant;
-use crate::master::order::Next;
+use crate::master::order::{Next, Shares};
 use crate::mutants::{Bug, is_on};
-use crate::state::{Depth, Need};
+use crate::state::{Depth, Need, Resources};
 use crate::types::{JobId, NodeId, TaskId};
 
 /// The tasks that one placement has passed over, and its new earmarks.
 #[derive(Default)]
 pub(in crate::master) struct Overtaking<'a> {
-    /// The first task of each demand without room, in the order of the placement.
+    /// The first task of each choice of workers without room, in the order of the placement.
     passed: Vec<Next<'a>>,
-    pub(in crate::master) earmarks: Vec<(NodeId, WaitingTask)>,
+    pub(in crate::master) earmarks: Vec<(NodeId, WaitingTask, Resources)>,
     /// The tasks of these earmarks.
     served: BTreeSet<TaskId>,
     pub(in crate::master) kept_places: KeptPlaces<'a>,
@@ -56,30 +58,36 @@ impl<'a> Overtaking<'a> {
     }
 
     /// Earmarks a worker if `next` must not overtake there, and returns true then.
-    pub(in crate::master) fn prevent(&mut self, next: Next<'a>, node: NodeId, candidates: &mut Candidates<'a>) -> bool {
+    pub(in crate::master) fn prevent(
+        &mut self,
+        next: Next<'a>,
+        node: NodeId,
+        shares: &Shares<'_>,
+        candidates: &mut Candidates<'a>,
+    ) -> bool {
         let (ground, asked) = (candidates.ground(), &next.wish.need.resources);
         if asked.is_empty() || self.passed.is_empty() {
             return false;
         }
-        let spare = candidates.meet(node).spare.at(next.wish.need.depth);
         let offer = ground.workers.offers().offer(node).expect("the worker was picked");
         let binds = |larger| next.wish.need.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
         for passed in self.passed.iter().filter(|passed| !passed.yields_to(next)) {
-            let need = passed.wish.need;
-            let may_add = |&(_, task): &(i32, TaskId)| {
-                !self.served.contains(&task) && ground.workers.earmarks().may_add(task, node, ground.now)
-            };
+            let (id, priority, need) = (passed.task, passed.priority, passed.wish.need);
+            let worker = candidates.meet(node);
             if offer.resources.covers(&need.resources)
-                && !spare_beside(spare.clone(), &need.resources).covers(asked)
+                && worker.spare.is_contested(&worker.free, (id, need), next.wish.need)
                 && ground.can_collect(node, need)
                 && binds(&need.resources)
-                && let Some((priority, id)) = passed.ahead_of(next).take(candidates.jobs.left(need.job)).find(may_add)
+                && candidates.jobs.has(need.job)
+                && !self.served.contains(&id)
+                && ground.workers.earmarks().may_add(id, node, ground.now)
+                && !(passed.is_rival_of(next) && shares.has_enough(need, next.wish.need))
                 && let Some(larger) = Applicant::new(passed.wish, Some(node), candidates)
                 && larger.blame.check(larger.purpose, candidates.meet(node)).is_ok()
             {
-                candidates.earmark(node, &need.resources);
+                let kept = candidates.earmark(node, (id, need));
                 self.served.insert(id);
-                self.earmarks.push((node, WaitingTask { id, priority, need: need.clone() }));
+                self.earmarks.push((node, WaitingTask { id, priority, need: need.clone() }, kept));
                 return true;
             }
         }
@@ -96,12 +104,9 @@ impl Next<'_> {
             && next.task.0.saturating_sub(self.task.0) <= LEEWAY
     }
 
-    /// Returns this task, and those behind it that have a higher priority than `next`, with their priorities.
-    fn ahead_of(self, next: Self) -> impl Iterator<Item = (i32, TaskId)> {
-        let queue = Some(self.queue).filter(|_| self.priority > next.priority);
-        let behind = queue.into_iter().flat_map(move |queue| queue.starting_at(self.priority, self.task).skip(1));
-        let behind = behind.map(|(priority, _, task)| (priority.0, task));
-        std::iter::once((self.priority, self.task)).chain(behind.take_while(move |it| it.0 > next.priority))
+    /// Returns true if the shares of their tenants decide between the two.
+    fn is_rival_of(self, next: Self) -> bool {
+        self.priority == next.priority && self.wish.need.tenant != next.wish.need.tenant
     }
 }
 

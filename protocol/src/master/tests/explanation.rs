@@ -14,7 +14,7 @@ fn a_task_behind_an_earmark_names_the_large_task_and_that_one_the_attempt() {
     assert_eq!(reasons(&of_large), [Some(Unfit::IN_USE), Some(Unfit::TOO_SMALL)]);
     assert_eq!((first_end(&of_large).tasks[0].task, of_large.workers[0].most.cpus), (running, 1));
     assert_eq!(of_large.earmarked, [B]);
-    assert_eq!(reasons(&of_small), [Some(Unfit::EARMARKED), Some(Unfit::TOO_SMALL)]);
+    assert_eq!(reasons(&of_small), [Some(Unfit::NO_TIME_LIMIT), Some(Unfit::TOO_SMALL)]);
     assert_eq!(first_end(&of_small).tasks[0].task, large);
     assert_eq!(bench.state.pending_tasks(&[running, TaskId(99)]), []);
 }

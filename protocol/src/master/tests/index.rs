@@ -63,7 +63,7 @@ fn a_task_is_placed_without_a_look_at_thousands_of_idle_workers() {
         Candidates::new(Ground { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now });
     let sample: Vec<&str> = candidates.sample_offers().into_iter().map(|offer| offer.label.as_str()).collect();
     assert_eq!(sample, ["n2", "n2999"]);
-    let wish = Wish { need: &need, avoids: &[], is_choosy: false, is_isolated: false };
+    let wish = Wish { need: &need, time_limit: None, avoids: &[], is_choosy: false, is_isolated: false };
     let mut choice = Choice::new(wish, &candidates).unwrap();
     assert_eq!((choice.pick(&mut candidates), candidates.compared()), (Some(B), 1));
 }
@@ -111,6 +111,7 @@ fn compare(dice: &mut Dice, mut walk: Walk<'_>, seed: u64) -> usize {
     let avoids = [(); 2].map(|()| NodeId(dice.below(5)));
     let wishes = needs.each_ref().map(|need| Wish {
         need,
+        time_limit: None,
         avoids: &avoids[..dice.below(3) as usize],
         is_choosy: dice.below(2) == 0,
         is_isolated: false,

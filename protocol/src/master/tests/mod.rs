@@ -7,6 +7,7 @@ mod fleet;
 mod index;
 mod loss;
 mod offers;
+mod order;
 mod placement;
 mod reconciliation;
 mod resources;

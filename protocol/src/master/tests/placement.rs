@@ -462,6 +462,17 @@ fn tenants_share_the_slots_of_one_placement() {
     assert_eq!((count(&large), count(&small)), (5, 3));
 }
 
+#[test]
+fn neither_early_grants_nor_prefetching_decide_between_tenants() {
+    let mut bench = with_prefetching(1);
+    let (submission, tasks) = incoming_as(&mut bench, ["a", "a", "b", "b"].map(of_tenant).to_vec());
+    bench.step(Input::Submitting { epoch: bench.epoch, tasks });
+    assert_eq!(bench.proposed(), []);
+    bench.commit(&[submission]);
+    bench.settle();
+    assert_eq!([1, 2, 3, 4].map(|id| bench.is_granted(TaskId(id))), [true, false, true, false]);
+}
+
 /// Returns a master at which `B` prefetches two attempts beyond its one slot, and `C` has these slots.
 fn with_prefetching(slots: u32) -> Bench {
     let mut bench = Bench::with_workers(&[(B, 1), (C, slots)]);

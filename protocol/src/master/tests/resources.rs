@@ -24,13 +24,13 @@ fn a_task_that_is_too_large_for_all_workers_earmarks_none() {
 }
 
 #[test]
-fn large_tasks_earmark_one_worker_but_all_against_a_lower_priority() {
-    for (priority, worker) in [(0, Some(C)), (1, None)] {
+fn large_tasks_earmark_one_worker_at_a_time() {
+    for priority in [0, 1] {
         let mut bench = nearly_full();
         bench.ask(("cpus", 4), priority);
         bench.ask(("cpus", 4), priority);
         let small = bench.ask(("cpus", 1), 0);
-        assert_eq!(bench.worker(small), worker);
+        assert_eq!(bench.worker(small), Some(C));
     }
 }
 
@@ -222,7 +222,7 @@ impl Bench {
     }
 
     /// Lets the two workers offer so many processors for some seconds.
-    fn keep_offering(&mut self, seconds: u32, of_b: u64, of_c: u64) {
+    pub(super) fn keep_offering(&mut self, seconds: u32, of_b: u64, of_c: u64) {
         for _ in 0..seconds {
             self.wait(Duration::from_secs(1));
             self.hello_with(B, &[("cpus", of_b)]);
@@ -238,7 +238,7 @@ impl Bench {
         submitted[0].task
     }
 
-    fn complete(&mut self, task: TaskId) {
+    pub(super) fn complete(&mut self, task: TaskId) {
         let (node, Held { fence, .. }) = self.grant(task);
         self.hear(node, ToMaster::Finish { task, fence, outcome: done() });
         self.settle();

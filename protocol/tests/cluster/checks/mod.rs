@@ -1,5 +1,6 @@
 //! The invariants of the simulation, and the independent records with which they compare the cluster.
 
+pub(crate) mod backfill;
 pub(crate) mod book;
 pub(crate) mod check;
 pub(crate) mod dates;
@@ -12,5 +13,7 @@ pub(crate) mod reasons;
 pub(crate) mod resources;
 pub(crate) mod rights;
 pub(crate) mod sessions;
+pub(crate) mod shares;
+pub(crate) mod starvation;
 pub(crate) mod voters;
 pub(crate) mod witness;

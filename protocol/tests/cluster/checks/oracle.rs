@@ -34,6 +34,7 @@ use crate::checks::hooks::{each_failure_has_one_hook, submitted_by_state};
 use crate::checks::resources::grant_fits;
 use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
+use crate::checks::shares::least_goes_first;
 use crate::gateway::TreeRecord;
 use crate::host::KINDS;
 use crate::hosting::Ledger;
@@ -41,6 +42,7 @@ use crate::jobs::laws::JobBook;
 use crate::jobs::laws::definition;
 use crate::naive_tree::Applied;
 use crate::workflows::{Laws, undo_of_step};
+use crate::world::order::OrderLaws;
 
 /// The state and the records after the latest entry.
 #[derive(Default)]
@@ -101,6 +103,8 @@ pub struct Oracle {
     pub jobs: JobBook,
     /// The choices about retries.
     pub policies: Policies,
+    /// The laws of the order of starts, if they apply.
+    pub order: Option<OrderLaws>,
     /// The value of a counter after each addition, by revision.
     pub additions: BTreeMap<Revision, i64>,
     quota: Quota,
@@ -235,6 +239,9 @@ impl Oracle {
                     changes.iter().try_for_each(|change| self.depths.follow(change, &self.state))?;
                     changes.iter().try_for_each(|change| grant_fits(change, &self.state))?;
                     self.follow_orders(command, &answer, &changes, is_repeated)?;
+                    if self.order.is_some() {
+                        changes.iter().try_for_each(|change| least_goes_first(change, &self.state))?;
+                    }
                     self.follow_undo(command, &answer, is_repeated)?;
                     self.follow_ticks(command, &answer, &changes, is_repeated)?;
                     self.follow_quota(command, &answer)?;

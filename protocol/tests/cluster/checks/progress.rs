@@ -75,6 +75,7 @@ impl World {
     /// Checks that no stall has lasted too long, and schedules the next check.
     pub fn check_progress(&mut self) {
         self.queue.add(self.time + INTERVAL, Happening::Progress);
+        self.check_order();
         let earlier = std::mem::take(&mut self.stalls);
         for stall in self.find_stalls() {
             let since = earlier.get(&stall).copied().unwrap_or(self.time);

@@ -14,12 +14,17 @@ impl World {
     /// Returns the ready tasks for which the master has no true reason.
     pub fn unexplained(&self, workers: &[LiveWorker], view: &MasterView) -> Vec<TaskId> {
         let ready: Vec<TaskId> = ready_tasks(view).map(|(task, _)| task).collect();
-        let waits = self.leader().filter(|_| !ready.is_empty()).and_then(|at| {
+        self.ask_master(&ready).iter().filter(|wait| !is_explained(wait, workers, view)).map(|wait| wait.task).collect()
+    }
+
+    /// Returns the reasons that a copy of the master gives, if there is a master.
+    pub fn ask_master(&self, tasks: &[TaskId]) -> Vec<TaskWait> {
+        let waits = self.leader().filter(|_| !tasks.is_empty()).and_then(|at| {
             let host = &self.hosts[at];
             let mut master = host.machines.as_ref()?.mastership.clone()?;
-            master.explain(host.local(self.time), self.check.oracle.state.pending_tasks(&ready))
+            master.explain(host.local(self.time), self.check.oracle.state.pending_tasks(tasks))
         });
-        waits.into_iter().flatten().filter(|wait| !is_explained(wait, workers, view)).map(|wait| wait.task).collect()
+        waits.unwrap_or_default()
     }
 }
 
@@ -40,6 +45,6 @@ fn is_explained(wait: &TaskWait, workers: &[LiveWorker], view: &MasterView) -> b
 fn is_ahead(unfit: Unfit, end: &WaitEnd, view: &MasterView) -> bool {
     let has_attempt =
         |task| view.tasks.iter().any(|it| it.id == task) || view.stopping.iter().any(|it| it.attempt.task == task);
-    let names_waiting_tasks = [Unfit::EARMARKED, Unfit::ISOLATION].contains(&unfit);
+    let names_waiting_tasks = [Unfit::EARMARKED, Unfit::NO_TIME_LIMIT, Unfit::ISOLATION].contains(&unfit);
     end.time > Some(view.time) || end.tasks.iter().any(|it| names_waiting_tasks || has_attempt(it.task))
 }

@@ -70,11 +70,17 @@ pub fn has_spare(need: &Need, worker: &LiveWorker, offer: &WorkerOffer, view: &M
         }
         free -= &held;
     }
+    // An attempt with a time limit may have borrowed devices that an earmark has collected (M8).
+    let is_endless = |fence: &Fence| {
+        view.tasks.iter().any(|task| task.spec.timeout.is_zero() && task.assigned.is_some_and(|it| it.fence == *fence))
+    };
+    let mut collected = free.clone();
+    worker.attempts.iter().filter(|fence| !is_endless(fence)).filter_map(held_by).for_each(|held| collected += &held);
     let may_keep = |other: Need| {
         other.is_met_by(offer)
             && (attainable.covers(&other.resources) || need.depth == Depth::TOP)
             && !free.covers(&other.resources)
-            && (free.covers(&devices(&other)) || !devices(need).is_empty())
+            && (collected.covers(&devices(&other)) || !devices(need).is_empty())
     };
     free.covers(&need.resources) && !ready_with_resources(view).any(may_keep)
 }

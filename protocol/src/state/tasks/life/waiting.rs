@@ -19,6 +19,7 @@ mod slot_bound;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 
@@ -70,6 +71,10 @@ pub struct WaitingTasks {
     len: usize,
     /// The number of queues whose tasks ask for resources.
     with_resources: usize,
+    /// The number of queues with a tenant.
+    with_tenant: usize,
+    /// The number of tasks in the queues with resources and a time limit.
+    with_time_limit: usize,
     bytes: u64,
     /// The orders to start no attempts. Only the master's copy has them.
     pauses: Pauses,
@@ -133,6 +138,11 @@ impl Need {
     pub fn is_like(&self, other: &Self) -> bool {
         (&self.resources, &self.kind, &self.labels, self.is_last_try, self.depth)
             == (&other.resources, &other.kind, &other.labels, other.is_last_try, other.depth)
+    }
+
+    /// Returns the time limit of a task with this need, if it has resources. Only then does it affect the placement.
+    pub(crate) fn time_limit(&self, spec: &TaskSpec) -> Option<Duration> {
+        Some(spec.timeout).filter(|limit| !limit.is_zero() && !self.resources.is_empty())
     }
 
     /// Returns the memory of a queue with this need, without its tasks, in bytes.
@@ -255,10 +265,14 @@ impl WaitingTasks {
         let (need, place) = (task.need(), task.place());
         let bytes = if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
         let has_resources = !need.resources.is_empty();
+        let (has_tenant, limit) = (!need.tenant.is_empty(), need.time_limit(task.spec()));
         let queue = self.queues.entry(Arc::new(need)).or_default();
         self.with_resources += usize::from(has_resources && queue.is_empty());
         self.bytes += if queue.is_empty() { bytes } else { 0 };
-        self.len += usize::from(queue.insert(place));
+        self.with_tenant += usize::from(has_tenant && queue.is_empty());
+        let is_new = queue.insert(place, limit);
+        self.len += usize::from(is_new);
+        self.with_time_limit += usize::from(is_new && limit.is_some());
         if task.spec().delivery == Delivery::AtMostOnce {
             self.slot_bound.at_most_once.insert(place.1);
         }
@@ -268,7 +282,8 @@ impl WaitingTasks {
     pub(super) fn remove(&mut self, task: &Record) -> bool {
         let need = task.need();
         let Some(queue) = self.queues.get_mut(&need) else { return false };
-        let was_there = queue.remove(task.place());
+        let (limit, was_there) = (queue.time_limit(task.place()), queue.remove(task.place()));
+        self.with_time_limit -= usize::from(was_there && limit.is_some());
         self.len -= usize::from(was_there);
         if task.spec().delivery == Delivery::AtMostOnce {
             self.slot_bound.at_most_once.remove(&task.place().1);
@@ -276,6 +291,7 @@ impl WaitingTasks {
         if queue.is_empty() {
             self.queues.remove(&need);
             self.with_resources -= usize::from(!need.resources.is_empty());
+            self.with_tenant -= usize::from(!need.tenant.is_empty());
             self.bytes -= if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
         }
         was_there
@@ -307,6 +323,16 @@ impl WaitingTasks {
     /// Returns true if a task in the queues asks for resources.
     pub(crate) fn has_resources(&self) -> bool {
         self.with_resources > 0
+    }
+
+    /// Returns true if a task in the queues has resources and a time limit.
+    pub(crate) fn has_time_limits(&self) -> bool {
+        self.with_time_limit > 0
+    }
+
+    /// Returns true if a task in the queues has a tenant.
+    pub(crate) fn has_tenants(&self) -> bool {
+        self.with_tenant > 0
     }
 
     /// Returns true if any task is held back.

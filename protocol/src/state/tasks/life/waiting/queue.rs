@@ -4,7 +4,8 @@
 //! times, so a queue keeps these tasks at hand.
 
 use std::cmp::Reverse;
-use std::ops::Deref;
+use std::ops::{Bound, Deref};
+use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 
@@ -21,6 +22,8 @@ pub struct Queue {
     head: Option<Place>,
     /// The first task of each priority below that of the head. Most queues have none, and allocate nothing for them.
     lower: OrdMap<Reverse<i32>, TaskId>,
+    /// The time limits that differ from that of the task before. So like tasks take no memory for theirs.
+    limits: OrdMap<Place, Option<Duration>>,
 }
 
 impl Queue {
@@ -35,8 +38,22 @@ impl Queue {
         lower.into_iter().flatten().map(|(&priority, &task)| (priority, task)).chain(self.head)
     }
 
+    /// Returns the time limit of the last task up to this place.
+    pub(crate) fn time_limit(&self, place: Place) -> Option<Duration> {
+        *self.limits.get_prev(&place)?.1
+    }
+
+    /// Returns the later tasks at which the time limit changes.
+    pub(crate) fn time_limits_after(&self, place: Place) -> impl Iterator<Item = (Place, Option<Duration>)> {
+        self.limits.range::<_, Place>((Bound::Excluded(place), Bound::Unbounded)).map(|(&at, &limit)| (at, limit))
+    }
+
     /// Adds a task. Returns true if it is new.
-    pub(super) fn insert(&mut self, place @ (priority, task): Place) -> bool {
+    pub(super) fn insert(&mut self, place @ (priority, task): Place, limit: Option<Duration>) -> bool {
+        if self.time_limit(place) != limit {
+            let next = self.places.get_next(&place).map(|&next| (next, self.time_limit(next)));
+            [(place, limit)].into_iter().chain(next).for_each(|(at, limit)| self.set_time_limit(at, limit));
+        }
         match self.head {
             Some(head) if head.0 == priority => self.head = Some(head.min(place)),
             Some(head) if head.0 < priority => {
@@ -52,6 +69,11 @@ impl Queue {
     /// Removes a task. Returns true if it was there.
     pub(super) fn remove(&mut self, place @ (priority, task): Place) -> bool {
         let was_there = self.places.remove(&place).is_some();
+        if let Some(limit) = self.limits.remove(&place)
+            && let Some(&next) = self.places.get_next(&place)
+        {
+            self.set_time_limit(next, self.limits.get(&next).copied().unwrap_or(limit));
+        }
         if self.head == Some(place) {
             self.head = self.places.get_min().copied();
             if let Some((next, _)) = self.head.filter(|head| head.0 != priority) {
@@ -64,6 +86,13 @@ impl Queue {
             };
         }
         was_there
+    }
+
+    fn set_time_limit(&mut self, place: Place, limit: Option<Duration>) {
+        self.limits.remove(&place);
+        if self.time_limit(place) != limit {
+            self.limits.insert(place, limit);
+        }
     }
 }
 
@@ -81,16 +110,21 @@ mod tests {
     use crate::dice::Dice;
 
     #[test]
-    fn the_first_tasks_follow_from_the_places() {
+    fn the_first_tasks_and_the_time_limits_follow_from_the_places() {
+        let limit = |(_, task): Place| (task.0 > 0).then(|| Duration::from_secs(task.0));
         let (mut random, mut queue) = (Dice(1), Queue::default());
         for _ in 0..5_000 {
             let place = (Reverse(random.below(4) as i32), TaskId(random.below(3)));
             let was_there = queue.contains(&place);
             if random.below(3) == 0 {
-                assert_eq!(queue.insert(place), !was_there);
+                assert_eq!(queue.insert(place, limit(place)), !was_there);
             } else {
                 assert_eq!(queue.remove(place), was_there);
             }
+            assert!(queue.iter().all(|&place| queue.time_limit(place) == limit(place)));
+            let mut rebuilt = Queue::default();
+            queue.iter().for_each(|&place| _ = rebuilt.insert(place, limit(place)));
+            assert_eq!(queue, rebuilt);
             let mut firsts: Vec<Place> = queue.iter().copied().collect();
             firsts.dedup_by_key(|place| place.0);
             assert_eq!(queue.head(), firsts.first().copied());

@@ -1,0 +1,136 @@
+//! Backfilling: a task may use earmarked resources if that cannot delay the task for which they are kept (M8).
+//!
+//! The time limits of a worker's attempts give the **latest start** of an earmark. Another task passes if its limit ends
+//! by then, or if it leaves enough at that time. While an attempt without a limit is in the way, any task with a limit
+//! passes. No further such attempt begins, so the time becomes known when these have ended.
+//!
+//! # Invariants
+//!
+//! * The kept amounts only grow. Otherwise, a task that borrows a collected GPU would release the processors.
+
+use crate::master::ledger::{Holding, Ledger, Stage};
+use crate::mutants::{Bug, is_on};
+use crate::state::{Depth, Resources, WorkerOffer};
+use crate::types::{ClusterTime, TaskId};
+
+/// The earmark of one task at one worker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::master) struct Earmark {
+    pub(in crate::master) task: TaskId,
+    /// The amounts that the task has collected, or is collecting.
+    pub(in crate::master) kept: Resources,
+    /// The time by which they are free, if it is known.
+    pub(in crate::master) latest_start: Option<ClusterTime>,
+    /// The amounts that other tasks may hold beyond that time.
+    surplus: Resources,
+    pub(super) is_behind_parents: bool,
+    /// True if all that the task asks for is free.
+    pub(super) is_complete: bool,
+}
+
+/// The end of an attempt's time limit, and its resources.
+pub(in crate::master) type Booking<'a> = (Option<ClusterTime>, &'a Resources);
+
+/// The resources of a worker that are in use, and the times at which they become free.
+pub(in crate::master) struct Outlook<'a> {
+    offer: &'a WorkerOffer,
+    used: Resources,
+    /// The known ends, the earliest first.
+    ends: Vec<(ClusterTime, &'a Resources)>,
+}
+
+impl Earmark {
+    /// Returns an earmark that keeps at least these amounts. It needs an [update](Self::update).
+    pub(in crate::master) fn new(task: TaskId, kept: Resources) -> Self {
+        Self { task, kept, ..Self::default() }
+    }
+
+    /// Follows a change of the worker. The `earlier` earmarks are served first.
+    pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], outlook: &Outlook<'_>) {
+        let ahead: Resources = earlier.iter().filter(|it| !it.is_behind_parents).map(|it| &it.kept).sum();
+        let free = outlook.free(&outlook.used, &ahead);
+        let is_in_sight = free.covers_devices(asked) && outlook.first_with(asked, &ahead).is_some();
+        let collected = if is_in_sight { asked.clone() } else { collected_from(&free, asked) };
+        if collected.covers(&self.kept) {
+            self.kept = collected;
+        }
+        self.is_behind_parents = outlook.offer.needs_parents_to_end(asked);
+        self.is_complete = !self.is_behind_parents && free.covers(asked);
+        let (time, free_then) = outlook.first_with(&self.kept, &ahead).unzip();
+        self.latest_start = time;
+        // Lent processors are free already, so the end of their lender would count them twice.
+        self.surplus = free_then.filter(|_| outlook.offer.held_by_parents.cpus == 0).unwrap_or(free);
+        self.surplus -= &self.kept;
+    }
+
+    /// Returns true if tasks of this depth must respect it.
+    pub(in crate::master) fn binds(&self, depth: Depth) -> bool {
+        !self.is_behind_parents || depth == Depth::TOP
+    }
+
+    /// Returns true if such an attempt may start.
+    pub(in crate::master) fn lets_pass(&self, (end, asked): Booking<'_>) -> bool {
+        self.is_in_time(end) || self.kept.iter().all(|(name, _)| asked.get(name) <= self.surplus.get(name))
+    }
+
+    /// Counts an attempt that has passed.
+    pub(in crate::master) fn count(&mut self, (end, asked): Booking<'_>) {
+        if self.latest_start.is_none() || !self.is_in_time(end) {
+            self.surplus -= asked;
+        }
+    }
+
+    /// Reduces free amounts to those that a task without a time limit may get at some depth.
+    pub(in crate::master) fn withhold(&self, free: &mut Resources) {
+        for (name, _) in self.kept.iter().filter(|_| !self.is_behind_parents) {
+            free.set(name, free.get(name).min(self.surplus.get(name)));
+        }
+    }
+
+    fn is_in_time(&self, end: Option<ClusterTime>) -> bool {
+        end.is_some_and(|end| self.latest_start.is_none_or(|start| end <= start) || is_on(Bug::BackfillsTooLong))
+    }
+}
+
+impl<'a> Outlook<'a> {
+    /// Reads a ledger, and the grants that it does not have yet.
+    pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &'a Ledger, placed: &[Booking<'a>]) -> Self {
+        let end = |it: &Holding| if it.stage == Stage::Stopping { Some(AT_ONCE) } else { it.ends_by() };
+        let held = ledger.iter().filter(|it| it.has_resources()).map(|it| (end(it), &it.need.resources));
+        let mut ends: Vec<_> = held.chain(placed.iter().copied()).filter_map(|(end, it)| Some((end?, it))).collect();
+        ends.sort_by_key(|&(end, _)| end);
+        Self { offer, used: placed.iter().map(|it| it.1).chain([ledger.resources()]).sum(), ends }
+    }
+
+    /// Returns the first time at which these amounts are certainly free, and all that is free then.
+    fn first_with(&self, asked: &Resources, ahead: &Resources) -> Option<(ClusterTime, Resources)> {
+        let (mut time, mut used, mut ends) = (AT_ONCE, self.used.clone(), self.ends.chunk_by(|a, b| a.0 == b.0));
+        while !self.free(&used, ahead).covers(asked) {
+            for &(end, freed) in ends.next()? {
+                time = end;
+                used -= freed;
+            }
+        }
+        Some((time, self.free(&used, ahead)))
+    }
+
+    fn free(&self, used: &Resources, ahead: &Resources) -> Resources {
+        let mut free = self.offer.free_beside(used);
+        free -= ahead;
+        free
+    }
+}
+
+/// Returns the asked amounts up to the first that is not free: devices, then memory, then processors (M4).
+pub(in crate::master) fn collected_from(free: &Resources, asked: &Resources) -> Resources {
+    let mut kept = asked.clone();
+    if !free.covers_devices(asked) && !is_on(Bug::EarmarksEverything) {
+        (kept.memory, kept.cpus) = (0, 0);
+    } else if free.memory < asked.memory {
+        kept.cpus = 0;
+    }
+    kept
+}
+
+/// A time by which no new attempt ends.
+const AT_ONCE: ClusterTime = ClusterTime(0);
