@@ -410,6 +410,7 @@ impl Judge<'_> {
             | Query::Survey { prefix }
             | Query::Stalls { prefix }
             | Query::ResourceDemands { prefix }
+            | Query::LaterDemands { prefix }
             | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
             // The tasks of others are left out of the answer.
             Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),

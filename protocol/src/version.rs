@@ -172,7 +172,11 @@ impl Query {
     pub fn since(&self) -> Version {
         match self {
             Self::TaskHistory(search) => search.fields_since().max(Version::V8),
-            Self::NewestWithKey(_) | Self::FailedTask { .. } | Self::FailedHooks { .. } | Self::Waits(_) => Version::V9,
+            Self::NewestWithKey(_)
+            | Self::FailedTask { .. }
+            | Self::FailedHooks { .. }
+            | Self::Waits(_)
+            | Self::LaterDemands { .. } => Version::V9,
             Self::Held(_)
             | Self::Capacities
             | Self::UsedResources { .. }

@@ -26,7 +26,7 @@ numbered! {
         1, V9 => pub holds: Vec<TaskHold>,
         /// All workers by their reasons, as if the task had no hold.
         2, V9 => pub workers: Vec<WorkerGroup>,
-        /// True if the master has answered. Otherwise, only [`Unfit::check_offer`] has judged the workers.
+        /// True if the master has answered. Otherwise, only [`Unfit::check_without_master`] was applied.
         3, V9 => pub is_from_master: bool,
         /// The workers that keep resources for this task.
         4, V9 => pub earmarked: Vec<NodeId>,
@@ -187,7 +187,7 @@ impl Unfit {
         self.0 < Self::DRAINED.0
     }
 
-    /// Applies the rules that need no master.
+    /// Applies the rules that do not depend on the attempts of a worker.
     ///
     /// # Errors
     ///
@@ -196,6 +196,16 @@ impl Unfit {
         need.check(offer)?;
         Self::DRAINED.unless(!is_drained)?;
         Self::ZERO_SLOTS.unless(offer.capacity() > 0)
+    }
+
+    /// Applies all rules that need only the offer. It also shows the resources of waiting parents.
+    ///
+    /// # Errors
+    ///
+    /// The first rule that refuses the task.
+    pub fn check_without_master(need: &Need, offer: &WorkerOffer, is_drained: bool) -> Result<(), Self> {
+        Self::check_offer(need, offer, is_drained)?;
+        Self::PARENTS.unless(!offer.needs_parents_to_end(&need.resources))
     }
 
     /// Refuses a task for this reason, unless the rule is met.
@@ -227,9 +237,12 @@ impl TaskWait {
     ) -> Self {
         let mut wait = Self::new(task, need.kind.clone());
         for (worker, offer, is_drained) in workers {
-            let group = wait.group(Unfit::check_offer(need, offer, is_drained).err(), need);
+            let group = wait.group(Unfit::check_without_master(need, offer, is_drained).err(), need);
             group.add(worker, offer, WaitEnd::new);
-            group.note_amounts(need, &offer.resources);
+            match group.unfit {
+                Some(Unfit::PARENTS) => group.note_amounts(need, &offer.attainable()),
+                _ => group.note_amounts(need, &offer.resources),
+            }
         }
         wait
     }

@@ -129,6 +129,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
         | Query::Jobs(JobQuery::Jobs { prefix: asked, .. })
         | Query::Stalls { prefix: asked }
         | Query::ResourceDemands { prefix: asked }
+        | Query::LaterDemands { prefix: asked }
         | Query::ScheduleDetails(ScheduleRange::Page { prefix: asked, .. })
         | Query::Held(HeldQuery::Count(asked))
             if prefix.starts_with(&**asked) =>

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 133] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 134] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -97,6 +97,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 133] = [
     ("RequestBody::Read::NewestWithKey", Observer, Refused),
     ("RequestBody::Read::Stalls", Observer, Refused),
     ("RequestBody::Read::ResourceDemands", Observer, Refused),
+    ("RequestBody::Read::LaterDemands", Observer, Refused),
     ("RequestBody::Read::Jobs", Observer, Refused),
     ("RequestBody::Read::Steps", Observer, LookedUp),
     ("RequestBody::Read::ScheduleRuns", Observer, Refused),

@@ -89,6 +89,7 @@ impl Access {
             | Answer::FailedHooks(_)
             | Answer::Survey(_)
             | Answer::ResourceDemands(_)
+            | Answer::LaterDemands(_)
             | Answer::Refused(_)
             // These have only ids, numbers and nodes.
             | Answer::Ok

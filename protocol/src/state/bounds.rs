@@ -569,6 +569,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Survey { prefix }
         | Query::Stalls { prefix }
         | Query::ResourceDemands { prefix }
+        | Query::LaterDemands { prefix }
         | Query::FailedHooks { prefix }
         | Query::ScheduleRuns { prefix } => check_size(prefix.len(), MAX_KEY),
         Query::Schedule(name) | Query::Limit(name) | Query::Offering(name) => check_size(name.len(), MAX_KIND),

@@ -136,6 +136,7 @@ pub use self::tasks::definition::parents::{Depth, Nesting, Parent};
 pub use self::tasks::definition::policy::{AttemptPolicy, Jitter, PolicyChoices};
 pub use self::tasks::definition::resources::Resources;
 use self::tasks::features::schedules::Schedules;
+pub use self::tasks::views::survey::later::{LaterDemand, LaterDemands};
 pub use self::tasks::views::survey::resources::ResourceDemands;
 pub use self::tasks::{
     AttemptReport, Delivery, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation,
@@ -254,6 +255,7 @@ impl State {
             Query::FindTasks { filter, range, limit } => self.tasks.find(filter, *range, *limit),
             Query::Describe { tasks, with_input } => Answer::Descriptions(self.describe(tasks, *with_input)),
             Query::UsedResources { after } => Answer::UsedResources(self.tasks.used_resources(*after)),
+            Query::LaterDemands { prefix } => Answer::LaterDemands(self.tasks.later_demands(prefix)),
             Query::ResourceDemands { prefix } => Answer::ResourceDemands(self.tasks.resource_demands(prefix)),
             Query::Capacities => Answer::Capacities(self.capacities()),
             Query::BareNodes => Answer::Nodes(self.bare_node_views()),

@@ -308,6 +308,11 @@ pub enum Query {
     /// The reasons why these tasks wait, for at most [`MAX_TASKS`](crate::waits::TaskWait::MAX_TASKS) of them. The master
     /// answers with [`Answer::Waits`]. A stale read at another node judges only the offers. Since [`Version::V9`].
     Waits(Vec<TaskId>),
+    /// The needs of the tasks that are not due. Answered with [`Answer::LaterDemands`]. Since [`Version::V9`].
+    LaterDemands {
+        /// Only kinds whose names begin with this.
+        prefix: String,
+    },
 }
 
 impl Query {

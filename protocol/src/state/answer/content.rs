@@ -7,8 +7,8 @@ use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
     Counted, DeadLetter, Description, FailedHooks, FrozenState, Holding, JobAnswer, JobView, JoinedWorker, KeyPage,
-    KindView, LimitView, LimitWait, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView,
-    Progress, ReplyState, ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey, Runner,
+    KindView, LaterDemands, LimitView, LimitWait, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView,
+    PlanView, Progress, ReplyState, ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey, Runner,
     ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls, StepPage,
     StepRecord, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
 };
@@ -73,6 +73,7 @@ contents! {
     HistoryPage: Answer::TaskHistory(page) => *page,
     Survey: Answer::Survey(survey) => survey,
     Vec<(SessionId, Resources)>: Answer::UsedResources(used) => used,
+    LaterDemands: Answer::LaterDemands(demands) => demands,
     ResourceDemands: Answer::ResourceDemands(demands) => demands,
     Stalls: Answer::Stalls(stalls) => *stalls,
     Vec<ScheduleDetails>: Answer::ScheduleDetails(schedules) => schedules,

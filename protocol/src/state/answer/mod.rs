@@ -210,6 +210,8 @@ pub enum Answer {
     FailedHooks(Vec<super::FailedHooks>),
     /// Those tasks of the query that are pending, in its order.
     Waits(Vec<TaskWait>),
+    /// The needs of the tasks that are not due.
+    LaterDemands(super::LaterDemands),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

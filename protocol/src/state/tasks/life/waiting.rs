@@ -390,6 +390,12 @@ impl WaitingTasks {
         later.map(|(need, queue)| (&**need, &**queue)).take_while(move |(need, _)| need.kind.starts_with(prefix))
     }
 
+    /// Returns the numbers of tasks that are held back, for the kinds that begin with the prefix.
+    pub(in crate::state::tasks) fn held_back<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Need, u64)> {
+        let later = self.held_back.range::<_, Need>(Need::first_with((prefix, None))..);
+        later.map(|(need, count)| (&**need, *count)).take_while(move |(need, _)| need.kind.starts_with(prefix))
+    }
+
     /// Returns the queue of the tasks with this need.
     #[must_use]
     pub fn queue(&self, need: &Need) -> Option<&Queue> {

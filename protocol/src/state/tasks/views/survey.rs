@@ -6,6 +6,7 @@
 
 mod awaited;
 pub(in crate::state) mod deadlocks;
+pub(in crate::state) mod later;
 pub(in crate::state) mod resources;
 
 use std::collections::BTreeMap;

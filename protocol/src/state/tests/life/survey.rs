@@ -35,6 +35,22 @@ fn a_task_under_a_limit_is_a_demand_although_it_gets_no_permit() {
 }
 
 #[test]
+fn tasks_for_later_are_counted_until_they_are_due() {
+    let mut world = World::with_version(Version::V9);
+    let plan = TaskPlan { start: Some(When::In(Duration::from_secs(60))), ..TaskPlan::default() };
+    for (kind, retries) in [("a", 0), ("a", 3), ("b", 3)] {
+        world.submit_with(TaskSpec { retries, ..needing(kind, "east") }, plan.clone());
+    }
+    let counts = |world: &World, prefix: &str| {
+        let later: LaterDemands = world.state.query(&Query::LaterDemands { prefix: prefix.into() }).try_into().unwrap();
+        Vec::from_iter(later.demands.iter().map(|demand| demand.tasks))
+    };
+    assert_eq!((counts(&world, ""), counts(&world, "a")), (vec![2, 1], vec![2]));
+    world.pass(Duration::from_secs(61));
+    assert!(counts(&world, "").is_empty());
+}
+
+#[test]
 fn a_survey_of_very_many_labels_says_that_it_is_cut() {
     let mut world = World::dated();
     for batch in 0..10 {
