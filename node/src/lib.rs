@@ -105,7 +105,7 @@ mod zookeeper;
 
 #[doc(inline)]
 pub use api::diagnostic;
-pub use api::types::{Budget, Explanation, Reason, ReasonCode};
+pub use api::types::{Budget, Explanation, Placement, PlacementGroup, Reason, ReasonCode};
 /// Makes a durable actor of an `impl` block. Each method has its own arguments and reply.
 ///
 /// ```

@@ -45,6 +45,25 @@ fn the_failure_of_a_program_is_shown_as_text() {
 }
 
 #[test]
+fn a_retry_that_avoids_an_idle_worker_is_explained() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 2);
+    let worker = |node: usize, name: &str, script: &str| {
+        let node = cluster.processes.http(node).to_string();
+        let args = ["--node", &node, "worker", "exec", "count", "--slots=1", "--name", name, "--", "sh", "-c", script];
+        let worker = command(&args, cluster.processes.folder()).stdin(Stdio::null()).stderr(Stdio::null()).spawn();
+        Running(worker.expect("the binary is there"))
+    };
+    let submit_until_explained = |words: &str| {
+        let task = cluster.submit(NewTask { queue: true, backoff_ms: Some(1), ..NewTask::new("count", &()) });
+        cluster.until(words, || out(&ask(&cluster, &["explain", &task])).contains(words));
+    };
+    let _healthy = worker(0, "healthy", "sleep 600");
+    submit_until_explained("has been running");
+    let _broken = worker(1, "broken", "exit 1");
+    submit_until_explained("free slots are only on broken");
+}
+
+#[test]
 fn an_empty_or_large_file_does_not_replace_a_checkpoint() {
     let cluster = TestCluster::of_any_size();
     let folder = tempfile::tempdir().expect("a temporary folder");

@@ -49,6 +49,18 @@ fn a_task_that_is_too_large_names_the_amount_and_holds_up_no_other() {
 }
 
 #[test]
+fn a_job_says_why_its_lines_wait() {
+    let cluster = node(&["--memory=2GiB"]);
+    let lines = cluster.processes.folder().join("lines");
+    std::fs::write(&lines, "1\n2\n").expect("the folder is writable");
+    let input = format!("--input={}", lines.display());
+    for (name, flag, why) in [("large", "--memory=64GiB", "offers memory=64GiB"), ("slow", "-j1", "limit of 1 task")] {
+        run(&cluster, &["map", "--job", name, "--detach", flag, &input, "--", "sleep", "600"]);
+        cluster.until(why, || run(&cluster, &["job", "get", name]).contains(why));
+    }
+}
+
+#[test]
 fn a_mistaken_amount_is_refused_with_advice() {
     let cluster = node(&[]);
     for (flag, advice) in [

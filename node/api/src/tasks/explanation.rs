@@ -16,6 +16,42 @@ pub struct ExplainedTask {
     /// The explanation.
     #[serde(flatten)]
     pub explanation: Explanation,
+    /// The exact reasons why the task has no worker, if it waits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<Placement>,
+}
+
+/// The exact reasons why a task waits. Later releases may add words, which earlier ones show as `other`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Placement {
+    /// True if the master has answered. Otherwise, holds may be missing, and a worker that `fits` may be busy.
+    pub is_from_master: bool,
+    /// The reasons that hold at every worker: `plan` (its start or other tasks), `held`, `sleep`, `permit`, `job`,
+    /// `job-kept` (for a larger task), `stopping`, `undo`, `paused`, `not-due`, `starting` or `suspect` (a worker died).
+    pub holds: Vec<String>,
+    /// All workers by their reasons, as if the task had no hold. Those that come closest to taking it are first.
+    pub workers: Vec<PlacementGroup>,
+}
+
+/// The workers that refuse a task for the same reason, or those that would take it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PlacementGroup {
+    /// The first rule that refuses the task, or `fits`. These last until an operator acts: `kind`, `label`, `too-small`,
+    /// `drained` and `zero-slots`. The others are `unreachable`, `handed-back`, `slots-taken`, `isolation`, `depth`,
+    /// `parents`, `in-use`, `earmarked`, `no-time-limit`, `failing` and `avoided`.
+    pub reason: String,
+    /// The number of workers.
+    pub count: u32,
+    /// The names of up to five of them. There are none for `kind`.
+    pub names: Vec<String>,
+    /// The ids of up to five tasks that are in the way there.
+    pub tasks: Vec<String>,
 }
 
 /// The reasons why a task is in its present state, and why it had more than one attempt.

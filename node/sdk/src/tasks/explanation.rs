@@ -2,29 +2,28 @@
 //!
 //! [`Facts`] are read from the cluster. Everything else here follows from them without a cluster.
 
-mod earmarks;
-mod shortage;
+mod placement;
 mod steps;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::text::counted;
-use api::types::{Budget, Explanation, Reason, ReasonCode, short};
+use api::types::{Budget, Explanation, Placement, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
-    HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, PauseView, PlanView, Query, Rate,
-    ReleaseCause, ResourceDemands, Resources, StoppingAttempt, TaskDetails, TaskState, TaskView, WorkerView,
+    HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, PauseView, PlanView, Query, Rate, ReleaseCause,
+    StoppingAttempt, TaskDetails, TaskState, TaskView, WorkerView,
 };
-use protocol::{ClusterTime, NodeId, SessionId, TaskId};
+use protocol::waits::TaskWait;
+use protocol::{ClusterTime, NodeId, TaskId};
 
-use self::earmarks::JobRivals;
-pub use self::shortage::shortage;
+pub use self::placement::{closest_first, shortage};
 use self::steps::StepFacts;
 pub use self::steps::obstacle;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::{details, held_tasks, outside, search};
+use crate::tasks::{details, held_tasks, outside};
 
 impl Client {
     /// Explains in words why a task is in its present state, and why it had more than one attempt. Without a master,
@@ -35,6 +34,15 @@ impl Client {
     /// [`Error::NotFound`] if there is no such task; see [`Error`].
     pub async fn explain_task(&self, task: TaskId) -> Result<Explanation, Error> {
         Ok(Facts::read(self, task).await?.explanation())
+    }
+
+    /// Returns the exact reasons why a task waits, with the number of workers for each. Returns `None` if it does not wait.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] if there is no such task; see [`Error`].
+    pub async fn explain_placement(&self, task: TaskId) -> Result<Option<Placement>, Error> {
+        Ok(Facts::read(self, task).await?.placement())
     }
 }
 
@@ -48,16 +56,10 @@ pub struct Facts {
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task waits, the outside workers follow.
     pub(crate) nodes: Vec<WorkerView>,
-    /// The resources that their attempts hold, if the task waits and may have rivals.
-    pub(crate) used: BTreeMap<SessionId, Resources>,
-    /// The tasks that compete with it for these resources, or for a place in its job.
-    pub(crate) rivals: ResourceDemands,
-    /// The limit of its job and the jobs of the rivals, if nothing else explains the wait.
-    job_rivals: JobRivals,
+    /// The answer to the question why it waits, if the cluster has given one.
+    answer: Option<TaskWait>,
     /// Its steps and children, if it waits for children, is closing, or has ended without a result.
     steps: StepFacts,
-    /// True if a token hides the tasks of other teams.
-    pub(crate) has_prefix: bool,
     pub(crate) now: ClusterTime,
     /// The names of nodes, for display.
     pub names: BTreeMap<NodeId, String>,
@@ -82,38 +84,18 @@ impl Facts {
         let (view, details) = details::with_view(client, task).await?;
         let mut pauses: PauseView = client.read_if_known(Query::Pauses).await?.unwrap_or_default();
         let is_pending = matches!(view.state, TaskState::Pending { .. });
+        let answer = if is_pending { placement::ask(client, task).await? } else { None };
         let nodes = if is_pending {
             outside::beside_nodes(client, &mut pauses).await?
         } else {
             client.read(Query::Nodes).await?.try_into()?
         };
-        let has_resources = details.as_ref().is_some_and(|known| !known.definition.options.resources.is_empty());
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
-        let has_prefix = search::has_prefix(client);
-        let (used, rivals, job_rivals, steps) = Default::default();
-        let mut facts = Self {
-            task: view,
-            details,
-            pauses,
-            nodes,
-            used,
-            rivals,
-            job_rivals,
-            steps,
-            has_prefix,
-            now,
-            names,
-            unled: None,
-        };
+        let steps = StepFacts::default();
+        let mut facts = Self { task: view, details, pauses, nodes, answer, steps, now, names, unled: None };
         facts.read_steps(client).await?;
         facts.read_tasks_ahead(client).await?;
-        if is_pending && has_resources {
-            facts.read_rivals(client).await?;
-        }
-        if facts.reasons().iter().any(|reason| reason.code == ReasonCode::Soon) {
-            facts.read_job_rivals(client).await?;
-        }
         Ok(facts)
     }
 
@@ -225,11 +207,7 @@ impl Facts {
             reasons.push(Reason { attempt: Some(attempt.number), ..reason(ReasonCode::Later, text) });
         }
         reasons.extend(planned.into_iter().chain(self.behind_closing()));
-        let place = self.place();
-        // A free slot matters only when the task may start.
-        if may_start || [ReasonCode::NoHandler, ReasonCode::NoLabel].contains(&place.code) {
-            reasons.push(place);
-        }
+        reasons.extend(self.unplaced(may_start));
     }
 
     /// Returns the reasons why the plan of the task holds it back.
@@ -296,124 +274,6 @@ impl Facts {
         let name = known.definition.options.job.as_ref().map(|job| format!(" `{}`", job.name.escape_debug()));
         let text = format!("its job{} has reached its limit of {most} at a time", name.unwrap_or_default());
         Some(reason(ReasonCode::Limit, text))
-    }
-
-    /// Returns the reason why no node has the task.
-    fn place(&self) -> Reason {
-        let kind = &self.task.kind;
-        let runners = format!("that runs `{}`", kind.escape_debug());
-        let able: Vec<&WorkerView> = self.nodes.iter().filter(|node| node.offer.kinds.contains(kind)).collect();
-        if able.is_empty() {
-            return reason(ReasonCode::NoHandler, format!("there is no worker {runners}"));
-        }
-        let needs = self.details.as_ref().map(|known| known.definition.spec.needs.clone()).unwrap_or_default();
-        let fitting = |needs: &BTreeMap<String, String>| {
-            let need = Need::new(kind.clone(), needs.clone(), false);
-            able.iter().copied().filter(|node| need.is_met_by(&node.offer)).collect::<Vec<&WorkerView>>()
-        };
-        let fit = fitting(&needs);
-        if fit.is_empty() {
-            let label = |(name, value): (&String, &String)| format!("{name}={value}");
-            let is_missing = |(name, value): &(&String, &String)| {
-                fitting(&BTreeMap::from([((*name).clone(), (*value).clone())])).is_empty()
-            };
-            let missing: Vec<String> = needs.iter().filter(is_missing).map(label).collect();
-            let text = match &missing[..] {
-                [] => {
-                    let all: Vec<String> = needs.iter().map(label).collect();
-                    format!("no worker {runners} has all of the labels {}", all.join(", "))
-                }
-                [label] => format!("no worker {runners} has the label {label}"),
-                labels => format!("no worker {runners} has any of the labels {}", labels.join(", ")),
-            };
-            return reason(ReasonCode::NoLabel, text);
-        }
-        let named = self.details.as_ref().map(|known| known.definition.options.resources.clone()).unwrap_or_default();
-        let asked = named.rounded();
-        if let Some(missing) = shortage(&asked, fit.iter().map(|node| node.offer.resources.clone())) {
-            let labels = if needs.is_empty() { "" } else { " and has its labels" };
-            let note = if asked == named { "" } else { "; its memory is rounded up" };
-            return reason(ReasonCode::NoLabel, format!("no worker {runners}{labels} offers {missing}{note}"));
-        }
-        let (drained, fit): (Vec<&WorkerView>, Vec<&WorkerView>) = fit
-            .into_iter()
-            .filter(|node| node.offer.resources.covers(&asked))
-            .partition(|node| self.pauses.workers.contains(&node.node));
-        if fit.is_empty() {
-            let names: Vec<String> = drained.iter().map(|node| self.name(node.node)).collect();
-            let text = format!("all nodes that could run it are drained: {}", names.join(", "));
-            return reason(ReasonCode::Drained, text);
-        }
-        if let Some(missing) = shortage(&asked, fit.iter().map(|node| node.offer.attainable())) {
-            let text = format!("tasks that wait for other tasks hold resources, and leave no worker {missing}");
-            return reason(ReasonCode::NoSlot, text);
-        }
-        if let Some(missing) = shortage(&asked, fit.iter().map(|node| self.free_at(node))) {
-            return reason(ReasonCode::NoSlot, format!("it waits until a worker has free {missing}"));
-        }
-        let fit: Vec<&WorkerView> = fit.into_iter().filter(|node| self.free_at(node).covers(&asked)).collect();
-        let free: Vec<&WorkerView> = fit.iter().copied().filter(|node| node.assigned < node.offer.slots).collect();
-        if free.is_empty() {
-            return reason(ReasonCode::NoSlot, self.no_slot(&fit, !needs.is_empty(), &asked));
-        }
-        let names: Vec<String> = free.iter().map(|node| self.name(node.node)).collect();
-        let names = names.join(", ");
-        if free.iter().all(|node| self.is_avoided(node)) {
-            let text = format!(
-                "free slots are only on {names}, where this task or others of its kind went wrong; it waits for \
-                 another node for some time"
-            );
-            return reason(ReasonCode::Avoided, text);
-        }
-        if self.details.as_ref().is_some_and(|known| known.deaths > 0) {
-            let text = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
-            return reason(ReasonCode::Isolated, text);
-        }
-        // The view has no depths of attempts. But with room for its depth, the task would have started.
-        if free.iter().all(|node| node.offer.nesting.is_some_and(|nesting| node.assigned >= nesting.per_depth)) {
-            let text = format!(
-                "the free slots on {names} are lent by waiting parents; tasks of their depth get one only after it has \
-                 stayed idle"
-            );
-            return reason(ReasonCode::NoSlot, text);
-        }
-        if let Some(text) = self.likely_earmark(&asked, &free, &names) {
-            return reason(ReasonCode::NoSlot, text);
-        }
-        reason(ReasonCode::Soon, format!("there are free slots on {names}, so its next attempt starts soon"))
-    }
-
-    fn free_at(&self, node: &WorkerView) -> Resources {
-        node.offer.free_beside(self.used.get(&node.session).unwrap_or(&Resources::default()))
-    }
-
-    /// Says that all slots of the nodes that could run the task are taken. `fit` has only those where `asked` is free.
-    fn no_slot(&self, fit: &[&WorkerView], has_needs: bool, asked: &Resources) -> String {
-        let slots: u64 = fit.iter().map(|node| u64::from(node.offer.slots)).sum();
-        let having = match (has_needs, asked.is_empty()) {
-            (false, true) => String::new(),
-            (true, true) => " and have its labels".to_owned(),
-            (false, false) => format!(" and have {asked} free"),
-            (true, false) => format!(" and have its labels and {asked} free"),
-        };
-        let runners = format!("the nodes that run `{}`{having}", self.task.kind.escape_debug());
-        match slots {
-            0 => format!("{runners} have no slots"),
-            1 => format!("the only slot of {runners} is taken"),
-            slots => format!("all {slots} slots of {runners} are taken"),
-        }
-    }
-
-    /// Returns true if the master prefers other nodes for this task.
-    fn is_avoided(&self, node: &WorkerView) -> bool {
-        let is_bad = |line: &HistoryLine| match &line.what {
-            HistoryEvent::Failed(_) => true,
-            HistoryEvent::Released(cause) => *cause != ReleaseCause::HandedBack,
-            _ => false,
-        };
-        let history = &self.task.history;
-        history.iter().any(|line| is_bad(line) && self.worker(line.attempt) == Some(node.node))
-            || node.offer.failing.as_ref().is_some_and(|failing| failing.kind == self.task.kind)
     }
 
     /// Returns the reason why an attempt ended without a result, and what followed.

@@ -1,6 +1,6 @@
 //! The nodes and outside workers of the cluster, read once for all parts of a request.
 
-use protocol::state::{PauseView, WorkerOffer, WorkerView};
+use protocol::state::{PauseView, WorkerView};
 use sdk::client::Client;
 use sdk::error::Error;
 use sdk::tasks::outside;
@@ -17,11 +17,11 @@ impl Workers {
         Ok(workers.as_slice())
     }
 
-    /// Returns the offers of the workers that take tasks: they have slots, and are not drained.
-    pub(super) async fn open_offers(&self, client: &Client) -> Result<Vec<&WorkerOffer>, Error> {
+    /// Returns the workers that take tasks: they have slots, and are not drained.
+    pub(super) async fn open(&self, client: &Client) -> Result<Vec<&WorkerView>, Error> {
         let (workers, pauses) = self.with_pauses(client).await?;
         let open = workers.iter().filter(|worker| worker.offer.slots > 0 && !pauses.workers.contains(&worker.node));
-        Ok(open.map(|worker| &worker.offer).collect())
+        Ok(open.collect())
     }
 
     async fn with_pauses(&self, client: &Client) -> Result<&(Vec<WorkerView>, PauseView), Error> {

@@ -183,7 +183,7 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
     if let Some(why) = &mut facts.unled {
         *why = state.no_quorum(client.call_timeout().min(explanation::TIMEOUT)).await.message;
     }
-    Ok(ExplainedTask { schema: Schema, explanation: facts.explanation() })
+    Ok(ExplainedTask { schema: Schema, explanation: facts.explanation(), placement: facts.placement() })
 }
 
 /// Returns the answer for a task, without dates. If the task was cancelled, its output so far is included. The request

@@ -419,7 +419,9 @@ async fn a_task_is_shown_with_its_tenant() {
     assert_eq!((&tasks[0]["tenant"], &tasks[1]["tenant"]), (&json!("acme"), &Value::Null));
     assert_eq!(fixture.get("/v1/tasks/t1").await["tenant"], "acme");
     let explained = fixture.get("/v1/tasks/t1/explain").await;
-    assert_eq!((&explained["tenant"], &explained["reasons"][0]["code"]), (&json!("acme"), &json!("soon")));
+    assert_eq!((&explained["tenant"], &explained["reasons"][0]["code"]), (&json!("acme"), &json!("no-slot")));
+    let placement = &explained["placement"];
+    assert_eq!((&placement["is_from_master"], &placement["workers"][0]["reason"]), (&json!(false), &json!("fits")));
 }
 
 #[tokio::test]

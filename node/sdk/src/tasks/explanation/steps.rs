@@ -196,7 +196,7 @@ impl Facts {
         self.steps.closing.iter().find(|step| step.children.is_some() && step.outcome.is_none())
     }
 
-    fn time_until(&self, time: ClusterTime) -> String {
+    pub(super) fn time_until(&self, time: ClusterTime) -> String {
         duration_text(Duration::from_secs(time.0.saturating_sub(self.now.0).div_ceil(1000)))
     }
 }

@@ -1,20 +1,19 @@
 //! Tests of the explanations: one for each kind of reason.
 
-use protocol::state::{
-    Depth, Failing, JobCounts, Nesting, Offer, StepKind, StepOutcome, StepRecord, Suspension, TaskSpec,
-};
-use protocol::{Fence, Incarnation, JobId, SessionId};
+use protocol::state::{JobCounts, Offer, Resources, StepKind, StepOutcome, StepRecord, Suspension, TaskSpec};
+use protocol::waits::{Blocker, HoldCode, TaskHold, Unfit, WorkerExample, WorkerGroup};
+use protocol::{Fence, Incarnation, SessionId};
 
 use super::*;
 
 /// The time at which the tasks are explained.
 const NOW: ClusterTime = ClusterTime(60_000);
 
-fn node(number: u64, assigned: u32, labels: &[(&str, &str)]) -> WorkerView {
+fn node(number: u64, labels: &[(&str, &str)]) -> WorkerView {
     let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let offer = Offer { label: format!("n{number}"), slots: 4, kinds: ["resize".to_owned()].into(), labels };
     let (incarnation, session, ttl) = (Incarnation(1), SessionId(number), Duration::from_secs(2));
-    WorkerView { node: NodeId(number), incarnation, session, offer: offer.into(), ttl, assigned }
+    WorkerView { node: NodeId(number), incarnation, session, offer: offer.into(), ttl, assigned: 0 }
 }
 
 fn line(attempt: u32, what: HistoryEvent) -> HistoryLine {
@@ -46,15 +45,33 @@ fn facts(state: TaskState, nodes: Vec<WorkerView>, needs: &[(&str, &str)], histo
         details: Some(details),
         pauses,
         nodes,
-        used: BTreeMap::new(),
-        rivals: ResourceDemands::default(),
-        job_rivals: JobRivals::default(),
+        answer: None,
         steps: StepFacts::default(),
-        has_prefix: false,
         now: NOW,
         names,
         unled: None,
     }
+}
+
+/// Returns a group of one worker with four slots, at which `t7` is in the way.
+fn group(unfit: impl Into<Option<Unfit>>, worker: u64) -> WorkerGroup {
+    let mut example = WorkerExample::new(NodeId(worker), format!("n{worker}"));
+    example.end.tasks.push(Blocker::new(TaskId(7), "resize".into()));
+    let mut group = WorkerGroup::new(unfit.into());
+    (group.count, group.slots, group.examples) = (1, 4, vec![example]);
+    group
+}
+
+/// Returns the facts about a waiting task for which the master has given this answer.
+fn answered(workers: Vec<WorkerGroup>) -> Facts {
+    let mut wait = TaskWait::new(TaskId(42), "resize".into());
+    (wait.is_from_master, wait.workers) = (true, workers);
+    Facts { answer: Some(wait), ..facts(pending(), Vec::new(), &[], Vec::new()) }
+}
+
+/// Returns the facts about a task that `n1` would take.
+fn beside_free_slot(state: TaskState, history: Vec<HistoryLine>) -> Facts {
+    Facts { answer: answered(vec![group(None, 1)]).answer, ..facts(state, Vec::new(), &[], history) }
 }
 
 fn pending() -> TaskState {
@@ -75,7 +92,7 @@ fn check(facts: &Facts, expected: &[(&str, &str)]) {
 fn a_task_waits_for_a_node_that_can_run_it() {
     let waits = |nodes, needs: &[(&str, &str)]| facts(pending(), nodes, needs, Vec::new());
     check(&waits(vec![], &[]), &[("no-handler", "there is no worker that runs `resize`")]);
-    let nodes = || vec![node(1, 0, &[("zone", "a")]), node(2, 0, &[("gpu", "2")])];
+    let nodes = || vec![node(1, &[("zone", "a")]), node(2, &[("gpu", "2")])];
     for (needs, text) in [
         (&[("gpu", "1")][..], "no worker that runs `resize` has the label gpu=1"),
         (&[("gpu", "1"), ("zone", "b")][..], "no worker that runs `resize` has any of the labels gpu=1, zone=b"),
@@ -83,13 +100,13 @@ fn a_task_waits_for_a_node_that_can_run_it() {
     ] {
         check(&waits(nodes(), needs), &[("no-label", text)]);
     }
-    let text = "there are free slots on n2, so its next attempt starts soon";
-    check(&waits(nodes(), &[("name", "n2")]), &[("soon", text)]);
+    let text = "it waits for its turn on n2; no master has given details";
+    check(&waits(nodes(), &[("name", "n2")]), &[("no-slot", text)]);
 }
 
 #[test]
 fn a_task_waits_while_its_kind_is_paused() {
-    let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], Vec::new());
+    let mut facts = beside_free_slot(pending(), Vec::new());
     facts.pauses.kinds.insert("resize".into(), KindPause::Paused);
     check(&facts, &[("paused", "kind resize is paused")]);
     facts.pauses.kinds.insert("resize".into(), KindPause::Draining);
@@ -98,36 +115,35 @@ fn a_task_waits_while_its_kind_is_paused() {
 
 #[test]
 fn a_task_waits_for_a_node_that_is_not_drained() {
-    let mut facts = facts(pending(), vec![node(1, 0, &[]), node(2, 4, &[])], &[], Vec::new());
+    let mut facts = facts(pending(), vec![node(1, &[]), node(2, &[])], &[], Vec::new());
     facts.pauses.workers.insert(NodeId(1));
-    check(&facts, &[("no-slot", "all 4 slots of the nodes that run `resize` are taken")]);
+    check(&facts, &[("no-slot", "it waits for its turn on n2; no master has given details")]);
     facts.pauses.workers.insert(NodeId(2));
     check(&facts, &[("drained", "all nodes that could run it are drained: n1, n2")]);
 }
 
 #[test]
-fn a_task_waits_while_parents_fill_its_depth() {
-    let mut lender = node(1, 2, &[]);
-    lender.offer.nesting = Some(Nesting { slots: 4, per_depth: 2, min_depth: Depth::TOP });
-    let text =
-        "the free slots on n1 are lent by waiting parents; tasks of their depth get one only after it has stayed idle";
-    check(&facts(pending(), vec![lender], &[], Vec::new()), &[("no-slot", text)]);
-}
-
-#[test]
-fn a_task_waits_for_a_slot() {
-    let waits = |nodes, needs: &[(&str, &str)]| facts(pending(), nodes, needs, Vec::new());
-    let both = vec![node(1, 4, &[]), node(2, 4, &[])];
-    check(&waits(both, &[]), &[("no-slot", "all 8 slots of the nodes that run `resize` are taken")]);
-    let one = vec![node(1, 0, &[]), node(2, 4, &[("gpu", "1")])];
-    let text = "all 4 slots of the nodes that run `resize` and have its labels are taken";
-    check(&waits(one, &[("gpu", "1")]), &[("no-slot", text)]);
-    for (slots, text) in
-        [(0, "the nodes that run `resize` have no slots"), (1, "the only slot of the nodes that run `resize` is taken")]
-    {
-        let mut small = node(1, slots, &[]);
-        small.offer.slots = slots;
-        check(&waits(vec![small], &[]), &[("no-slot", text)]);
+fn each_refusal_of_the_master_has_a_sentence_and_a_word() {
+    let unknown = |number: &str| serde_json::from_str::<Unfit>(number).unwrap();
+    for (unfit, word, code, text) in [
+        (Unfit::ZERO_SLOTS, "zero-slots", "no-slot", "the nodes that run `resize` and offer cpus=2 have no slots"),
+        (Unfit::SLOTS_TAKEN, "slots-taken", "no-slot", "all 4 slots of the nodes that run `resize` and offer cpus=2"),
+        (Unfit::UNREACHABLE, "unreachable", "no-slot", "the master cannot reach n1"),
+        (Unfit::HANDED_BACK, "handed-back", "no-slot", "n1 handed an attempt back"),
+        (Unfit::ISOLATION, "isolation", "no-slot", "kept for a trial of t7"),
+        (Unfit::DEPTH, "depth", "no-slot", "the free slots on n1 are lent by waiting parents"),
+        (Unfit::IN_USE, "in-use", "no-slot", "it waits until a worker has free cpus=2 (the most is 0)"),
+        (Unfit::EARMARKED, "earmarked", "no-slot", "cpus=2 is free on n1, but is kept for t7"),
+        (Unfit::NO_TIME_LIMIT, "no-time-limit", "no-slot", "`--attempt-timeout`"),
+        (Unfit::FAILING, "failing", "avoided", "free slots are only on n1"),
+        (unknown("99"), "other", "no-label", "it cannot run on n1, for a reason"),
+        (unknown("999"), "other", "no-slot", "it cannot start on n1 now, for a reason"),
+    ] {
+        let mut facts = answered(vec![group(Unfit::LABEL, 2), group(unfit, 1)]);
+        facts.details.as_mut().unwrap().definition.options.resources.cpus = 2;
+        let reasons = facts.reasons();
+        assert!(matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text)), "{reasons:?}");
+        assert_eq!(facts.placement().unwrap().workers[0].reason, word);
     }
 }
 
@@ -141,7 +157,7 @@ fn a_task_waits_for_the_time_of_its_next_attempt() {
         released(2, ReleaseCause::TimedOut),
     ];
     let text = "its next attempt starts in 12.0s, because attempt 2 exceeded its time limit";
-    let mut facts = facts(later, vec![node(1, 4, &[])], &[], history);
+    let mut facts = facts(later, vec![node(1, &[])], &[], history);
     check(&facts, &[("later", text)]);
     // It would wait even if the time had come.
     facts.nodes.clear();
@@ -154,7 +170,7 @@ fn a_task_waits_for_the_time_of_its_next_attempt() {
 
 #[test]
 fn a_task_waits_for_its_start_and_for_other_tasks() {
-    let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], Vec::new());
+    let mut facts = beside_free_slot(pending(), Vec::new());
     let (start, after) = (Some(NOW + Duration::from_millis(89_500)), (1..8).map(TaskId).collect());
     facts.details.as_mut().unwrap().plan = Some(PlanView { start, after, ..PlanView::default() });
     let after = "it waits for the result of t1, t2, t3, t4, t5, 2 more";
@@ -168,7 +184,7 @@ fn a_task_waits_for_its_start_and_for_other_tasks() {
 
 #[test]
 fn a_task_waits_for_its_limits() {
-    let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], Vec::new());
+    let mut facts = beside_free_slot(pending(), Vec::new());
     let limit = |name: &str, limit, taken, started| LimitView {
         name: name.into(),
         limit: Some(limit),
@@ -196,7 +212,7 @@ fn a_task_waits_for_its_limits() {
 
 #[test]
 fn a_task_names_the_closing_one_that_keeps_its_key() {
-    let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], Vec::new());
+    let mut facts = beside_free_slot(pending(), Vec::new());
     let wait = LimitWait { one_per: Some("db".into()), running: Some(TaskId(5)), ..LimitWait::default() };
     facts.details.as_mut().unwrap().limit_wait = Some(wait);
     facts.steps.closing_ahead.insert(TaskId(5));
@@ -220,30 +236,35 @@ fn a_deadline_between_two_attempts_is_no_failure_of_an_attempt() {
 
 #[test]
 fn a_task_waits_for_a_node_where_it_has_not_failed() {
-    let history = vec![assigned(1, 1), line(1, HistoryEvent::Failed("no space".into()))];
-    let mut facts = facts(pending(), vec![node(1, 0, &[]), node(2, 4, &[])], &[], history);
+    let (mut avoided, mut busy) = (group(Unfit::AVOIDED, 1), group(Unfit::SLOTS_TAKEN, 2));
+    avoided.examples[0].end.time = Some(NOW + Duration::from_secs(12));
+    (busy.count, busy.slots) = (3, 12);
+    let mut facts = answered(vec![group(Unfit::DRAINED, 3), busy, avoided]);
     let text = "free slots are only on n1, where this task or others of its kind went wrong; it waits for another node \
-                for some time";
-    check(&facts, &[("avoided", text)]);
-    facts.nodes[1].assigned = 3;
-    assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Soon);
-    let failing = Failing { kind: "resize".into(), since: ClusterTime(0), why: "no disk".into() };
-    facts.nodes[1].offer.failing = Some(Box::new(failing));
-    assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Avoided);
+                for some time; the master decides again in 12s";
+    check(&facts, &[("avoided", text), ("no-slot", "all 12 slots of n2 and 2 more are taken")]);
+    facts.answer.as_mut().unwrap().workers.push(group(None, 3));
+    check(&facts, &[("soon", "there are free slots on n3, so its next attempt starts soon")]);
 }
 
 #[test]
-fn a_task_whose_worker_died_waits_for_a_quiet_node() {
-    let history = vec![assigned(1, 1), released(1, ReleaseCause::Evidence)];
-    let mut facts = facts(pending(), vec![node(2, 0, &[])], &[], history);
-    facts.details.as_mut().unwrap().deaths = 1;
-    let text = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
-    check(&facts, &[("isolated", text)]);
+fn a_hold_of_the_master_counts_before_the_slots() {
+    let suspect = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
+    for (hold, unfit, code, text) in [
+        (HoldCode::SUSPECT, None, "isolated", suspect),
+        (HoldCode::JOB_KEPT, None, "no-slot", "its job keeps a place under its limit for another task"),
+        (HoldCode::STARTING, Some(Unfit::SLOTS_TAKEN), "soon", "it has a worker, so its next attempt starts soon"),
+        (serde_json::from_str::<HoldCode>("999").unwrap(), None, "later", "the cluster holds it back for now"),
+    ] {
+        let mut facts = answered(vec![group(unfit, 1)]);
+        facts.answer.as_mut().unwrap().holds.push(TaskHold::new(hold));
+        check(&facts, &[(code, text)]);
+    }
 }
 
 #[test]
 fn without_a_master_nothing_begins() {
-    let mut facts = facts(pending(), vec![node(1, 4, &[])], &[], Vec::new());
+    let mut facts = facts(pending(), vec![node(1, &[])], &[], Vec::new());
     facts.unled = Some("no quorum: 1 of 3 voters answer (n1); need 2".into());
     let text = "the cluster has no master: no quorum: 1 of 3 voters answer (n1); need 2";
     assert_eq!(said(&facts.explanation().reasons)[0], ("no-master", text));
@@ -296,7 +317,7 @@ fn every_attempt_without_a_result_is_explained() {
         assigned(6, 1),
         released(6, ReleaseCause::TimedOut),
     ];
-    let explanation = facts(pending(), vec![node(2, 0, &[])], &[], history.clone()).explanation();
+    let explanation = facts(pending(), vec![node(2, &[])], &[], history.clone()).explanation();
     assert_eq!(
         said(&explanation.repeats),
         [
@@ -323,76 +344,17 @@ fn every_attempt_without_a_result_is_explained() {
 #[test]
 fn the_missing_amount_is_named() {
     let size = |cpus, gib: u64| Resources::from_iter([("cpus", cpus), ("memory", gib << 30)]);
-    let mut facts = facts(pending(), vec![node(1, 1, &[]), node(2, 0, &[])], &[], Vec::new());
+    let mut facts = facts(pending(), vec![node(1, &[]), node(2, &[])], &[], Vec::new());
     (facts.nodes[0].offer.resources, facts.nodes[1].offer.resources) = (size(4, 32), size(8, 8));
     facts.nodes[0].offer.held_by_parents = size(1, 4);
-    let rival = serde_json::json!({ "kind": "resize", "labels": {}, "tasks": 1, "example": TaskId(7) });
-    facts.rivals.demands.push((serde_json::from_value(rival).unwrap(), size(4, 0)));
-    facts.used.insert(SessionId(1), size(2, 20));
     for (asked, code, text) in [
         (size(1, 64), "no-label", "no worker that runs `resize` offers memory=64GiB (the most is 32GiB)"),
         (size(8, 16), "no-label", "offers cpus=8 memory=16GiB together"),
         (size(1, 30), "no-slot", "leave no worker memory=30GiB (the most is 28GiB)"),
-        (size(1, 20), "no-slot", "has free memory=20GiB (the most is 12GiB)"),
-        (size(3, 12), "no-slot", "is free on n1, but may be kept for t7, which waits for cpus=4"),
     ] {
         facts.details.as_mut().unwrap().definition.options.resources = asked;
         let reasons = facts.reasons();
         assert!(matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text)), "{reasons:?}");
-    }
-}
-
-#[test]
-fn a_client_with_a_prefix_hears_of_a_hidden_larger_task() {
-    let cpus = |count| Resources::from_iter([("cpus", count)]);
-    let mut facts = Facts { has_prefix: true, ..facts(pending(), vec![node(1, 1, &[])], &[], Vec::new()) };
-    facts.nodes[0].offer.resources = cpus(4);
-    facts.details.as_mut().unwrap().definition.options.resources = cpus(1);
-    assert_eq!(facts.reasons()[0].code, ReasonCode::Soon);
-    facts.used.insert(SessionId(1), cpus(2));
-    check(&facts, &[("no-slot", "cpus=1 is free on n1, but may be kept for a larger task of another team")]);
-}
-
-#[test]
-fn a_member_names_the_larger_one_that_may_keep_its_place() {
-    let cpus = |count| Resources::from_iter([("cpus", count)]);
-    let mut facts = facts(pending(), vec![node(1, 1, &[])], &[], Vec::new());
-    facts.nodes[0].offer.resources = cpus(4);
-    facts.used.insert(SessionId(1), cpus(2));
-    let rival = serde_json::json!({ "kind": "resize", "labels": {}, "tasks": 1, "example": TaskId(7) });
-    facts.rivals.demands.push((serde_json::from_value(rival).unwrap(), cpus(4)));
-    facts.task.id = TaskId(8);
-    assert_eq!(facts.reasons()[0].code, ReasonCode::Soon);
-
-    let member = serde_json::json!({ "id": 1, "name": "night", "number": 2 });
-    facts.details.as_mut().unwrap().definition.options.job = Some(serde_json::from_value(member).unwrap());
-    for (has_limit, job) in [(false, 1), (true, 2)] {
-        facts.job_rivals = JobRivals { has_limit, jobs: [(TaskId(7), JobId(job))].into() };
-        assert_eq!(facts.reasons()[0].code, ReasonCode::Soon, "{:?}", facts.job_rivals);
-    }
-    facts.job_rivals.jobs.insert(TaskId(7), JobId(1));
-    check(&facts, &[("no-slot", "its job may keep a place under its limit for t7, which waits for cpus=4")]);
-    facts.details.as_mut().unwrap().definition.options.is_child = true;
-    assert_eq!(facts.reasons()[0].code, ReasonCode::Soon, "the job of a step has no limit");
-}
-
-#[test]
-fn taken_slots_are_counted_where_the_resources_are_free() {
-    let cpus = |count| Resources::from_iter([("cpus", count)]);
-    for (needs, text) in [
-        (&[][..], "all 4 slots of the nodes that run `resize` and have cpus=2 free are taken"),
-        (
-            &[("zone", "a")][..],
-            "all 4 slots of the nodes that run `resize` and have its labels and cpus=2 free are taken",
-        ),
-    ] {
-        // The second node has free slots, but no free processor.
-        let nodes = vec![node(1, 4, &[("zone", "a")]), node(2, 1, &[("zone", "a")])];
-        let mut facts = facts(pending(), nodes, needs, Vec::new());
-        (facts.nodes[0].offer.resources, facts.nodes[1].offer.resources) = (cpus(4), cpus(4));
-        facts.used.insert(SessionId(2), cpus(4));
-        facts.details.as_mut().unwrap().definition.options.resources = cpus(2);
-        check(&facts, &[("no-slot", text)]);
     }
 }
 
@@ -460,7 +422,7 @@ fn a_parent_names_a_child_that_has_not_ended() {
 #[test]
 fn a_pause_has_its_cause_and_its_remedy() {
     let later = TaskState::Pending { not_before: NOW + Duration::from_secs(42) };
-    let mut facts = facts(later, vec![node(1, 0, &[])], &[], vec![assigned(1, 1)]);
+    let mut facts = beside_free_slot(later, vec![assigned(1, 1)]);
     let remedy = "no step is undone, and no retry is used: it tries again each minute, next in 42s; remove the cause, \
                   or give up with `tenure task cancel t42`, which undoes its steps";
     facts.details.as_mut().unwrap().steps = 1;
@@ -481,7 +443,7 @@ fn a_pause_has_its_cause_and_its_remedy() {
 #[test]
 fn a_wake_is_no_retry() {
     let history = vec![assigned(1, 2), line(1, HistoryEvent::Failed("no space".into())), assigned(2, 1)];
-    let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], history);
+    let mut facts = beside_free_slot(pending(), history);
     check(&facts, &[("soon", "there are free slots on n1, so its next attempt starts soon")]);
     facts.task.state = TaskState::Pending { not_before: NOW + Duration::from_secs(12) };
     check(&facts, &[("later", "its next attempt starts in 12.0s")]);

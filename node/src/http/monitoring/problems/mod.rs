@@ -13,11 +13,11 @@ mod fleet;
 mod held;
 mod nodes;
 mod report;
-mod resources;
 mod runs;
 mod seats;
 mod stalls;
 mod tasks;
+mod unfit;
 
 use std::time::Duration;
 

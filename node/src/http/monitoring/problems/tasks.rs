@@ -1,14 +1,13 @@
 //! Checks of the tasks: those that no worker can run, schedules that skip, and dead tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::sorting::CollectTree as _;
 use protocol::state::{
-    Demand, KindPause, KindView, Need, Query, SkipReason, SkippingSchedule, Survey, TaskDetails, TaskFilter, TaskRange,
-    TaskStage, WorkerOffer,
+    KindPause, KindView, Query, SkipReason, SkippingSchedule, Survey, TaskDetails, TaskFilter, TaskRange, TaskStage,
 };
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -16,22 +15,19 @@ use sdk::handler::exec;
 use sdk::tasks::{dead_tasks, search};
 
 use super::report::{Report, critical_if, warning};
-use super::resources;
+use super::unfit::{self, WorkersByKind};
 use crate::http::monitoring::workers::Workers;
 
 /// Reports the tasks that wait in vain, and the schedules that skip.
 pub(super) async fn stuck(client: &Client, workers: &Workers, report: &Report) -> Result<(), Error> {
-    let offers = workers.open_offers(client).await?;
-    let mut workers = BTreeMap::<&str, Vec<&WorkerOffer>>::new();
-    for offer in offers {
-        offer.kinds.iter().for_each(|kind| workers.entry(kind).or_default().push(offer));
+    let open = workers.open(client).await?;
+    let mut workers = WorkersByKind::new();
+    for worker in open {
+        worker.offer.kinds.iter().for_each(|kind| workers.entry(kind).or_default().push(worker));
     }
     let survey = survey(client, report).await?;
-    let unmet = survey.demands.iter().filter_map(|demand| unmet(demand, workers.get(&*demand.kind)?));
-    unmet.chain(survey.skipping.iter().map(skipping)).for_each(|problem| report.add(problem));
-    if !survey.demands.is_empty() {
-        resources::missing(client, &workers, report).await?;
-    }
+    survey.skipping.iter().for_each(|schedule| report.add(skipping(schedule)));
+    unfit::tasks(client, &survey.demands, &workers, report).await?;
 
     let due: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect_tree();
     let mut page = client.kinds(None, u32::MAX).await?;
@@ -84,19 +80,6 @@ fn without_worker(KindView { kind, pending, .. }: &KindView) -> ClusterProblem {
     let message =
         format!("no worker can run {} of the kind `{}`", counted(*pending, "waiting task"), kind.escape_debug());
     warning(ProblemCode::NoWorker, kind, message, hint)
-}
-
-fn unmet(Demand { kind, labels, tasks, example, .. }: &Demand, workers: &[&WorkerOffer]) -> Option<ClusterProblem> {
-    let need = Need::new(kind.clone(), labels.clone(), false);
-    if workers.iter().any(|offer| need.is_met_by(offer)) {
-        return None;
-    }
-    let labels = labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" and ");
-    let (name, tasks) = (kind.escape_debug(), counted(*tasks, "waiting task"));
-    let message = format!("no worker can run {tasks} of the kind `{name}`: none has {}", labels.escape_debug());
-    let hint = format!("start a worker with these labels, or see `tenure explain {example}`");
-    let problem = critical_if(true, warning(ProblemCode::NoWorker, kind, message, hint));
-    Some(ClusterProblem { task: Some(example.to_string()), ..problem })
 }
 
 fn skipping(SkippingSchedule { name, ago, reason, after, .. }: &SkippingSchedule) -> ClusterProblem {

@@ -89,6 +89,23 @@ async fn a_task_for_later_is_no_emergency_and_many_dead_ones_get_a_round_number(
 }
 
 #[tokio::test]
+async fn a_missing_label_or_amount_is_a_warning_until_a_task_is_due() {
+    let (fixture, _) = small().await;
+    let gpu = json!({ "gpu": "yes" });
+    for (needs, cpus) in [(&gpu, 1), (&gpu, 2), (&json!({}), 2)] {
+        let task = json!({ "kind": "render", "needs": needs, "resources": { "cpus": cpus }, "start_in_ms": 3_600_000 });
+        fixture.post("/v1/tasks", task).await.unwrap();
+    }
+    let amount = "warning no worker can run 1 waiting task of the kind `render`: none offers cpus=2 (the most is 0)";
+    let label = "warning no worker can run 2 waiting tasks of the kind `render`: none has gpu=yes";
+    assert_eq!(problems(&fixture).await[1..], [amount, label]);
+
+    fixture.post("/v1/tasks", json!({ "kind": "render", "needs": gpu, "resources": { "cpus": 1 } })).await.unwrap();
+    let label = "critical no worker can run 1 waiting task of the kind `render`: none has gpu=yes";
+    assert_eq!(problems(&fixture).await[1..], [label, amount]);
+}
+
+#[tokio::test]
 async fn checks_that_an_older_cluster_cannot_answer_are_named() {
     let answer = fixture().get("/v1/problems").await;
     assert_eq!(rows(&answer["problems"], &["code", "subject"]), ["voter-down n3"]);

@@ -1,11 +1,16 @@
 //! Jobs as people read them: the list, the description of one, and its progress in a line.
 
+use api::client::Cluster;
 use api::compat::is_unknown_path;
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::tasks::jobs;
+use api::tasks::jobs::{self, JobTasksQuery};
+use api::tasks::task;
 use api::text::{counted, quoted, truncated};
-use api::types::{Job, JobDistribution, JobFailureGroup, JobFailures, JobState, JobUsage, PageQuery};
+use api::types::{
+    ExplainedTask, Job, JobDistribution, JobFailureGroup, JobFailures, JobState, JobTasks, JobUsage, PageQuery,
+    TaskState,
+};
 use protocol::state::Resources;
 use serde_json::json;
 
@@ -35,18 +40,36 @@ pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
         Err(error) if is_unknown_path(&error) => JobUsage::default(),
         usage => usage?,
     };
+    let waiter = if job.waiting > 0 { waiting_task(&job, &cluster).await } else { None };
     match output.format() {
         Format::Json | Format::Jsonl => {
             if let Some(fields) = job.json.as_object_mut() {
                 fields.insert("failures".into(), json!(failures.groups));
                 fields.insert("usage".into(), json!(usage));
+                fields.insert("waiting_task".into(), json!(waiter));
             }
             output.json(job);
         }
         Format::Name => output.line(name),
-        Format::Table | Format::Wide => describe(&job, &usage, &failures, output),
+        Format::Table | Format::Wide => describe(&job, waiter.as_ref(), &usage, &failures, output),
     }
     Ok(())
+}
+
+/// Explains the first unfinished task of a job if it waits, or else the last task. The job is shown without that, too,
+/// so errors are ignored.
+async fn waiting_task(job: &Job, cluster: &Cluster) -> Option<ExplainedTask> {
+    if let Some(first) = explain_if_waiting(job.first_unfinished.as_deref()?, cluster).await {
+        return Some(first);
+    }
+    let query = JobTasksQuery { id: Some(job.id), from: Some(job.total), limit: Some(1), ..JobTasksQuery::default() };
+    let last: JobTasks = cluster.call(jobs::TASKS, &job.name, &query).await.ok()?;
+    explain_if_waiting(&last.tasks.first()?.id, cluster).await
+}
+
+async fn explain_if_waiting(id: &str, cluster: &Cluster) -> Option<ExplainedTask> {
+    let explained: ExplainedTask = cluster.fetch(task::EXPLAIN.at(id)).await.ok()?;
+    (explained.explanation.state == TaskState::Pending).then_some(explained)
 }
 
 /// Prints the state and the progress of a job.
@@ -143,7 +166,7 @@ pub(super) fn settings(job: &Job) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-fn describe(job: &Job, usage: &JobUsage, failures: &JobFailures, output: &Output) {
+fn describe(job: &Job, waiter: Option<&ExplainedTask>, usage: &JobUsage, failures: &JobFailures, output: &Output) {
     print(job, output);
     let facts = [
         ("command", Some(job.description.clone()).filter(|text| !text.is_empty())),
@@ -158,6 +181,11 @@ fn describe(job: &Job, usage: &JobUsage, failures: &JobFailures, output: &Output
     ];
     for (name, value) in facts.into_iter().filter_map(|(name, value)| Some((name, value?))) {
         output.line(format!("  {name:<11}{value}"));
+    }
+    if let Some(ExplainedTask { explanation, .. }) = waiter {
+        for reason in &explanation.reasons {
+            output.line(format!("  waiting    {}: {}", explanation.id, reason.text));
+        }
     }
     print_usage(usage, output);
     if !failures.groups.is_empty() {

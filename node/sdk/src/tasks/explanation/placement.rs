@@ -1,0 +1,299 @@
+//! The master's answer about a waiting task, in words. Nothing here judges a worker.
+
+use api::text::counted;
+use api::types::{Placement, PlacementGroup, Reason, ReasonCode};
+use protocol::TaskId;
+use protocol::sorting::OrderBy as _;
+use protocol::state::{Need, Query, Resources, TaskState, WorkerView};
+use protocol::waits::{HoldCode, TaskHold, TaskWait, Unfit, WaitEnd, WorkerGroup};
+
+use super::{Facts, NAMED_MAX, reason};
+use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
+
+/// Asks why a task waits. Returns `None` if the cluster is too old, the master does not answer, or the wait has ended.
+pub(super) async fn ask(client: &Client, task: TaskId) -> Result<Option<TaskWait>, Error> {
+    match client.read_if_known::<Vec<TaskWait>>(Query::Waits(vec![task])).await {
+        Err(Error::Busy | Error::NoQuorum { .. }) => Ok(None),
+        waits => Ok(waits?.unwrap_or_default().pop()),
+    }
+}
+
+/// Returns the groups of workers. The one that comes closest to taking the task is the first.
+pub fn closest_first(wait: &TaskWait) -> Vec<&WorkerGroup> {
+    let distance = |unfit: Unfit| {
+        let position = UNFIT_WORDS.iter().position(|(known, _)| *known == unfit);
+        (unfit.is_never(), position)
+    };
+    let mut groups = Vec::from_iter(&wait.workers);
+    groups.order_by_key(|group| group.unfit.map(distance));
+    groups
+}
+
+/// Names the amounts that no worker of a group has, such as `memory=64GiB (the most is 30GiB)`.
+pub fn shortage(asked: &Resources, group: &WorkerGroup) -> String {
+    let words = asked.iter().filter(|&(name, amount)| group.most.get(name) < amount).map(|(name, amount)| {
+        let most = Resources::amount_text(name, group.most.get(name));
+        format!("{} (the most is {most})", Resources::from_iter([(name, amount)]))
+    });
+    words.reduce(|all, next| format!("{all} and {next}")).unwrap_or_else(|| format!("{asked} together"))
+}
+
+impl Facts {
+    /// Returns the exact reasons for programs, if the task waits.
+    pub fn placement(&self) -> Option<Placement> {
+        if !matches!(self.task.state, TaskState::Pending { .. }) {
+            return None;
+        }
+        let (wait, mut placement) = (self.wait(), Placement::default());
+        placement.is_from_master = wait.is_from_master;
+        placement.holds = wait.holds.iter().map(|hold| word(HOLD_WORDS, hold.code).to_owned()).collect();
+        for group in closest_first(&wait) {
+            let mut shown = PlacementGroup::default();
+            shown.reason = group.unfit.map_or("fits", |unfit| word(UNFIT_WORDS, unfit)).to_owned();
+            shown.count = group.count;
+            shown.names = group.examples.iter().map(|it| self.name(it.worker)).collect();
+            shown.tasks = blockers(ends(group));
+            placement.workers.push(shown);
+        }
+        Some(placement)
+    }
+
+    /// Returns the reasons why no worker has the task. Unless it `may_start`, the load of the workers does not matter.
+    pub(super) fn unplaced(&self, may_start: bool) -> Vec<Reason> {
+        let wait = self.wait();
+        let groups = closest_first(&wait);
+        let able = Vec::from_iter(groups.iter().copied().filter(|group| !needs_operator(group)));
+        let Some(&closest) = able.first() else { return vec![self.without_worker(groups.first().copied())] };
+        if !may_start {
+            return Vec::new();
+        }
+        if wait.may_start() {
+            return vec![self.next_in_line(closest, wait.is_from_master)];
+        }
+        let mut reasons = Vec::from_iter(wait.holds.iter().map(|hold| self.held(hold)));
+        // A task whose grant is in flight takes a slot itself.
+        if closest.unfit.is_some() && wait.holds.iter().all(|hold| hold.code != HoldCode::STARTING) {
+            reasons.extend(able.iter().map(|group| self.refusal(group, &able)));
+            if !wait.earmarked.is_empty() {
+                let names = Vec::from_iter(wait.earmarked.iter().map(|&worker| self.name(worker))).join(", ");
+                reasons.push(reason(ReasonCode::NoSlot, format!("resources on {names} are earmarked for it")));
+            }
+        }
+        reasons
+    }
+
+    /// Returns the answer of the cluster, or else the part of it that follows from the offers.
+    fn wait(&self) -> TaskWait {
+        self.answer.clone().unwrap_or_else(|| {
+            let is_drained = |view: &WorkerView| self.pauses.workers.contains(&view.node);
+            let workers = self.nodes.iter().map(|view| (view.node, &view.offer, is_drained(view)));
+            TaskWait::from_offers(self.task.id, &self.need(), workers)
+        })
+    }
+
+    fn need(&self) -> Need {
+        let labels = self.details.as_ref().map(|known| known.definition.spec.needs.clone()).unwrap_or_default();
+        Need { resources: self.named_resources().rounded(), ..Need::new(self.task.kind.clone(), labels, false) }
+    }
+
+    fn named_resources(&self) -> Resources {
+        self.details.as_ref().map(|known| known.definition.options.resources.clone()).unwrap_or_default()
+    }
+
+    /// Says why no worker takes the task until an operator acts.
+    fn without_worker(&self, closest: Option<&WorkerGroup>) -> Reason {
+        let need = self.need();
+        let worker = format!("worker that runs `{}`", need.kind.escape_debug());
+        let Some(group) = closest.filter(|group| group.unfit != Some(Unfit::KIND)) else {
+            return reason(ReasonCode::NoHandler, format!("there is no {worker}"));
+        };
+        let names = self.names_in(group);
+        match group.unfit {
+            Some(Unfit::LABEL) => {
+                let (which, labels) = match group.missing_labels.len() {
+                    0 => ("all of the labels", &need.labels),
+                    1 => ("the label", &group.missing_labels),
+                    _ => ("any of the labels", &group.missing_labels),
+                };
+                let labels = Vec::from_iter(labels.iter().map(|(name, value)| format!("{name}={value}"))).join(", ");
+                reason(ReasonCode::NoLabel, format!("no {worker} has {which} {labels}"))
+            }
+            Some(Unfit::TOO_SMALL) => {
+                let labels = if need.labels.is_empty() { "" } else { " and has its labels" };
+                let note = if need.resources == self.named_resources() { "" } else { "; its memory is rounded up" };
+                let missing = shortage(&need.resources, group);
+                reason(ReasonCode::NoLabel, format!("no {worker}{labels} offers {missing}{note}"))
+            }
+            Some(Unfit::ZERO_SLOTS) => reason(ReasonCode::NoSlot, format!("{} have no slots", suitable_nodes(&need))),
+            Some(Unfit::DRAINED) => {
+                reason(ReasonCode::Drained, format!("all nodes that could run it are drained: {names}"))
+            }
+            _ => reason(ReasonCode::NoLabel, format!("it cannot run on {names}, {UNKNOWN}")),
+        }
+    }
+
+    /// Names the workers against which nothing is known.
+    fn next_in_line(&self, group: &WorkerGroup, is_from_master: bool) -> Reason {
+        let names = self.names_in(group);
+        if is_from_master {
+            reason(ReasonCode::Soon, format!("there are free slots on {names}, so its next attempt starts soon"))
+        } else {
+            reason(ReasonCode::NoSlot, format!("it waits for its turn on {names}; no master has given details"))
+        }
+    }
+
+    /// Says why a group does not take the task now. `able` has all groups that may take it later.
+    fn refusal(&self, group: &WorkerGroup, able: &[&WorkerGroup]) -> Reason {
+        let (need, names, is_alone) = (self.need(), self.names_in(group), able.len() == 1);
+        let (asked, others) = (&need.resources, other_tasks(ends(group)));
+        let missing = shortage(asked, group);
+        let among = if is_alone { String::new() } else { format!(" among {names}") };
+        let text = match group.unfit {
+            Some(Unfit::AVOIDED | Unfit::FAILING) => return self.avoidance(group, able),
+            Some(Unfit::SLOTS_TAKEN) => {
+                let nodes = if is_alone { suitable_nodes(&need) } else { names };
+                match group.slots {
+                    1 => format!("the only slot of {nodes} is taken"),
+                    slots => format!("all {slots} slots of {nodes} are taken"),
+                }
+            }
+            Some(Unfit::IN_USE) => format!("it waits until a worker{among} has free {missing}"),
+            Some(Unfit::PARENTS) => {
+                format!("tasks that wait for other tasks hold resources, and leave no worker{among} {missing}")
+            }
+            Some(Unfit::EARMARKED) => format!("{asked} is free on {names}, but is kept for {others}"),
+            Some(Unfit::NO_TIME_LIMIT) => format!(
+                "{asked} is free on {names}, but is kept for {others}; this task could use the gap if it had a time \
+                 limit that is short enough: submit it with `--attempt-timeout`"
+            ),
+            Some(Unfit::DEPTH) if !asked.is_empty() => {
+                format!("the free slots on {names} are lent by waiting parents, which keep room for their children")
+            }
+            Some(Unfit::DEPTH) => format!(
+                "the free slots on {names} are lent by waiting parents; tasks of their depth get one only after it has \
+                 stayed idle"
+            ),
+            Some(Unfit::ISOLATION) => {
+                format!("the free slots on {names} are kept for a trial of {others}, under which a worker has died")
+            }
+            Some(Unfit::HANDED_BACK) => format!("{names} handed an attempt back, so the master waits for a report"),
+            Some(Unfit::UNREACHABLE) => format!("the master cannot reach {names}"),
+            _ => format!("it cannot start on {names} now, {UNKNOWN}"),
+        };
+        reason(ReasonCode::NoSlot, text)
+    }
+
+    fn avoidance(&self, group: &WorkerGroup, able: &[&WorkerGroup]) -> Reason {
+        let with_slots = able.iter().filter(|other| other.unfit != Some(Unfit::SLOTS_TAKEN)).count();
+        let only = if with_slots == 1 { " only" } else { "" };
+        let next = ends(group).filter_map(|end| end.time).filter(|time| *time > self.now).min();
+        let next = next.map(|time| format!("; the master decides again in {}", self.time_until(time)));
+        let text = format!(
+            "free slots are{only} on {}, where this task or others of its kind went wrong; it waits for another node \
+             for some time{}",
+            self.names_in(group),
+            next.unwrap_or_default()
+        );
+        reason(ReasonCode::Avoided, text)
+    }
+
+    /// Describes a hold that the details of the task do not show: only the master knows it, or it is newer.
+    fn held(&self, TaskHold { code, end, .. }: &TaskHold) -> Reason {
+        match (*code, end.time) {
+            (HoldCode::STARTING, _) => reason(ReasonCode::Soon, "it has a worker, so its next attempt starts soon"),
+            (HoldCode::SUSPECT, _) => reason(
+                ReasonCode::Isolated,
+                "a worker died while it ran, so it waits for a node on which nothing else has just begun",
+            ),
+            (HoldCode::JOB_KEPT, _) => {
+                reason(ReasonCode::NoSlot, format!("its job keeps a place under its limit for {}", other_tasks([end])))
+            }
+            (HoldCode::JOB, _) => reason(ReasonCode::Limit, "its job lets no further task start"),
+            (HoldCode::PERMIT, _) => reason(ReasonCode::Limit, "it waits for the permits of its limits"),
+            (HoldCode::NOT_DUE, Some(time)) => {
+                reason(ReasonCode::Later, format!("its next attempt starts in {}", self.time_until(time)))
+            }
+            _ => reason(ReasonCode::Later, "the cluster holds it back for now"),
+        }
+    }
+
+    fn names_in(&self, group: &WorkerGroup) -> String {
+        let names = Vec::from_iter(group.examples.iter().map(|it| self.name(it.worker)));
+        match (group.count as usize).saturating_sub(names.len()) {
+            0 => names.join(", "),
+            all if names.is_empty() => counted(all, "worker"),
+            more => format!("{} and {more} more", names.join(", ")),
+        }
+    }
+}
+
+/// Returns true if no end of an attempt and no lapse of time lets these workers take the task.
+fn needs_operator(group: &WorkerGroup) -> bool {
+    group.unfit.is_some_and(|unfit| unfit.is_never() || unfit == Unfit::DRAINED)
+}
+
+fn suitable_nodes(Need { kind, labels, resources, .. }: &Need) -> String {
+    let labels = if labels.is_empty() { "" } else { " and have its labels" };
+    let amounts = if resources.is_empty() { String::new() } else { format!(" and offer {resources}") };
+    format!("the nodes that run `{}`{labels}{amounts}", kind.escape_debug())
+}
+
+fn ends(group: &WorkerGroup) -> impl Iterator<Item = &WaitEnd> {
+    group.examples.iter().map(|example| &example.end)
+}
+
+/// Returns the ids of the oldest tasks that are in the way.
+fn blockers<'a>(ends: impl IntoIterator<Item = &'a WaitEnd>) -> Vec<String> {
+    let mut tasks = Vec::from_iter(ends.into_iter().flat_map(|end| &end.tasks).map(|blocker| blocker.task));
+    tasks.order_by_key(|task| *task);
+    tasks.dedup();
+    tasks.iter().take(NAMED_MAX).map(TaskId::to_string).collect()
+}
+
+/// Names those tasks in a sentence. A token may hide all of them.
+fn other_tasks<'a>(ends: impl IntoIterator<Item = &'a WaitEnd>) -> String {
+    let tasks = blockers(ends);
+    if tasks.is_empty() { "another task".to_owned() } else { tasks.join(", ") }
+}
+
+fn word<T: PartialEq>(words: &[(T, &'static str)], code: T) -> &'static str {
+    words.iter().find(|(known, _)| *known == code).map_or("other", |(_, word)| *word)
+}
+
+/// The reasons of workers, from the last rule of the filter to the first. A worker has passed those after its own.
+const UNFIT_WORDS: &[(Unfit, &str)] = &[
+    (Unfit::AVOIDED, "avoided"),
+    (Unfit::FAILING, "failing"),
+    (Unfit::NO_TIME_LIMIT, "no-time-limit"),
+    (Unfit::EARMARKED, "earmarked"),
+    (Unfit::IN_USE, "in-use"),
+    (Unfit::PARENTS, "parents"),
+    (Unfit::DEPTH, "depth"),
+    (Unfit::ISOLATION, "isolation"),
+    (Unfit::SLOTS_TAKEN, "slots-taken"),
+    (Unfit::HANDED_BACK, "handed-back"),
+    (Unfit::UNREACHABLE, "unreachable"),
+    (Unfit::ZERO_SLOTS, "zero-slots"),
+    (Unfit::DRAINED, "drained"),
+    (Unfit::TOO_SMALL, "too-small"),
+    (Unfit::LABEL, "label"),
+    (Unfit::KIND, "kind"),
+];
+
+const HOLD_WORDS: &[(HoldCode, &str)] = &[
+    (HoldCode::PLAN, "plan"),
+    (HoldCode::DOUBT, "held"),
+    (HoldCode::SLEEP, "sleep"),
+    (HoldCode::PERMIT, "permit"),
+    (HoldCode::JOB, "job"),
+    (HoldCode::JOB_KEPT, "job-kept"),
+    (HoldCode::STOPPING, "stopping"),
+    (HoldCode::UNDO, "undo"),
+    (HoldCode::PAUSED, "paused"),
+    (HoldCode::NOT_DUE, "not-due"),
+    (HoldCode::STARTING, "starting"),
+    (HoldCode::SUSPECT, "suspect"),
+];
+
+const UNKNOWN: &str = "for a reason that only a later release can name";
