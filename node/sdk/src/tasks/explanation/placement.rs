@@ -163,10 +163,14 @@ impl Facts {
                 format!("tasks that wait for other tasks hold resources, and leave no worker{among} {missing}")
             }
             Some(Unfit::EARMARKED) => format!("{asked} is free on {names}, but is kept for {others}"),
-            Some(Unfit::NO_TIME_LIMIT) => format!(
-                "{asked} is free on {names}, but is kept for {others}; this task could use the gap if it had a time \
-                 limit that is short enough: submit it with `--attempt-timeout`"
-            ),
+            Some(Unfit::NO_TIME_LIMIT) => {
+                let gap_end = ends(group).filter_map(|end| end.time).max();
+                let bound = gap_end.map(|time| format!(" below {}", self.time_until(time))).unwrap_or_default();
+                format!(
+                    "{asked} is free on {names}, but is kept for {others}; this task would use the gap if it had a time \
+                     limit{bound}: submit it with `--attempt-timeout`"
+                )
+            }
             Some(Unfit::DEPTH) if !asked.is_empty() => {
                 format!("the free slots on {names} are lent by waiting parents, which keep room for their children")
             }
