@@ -247,6 +247,10 @@ deliberate_bugs! {
     LendsOnlyToChildren,
     /// Gives the slot of a waiting parent to the next task of its depth at once (D40).
     IgnoresDepths,
+    /// Lets the command of a hook wait for a slot (M13).
+    HasNoExtraSlot,
+    /// Gives the processors of a waiting parent to the next one, although both keep memory (M14).
+    LendsToKeepers,
     /// Gives no children to a worker that is ending (D42).
     EndsWithoutChildren,
     /// Lets a prefetched attempt wait for a slot for ever (D43).

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) use self::choice::Choice;
 use super::faults::Faults;
-use super::filter::{DepthRoom, Isolation, Spare, Trial};
+use super::filter::{DepthRoom, Isolation, Keepers, Spare, Trial};
 use super::jobs::JobRoom;
 use super::live_tasks::{LiveTasks, SETTLED};
 use super::offer_index::{Group, Standing};
@@ -76,6 +76,7 @@ pub(super) struct Candidate<'a> {
     /// The free slots of each kind.
     room: Room<'a>,
     depths: Option<Box<DepthRoom>>,
+    pub(super) keepers: Option<Box<Keepers>>,
     /// The resources that no attempt holds.
     pub(super) free: Resources,
     pub(super) spare: Spare<'a>,
@@ -153,6 +154,9 @@ impl<'a> Candidates<'a> {
         if let Some(depths) = &mut candidate.depths {
             depths.take(need.depth);
         }
+        if let Some(keepers) = &mut candidate.keepers {
+            keepers.take(need);
+        }
         if had_room && !candidate.has_room() {
             self.free -= 1;
         }
@@ -167,10 +171,18 @@ impl<'a> Candidates<'a> {
 
     /// Gives a worker no further tasks, for the sake of a trial.
     pub(super) fn close(&mut self, node: NodeId, trial: Trial) {
-        if self.ground.workers.offers().offer(node).is_some() && self.meet(node).has_room() {
-            self.meet(node).isolation.bars_all = Some(trial);
-            self.free -= 1;
+        if self.ground.workers.offers().offer(node).is_some() {
+            self.free -= usize::from(self.meet(node).has_room());
+            self.meet(node).isolation.bars_all.get_or_insert(trial);
         }
+    }
+
+    /// Lets a worker in the index have a free slot, whatever its load. No [`Choice`] may exist.
+    pub(super) fn open_extra_slot(&mut self, node: NodeId) {
+        let candidate = self.meet(node);
+        let had_room = candidate.has_room();
+        candidate.load = candidate.load.min(candidate.offer.capacity() as usize - 1);
+        self.free += usize::from(!had_room && candidate.has_room());
     }
 
     /// Gives a worker no further suspects.
@@ -215,6 +227,7 @@ impl<'a> Candidate<'a> {
             offer: &session.offer,
             room,
             depths: DepthRoom::of(worker),
+            keepers: Keepers::of(worker),
             free: session.offer.free_beside(worker.ledger.resources()),
             spare: Spare::of(node, ground),
             isolation: Isolation::default(),

@@ -31,7 +31,14 @@ pub(super) struct Ledger {
 }
 
 /// The number of taken slots for each depth.
-pub(super) type SlotsByDepth = [usize; Depth::MAX.index() + 1];
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct SlotsByDepth(pub(super) [usize; Depth::HOOK.index() + 1]);
+
+impl Default for SlotsByDepth {
+    fn default() -> Self {
+        Self([0; _])
+    }
+}
 
 /// The key of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -76,7 +83,7 @@ impl Ledger {
         let holding = holding.into();
         self.note(&holding, true);
         self.stages[holding.stage as usize] += 1;
-        self.slots[holding.need.depth.index()] += usize::from(holding.takes_slot());
+        self.slots.0[holding.need.depth.index()] += usize::from(holding.takes_slot());
         if holding.has_resources() {
             self.resources += &holding.need.resources;
         }
@@ -171,7 +178,7 @@ impl Ledger {
     fn subtract(&mut self, holding: &Holding) {
         self.note(holding, false);
         self.stages[holding.stage as usize] -= 1;
-        self.slots[holding.need.depth.index()] -= usize::from(holding.takes_slot());
+        self.slots.0[holding.need.depth.index()] -= usize::from(holding.takes_slot());
         if holding.has_resources() {
             self.resources -= &holding.need.resources;
         }
@@ -229,7 +236,7 @@ mod tests {
         {
             ledger.advance(fence, stage);
             assert_eq!((ledger.load(), ledger.busy_slots(), ledger.resources().gpus), sums, "{stage:?}");
-            assert_eq!((ledger.grants().count(), ledger.slots_by_depth()[0]), (sums.0, sums.1), "{stage:?}");
+            assert_eq!((ledger.grants().count(), ledger.slots_by_depth().0[0]), (sums.0, sums.1), "{stage:?}");
         }
         ledger.remove(Holder::Attempt(fence));
         assert_eq!(ledger, Ledger::default());

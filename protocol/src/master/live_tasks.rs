@@ -26,7 +26,7 @@ use super::resources::WaitingTask;
 use super::shortcuts::Shortcut;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_DEATHS;
-use crate::state::{Assigned, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks, WorkerOffer};
+use crate::state::{Assigned, Depth, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks, WorkerOffer};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 use crate::version::Version;
 use bytes::Bytes;
@@ -36,6 +36,8 @@ use bytes::Bytes;
 pub(super) struct LiveTasks {
     items: BTreeMap<TaskId, Item>,
     ready: BTreeMap<Demand, BTreeSet<Rank>>,
+    /// The demands of the ready hooks.
+    hooks: BTreeSet<Demand>,
     waiting: BTreeSet<(ClusterTime, TaskId)>,
     /// Ready tasks that wait for a preferred worker, by the time at which that wait ends.
     choosy: BTreeSet<(ClusterTime, TaskId)>,
@@ -372,6 +374,9 @@ impl LiveTasks {
         self.had_resources |= !demand.need.resources.is_empty();
         self.had_time_limits |= demand.need.time_limit(&item.task.spec).is_some();
         self.had_tenants |= !demand.need.tenant.is_empty();
+        if demand.need.depth == Depth::HOOK {
+            self.hooks.insert(demand.clone());
+        }
         self.ready.entry(demand).or_default().insert(rank(&item.task, care));
     }
 
@@ -481,6 +486,19 @@ impl LiveTasks {
         fresh.chain(others.map(|(demand, ranks)| (demand.wish(), ReadyTasks::Returned(ranks))))
     }
 
+    /// Returns true if a hook may be ready.
+    pub(super) fn has_hooks(&self) -> bool {
+        self.fresh.has_hooks() || !self.hooks.is_empty()
+    }
+
+    /// Returns the ready hooks like [`LiveTasks::ready`], for a limited number of demands.
+    pub(super) fn ready_hooks(&self) -> impl Iterator<Item = (Wish<'_>, ReadyTasks<'_>)> {
+        let fresh = self.fresh.hooks().map(|(need, queue)| (Wish::plain(need), ReadyTasks::Fresh(queue, &self.taken)));
+        let others = self.hooks.iter().map(|demand| (demand.wish(), ReadyTasks::Returned(&self.ready[demand])));
+        let visited = fresh.take(Need::VISITED_MAX).chain(others.take(Need::VISITED_MAX));
+        visited.filter(|(wish, _)| !wish.is_isolated && !self.pauses().is_paused(&wish.need.kind))
+    }
+
     /// Returns a need for each beginning that [`LiveTasks::ready`] finds only with an offer.
     pub(super) fn searched_needs(&self) -> impl Iterator<Item = &Need> {
         let seek = move |need: Need| {
@@ -556,6 +574,7 @@ impl LiveTasks {
                     ranks.remove(&rank(&item.task, care));
                     if ranks.is_empty() {
                         self.ready.remove(&demand);
+                        self.hooks.remove(&demand);
                     }
                 }
             }

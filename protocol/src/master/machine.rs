@@ -21,6 +21,7 @@ use super::faults::Faults;
 use super::ledger::{Holder, Holding, Stage};
 use super::live_tasks::{DispatchState, LiveTasks, is_suspect};
 use super::message::{IncomingTask, ToWorker};
+use super::placement::hooks::{self, HookSlot};
 use super::placement::{self, Placement, Plan};
 use super::turns::Turns;
 use super::worker_state::{Opening, Report};
@@ -490,6 +491,7 @@ impl Master {
             self.turns.take(&placement.need.tenant);
             self.reserve(placement, time, commands);
         }
+        self.place_hooks(HookSlot::Next, time, commands);
         let limit = self.room_for_grants(time);
         // The next placement sees what the ended earmarks have freed. Only a further complete one is news.
         self.has_news &= self.workers.collected().next().is_some();
@@ -499,8 +501,18 @@ impl Master {
         self.had_no_room = placements.len() == limit;
         earmarks.into_iter().for_each(|(node, task, kept)| self.workers.earmark(node, task, kept));
         placements.into_iter().for_each(|placement| self.reserve(placement, time, commands));
+        self.place_hooks(HookSlot::Extra, time, commands);
         let changes_by_itself = !self.faults.is_empty() || !self.live_tasks.suspects().is_empty();
         self.review_at = if changes_by_itself && self.live_tasks.has_any_ready() { now + REVIEW } else { Nanos::NEVER };
+    }
+
+    fn place_hooks(&mut self, slot: HookSlot, time: ClusterTime, commands: &mut Vec<Command>) {
+        if self.live_tasks.has_hooks() {
+            let limit = self.room_for_grants(time);
+            let placements = hooks::place(self.ground(time), slot, limit);
+            self.had_no_room |= placements.len() == limit;
+            placements.into_iter().for_each(|placement| self.reserve(placement, time, commands));
+        }
     }
 
     /// Refreshes the table of workers, and returns the number of further grants that may be in flight.
@@ -518,6 +530,7 @@ impl Master {
         self.live_tasks.members.starting.extend(placement.need.job.map(|job| (placement.task, job)));
         self.has_news |= self.workers.end_earmarks(placement.task);
         let worker = self.workers.entry(placement.node).or_default();
+        worker.count_grant(&placement.need);
         let holding = Holding::new(Stage::Reserved, Some(placement.task), placement.need, time);
         worker.ledger.insert(Holder::Reserved(placement.task), Holding { limit: placement.time_limit, ..holding });
         commands.push(Command::Master(MasterCommand::Assign { attempt, session: placement.session }));

@@ -6,6 +6,7 @@
 //!   certain kinds, no other kind uses them: see [`Share`](crate::worker::Share).
 //! * As an exception, a worker that prefetches gets tasks for which no equally good worker has a slot. Nothing is
 //!   prefetched past a task that must wait for a slot (D44).
+//! * As another one, a failure hook may start out of turn or beyond the slots; see [`hooks`].
 //! * A worker at which parents wait gets a limited number of tasks of each depth; see `filter`.
 //! * The highest priority that any worker can take goes first. Among equal priorities, the tenant that holds least goes
 //!   first, with its oldest task. No shortcut decides between tenants.
@@ -21,6 +22,8 @@
 //! * Among equally good workers, the least loaded one gets the task, relative to its slots. On a tie, it is not the
 //!   master's own node, so that the crash of a master loses less.
 //! * A task with resources goes to the worker that it fits most tightly. Smaller ones cannot starve it; see `resources`.
+
+pub(super) mod hooks;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -34,6 +34,8 @@ pub(super) struct WorkerState {
     /// True if it has handed back an attempt since its last report, because it had no room.
     pub(super) is_full: bool,
     pub(super) ledger: Ledger,
+    /// The number of hooks that it has got since its last other task.
+    pub(super) hooks_in_a_row: u64,
     /// Grants whose dispatch found no room on the present link.
     pub(super) unsent: BTreeSet<Fence>,
     /// A renewal that it has requested and that is not proposed yet.

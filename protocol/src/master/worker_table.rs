@@ -35,6 +35,8 @@ pub(super) struct WorkerTable {
     /// The outside workers, by the nodes that speak for them.
     routes: BTreeSet<(NodeId, NodeId)>,
     renewals: BTreeSet<(Renewal, NodeId)>,
+    /// The nodes whose extra slot is free.
+    extra_slots: BTreeSet<((), NodeId)>,
     reserved: usize,
     /// True if `offers` has the spare resources.
     indexes_resources: bool,
@@ -51,6 +53,7 @@ struct Keys {
     deadline: Option<ClusterTime>,
     via: Option<NodeId>,
     renewal: Option<Renewal>,
+    extra_slot: Option<()>,
     reserved: usize,
 }
 
@@ -194,6 +197,11 @@ impl WorkerTable {
         self.indexed.len() - self.routes.len()
     }
 
+    /// Returns the nodes whose extra slot was free at the last refresh.
+    pub(super) fn with_extra_slot(&self) -> impl ExactSizeIterator<Item = NodeId> {
+        self.extra_slots.iter().map(|&((), node)| node)
+    }
+
     /// Returns the outside workers that work through a node.
     pub(super) fn outside_at(&mut self, node: NodeId) -> Vec<NodeId> {
         self.index_changed();
@@ -230,6 +238,7 @@ impl WorkerTable {
         rekey(&mut self.deadlines, node, old.deadline, new.deadline);
         rekey(&mut self.routes, node, old.via, new.via);
         rekey(&mut self.renewals, node, old.renewal, new.renewal);
+        rekey(&mut self.extra_slots, node, old.extra_slot, new.extra_slot);
         self.reserved = self.reserved - old.reserved + new.reserved;
     }
 
@@ -281,6 +290,7 @@ impl Keys {
             deadline,
             via: worker.route.map(|route| route.via),
             renewal,
+            extra_slot: worker.has_extra_slot().then_some(()),
             reserved: worker.ledger.count(Stage::Reserved),
         }
     }

@@ -402,6 +402,8 @@ numbered_in_old_form! {
         8 => pub nesting: Option<super::Nesting>,
         /// The number of attempts that may wait at its node for a slot (D43).
         9 => pub prefetch: u32,
+        /// The bounds on further parents, while waiting ones keep resources there.
+        14 => pub keeper_room: Option<super::KeeperRoom>,
     }
 }
 

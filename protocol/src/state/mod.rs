@@ -132,7 +132,7 @@ use self::tasks::Tasks;
 pub use self::tasks::definition::changes::TaskChanges;
 pub use self::tasks::definition::header_bytes;
 pub use self::tasks::definition::once_keys::replay_key;
-pub use self::tasks::definition::parents::{Depth, Nesting, Parent};
+pub use self::tasks::definition::parents::{Depth, KeeperRoom, Nesting, Parent};
 pub use self::tasks::definition::policy::{AttemptPolicy, Jitter, PolicyChoices};
 pub use self::tasks::definition::resources::Resources;
 use self::tasks::features::schedules::Schedules;

@@ -48,6 +48,12 @@ impl Allocations {
         self.0.remove(&fence);
     }
 
+    /// Returns the attempts that keep resources while they wait, the oldest first, with their processors.
+    pub(super) fn keepers(&self) -> impl Iterator<Item = (Fence, u64)> {
+        let keepers = self.0.iter().filter(|(_, (_, held))| held.resources.has_kept());
+        keepers.map(|(&fence, (_, held))| (fence, held.resources.cpus))
+    }
+
     /// Returns the amounts of some attempts together.
     pub(super) fn sum(&self, counts: impl Fn(Fence, SessionId) -> bool) -> Resources {
         let counted = self.0.iter().filter(|&(&fence, &(session, _))| counts(fence, session));

@@ -3,6 +3,8 @@
 //! A parent lends its slot only to other depths (D40). But it may need any task, for example one that writes a key. So
 //! if a slot stays idle, one parent after the other is **overdue**, and lends to any task until its attempt ends (D41).
 //!
+//! Among keepers, which keep memory or devices while they wait, that risks a deadlock. So it takes far longer (M14).
+//!
 //! # Invariants
 //!
 //! * While a slot is idle again and again, each waiting parent is overdue in the end. So no bound holds work up for ever.
@@ -31,6 +33,10 @@ pub(super) struct Loans {
     since: Option<Nanos>,
     /// The time since which a slot is idle beside a bounded loan, and no deeper attempt has started.
     idle_since: Option<Nanos>,
+    /// The keepers up to this fence lend to other keepers, too.
+    overdue_keepers: Fence,
+    /// The time since which a later keeper waits, and no child is busy.
+    keepers_idle_since: Option<Nanos>,
 }
 
 impl Loans {
@@ -64,6 +70,22 @@ impl Loans {
             (self.since, self.idle_since) = (None, None);
             self.note(now, is_idle);
         }
+    }
+
+    /// Makes a keeper overdue if its time has come. `idle` is the oldest one with a bounded loan, unless a child is busy.
+    /// It needs no deadline, because each renewal is a step of the worker.
+    pub(super) fn age_keeper(&mut self, now: Nanos, idle: Option<Fence>) {
+        let since = self.keepers_idle_since.take().unwrap_or(now);
+        match idle {
+            Some(oldest) if since + KEEPER_PAUSE <= now => self.overdue_keepers = oldest,
+            Some(_) => self.keepers_idle_since = Some(since),
+            None => {}
+        }
+    }
+
+    /// Returns true if this keeper has a loan that other keepers of its depth must not use.
+    pub(super) fn bars_keepers(&self, fence: Fence) -> bool {
+        fence > self.overdue_keepers && self.is_lent(fence) && self.known.contains_key(&fence)
     }
 
     /// Starts or stops the two clocks.
@@ -119,6 +141,9 @@ pub const LENT_MAX: u32 = 16_384;
 /// The time for which a slot is idle before the first parent is overdue. Each further one takes so much longer.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// The time without a busy child after which one more keeper is overdue.
+const KEEPER_PAUSE: Duration = Duration::from_secs(600);
+
 /// The number of pauses after which a parent is overdue although deeper tasks keep using the idle slot.
 const BUSY_PAUSES: u32 = 60;
 
@@ -143,6 +168,17 @@ mod tests {
     fn parents_become_overdue_ever_more_slowly_and_also_beside_other_work() {
         assert_eq!(overdue_at(|_| {}), [1, 3, 6]);
         assert_eq!(overdue_at(Loans::on_child), [60, 180, 360]);
+    }
+
+    #[test]
+    fn a_keeper_is_overdue_ten_minutes_after_the_last_busy_child() {
+        let (mut loans, keeper) = (Loans::default(), Fence(1));
+        loans.set(keeper, Depth::TOP, Loan::ToChildren);
+        let overdue = (0..60).find(|&minute| {
+            loans.age_keeper(Nanos(0) + Duration::from_secs(60 * minute), (minute != 4).then_some(keeper));
+            !loans.bars_keepers(keeper)
+        });
+        assert_eq!(overdue, Some(15));
     }
 
     #[test]

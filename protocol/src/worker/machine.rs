@@ -27,7 +27,7 @@ use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
 use crate::state::compat::PackedOptions;
 use crate::state::compat::shares::Share;
-use crate::state::{Begun, Nesting, Outcome, Refused, Resources, TaskEffect, WorkerOffer, check_result};
+use crate::state::{Begun, KeeperRoom, Nesting, Outcome, Refused, Resources, TaskEffect, WorkerOffer, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -70,6 +70,7 @@ pub struct Worker {
     most_lent: u32,
     /// The bounds on the use of these slots.
     nesting: Option<Nesting>,
+    keeper_room: Option<KeeperRoom>,
     pub(super) prefetch: Prefetch,
     /// True if the attempts run in a program outside of this node.
     is_outside: bool,
@@ -122,6 +123,7 @@ impl Worker {
             lent: 0,
             most_lent: 0,
             nesting: None,
+            keeper_room: None,
             prefetch: Prefetch::default(),
             is_outside: false,
         }
@@ -149,6 +151,7 @@ impl Worker {
         }
         self.lend(now);
         self.review_resources(now);
+        self.review_keepers(now);
         if self.prefetch.size() != prefetched {
             self.announce_offer(now);
         }
@@ -372,7 +375,7 @@ impl Worker {
         // The master may have granted it before it heard that the program for this kind is gone.
         let was_offered = !has_handler && self.shares.is_some();
         let is_wanted = self.min_depth().is_some_and(|min_depth| options.depth() >= min_depth);
-        let may_start = is_wanted && self.has_room(grant.delivery) && !is_known && !was_offered;
+        let may_start = is_wanted && self.has_room(grant.delivery, options.depth()) && !is_known && !was_offered;
         let Some(allocation) = self.find_allocation(&options).filter(|_| may_start) else {
             let never_started = self.attempts.decline(fence, attempt);
             return self.hand_back(now, attempt, fence, never_started, effects);
@@ -410,7 +413,7 @@ impl Worker {
         effects: &mut Effects,
     ) {
         self.allocations.insert(grant.fence, grant.session, &allocation);
-        let (attempt, survive_outage, depth) = (grant.attempt, options.survive_outage(), options.depth());
+        let (attempt, survive_outage, depth) = (grant.attempt, options.survive_outage(), options.depth().as_parent());
         self.attempts.start(grant.fence, Running { attempt, deadline, is_late: false, survive_outage, depth });
         let options = Box::new(options.unpack_for(&grant.kind, grant.once_key.as_deref()));
         effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options, allocation: Box::new(allocation) }));

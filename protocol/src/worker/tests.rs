@@ -10,7 +10,7 @@ use crate::effects::{Effects, Event, Outgoing};
 use crate::master::{Grant, ToWorker};
 use crate::message::Body;
 use crate::profile::{Profile, shortened};
-use crate::state::{Begun, Delivery, Outcome, Refused, WorkerOffer};
+use crate::state::{Begun, Delivery, Depth, Options, Outcome, Refused, WorkerOffer};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 
 const OWN: NodeId = NodeId(1);
@@ -642,6 +642,17 @@ fn a_grant_for_an_outside_program_that_has_left_is_handed_back() {
     bench.said();
     bench.dispatch_in(1, resize(1));
     assert_eq!((bench.started(), bench.said()), (Vec::new(), vec![hand_back(1, true)]));
+}
+
+#[test]
+fn one_hook_starts_beyond_the_slots() {
+    let mut bench = Bench::welcome();
+    (1..=3).for_each(|fence| bench.dispatch(fence));
+    for fence in [4, 5] {
+        let options = Options { depth: Depth::HOOK, ..Options::new() }.into();
+        bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(fence), options });
+    }
+    assert_eq!(bench.started(), [1, 2, 4].map(Fence));
 }
 
 #[test]

@@ -251,6 +251,8 @@ pub struct Setup {
     pub slots: u32,
     /// True if workers offer resources.
     pub has_resources: bool,
+    /// True if nodes run commands.
+    pub has_commands: bool,
     /// The thresholds for snapshots.
     pub compaction: replica::Compaction,
     /// True if workers offer what the tasks of a large backlog need.
@@ -334,6 +336,7 @@ impl Host {
                 labels.insert("zone".to_owned(), (self.home % 2).to_string());
                 kinds.insert(PARKED[0].to_owned());
             }
+            kinds.extend(setup.has_commands.then(|| protocol::access::EXEC.to_owned()));
             kinds.extend(setup.has_workflows.then(|| crate::workflows::KIND.to_owned()));
             if self.speaks > Version::FIRST {
                 let build = Build { speaks: self.speaks, release: "simulated".into() };

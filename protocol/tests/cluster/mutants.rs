@@ -101,6 +101,8 @@ const STARVING: &[(Bug, &str, &str)] = &[
 /// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
 const SCRIPTED: &[(Bug, &str, &str)] = &[
     (Bug::IgnoresDepths, "D40", include_str!("scripts/parents/d40_a_lent_slot_goes_to_a_child.txt")),
+    (Bug::HasNoExtraSlot, "I13", include_str!("scripts/hooks/m13_a_command_gets_an_extra_slot.txt")),
+    (Bug::LendsToKeepers, "M14", include_str!("scripts/parents/m14_a_loan_opens_no_further_keeper.txt")),
     (Bug::EndsWithoutChildren, "I13", include_str!("scripts/parents/d42_a_draining_node_runs_children.txt")),
     (Bug::LendsOnlyToChildren, "I13", include_str!("scripts/parents/d41_an_idle_slot_goes_to_any_task.txt")),
     (Bug::KeepsPrefetched, "D43", include_str!("scripts/outside_workers/d43_a_prefetched_task_goes_back.txt")),

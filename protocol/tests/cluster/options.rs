@@ -158,6 +158,8 @@ pub struct Options {
     pub has_prefetch: bool,
     /// True if workers offer resources, and tasks ask for them.
     pub has_resources: bool,
+    /// True if nodes run commands, which never end by themselves.
+    pub has_commands: bool,
     /// True if the handlers of nodes return no effects, so that their results refill their slots (J12).
     pub has_plain_results: bool,
     /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.
@@ -240,6 +242,7 @@ impl Options {
             has_policies: false,
             has_prefetch: false,
             has_resources: false,
+            has_commands: false,
             has_plain_results: false,
             zookeeper: None,
             actors: None,

@@ -154,6 +154,7 @@ impl Stage {
             workflows: words.plain.contains(&"workflows").then_some(0),
             has_plain_results: words.plain.contains(&"plain-results"),
             has_resources: words.plain.contains(&"resources"),
+            has_commands: words.plain.contains(&"commands"),
             heavy: words.named.get("heavy").map(|text| text.parse().expect("a number")),
             ..Options::calm(nodes)
         };
@@ -509,6 +510,8 @@ impl Stage {
                 let mut task = state::TaskDefinition::new(spec, plan.clone());
                 task.options.parent = parent;
                 task.options.tenant = words.named.get("tenant").map(|name| (*name).to_owned());
+                task.options.on_failure =
+                    words.named.get("hook").map(|&kind| state::TaskDefinition::from(TaskSpec::new(kind, "")).into());
                 task.options.resources = jobs::words::amounts(words);
                 task.options.survive_outage = outage;
                 task.options.headers.extend(words.named.get("program").copied().map(workflows::program_header));

@@ -246,6 +246,7 @@ impl World {
                 compaction: options.compaction,
                 has_backlog: options.backlog.is_some(),
                 has_resources: options.has_resources,
+                has_commands: options.has_commands,
                 has_workflows: options.workflows.is_some(),
             },
             queue: Queue::new(),

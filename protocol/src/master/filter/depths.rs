@@ -6,6 +6,7 @@
 //! No child starves: it competes only with attempts of its own depth, and these run or wait for deeper ones.
 //! [`Depth::MAX`] has no bound, because its tasks wait for each other.
 
+use super::Keepers;
 use crate::master::ledger::{Ledger, SlotsByDepth};
 use crate::master::worker_state::WorkerState;
 use crate::mutants::{Bug, is_on};
@@ -20,7 +21,7 @@ pub(in crate::master) struct DepthRoom {
 
 /// A set of depths, with one bit for each. A set comes before its supersets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::master) struct Depths(u32);
+pub(in crate::master) struct Depths(u64);
 
 impl DepthRoom {
     /// Counts the attempts of a worker. Returns `None` at once if no parent waits there.
@@ -33,7 +34,7 @@ impl DepthRoom {
 
     /// Counts one more attempt.
     pub(in crate::master) fn take(&mut self, depth: Depth) {
-        self.loads[depth.index()] += 1;
+        self.loads.0[depth.index()] += 1;
     }
 
     /// Returns the depths of which the worker gets no task.
@@ -41,8 +42,17 @@ impl DepthRoom {
         let Nesting { per_depth, min_depth, .. } = self.nesting;
         let per_depth = if is_on(Bug::IgnoresDepths) { u32::MAX } else { per_depth };
         let min_depth = if min_depth > Depth::TOP && is_on(Bug::EndsWithoutChildren) { Depth::MAX } else { min_depth };
-        let is_closed = |&index: &usize| index < min_depth.index() || self.loads[index] >= per_depth as usize;
-        Depths((0..Depth::MAX.index()).filter(is_closed).map(|index| 1_u32 << index).sum())
+        let is_closed = |&index: &usize| index < min_depth.index() || self.loads.0[index] >= per_depth as usize;
+        let bounded = (0..Depth::MAX.index()).chain([Depth::HOOK.index()]);
+        Depths(bounded.filter(is_closed).map(|index| 1_u64 << index).sum())
+    }
+}
+
+impl WorkerState {
+    /// Returns true if the depth of a task has room for it. Otherwise its earmark would hold up the children.
+    pub(in crate::master) fn has_room_at_depth(&self, need: &Need) -> bool {
+        DepthRoom::of(self).is_none_or(|room| !room.closed().contains(need.depth))
+            && Keepers::of(self).is_none_or(|keepers| keepers.has_room(need))
     }
 }
 

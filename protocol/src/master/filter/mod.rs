@@ -12,6 +12,7 @@ mod blame;
 mod depths;
 mod earmarks;
 mod isolation;
+mod keepers;
 
 pub(super) use self::blame::Blame;
 #[cfg(test)]
@@ -19,6 +20,7 @@ pub(super) use self::blame::rank;
 pub(super) use self::depths::{DepthRoom, Depths};
 pub(super) use self::earmarks::Spare;
 pub(super) use self::isolation::{Isolation, Trial};
+pub(super) use self::keepers::Keepers;
 use super::candidates::Candidates;
 use super::ledger::Holding;
 use super::live_tasks::Wish;
@@ -77,6 +79,7 @@ impl Candidates<'_> {
         worker.isolation.check(task)?;
         standing.closed.check(need)?;
         worker.check_resources(&need.resources)?;
+        Unfit::DEPTH.unless(worker.keepers.as_ref().is_none_or(|keepers| keepers.has_room(need)))?;
         worker.spare.check(task, ground.now)?;
         let blame = task.blame.check(task.purpose, worker)?;
         Ok(Rank { blame, standing })

@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use super::backfill::{Earmark, Outlook};
 use crate::master::candidates::Ground;
-use crate::master::filter::DepthRoom;
 use crate::master::machine::Master;
 use crate::master::offer_index::Group;
 use crate::mutants::{Bug, is_on};
@@ -153,8 +152,7 @@ impl Ground<'_> {
     /// Returns true if such a task can start at a worker after attempts have ended there.
     pub(in crate::master) fn can_collect(&self, node: NodeId, need: &Need) -> bool {
         let offer = self.workers.offers().offer(node);
-        offer.is_some_and(|offer| need.is_met_by(offer))
-            && DepthRoom::of(&self.workers[&node]).is_none_or(|room| !room.closed().contains(need.depth))
+        offer.is_some_and(|offer| need.is_met_by(offer)) && self.workers[&node].has_room_at_depth(need)
     }
 
     /// Returns true if such a task can start at some worker, even if no waiting parent ends.

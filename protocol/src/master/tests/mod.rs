@@ -4,6 +4,7 @@
 mod adoption;
 mod explanation;
 mod fleet;
+mod hooks;
 mod index;
 mod loss;
 mod offers;

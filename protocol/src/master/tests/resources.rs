@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::*;
 use crate::state::{
-    Depth, JobAction, JobRef, JobSetting, JobTask, NewJob, Parent, Resources, TaskDefinition, WorkerOffer,
+    Depth, JobAction, JobRef, JobSetting, JobTask, KeeperRoom, NewJob, Parent, Resources, TaskDefinition, WorkerOffer,
 };
 use crate::version::{Build, Version};
 
@@ -111,6 +111,26 @@ fn a_task_that_has_waited_for_a_month_is_not_overtaken_and_starts() {
     }
     bench.complete(first);
     assert_eq!([large, small].map(|task| bench.worker(task)), [Some(B), None]);
+}
+
+#[test]
+fn the_loan_of_a_parent_with_memory_goes_to_its_child_and_not_to_the_next_parent() {
+    for (slots, cpus) in [(8, 3), (1, 0)] {
+        let mut bench = with_offers(&[], &[]);
+        let own = WorkerOffer { slots, ..offering(&[("cpus", 4), ("memory", 2)]) };
+        bench.hello_offering(B, own.clone().into(), &[]);
+        let mut task = asking(("memory", 1), 0);
+        task.options.resources.cpus = cpus;
+        bench.operate(Operation::submit(vec![task.clone(); 2]));
+        bench.settle();
+        let (held_by_parents, keeper_room) = (task.options.resources.clone(), Some(KeeperRoom { slots, cpus: 4 }));
+        bench.hello_offering(B, WorkerOffer { slots: slots + 1, held_by_parents, keeper_room, ..own }.into(), &[]);
+        bench.settle();
+        task.options.parent = Some(Parent { task: TaskId(1), fence: bench.grant(TaskId(1)).1.fence });
+        bench.operate(Operation::submit(vec![task]));
+        bench.settle();
+        assert_eq!([2, 3].map(|id| bench.worker(TaskId(id))), [None, Some(B)], "{slots} slots");
+    }
 }
 
 #[test]

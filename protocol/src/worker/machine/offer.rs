@@ -6,7 +6,7 @@ use super::{RunState, Worker};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::check_offer;
 use crate::state::compat::PackedOptions;
-use crate::state::{Delivery, Depth, Nesting, Resources, WorkerOffer};
+use crate::state::{Delivery, Depth, KeeperRoom, Nesting, Resources, WorkerOffer};
 use crate::types::Nanos;
 use crate::worker::{Allocation, PREFETCH_MAX, Share};
 
@@ -32,6 +32,10 @@ impl Worker {
         // These fields take the room of a label, and the worker may have used them all.
         if (offer.nesting.is_some() || offer.prefetch > 0) && check_offer(&offer).is_err() {
             (offer.nesting, offer.prefetch) = (None, 0);
+        }
+        offer.keeper_room = self.keeper_room;
+        if offer.keeper_room.is_some() && check_offer(&offer).is_err() {
+            offer.keeper_room = None;
         }
         offer
     }
@@ -94,6 +98,24 @@ impl Worker {
         }
     }
 
+    /// Announces a change of the room for tasks that keep resources while they wait (M14).
+    pub(super) fn review_keepers(&mut self, now: Nanos) {
+        if self.held_by_parents.is_empty() && self.keeper_room.is_none() {
+            return;
+        }
+        let waiting = Vec::from_iter(self.allocations.keepers().filter(|it| self.attempts.loans.bars_keepers(it.0)));
+        let idle = waiting.first().filter(|_| !self.attempts.has_busy_child());
+        self.attempts.loans.age_keeper(now, idle.map(|&(fence, _)| fence));
+        let all_cpus = self.config.offer.resources.cpus.saturating_add(self.held_by_parents.cpus);
+        let room = (!waiting.is_empty()).then(|| KeeperRoom {
+            slots: self.slots_with(self.lent.saturating_sub(waiting.len() as u32)),
+            cpus: waiting.iter().map(|&(_, cpus)| cpus).fold(all_cpus, u64::saturating_sub),
+        });
+        if std::mem::replace(&mut self.keeper_room, room) != room {
+            self.announce_offer(now + HELLO_PAUSE * self.lent);
+        }
+    }
+
     /// Returns the allocation for a task with these options, if its resources are free.
     pub(super) fn find_allocation(&self, options: &PackedOptions) -> Option<Allocation> {
         let Some(asked) = options.resources() else { return Some(Allocation::default()) };
@@ -103,10 +125,11 @@ impl Worker {
     }
 
     /// Returns true if the worker can hold one more attempt. The master may have granted it for a slot that was lent
-    /// until a moment ago.
-    pub(super) fn has_room(&self, delivery: Delivery) -> bool {
+    /// until a moment ago, or for the extra slot of a hook (M13).
+    pub(super) fn has_room(&self, delivery: Delivery, depth: Depth) -> bool {
         let may_wait = delivery == Delivery::AtLeastOnce || is_on(Bug::PrefetchesAtMostOnce);
-        let extra = if may_wait && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
+        let prefetched = if may_wait && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
+        let extra = prefetched + u32::from(depth == Depth::HOOK && !self.is_outside);
         self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX
     }
 

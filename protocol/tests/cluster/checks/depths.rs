@@ -34,7 +34,7 @@ impl DepthBounds {
             let (view, depth) = (state.master_view(Epoch(0)), granted.options.unpack().depth);
             let own = view.tasks.iter().filter(|task| task.assigned.is_some_and(|it| it.session == grant.session));
             let peers = own.filter(|task| task.options.unpack().depth == depth).count();
-            if depth < Depth::MAX && peers > per_depth as usize {
+            if depth != Depth::MAX && peers > per_depth as usize {
                 return Err(format!("D40 {} has {peers} attempts of {depth:?}, and takes {per_depth}", grant.node));
             }
         }

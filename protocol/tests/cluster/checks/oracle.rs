@@ -31,6 +31,7 @@ use crate::checks::book::{Book, Moment, Version};
 use crate::checks::dates::{Dates, schedules};
 use crate::checks::depths::DepthBounds;
 use crate::checks::hooks::{each_failure_has_one_hook, submitted_by_state};
+use crate::checks::keepers::KeeperBounds;
 use crate::checks::resources::grant_fits;
 use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
@@ -111,6 +112,7 @@ pub struct Oracle {
     counters: BTreeMap<String, i64>,
     last_fence: Fence,
     depths: DepthBounds,
+    keepers: KeeperBounds,
 }
 
 /// A decision of the log, for the output of a script.
@@ -237,6 +239,7 @@ impl Oracle {
                     self.follow_tasks(command, &answer, &changes)?;
                     self.follow_jobs(&changes)?;
                     changes.iter().try_for_each(|change| self.depths.follow(change, &self.state))?;
+                    changes.iter().try_for_each(|change| self.keepers.follow(change, &self.state))?;
                     changes.iter().try_for_each(|change| grant_fits(change, &self.state))?;
                     self.follow_orders(command, &answer, &changes, is_repeated)?;
                     if self.order.is_some() {

@@ -14,6 +14,8 @@ use protocol::state::bounds::MAX_DEATHS;
 use protocol::state::{ActorId, Depth, MasterView, Need, NodeSession, SetPurpose};
 use protocol::{ClaimId, Epoch, Fence, NodeId, Revision, TaskId};
 
+use crate::checks::extra_slots::has_extra_slot;
+use crate::checks::keepers::would_borrow;
 use crate::checks::resources::has_spare;
 use crate::host::KINDS;
 use crate::options::{MS, SECOND};
@@ -149,7 +151,8 @@ pub fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Need)> {
 fn could_run(need: &Need, view: &MasterView, workers: &[LiveWorker]) -> bool {
     let has_room = |session: &&NodeSession| {
         let worker = workers.iter().find(|it| it.id == session.node);
-        worker.is_some_and(|it| it.has_room(need.depth, view) && has_spare(need, it, &session.offer, view))
+        let with_slot = worker.filter(|it| it.has_room(need.depth, view) || has_extra_slot(need, session, view));
+        with_slot.is_some_and(|it| has_spare(need, it, &session.offer, view)) && !would_borrow(need, session, view)
     };
     let pauses = view.waiting.pauses();
     let is_drained = |session: &NodeSession| {

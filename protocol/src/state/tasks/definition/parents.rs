@@ -3,13 +3,13 @@
 //! # Invariants
 //!
 //! * A recorded parent is an attempt that this cluster has granted. Any other one is left out, and refuses no task.
-//! * Only the state sets a depth. It moves no task ahead of another, so a client gains no precedence by a false parent.
+//! * Only the state sets a depth. No child has that of a hook, so a client gains no precedence by a false parent.
 
 use serde::{Deserialize, Serialize};
 
 use crate::state::compat::PackedOptions;
 use crate::state::tasks::Tasks;
-use crate::state::{Options, WorkerOffer};
+use crate::state::{Options, Resources, WorkerOffer};
 use crate::types::{Fence, TaskId};
 
 /// The attempt that has submitted a task.
@@ -37,6 +37,23 @@ pub struct Nesting {
     pub min_depth: Depth,
 }
 
+/// The room of each depth for tasks that would keep resources while they wait. It leaves out the loans of such tasks (M14).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeeperRoom {
+    /// The number of attempts.
+    pub slots: u32,
+    /// The number of processors.
+    pub cpus: u64,
+}
+
+impl Resources {
+    /// Returns true if a waiting parent keeps some of these amounts, as it does all but processors.
+    pub(crate) fn has_kept(&self) -> bool {
+        self.iter().any(|(name, amount)| name != "cpus" && amount > 0)
+    }
+}
+
 impl WorkerOffer {
     /// Returns the number of attempts that the worker may run at a time.
     pub(crate) fn capacity(&self) -> u32 {
@@ -61,15 +78,23 @@ impl Depth {
     /// The greatest depth. The children of such a task have it, too.
     pub const MAX: Self = Self(31);
 
+    /// The depth of a failure hook, which thus has queues and room of its own (M13).
+    pub const HOOK: Self = Self(32);
+
+    /// Returns the depth that a task has towards its children. A hook has no ancestors.
+    pub(crate) fn as_parent(self) -> Self {
+        if self == Self::HOOK { Self::TOP } else { self }
+    }
+
     /// Returns the depth of a child.
     #[must_use]
     pub fn below(self) -> Self {
-        Self(self.0.saturating_add(1)).min(Self::MAX)
+        Self(self.as_parent().0.saturating_add(1)).min(Self::MAX)
     }
 
-    /// Returns the depth as an index, which is at most that of [`Depth::MAX`].
+    /// Returns the depth as an index, which is at most that of [`Depth::HOOK`].
     pub(crate) const fn index(self) -> usize {
-        (if self.0 < Self::MAX.0 { self.0 } else { Self::MAX.0 }) as usize
+        (if self.0 < Self::HOOK.0 { self.0 } else { Self::HOOK.0 }) as usize
     }
 }
 

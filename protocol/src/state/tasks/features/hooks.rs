@@ -21,8 +21,8 @@ use crate::state::tasks::definition::hook::ERROR_MAX;
 use crate::state::tasks::views::survey::VISITED_MAX;
 use crate::state::tasks::{Doubt, Record, Tasks};
 use crate::state::{
-    Delivery, FailureNotice, Hook, Options, State, Step, TaskDefinition, TaskDetails, TaskPart, TaskPlan, TaskStage,
-    TaskState,
+    Delivery, Depth, FailureNotice, Hook, Options, State, Step, TaskDefinition, TaskDetails, TaskPart, TaskPlan,
+    TaskStage, TaskState,
 };
 use crate::types::TaskId;
 use crate::version::Version;
@@ -89,8 +89,11 @@ impl Tasks {
         let dead = notice.task.filter(|task| self.stage(*task).is_some_and(TaskStage::is_dead));
         let options = Options { hook_for: Some(Box::new(notice)), ..options.clone() };
         let task = self.record(spec, (*plan != TaskPlan::default()).then_some(plan), Some(&options.into()), step).task;
-        if let Some(dead) = dead.filter(|_| self.version >= Version::V9) {
-            self.pin(task, dead);
+        if self.version >= Version::V9 {
+            self.deepen(task, Depth::HOOK, step);
+            if let Some(dead) = dead {
+                self.pin(task, dead);
+            }
         }
         task
     }

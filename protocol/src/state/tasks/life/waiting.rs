@@ -68,6 +68,8 @@ pub struct WaitingTasks {
     queues: OrdMap<Arc<Need>, Queue>,
     /// The numbers of tasks that are held back, by need. No number is zero.
     held_back: OrdMap<Arc<Need>, u64>,
+    /// The needs of the queues of hooks.
+    hooks: OrdSet<Arc<Need>>,
     len: usize,
     /// The number of queues whose tasks ask for resources.
     with_resources: usize,
@@ -264,6 +266,9 @@ impl WaitingTasks {
     pub(super) fn insert(&mut self, task: &Record) {
         let (need, place) = (task.need(), task.place());
         let bytes = if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
+        if need.depth == Depth::HOOK {
+            self.hooks.insert(Arc::new(need.clone()));
+        }
         let has_resources = !need.resources.is_empty();
         let (has_tenant, limit) = (!need.tenant.is_empty(), need.time_limit(task.spec()));
         let queue = self.queues.entry(Arc::new(need)).or_default();
@@ -290,6 +295,9 @@ impl WaitingTasks {
         }
         if queue.is_empty() {
             self.queues.remove(&need);
+            if need.depth == Depth::HOOK {
+                self.hooks.remove(&need);
+            }
             self.with_resources -= usize::from(!need.resources.is_empty());
             self.with_tenant -= usize::from(!need.tenant.is_empty());
             self.bytes -= if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
@@ -333,6 +341,16 @@ impl WaitingTasks {
     /// Returns true if a task in the queues has a tenant.
     pub(crate) fn has_tenants(&self) -> bool {
         self.with_tenant > 0
+    }
+
+    /// Returns true if a hook is in the queues.
+    pub(crate) fn has_hooks(&self) -> bool {
+        !self.hooks.is_empty()
+    }
+
+    /// Returns the queues of hooks.
+    pub(crate) fn hooks(&self) -> impl Iterator<Item = (&Need, &Queue)> {
+        self.hooks.iter().map(|need| (&**need, &self.queues[need]))
     }
 
     /// Returns true if any task is held back.

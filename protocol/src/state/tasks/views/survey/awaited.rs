@@ -40,7 +40,7 @@ impl Tasks {
     }
 
     /// Gives a task at least this depth, if it waits for its first attempt. The master has its own copy of any other.
-    fn deepen(&mut self, id: TaskId, depth: Depth, step: &mut Step<'_>) {
+    pub(in crate::state::tasks) fn deepen(&mut self, id: TaskId, depth: Depth, step: &mut Step<'_>) {
         let pending = self.records.get(&id).filter(|stored| stored.stage() == TaskStage::Pending);
         if pending.map(|stored| stored.record()).is_none_or(|it| it.attempts > 0 || it.options.depth() >= depth) {
             return;
