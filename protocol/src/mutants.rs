@@ -145,6 +145,8 @@ deliberate_bugs! {
     StaysOutbid,
     /// Prefers a node for a retry on which the task has failed.
     RetriesWhereItFailed,
+    /// Risks the last try of a task as a probe.
+    ProbesWithLastTry,
     /// Runs suspect tasks, under which workers have died, beside other tasks, which then fail with them.
     SuspectsRunTogether,
     /// Raises the cluster version when most of the nodes speak the next one, instead of all.

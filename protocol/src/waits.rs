@@ -176,9 +176,9 @@ impl Unfit {
     /// of the other task. If that is unknown, any limit will do.
     pub const NO_TIME_LIMIT: Self = Self(122);
 
-    /// This task has failed there, and waits for another worker.
+    /// This task has failed there, and waits for another worker or GPU.
     pub const AVOIDED: Self = Self(130);
-    /// Several such tasks have failed there.
+    /// Tasks of its job, or else of its kind and tenant, fail there or on the free GPUs, and succeed elsewhere.
     pub const FAILING: Self = Self(131);
 
     /// Returns true if the worker never gets the task while its offer stays.

@@ -19,8 +19,9 @@ use super::live_tasks::{LiveTasks, SETTLED};
 use super::offer_index::{Group, Standing};
 use super::resources::LargestGaps;
 use super::worker_table::WorkerTable;
-use crate::state::{Need, Resources, WorkerOffer};
+use crate::state::{GpuOffer, GpuSet, Need, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, SessionId, TaskId};
+use crate::version::Version;
 use crate::waits::Unfit;
 use crate::worker::Room;
 
@@ -36,9 +37,11 @@ pub(super) struct Ground<'a> {
 }
 
 impl Ground<'_> {
-    /// Returns the node at which the attempts of a known worker run.
-    pub(super) fn location(&self, node: NodeId) -> NodeId {
-        self.workers[&node].location(node)
+    /// Returns the GPUs of a known worker, if a grant for this need would name some. They are those of its last `Hello`,
+    /// because the log learns of taken ones too late for the next grant.
+    pub(super) fn gpus_for(&self, node: NodeId, need: &Need) -> Option<&GpuOffer> {
+        let names_gpus = need.resources.gpus > 0 && self.live_tasks.version() >= Version::V9;
+        self.workers[&node].offer.gpus.as_deref().filter(|_| names_gpus)
     }
 
     /// Returns the number of attempts on a worker that began less than [`SETTLED`] ago, or are about to begin.
@@ -66,10 +69,8 @@ pub(super) struct Candidates<'a> {
 
 /// A worker that is present, with or without room.
 pub(super) struct Candidate<'a> {
-    node: NodeId,
+    pub(super) node: NodeId,
     is_at_master: bool,
-    /// The node at which its attempts run. Failures count against that node, also those of an outside worker.
-    pub(super) location: NodeId,
     session: SessionId,
     load: usize,
     offer: &'a WorkerOffer,
@@ -83,8 +84,10 @@ pub(super) struct Candidate<'a> {
     pub(super) isolation: Isolation,
     /// True if the worker has said that it is full.
     is_full: bool,
-    /// True if the worker has got a probe in this placement.
-    pub(super) is_probed: bool,
+    /// True if the worker has got a task in this placement.
+    pub(super) has_new_grant: bool,
+    /// The GPUs that this placement has granted.
+    pub(super) new_gpus: GpuSet,
 }
 
 impl<'a> Candidates<'a> {
@@ -146,6 +149,7 @@ impl<'a> Candidates<'a> {
         let candidate = self.meet(node);
         let (had_room, session) = (candidate.has_room(), candidate.session);
         candidate.load += 1;
+        candidate.has_new_grant = true;
         if !need.resources.is_empty() {
             candidate.free -= &need.resources;
             candidate.spare.amounts -= &need.resources;
@@ -221,7 +225,6 @@ impl<'a> Candidate<'a> {
         Self {
             node,
             is_at_master: worker.location(node) == ground.own,
-            location: worker.location(node),
             session: session.session,
             load: worker.ledger.busy_slots(),
             offer: &session.offer,
@@ -232,7 +235,8 @@ impl<'a> Candidate<'a> {
             spare: Spare::of(node, ground),
             isolation: Isolation::default(),
             is_full: worker.is_full,
-            is_probed: false,
+            has_new_grant: false,
+            new_gpus: GpuSet::NONE,
         }
     }
 

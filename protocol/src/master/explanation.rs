@@ -45,9 +45,9 @@ impl Master {
 /// Counts all workers by the answers of the filter.
 fn judge_workers(id: TaskId, wish: Wish<'_>, candidates: &mut Candidates<'_>) -> TaskWait {
     let (workers, need) = (candidates.ground().workers, wish.need);
-    let unserved = Applicant { wish, blame: Blame::NONE, purpose: Purpose::Ordinary };
+    let unserved = Applicant { wish, blame: Blame::unserved(wish, candidates.ground()), purpose: Purpose::Ordinary };
     let (ordinary, collecting) =
-        (Applicant::new(wish, None, candidates).unwrap_or(unserved), Applicant::collecting(need));
+        (Applicant::new(wish, None, candidates).unwrap_or(unserved), Applicant::collecting(id, need, candidates));
     let collected = workers.collected().find(|(_, task)| task.id == id).map(|(node, _)| node);
     let earmarked = workers.earmarks().workers_of(id).to_vec();
     let mut wait = TaskWait { is_from_master: true, earmarked, ..TaskWait::new(id, need.kind.clone()) };

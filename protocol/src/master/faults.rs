@@ -1,171 +1,216 @@
-//! Nodes on which a kind of task fails again and again, while other nodes can run it.
+//! Faults: the failures of each work at each place since its last success there. `filter/blame` draws the conclusions.
 //!
-//! A node fails at once where a program is missing, a disk is full or a folder has the wrong owner. So it is always free, and would draw
-//! most tasks and their retries. The master therefore counts the tasks of each kind that have failed on a node since the last success there.
+//! A place fails at once where a program is missing, a disk is full or a GPU is broken. So it is always free, and would
+//! draw most tasks and their retries.
 //!
-//! * A task that fails on a second node, too, is at fault itself: it counts against no node.
-//! * A node with [`DOUBTED`] such tasks is *doubted*: it comes after the other nodes.
-//! * If one of these tasks has succeeded elsewhere, the node is *failing*: it gets only a probe from time to time.
-//! * A success, or a new process of the node, ends both.
+//! The master keeps this in memory. The next one recalls the setbacks of live tasks, and the reports in the offers.
 //!
-//! The master keeps this in memory. What it has noted about failing nodes in the log is taken over by the next master.
+//! # Invariants
+//!
+//! * A failure counts for one work, at the worker that ran the attempt or at its GPUs (M10).
+//! * A place is failing only after a task that failed there has succeeded elsewhere (M11).
+//! * A success there, or a new session of the worker, ends a fault. Otherwise it stays while one of its tasks lives.
+
+mod learning;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::state::Failing;
-use crate::types::{ClusterTime, Incarnation, NodeId, TaskId};
+use crate::state::{Failing, FailingScope, GpuSet, LiveTask, Need, Site};
+use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 
-/// All nodes on which something has failed since the last success, by the kind of task.
+/// The faults of all works.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Faults {
-    by_kind: BTreeMap<String, BTreeMap<NodeId, Fault>>,
-    /// True if a node may have begun or ceased to fail since the last [`Faults::take_news`].
-    has_news: bool,
+    by_work: BTreeMap<Work, WorkFaults>,
+    /// True if a work was recalled, and its running attempts are not known.
+    needs_survey: bool,
 }
 
-/// The failures of one kind on one node since the last success there.
+/// The tasks that share their blame.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Work {
+    kind: String,
+    job: Option<JobId>,
+    /// Empty for a job.
+    tenant: String,
+}
+
+/// The faults of one work.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct WorkFaults {
+    /// The name of its job or tenant.
+    name: String,
+    pub(super) places: BTreeMap<Site, Fault>,
+    /// A task for each site at which the work ran at the last survey, or has begun since. So the moment between two
+    /// attempts does not look like the end of the work.
+    pub(super) running: BTreeMap<Site, Option<TaskId>>,
+}
+
+/// The failures of one work at one place.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Fault {
-    /// The first tasks that have failed here, and not on another node.
-    tasks: BTreeSet<TaskId>,
+    /// The tasks that have failed here, and may run again.
+    retries: BTreeSet<TaskId>,
+    /// The first tasks that have failed only here, or have then succeeded elsewhere.
+    victims: BTreeSet<TaskId>,
     /// True if one of them has succeeded elsewhere.
     is_proven: bool,
-    /// True if an earlier master has found that the node fails.
+    /// True if an earlier master has found that the place fails.
     is_inherited: bool,
-    /// True if a worker there allows no retries by default (D34), so that a failed probe could end its task.
+    /// True if the worker allows no retries by default (D34), so that a failed probe could end its task.
     lacks_retries: bool,
-    /// The process of the node that this is about.
-    run: Incarnation,
-    /// The first failure.
-    pub(super) since: ClusterTime,
+    since: ClusterTime,
     last: ClusterTime,
     /// The message of the last failure.
-    pub(super) why: String,
+    why: String,
     /// The earliest time of the next probe. `pause` is the time from that probe to the one after it.
     probe_at: ClusterTime,
     pause: Duration,
 }
 
-/// The trust in a node for a kind of task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Trust {
-    Full,
-    Doubted,
-    Failing,
-}
-
 impl Faults {
-    /// Records that a task has failed on `node`, and earlier on the nodes `before`.
-    pub(super) fn on_failed(
+    /// Returns the faults of a task's work. There are almost never any.
+    pub(super) fn of(&self, need: &Need) -> Option<&WorkFaults> {
+        self.find(need).map(|(_, faults)| faults)
+    }
+
+    /// Returns the work of a task if it has faults. Like tasks with equal results have the same choice of workers.
+    pub(super) fn blamed(&self, need: &Need) -> Option<&Work> {
+        self.find(need).map(|(work, _)| work)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_work.is_empty()
+    }
+
+    pub(super) fn on_failed(&mut self, task: &LiveTask, site: Site, why: &str, now: ClusterTime) {
+        let faults = self.entry(task);
+        let mut is_victim = true;
+        for earlier in failed_places(task).filter(|earlier| !earlier.overlaps(site)) {
+            is_victim = false;
+            faults.places.entry(earlier).and_modify(|fault| _ = fault.victims.remove(&task.id));
+        }
+        for place in site.places() {
+            let fault = faults.places.entry(place).or_insert_with(|| Fault::new(now));
+            (fault.last, fault.why) = (now, why[..why.floor_char_boundary(WHY_MAX)].to_owned());
+            fault.lacks_retries |= task.options.defaults().is_some_and(|defaults| defaults.retries == Some(0));
+            fault.retries.insert(task.id);
+            if is_victim {
+                fault.add_victim(task.id);
+            }
+        }
+    }
+
+    pub(super) fn on_done(&mut self, task: &LiveTask, site: Site) {
+        let Some(faults) = self.find_mut(|| Work::of_task(task)) else { return };
+        for place in site.places() {
+            faults.places.remove(&place);
+        }
+        for earlier in failed_places(task) {
+            if let Some(fault) = faults.places.get_mut(&earlier) {
+                fault.is_proven = true;
+                fault.add_victim(task.id);
+            }
+        }
+    }
+
+    /// Records a grant of a task that has failed at the sites `before`. If it is a probe, the next one waits longer.
+    pub(super) fn on_placed(
         &mut self,
-        kind: &str,
-        (node, run, task): (NodeId, Incarnation, TaskId),
-        before: &[NodeId],
-        why: &str,
+        need: &Need,
+        task: Option<TaskId>,
+        site: Site,
+        before: &[Site],
         now: ClusterTime,
     ) {
-        let nodes = self.by_kind.entry(kind.to_owned()).or_default();
-        let mut is_its_own_fault = false;
-        for earlier in before.iter().filter(|earlier| **earlier != node) {
-            is_its_own_fault = true;
-            if let Some(fault) = nodes.get_mut(earlier) {
-                fault.tasks.remove(&task);
+        let Some(faults) = self.find_mut(|| Work::of(need)) else { return };
+        faults.running.insert(site, task);
+        for place in site.places() {
+            if let Some(fault) = faults.places.get_mut(&place)
+                && now >= fault.probe_at
+                && (fault.is_failing(now) || before.iter().any(|it| it.worker == site.worker))
+            {
+                fault.probe_at = now + fault.pause;
+                fault.pause = (2 * fault.pause).min(LAPSE);
             }
         }
-        let fault = nodes.entry(node).or_insert_with(|| Fault::new(run, now));
-        fault.last = now;
-        fault.why = why[..why.floor_char_boundary(WHY_MAX)].to_owned();
-        if !is_its_own_fault && fault.tasks.len() < TASKS_MAX {
-            fault.tasks.insert(task);
-        }
-        self.has_news = true;
     }
 
-    /// Records that the worker of a failure allows no retries by default.
-    pub(super) fn note_no_retries(&mut self, kind: &str, node: NodeId) {
-        if let Some(fault) = self.by_kind.get_mut(kind).and_then(|nodes| nodes.get_mut(&node)) {
-            fault.lacks_retries = true;
+    /// Records the failures of a task that this master has not followed.
+    pub(super) fn recall(&mut self, task: &LiveTask, now: ClusterTime) {
+        let known = self.by_work.len();
+        for place in failed_places(task) {
+            self.entry(task).places.entry(place).or_insert_with(|| Fault::new(now)).retries.insert(task.id);
         }
+        self.needs_survey |= self.by_work.len() > known;
     }
 
-    /// Records that a task has succeeded on `node`, after it had failed on the nodes `before`.
-    pub(super) fn on_done(&mut self, kind: &str, (node, task): (NodeId, TaskId), before: &[NodeId]) {
-        let Some(nodes) = self.by_kind.get_mut(kind) else { return };
-        self.has_news |= nodes.remove(&node).is_some();
-        for earlier in before {
-            if let Some(fault) = nodes.get_mut(earlier) {
-                fault.is_proven = true;
-                if fault.tasks.len() < TASKS_MAX {
-                    fault.tasks.insert(task);
+    /// Takes over the report of an earlier master.
+    pub(super) fn inherit(&mut self, worker: NodeId, failing: Failing, scope: FailingScope, now: ClusterTime) {
+        let faults = self.by_work.entry(Work::new(&failing.kind, scope.job, &scope.name)).or_default();
+        let fault = Fault { is_inherited: true, why: failing.why, last: now, ..Fault::new(failing.since) };
+        faults.places.extend(Site { worker, gpus: scope.gpus }.places().map(|place| (place, fault.clone())));
+        (faults.name, self.needs_survey) = (scope.name, true);
+    }
+
+    /// Forgets the failures at a worker, because its new process may have what the old one lacked.
+    pub(super) fn clear(&mut self, worker: NodeId) {
+        self.by_work.values_mut().for_each(|faults| faults.places.retain(|place, _| place.worker != worker));
+    }
+
+    /// Returns the workers with failing places, each with the first work that fails there.
+    pub(super) fn failing(&self, now: ClusterTime) -> BTreeMap<NodeId, (Failing, FailingScope)> {
+        let mut found = BTreeMap::new();
+        for (work, faults) in &self.by_work {
+            for (place, fault) in faults.places.iter().filter(|(_, fault)| fault.is_failing(now)) {
+                let (first, (_, scope)) = found.entry(place.worker).or_insert_with(|| {
+                    let failing = Failing { kind: work.kind.clone(), since: fault.since, why: fault.why.clone() };
+                    (work, (failing, FailingScope { job: work.job, name: faults.name.clone(), gpus: GpuSet::NONE }))
+                });
+                if *first == work {
+                    scope.gpus = scope.gpus | place.gpus;
                 }
-                self.has_news = true;
             }
         }
-        if nodes.is_empty() {
-            self.by_kind.remove(kind);
-        }
+        found.into_iter().map(|(worker, (_, report))| (worker, report)).collect()
     }
 
-    /// Takes over from an earlier master that a kind of task fails on the node.
-    pub(super) fn inherit(&mut self, (node, run): (NodeId, Incarnation), failing: Failing, now: ClusterTime) {
-        let fault = Fault { is_inherited: true, why: failing.why, last: now, ..Fault::new(run, failing.since) };
-        self.by_kind.entry(failing.kind).or_default().insert(node, fault);
+    fn find(&self, need: &Need) -> Option<(&Work, &WorkFaults)> {
+        if self.is_empty() { None } else { self.by_work.get_key_value(&Work::of(need)) }
     }
 
-    /// Forgets the failures of a node's earlier process, because the new one may have what that one lacked.
-    pub(super) fn restarted(&mut self, node: NodeId, run: Incarnation) {
-        for nodes in self.by_kind.values_mut() {
-            if nodes.get(&node).is_some_and(|fault| fault.run < run) {
-                nodes.remove(&node);
-                self.has_news = true;
-            }
-        }
-        self.by_kind.retain(|_, nodes| !nodes.is_empty());
+    fn find_mut(&mut self, work: impl FnOnce() -> Work) -> Option<&mut WorkFaults> {
+        if self.is_empty() { None } else { self.by_work.get_mut(&work()) }
     }
 
-    /// Returns the nodes on which this kind has failed; `None` if there are none, as almost always.
-    pub(super) fn of(&self, kind: &str) -> Option<&BTreeMap<NodeId, Fault>> {
-        self.by_kind.get(kind)
+    fn entry(&mut self, task: &LiveTask) -> &mut WorkFaults {
+        self.by_work.entry(Work::of_task(task)).or_insert_with_key(|work| {
+            let name = work.job.and(task.options.job()).map_or(&work.tenant, |job| &job.name);
+            WorkFaults { name: name[..name.floor_char_boundary(NAME_MAX)].to_owned(), ..WorkFaults::default() }
+        })
+    }
+}
+
+impl Work {
+    fn new(kind: &str, job: Option<JobId>, tenant: &str) -> Self {
+        Self { kind: kind.to_owned(), job, tenant: if job.is_some() { String::new() } else { tenant.to_owned() } }
     }
 
-    /// Records that an attempt of this kind goes to the node. If it is a probe, the next one waits longer.
-    pub(super) fn on_placed(&mut self, kind: &str, node: NodeId, now: ClusterTime) {
-        if let Some(fault) = self.by_kind.get_mut(kind).and_then(|nodes| nodes.get_mut(&node))
-            && fault.may_probe(now)
-        {
-            fault.probe_at = now + fault.pause;
-            fault.pause = (2 * fault.pause).min(PAUSE_MAX);
-        }
+    fn of(need: &Need) -> Self {
+        Self::new(&need.kind, need.job, &need.tenant)
     }
 
-    /// Returns true if nothing has failed anywhere since the last success there.
-    pub(super) fn is_empty(&self) -> bool {
-        self.by_kind.is_empty()
-    }
-
-    /// Returns true once after a change.
-    pub(super) fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
-    }
-
-    /// Returns the failing nodes, each with the first of the kinds that fail there.
-    pub(super) fn failing(&self) -> BTreeMap<NodeId, (&str, &Fault)> {
-        let mut failing = BTreeMap::new();
-        for (kind, nodes) in &self.by_kind {
-            for (&node, fault) in nodes.iter().filter(|(_, fault)| fault.level() == Trust::Failing) {
-                failing.entry(node).or_insert((kind.as_str(), fault));
-            }
-        }
-        failing
+    fn of_task(task: &LiveTask) -> Self {
+        Self::of(&Need::of(&task.spec).with_options(&task.options))
     }
 }
 
 impl Fault {
-    fn new(run: Incarnation, now: ClusterTime) -> Self {
+    fn new(now: ClusterTime) -> Self {
         Self {
-            run,
-            tasks: BTreeSet::new(),
+            retries: BTreeSet::new(),
+            victims: BTreeSet::new(),
             is_proven: false,
             is_inherited: false,
             lacks_retries: false,
@@ -177,126 +222,44 @@ impl Fault {
         }
     }
 
-    /// Returns how far the node is trusted at this time. After a long time without a failure it is trusted more, since
-    /// tasks that may not fail are never used as probes.
-    pub(super) fn trust(&self, now: ClusterTime) -> Trust {
-        match (self.level(), now.since(self.last)) {
-            (level, quiet) if quiet < FORGIVEN => level,
-            (Trust::Failing, quiet) if quiet < 2 * FORGIVEN => Trust::Doubted,
-            _ => Trust::Full,
-        }
+    /// Returns true if the work sends only probes here.
+    pub(super) fn is_failing(&self, now: ClusterTime) -> bool {
+        (self.is_inherited || (self.is_proven && self.victims.len() >= VICTIMS_MIN)) && now < self.lapses_at()
     }
 
-    /// Returns true if the node may get one more task of this kind to find out whether it works again.
-    pub(super) fn may_probe(&self, now: ClusterTime) -> bool {
-        now >= self.probe_at && !self.lacks_retries
+    /// Returns the time at which the place ceases to be failing. Tasks without retries could never clear it.
+    pub(super) fn lapses_at(&self) -> ClusterTime {
+        self.last + LAPSE
     }
 
-    /// Returns the time at which the node is trusted more, or that of its next probe if the task can be one.
-    pub(super) fn next_chance(&self, can_probe: bool, now: ClusterTime) -> ClusterTime {
-        let forgiven = self.last + if now.since(self.last) < FORGIVEN { FORGIVEN } else { 2 * FORGIVEN };
-        if can_probe && !self.lacks_retries { forgiven.min(self.probe_at) } else { forgiven }
+    /// Returns the earliest time of the next probe, if the place gets any.
+    pub(super) fn next_probe(&self) -> Option<ClusterTime> {
+        (!self.lacks_retries).then_some(self.probe_at)
     }
 
-    fn level(&self) -> Trust {
-        match (self.tasks.len() >= DOUBTED || self.is_inherited, self.is_proven || self.is_inherited) {
-            (false, _) => Trust::Full,
-            (true, false) => Trust::Doubted,
-            (true, true) => Trust::Failing,
+    fn add_victim(&mut self, task: TaskId) {
+        if self.victims.len() < VICTIMS_MAX {
+            self.victims.insert(task);
         }
     }
 }
 
-/// The number of tasks that must have failed on a node, and on no other one, since the last success there.
-const DOUBTED: usize = 3;
+fn failed_places(task: &LiveTask) -> impl Iterator<Item = Site> {
+    task.failed_on().iter().flat_map(|site| site.places())
+}
 
-/// The number of such tasks that are remembered.
-const TASKS_MAX: usize = 16;
+/// The number of victims from which a place can be failing, and the number that are kept.
+const VICTIMS_MIN: usize = 3;
+const VICTIMS_MAX: usize = 16;
 
 /// The number of bytes of a failure's message that are kept.
 const WHY_MAX: usize = 200;
 
-/// The time between two probes: at first, and at most.
+/// The number of bytes of a name that fit into a field of an offer.
+const NAME_MAX: usize = 100;
+
+/// The first time between two probes.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// After this time without a failure a node is trusted one step more.
-const FORGIVEN: Duration = Duration::from_secs(300);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const A: NodeId = NodeId(1);
-    const B: NodeId = NodeId(2);
-    const C: NodeId = NodeId(3);
-    const NOW: ClusterTime = ClusterTime(1_000);
-    const RUN: Incarnation = Incarnation(1);
-
-    fn trust(faults: &Faults, node: NodeId) -> Trust {
-        faults.of("k").and_then(|nodes| nodes.get(&node)).map_or(Trust::Full, |fault| fault.trust(NOW))
-    }
-
-    /// Lets these tasks fail on a node, for the first time.
-    fn fail(faults: &mut Faults, node: NodeId, tasks: std::ops::Range<u64>) {
-        tasks.for_each(|task| faults.on_failed("k", (node, RUN, TaskId(task)), &[], "no such file", NOW));
-    }
-
-    #[test]
-    fn a_node_fails_if_its_tasks_succeed_elsewhere_until_one_succeeds_there() {
-        let mut faults = Faults::default();
-        fail(&mut faults, A, 0..2);
-        assert_eq!(trust(&faults, A), Trust::Full);
-        fail(&mut faults, A, 2..3);
-        assert_eq!(trust(&faults, A), Trust::Doubted);
-        faults.on_done("k", (B, TaskId(0)), &[A]);
-        assert_eq!((trust(&faults, A), trust(&faults, B)), (Trust::Failing, Trust::Full));
-        assert_eq!(faults.failing().keys().collect::<Vec<_>>(), [&A]);
-        faults.restarted(A, RUN);
-        assert_eq!(trust(&faults, A), Trust::Failing, "a new session of the same process changes nothing");
-        faults.on_done("k", (A, TaskId(9)), &[]);
-        assert_eq!(faults, Faults { has_news: true, ..Faults::default() });
-    }
-
-    #[test]
-    fn a_task_that_fails_on_two_nodes_counts_against_neither() {
-        let mut faults = Faults::default();
-        for task in 0..50 {
-            faults.on_failed("k", (A, RUN, TaskId(task)), &[], "no", NOW);
-            faults.on_failed("k", (B, RUN, TaskId(task)), &[A], "no", NOW);
-        }
-        assert_eq!((trust(&faults, A), trust(&faults, B)), (Trust::Full, Trust::Full));
-    }
-
-    #[test]
-    fn two_failing_nodes_are_found_by_the_one_that_works() {
-        let mut faults = Faults::default();
-        for task in 0..DOUBTED as u64 {
-            faults.on_failed("k", (A, RUN, TaskId(task)), &[], "no", NOW);
-            faults.on_failed("k", (B, RUN, TaskId(task)), &[A], "no", NOW);
-            faults.on_done("k", (C, TaskId(task)), &[A, B]);
-        }
-        assert_eq!((trust(&faults, A), trust(&faults, B)), (Trust::Failing, Trust::Failing));
-    }
-
-    #[test]
-    fn probes_become_rare_and_a_quiet_node_is_trusted_again() {
-        let mut faults = Faults::default();
-        fail(&mut faults, A, 0..3);
-        faults.on_done("k", (B, TaskId(0)), &[A]);
-        let mut now = NOW;
-        let mut pauses = Vec::new();
-        for _ in 0..7 {
-            let fault = &faults.of("k").unwrap()[&A];
-            assert!(!fault.may_probe(now));
-            pauses.push(fault.probe_at.since(now).as_secs());
-            now = fault.probe_at;
-            assert!(fault.may_probe(now));
-            faults.on_placed("k", A, now);
-        }
-        assert_eq!(pauses, [1, 1, 2, 4, 8, 16, 16]);
-        let fault = &faults.of("k").unwrap()[&A];
-        assert_eq!(fault.trust(NOW + FORGIVEN), Trust::Doubted);
-        assert_eq!(fault.trust(NOW + 2 * FORGIVEN), Trust::Full);
-    }
-}
+/// The time without a failure after which a place is not failing, and the longest time between two probes.
+const LAPSE: Duration = Duration::from_secs(300);

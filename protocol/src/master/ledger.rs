@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::order::ShareChange;
-use crate::state::{Depth, LiveTask, Need, Resources, Ticket};
+use crate::state::{GpuSet, Depth, LiveTask, Need, Resources, Ticket};
 use crate::types::{ClusterTime, Fence, JobId, TaskId};
 use crate::waits::{Blocker, WaitEnd};
 
@@ -57,6 +57,8 @@ pub(super) struct Holding {
     /// The kind, tenant, job, depth and resources. Only the resources are known of an attempt that began to stop under
     /// an earlier master.
     pub(super) need: Need,
+    /// The GPUs that its grant names.
+    pub(super) gpus: GpuSet,
     /// The time of the grant, or of its proposal.
     pub(super) since: ClusterTime,
     /// The time limit. Without resources, it is known only from the grant on.
@@ -158,6 +160,11 @@ impl Ledger {
         &self.resources
     }
 
+    /// Returns the GPUs that are known to be held.
+    pub(super) fn gpus(&self) -> GpuSet {
+        self.iter().filter(|holding| holding.has_resources()).fold(GpuSet::NONE, |all, holding| all | holding.gpus)
+    }
+
     /// Names the entries for whose end a task waits.
     pub(super) fn end_of(&self, is_in_the_way: impl Fn(&Holding) -> bool) -> WaitEnd {
         WaitEnd::after(self.iter().filter(|holding| is_in_the_way(holding)).filter_map(Holding::blocker))
@@ -188,13 +195,20 @@ impl Ledger {
 impl Holding {
     /// Returns an entry whose time limit is not known.
     pub(super) fn new(stage: Stage, task: Option<TaskId>, need: Need, since: ClusterTime) -> Self {
-        Self { stage, task, need, since, limit: None }
+        Self { stage, task, need, gpus: GpuSet::NONE, since, limit: None }
     }
 
     pub(super) fn running(task: &LiveTask, since: ClusterTime) -> Self {
         let need = Need::of(&task.spec).with_options(&task.options);
         let limit = Some(task.spec.timeout).filter(|limit| !limit.is_zero());
-        Self { stage: Stage::Running, task: Some(task.id), need, since, limit }
+        Self {
+            stage: Stage::Running,
+            task: Some(task.id),
+            need,
+            gpus: task.options.gpus_of(task.attempts),
+            since,
+            limit,
+        }
     }
 
     pub(super) fn is_granted(&self) -> bool {

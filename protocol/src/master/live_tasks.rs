@@ -20,13 +20,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::faults::Faults;
 use super::jobs::{JobRoom, MembersInFlight};
 use super::order::ReadyTasks;
 use super::resources::WaitingTask;
 use super::shortcuts::Shortcut;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_DEATHS;
-use crate::state::{Assigned, Depth, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks, WorkerOffer};
+use crate::state::{Site, Assigned, Depth, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks, WorkerOffer};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 use crate::version::Version;
 use bytes::Bytes;
@@ -118,15 +119,15 @@ pub(super) enum DispatchState {
     Judged,
 }
 
-/// The needs of a task, and the nodes that it avoids.
+/// The needs of a task, and the sites that it avoids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Demand {
     /// True for a suspect that waits for a worker on which nothing else begins. It is the first field, so that these
     /// demands come last.
     pub(super) is_isolated: bool,
     need: Need,
-    /// Nodes on which the task has failed, or which were lost while it ran there.
-    avoids: Vec<NodeId>,
+    /// Sites at which the task has failed, and workers that were lost while it ran there.
+    avoids: Vec<Site>,
     /// True if the task waits for a worker that it does not avoid.
     is_choosy: bool,
 }
@@ -137,7 +138,7 @@ pub(super) struct Wish<'a> {
     pub(super) need: &'a Need,
     /// The [time limit](Need::time_limit) of the task that asks. Those of one demand can differ.
     pub(super) time_limit: Option<Duration>,
-    pub(super) avoids: &'a [NodeId],
+    pub(super) avoids: &'a [Site],
     pub(super) is_choosy: bool,
     pub(super) is_isolated: bool,
 }
@@ -149,9 +150,10 @@ impl<'a> Wish<'a> {
     }
 
     /// Returns true if both have the same job and the same choice of workers. Their needs are [alike](Need::is_like).
-    pub(super) fn has_choice_of(&self, other: Wish<'_>) -> bool {
+    pub(super) fn has_choice_of(&self, other: Wish<'_>, faults: &Faults) -> bool {
         self.need.job == other.need.job
             && (self.avoids, self.is_choosy, self.is_isolated) == (other.avoids, other.is_choosy, other.is_isolated)
+            && faults.blamed(self.need) == faults.blamed(other.need)
     }
 }
 
@@ -258,9 +260,10 @@ impl LiveTasks {
     }
 
     /// Adds up to [`READ_MAX`] of the tasks that were taken over. Returns true if there were any.
-    pub(super) fn read(&mut self, now: ClusterTime) -> bool {
+    pub(super) fn read(&mut self, faults: &mut Faults, now: ClusterTime) -> bool {
         let tasks: Vec<LiveTask> = self.unread.by_ref().take(READ_MAX).collect();
         let has_read = !tasks.is_empty();
+        tasks.iter().for_each(|task| faults.recall(task, now));
         tasks.into_iter().for_each(|task| self.insert(task, now));
         has_read
     }
@@ -433,6 +436,12 @@ impl LiveTasks {
     pub(super) fn demand_of(&self, task: &LiveTask, now: ClusterTime) -> Demand {
         let care = self.care(task.id, now).unwrap_or_else(|| Care::of(task.setbacks.as_deref(), now, now));
         Demand::of(task, care)
+    }
+
+    /// Returns the wish of a ready task with this need.
+    pub(super) fn wish_of<'a>(&'a self, id: TaskId, need: &'a Need) -> Wish<'a> {
+        let Some(Item { task, stage: Stage::Ready(care) }) = self.items.get(&id) else { return Wish::plain(need) };
+        self.ready.get_key_value(&Demand::of(task, *care)).map_or(Wish::plain(need), |(demand, _)| demand.wish())
     }
 
     /// Returns the time until which a task waits for a better worker, if that is known.
@@ -628,7 +637,9 @@ impl Demand {
     fn of(task: &LiveTask, care: Care) -> Self {
         let (setbacks, spec) = (task.setbacks.as_deref(), &task.spec);
         let known = setbacks.filter(|_| care != Care::Nothing);
-        let mut avoids = known.map_or_else(Vec::new, |setbacks| [&setbacks.failed_on[..], &setbacks.lost_on].concat());
+        let sites =
+            |it: &Setbacks| it.lost_on.iter().map(|&worker| worker.into()).chain(it.failed_on.clone()).collect();
+        let mut avoids: Vec<Site> = known.map_or_else(Vec::new, sites);
         avoids.sort_unstable();
         avoids.dedup();
         let is_last_try = setbacks.map_or(0, |setbacks| setbacks.failures) >= spec.retries;
@@ -702,7 +713,8 @@ mod tests {
         let (mut live_tasks, now) = (LiveTasks::default(), ClusterTime(1_000_000));
         for id in 1..=200 {
             let spec = Arc::new(TaskSpec::new("a", ""));
-            let setbacks = Some(Box::new(Setbacks { failures: 1, failed_on: vec![NodeId(id)], ..Setbacks::default() }));
+            let setbacks =
+                Some(Box::new(Setbacks { failures: 1, failed_on: vec![NodeId(id).into()], ..Setbacks::default() }));
             let not_before = ClusterTime(1);
             live_tasks.insert(
                 LiveTask {

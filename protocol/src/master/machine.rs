@@ -31,8 +31,8 @@ use crate::profile::{Profile, stretch};
 use crate::replica;
 use crate::state::bounds::COMMAND_BYTES;
 use crate::state::{
-    Begun, ClusterChange, Command, Host, MasterCommand, MasterView, Outcome, ReleaseCause, StoppingAttempt, Suspension,
-    Ticket, WaitingTasks,
+    Begun, ClusterChange, Command, GpuSet, Host, MasterCommand, MasterView, Outcome, ReleaseCause, Site,
+    StoppingAttempt, Ticket, WaitingTasks,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::wire::MAX_COMMAND;
@@ -139,7 +139,8 @@ impl Master {
         master.scale_loss_pause(view.nodes.iter().filter(|session| session.outside.is_none()).count());
         for session in view.nodes {
             if let Some(failing) = session.offer.failing.clone().filter(|it| session.offer.kinds.contains(&it.kind)) {
-                master.faults.inherit((session.node, session.incarnation), *failing, view.time);
+                let scope = session.offer.failing_scope.clone().unwrap_or_default();
+                master.faults.inherit(session.node, *failing, *scope, view.time);
             }
             master.open(session);
         }
@@ -153,6 +154,7 @@ impl Master {
             if let Some(grant) = task.assigned {
                 master.hold(&task, &grant);
             }
+            master.faults.recall(&task, view.time);
             master.live_tasks.insert(task, view.time);
         }
         effects.note(format!("master in epoch {}: {tasks} tasks, {nodes} nodes", master.epoch));
@@ -223,7 +225,7 @@ impl Master {
             let time = self.clock.time(now);
             self.workers.refresh(time);
             for (ticket, need, node, session) in placement::place_incoming(self.ground(time), &incoming) {
-                self.faults.on_placed(&need.kind, self.location(node), time);
+                self.faults.on_placed(&need, None, node.into(), &[], time);
                 self.tickets.insert(ticket, node);
                 let holding = Holding::new(Stage::Expected, None, need, time);
                 self.workers.entry(node).or_default().ledger.insert(Holder::Ticket(ticket), holding);
@@ -268,7 +270,8 @@ impl Master {
         self.workers.refresh(self.clock.time(now));
         self.scale_loss_pause(self.workers.nodes());
         self.keep_up(now, effects);
-        self.has_news |= self.live_tasks.read(self.clock.time(now));
+        self.has_news |= self.live_tasks.read(&mut self.faults, self.clock.time(now));
+        self.survey_faults();
         if now < self.hold_until {
             return;
         }
@@ -310,7 +313,8 @@ impl Master {
                 self.on_assigned(*task, effects);
                 self.has_news |= self.had_no_room;
             }
-            ClusterChange::Pending { attempt, not_before, setbacks, .. } => {
+            ClusterChange::Pending { attempt, fence, not_before, setbacks } => {
+                self.learn_timeout(attempt.task, fence, self.clock.time(now));
                 self.end_grant(attempt.task, effects);
                 self.live_tasks.note_setbacks(attempt.task, setbacks);
                 self.live_tasks.queue(attempt.task, not_before, self.clock.time(now));
@@ -328,6 +332,7 @@ impl Master {
                 if task.setbacks.as_deref().is_some_and(is_suspect) {
                     task.not_before = time;
                 }
+                self.faults.recall(&task, time);
                 self.live_tasks.insert(*task, time);
                 self.has_news = true;
             }
@@ -339,6 +344,7 @@ impl Master {
             ClusterChange::Undone(task) => {
                 // A new master may not have read the task yet, and would then find its old record.
                 self.live_tasks.remove(task.id);
+                self.faults.recall(&task, self.clock.time(now));
                 self.live_tasks.insert(*task, self.clock.time(now));
                 self.has_news = true;
             }
@@ -346,8 +352,8 @@ impl Master {
                 let finish = self.finishes.remove(&(task, fence));
                 if self.live_tasks.granted(task).is_some_and(|(_, grant, _)| grant.fence == fence) {
                     self.live_tasks.set_dispatch(task, DispatchState::Judged);
-                    if let Some((node, outcome)) = &finish {
-                        self.learn(now, task, self.location(*node), outcome);
+                    if let Some((_, outcome)) = &finish {
+                        self.learn(task, outcome, self.clock.time(now));
                     }
                 }
                 if let Some((node, _)) = finish {
@@ -479,6 +485,7 @@ impl Master {
         }
         if self.live_tasks.has_resources() {
             self.workers.index_resources();
+            self.end_blamed_earmarks(time);
         }
         if self.live_tasks.has_time_limits() {
             self.workers.index_earmarked();
@@ -523,8 +530,10 @@ impl Master {
 
     /// Proposes a grant, and counts it until the log has judged it.
     fn reserve(&mut self, placement: Placement, time: ClusterTime, commands: &mut Vec<Command>) {
-        let attempts = self.live_tasks.item(placement.task).map_or(0, |item| item.task.attempts);
-        self.faults.on_placed(&placement.need.kind, self.location(placement.node), time);
+        let Placement { node: worker, session, gpus, .. } = placement;
+        let item = self.live_tasks.item(placement.task);
+        let (attempts, before) = item.map(|item| (item.task.attempts, item.task.failed_on())).unwrap_or_default();
+        self.faults.on_placed(&placement.need, Some(placement.task), Site { worker, gpus }, before, time);
         let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
         self.live_tasks.reserve(placement.task, placement.node);
         self.live_tasks.members.starting.extend(placement.need.job.map(|job| (placement.task, job)));
@@ -532,34 +541,15 @@ impl Master {
         let worker = self.workers.entry(placement.node).or_default();
         worker.count_grant(&placement.need);
         let holding = Holding::new(Stage::Reserved, Some(placement.task), placement.need, time);
-        worker.ledger.insert(Holder::Reserved(placement.task), Holding { limit: placement.time_limit, ..holding });
-        commands.push(Command::Master(MasterCommand::Assign { attempt, session: placement.session }));
+        worker.ledger.insert(Holder::Reserved(placement.task), Holding { gpus, limit: placement.time_limit, ..holding });
+        commands.push(Command::Master(match gpus {
+            GpuSet::NONE => MasterCommand::Assign { attempt, session },
+            _ => MasterCommand::AssignGpus { attempt, session, gpus },
+        }));
     }
 
     pub(super) fn ground(&self, time: ClusterTime) -> Ground<'_> {
         Ground { live_tasks: &self.live_tasks, workers: &self.workers, faults: &self.faults, own: self.node, now: time }
-    }
-
-    /// Records how well a node runs this kind of task, from the outcome of an attempt.
-    fn learn(&mut self, now: Nanos, task: TaskId, node: NodeId, outcome: &Outcome) {
-        let Some(item) = self.live_tasks.item(task) else { return };
-        let kind = &item.task.spec.kind;
-        let before = item.task.setbacks.as_ref().map_or(&[][..], |setbacks| &setbacks.failed_on);
-        match outcome {
-            Outcome::Done { .. } | Outcome::Suspended(Suspension::Wait(_)) => {
-                self.faults.on_done(kind, (node, task), before);
-            }
-            // The obstacle may be the same at every node.
-            Outcome::Suspended(Suspension::Pause(_)) => {}
-            Outcome::Failed { message, .. } => {
-                let session = self.workers.get(&node).and_then(|worker| worker.session.as_ref());
-                let Some(run) = session.map(|session| session.incarnation) else { return };
-                self.faults.on_failed(kind, (node, run, task), before, message, self.clock.time(now));
-                if item.task.options.defaults().is_some_and(|defaults| defaults.retries == Some(0)) {
-                    self.faults.note_no_retries(kind, node);
-                }
-            }
-        }
     }
 
     fn keep_up(&mut self, now: Nanos, effects: &mut Effects) {
@@ -567,6 +557,7 @@ impl Master {
             self.upkeep_at = now + self.profile.renewal;
             self.review_earmarks(self.clock.time(now));
             self.forget_outside();
+            self.review_faults(self.clock.time(now));
             self.say_here(now, effects);
         }
     }

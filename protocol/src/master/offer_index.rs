@@ -9,7 +9,6 @@
 //!   more: a copy of the group of all workers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 use super::filter::Depths;
 use super::order::Amounts;
@@ -48,8 +47,7 @@ type Groups = BTreeMap<String, Group>;
 /// The workers with one kind or one label.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Group {
-    /// The location and the id of each worker.
-    members: BTreeSet<(NodeId, NodeId)>,
+    members: BTreeSet<NodeId>,
     /// The workers with room, the least loaded one first.
     pub(super) free: BTreeSet<Standing>,
     /// Those of them with spare resources.
@@ -59,8 +57,6 @@ pub(super) struct Group {
 /// The entry of a worker in its groups.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Listing {
-    /// The node at which its attempts run.
-    pub(super) location: NodeId,
     /// `None` if it has no room.
     pub(super) standing: Option<Standing>,
     /// Its spare resources, if it has room and has any.
@@ -85,7 +81,6 @@ impl OfferIndex {
     /// Records the offer and the load of a worker, or that it gets no tasks.
     pub(super) fn set(&mut self, node: NodeId, new: Option<(&WorkerOffer, Listing)>) {
         if let (Some((known, old)), Some((offer, new))) = (self.listed.get_mut(&node), &new)
-            && old.location == new.location
             && known == *offer
         {
             if old != new {
@@ -166,25 +161,25 @@ impl OfferIndex {
 impl AllGroups {
     /// Adds a worker. `other` is the offer of any other one, so it names each group that has contained all workers.
     fn insert(&mut self, node: NodeId, offer: &WorkerOffer, listing: &Listing, other: Option<&WorkerOffer>) {
-        let (Self { all, named }, member) = (&mut *self, (listing.location, node));
-        named.change(offer, |group| _ = group.members.insert(member));
+        let Self { all, named } = self;
+        named.change(offer, |group| _ = group.members.insert(node));
         if let Some(other) = other {
             named.change(other, |group| {
-                if group.size() == all.size() && !group.members.contains(&member) {
+                if group.size() == all.size() && !group.members.contains(&node) {
                     group.clone_from(all);
                 }
             });
         }
-        all.members.insert(member);
+        all.members.insert(node);
         self.reorder(node, offer, None, Some(listing));
     }
 
     /// Removes a worker. `other` is the offer of any other one.
     fn remove(&mut self, node: NodeId, offer: &WorkerOffer, listing: &Listing, other: Option<&WorkerOffer>) {
         self.reorder(node, offer, Some(listing), None);
-        let (Self { all, named }, member) = (self, (listing.location, node));
-        all.members.remove(&member);
-        named.change(offer, |group| _ = group.members.remove(&member));
+        let Self { all, named } = self;
+        all.members.remove(&node);
+        named.change(offer, |group| _ = group.members.remove(&node));
         if let Some(other) = other {
             named.change(other, |group| {
                 if group.size() == all.size() {
@@ -222,22 +217,9 @@ impl Group {
         self.members.len()
     }
 
-    /// Returns the nodes at which these workers run their attempts.
-    pub(super) fn locations(&self) -> impl Iterator<Item = NodeId> {
-        let firsts = std::iter::successors(self.members.first(), move |first| {
-            self.members.range((Bound::Excluded((first.0, NodeId(u64::MAX))), Bound::Unbounded)).next()
-        });
-        firsts.map(|&(location, _)| location)
-    }
-
     /// Returns all workers.
     pub(super) fn workers(&self) -> impl Iterator<Item = NodeId> {
-        self.members.iter().map(|&(_, node)| node)
-    }
-
-    /// Returns the workers at one location.
-    pub(super) fn at(&self, location: NodeId) -> impl Iterator<Item = NodeId> {
-        self.members.range((location, NodeId(0))..=(location, NodeId(u64::MAX))).map(|&(_, node)| node)
+        self.members.iter().copied()
     }
 
     fn reorder(&mut self, node: NodeId, old: Option<&Listing>, new: Option<&Listing>) {

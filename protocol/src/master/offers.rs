@@ -17,8 +17,9 @@ use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::profile::stretch;
 use crate::state::bounds::{MAX_TTL, check_offer};
-use crate::state::{Failing, WorkerOffer};
+use crate::state::{FailingScope, WorkerOffer};
 use crate::types::{Nanos, NodeId};
+use crate::version::Version;
 
 impl Master {
     /// Decides to record the latest offer of a worker, unless its session has it and no other one is pending.
@@ -66,45 +67,39 @@ impl Master {
         }
     }
 
-    /// Records in the log which nodes fail at a kind of task that succeeds elsewhere, and which nodes no longer do.
+    /// Records in the log which workers have failing places, and which no longer do.
     pub(super) fn note_failing(&mut self, now: Nanos, effects: &mut Effects) {
-        self.has_faults_to_note |= self.faults.take_news();
         if !self.has_faults_to_note || now < self.note_faults_at {
             return;
         }
         self.has_faults_to_note = false;
         self.note_faults_at = now + self.profile.renewal;
-        let failing = self.faults.failing();
-        let mut changed = Vec::new();
+        let at = self.clock.time(now);
+        let (mut reports, mut changed) = (self.faults.failing(at), Vec::new());
+        // A node of an earlier release would show the scope to other teams.
+        let is_recorded =
+            |scope: &FailingScope| *scope != FailingScope::default() && self.live_tasks.version() >= Version::V9;
         for (&node, worker) in self.workers.iter() {
-            let Some(session) = worker.session.as_ref().filter(|_| worker.route.is_none()) else { continue };
-            let (before, after) = (session.offer.failing.as_deref(), failing.get(&node));
-            if before.map(|before| before.since) == after.map(|(_, fault)| fault.since) {
+            let Some(session) = &worker.session else { continue };
+            let (failing, scope) = reports.remove(&node).unzip();
+            let (failing, failing_scope) = (failing.map(Box::new), scope.filter(is_recorded).map(Box::new));
+            let is_same = session.offer.failing.as_ref().map(|it| it.since) == failing.as_ref().map(|it| it.since);
+            if is_same && session.offer.failing_scope == failing_scope {
                 continue;
             }
-            let mut offer = session.offer.without_failing();
-            let name = format!("{node} ({})", offer.label);
-            let line = match (after, before) {
-                (Some((kind, fault)), _) => {
-                    let mark = Failing { kind: (*kind).to_owned(), since: fault.since, why: fault.why.clone() };
-                    offer = WorkerOffer { failing: Some(Box::new(mark)), ..offer }.as_stored();
-                    let seconds = self.clock.time(now).since(fault.since).as_secs();
-                    format!(
-                        "tasks of kind `{kind}` have failed on {name} for {seconds} s and succeed elsewhere, so the node gets only one from time to time; the last failure: {}",
-                        fault.why
-                    )
-                }
-                (None, Some(before)) => {
-                    format!("{name} gets tasks of kind `{}` without restriction again", before.kind)
-                }
-                (None, None) => continue,
-            };
+            // An opening would revive a session that is about to end.
+            if worker.present(at).is_none() || self.endings.get(&session.session).is_some() {
+                self.has_faults_to_note = true;
+                continue;
+            }
+            let offer = WorkerOffer { failing, failing_scope, ..session.offer.without_failing() }.as_stored();
+            let line = offer.failing_in_words().unwrap_or_else(|| format!("{} gets all tasks again", offer.label));
             if check_offer(&offer).is_ok() && self.openings.get(&node).is_none() {
-                let at = self.clock.time(now);
+                let (incarnation, outside) = (session.incarnation, worker.outside());
                 changed.push((
                     node,
-                    Opening { incarnation: session.incarnation, offer, outside: None, sent: None, at },
-                    line,
+                    Opening { incarnation, offer, outside, sent: None, at },
+                    format!("{node}: {line}"),
                 ));
             }
         }

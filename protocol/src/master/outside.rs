@@ -63,11 +63,6 @@ impl Master {
         self.workers.outside_at(node)
     }
 
-    /// Returns the node at which the attempts of a worker run.
-    pub(super) fn location(&self, worker: NodeId) -> NodeId {
-        self.workers.get(&worker).map_or(worker, |known| known.location(worker))
-    }
-
     /// Names the worker in the grant of a task. The state names only its node.
     pub(super) fn with_worker(&self, mut task: LiveTask) -> LiveTask {
         if let Some(grant) = &mut task.assigned {

@@ -16,7 +16,7 @@
 //!   them.
 //! * No task of a paused kind is placed, and none on a drained worker. The log refuses both, too.
 //! * No member of a job is placed beyond the limit of the job, or after its stop. The log refuses these, too.
-//! * A retry goes to a node on which the task has not failed, if there is one; see `filter`.
+//! * A retry goes to a worker or GPU on which the task has not failed, if there is one; see `filter`.
 //! * A task under which several workers have died begins where nothing else does, so that the cause is found; see
 //!   [`isolate`].
 //! * Among equally good workers, the least loaded one gets the task, relative to its slots. On a tie, it is not the
@@ -37,7 +37,7 @@ use super::message::IncomingTask;
 use super::order::{Next, Order, ReadyTasks, Shares};
 use super::resources::{KeptPlaces, Overtaking, WaitingTask};
 use super::turns::Turns;
-use crate::state::{Need, Resources, Ticket};
+use crate::state::{GpuSet, Need, Resources, Ticket};
 use crate::types::{NodeId, SessionId, TaskId};
 
 /// A task and the worker that gets it.
@@ -48,19 +48,21 @@ pub(super) struct Placement {
     pub(super) time_limit: Option<Duration>,
     pub(super) node: NodeId,
     pub(super) session: SessionId,
+    pub(super) gpus: GpuSet,
 }
 
 impl Placement {
     /// Takes a slot of a worker for a task.
     fn take<'a>(candidates: &mut Candidates<'a>, node: NodeId, task: TaskId, priority: i32, need: &'a Need) -> Self {
         candidates.jobs.take(need.job);
+        let gpus = candidates.take_gpus(node, task, need);
         let session = candidates.take(node, need);
         let Ground { live_tasks, now, .. } = candidates.ground();
         let time_limit = live_tasks.time_limit(task, priority, need);
         if !need.resources.is_empty() {
             candidates.meet(node).spare.book((time_limit.map(|limit| now + limit), &need.resources));
         }
-        Self { task, need: need.clone(), time_limit, node, session }
+        Self { task, need: need.clone(), time_limit, node, session, gpus }
     }
 }
 
@@ -189,7 +191,7 @@ fn ready_queues<'a>(candidates: &mut Candidates<'a>, turns: &mut Turns) -> (Vec<
         if tenants == Need::TENANTS_VISITED {
             ends.push(wish.need.tenant.as_str());
         }
-        let has_choice = last.is_some_and(|last| is_like_last && last.has_choice_of(wish));
+        let has_choice = last.is_some_and(|last| is_like_last && last.has_choice_of(wish, candidates.ground().faults));
         if !has_choice {
             number = choices.add(wish);
         }
@@ -213,7 +215,7 @@ pub(super) fn place_earmarked(ground: Ground<'_>, limit: usize) -> Vec<Placement
     isolate(ground, &mut candidates, 0);
     let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, priority, need })| {
         let may_start = ground.live_tasks.is_ready(task) && candidates.jobs.has(need.job);
-        (may_start && candidates.admit(&Applicant::collecting(need), node).is_ok())
+        (may_start && candidates.admit(&Applicant::collecting(*id, need, &candidates), node).is_ok())
             .then(|| Placement::take(&mut candidates, node, *id, *priority, need))
     });
     placed.take(limit).collect()
@@ -235,7 +237,7 @@ pub(super) fn place_incoming(ground: Ground<'_>, incoming: &[IncomingTask]) -> V
         if ground.live_tasks.has_ready(need) || ground.live_tasks.pauses().is_paused(&need.kind) {
             continue;
         }
-        let alike = (&need.kind, &need.labels, need.is_last_try);
+        let alike = (&need.kind, &need.labels, need.is_last_try, ground.faults.blamed(need));
         let choice = choices.entry(alike).or_insert_with(|| Choice::new(Wish::plain(need), &candidates));
         if let Some(node) = choice.as_mut().and_then(|choice| choice.pick(&mut candidates)) {
             placements.push((*ticket, need.clone(), node, candidates.take(node, need)));

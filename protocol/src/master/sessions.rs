@@ -114,8 +114,8 @@ impl Master {
         if !self.sessions.contains_key(&id) {
             let name = if offer.label.is_empty() { String::new() } else { format!(" ({})", offer.label) };
             effects.note(format!("{node}{name} has opened a session with {} slots", offer.slots));
+            self.faults.clear(node);
         }
-        self.faults.restarted(node, incarnation);
         self.open(session);
         self.has_news = true;
         self.has_faults_to_note = true;

@@ -256,7 +256,7 @@ impl WorkerTable {
             }
             let closed = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
             let standing = Standing::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
-            let mut listing = Listing { location, standing: standing.filter(|_| !worker.is_full), spare: None };
+            let mut listing = Listing { standing: standing.filter(|_| !worker.is_full), spare: None };
             if self.indexes_resources && listing.standing.is_some() {
                 let spare = self.earmarks.spare(node, offer.free_beside(worker.ledger.resources()));
                 listing.spare = Some(spare).filter(|spare| !spare.is_empty());

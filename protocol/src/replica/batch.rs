@@ -194,6 +194,7 @@ fn size_of_decision(decision: &MasterCommand) -> usize {
         MasterCommand::EndNode { begun, .. } => begun.size(),
         MasterCommand::EndReleased(_)
         | MasterCommand::Assign { .. }
+        | MasterCommand::AssignGpus { .. }
         | MasterCommand::AssignSubmitted { .. }
         | MasterCommand::Stopped { .. }
         | MasterCommand::Release { .. } => 0,

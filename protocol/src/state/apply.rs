@@ -12,9 +12,9 @@ use super::tasks::features::effects::Metadata;
 use super::tasks::features::jobs::Allowance;
 use super::tasks::features::schedules::{Schedules, Submitter};
 use super::{
-    About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, OpenSession, Operation, Outcome,
-    Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, SetPurpose, ShardOperation, State,
-    Step, Submission, Submitted, TaskDefinition, Ticket, TreeChange,
+    About, Answer, Begun, ClientEnd, ClusterChange, Command, GpuSet, Host, MasterCommand, OpenSession, Operation,
+    Outcome, Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, SetPurpose,
+    ShardOperation, State, Step, Submission, Submitted, TaskDefinition, Ticket, TreeChange,
 };
 use crate::durable::ConfState;
 use crate::mutants::{Bug, is_on};
@@ -403,7 +403,10 @@ impl State {
             MasterCommand::EndNode { session, begun } => (None, self.say_goodbye(*session, begun, changes)),
             MasterCommand::EndReleased(host) => return self.end_released(*host, changes),
             MasterCommand::Assign { attempt, session } => {
-                (Some(attempt.task), self.assign(*attempt, *session, changes))
+                (Some(attempt.task), self.assign(*attempt, *session, GpuSet::NONE, changes))
+            }
+            MasterCommand::AssignGpus { attempt, session, gpus } => {
+                (Some(attempt.task), self.assign(*attempt, *session, *gpus, changes))
             }
             MasterCommand::AssignSubmitted { ticket, session } => {
                 return self.assign_submitted(*ticket, *session, changes);
@@ -453,7 +456,7 @@ impl State {
             _ => None,
         };
         let result = match task {
-            Some(&Submitted { task, .. }) => self.assign(Attempt { task, number: 1 }, session, changes),
+            Some(&Submitted { task, .. }) => self.assign(Attempt { task, number: 1 }, session, GpuSet::NONE, changes),
             None => Err(Refused::NotFound),
         };
         changes.push(ClusterChange::Redeemed { ticket });
@@ -464,12 +467,20 @@ impl State {
         &mut self,
         attempt: Attempt,
         session: SessionId,
+        gpus: GpuSet,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         let run = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
         self.pauses.check_grant(attempt.task, self.is_drained(run), &self.tasks)?;
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        self.tasks.assign(attempt, session, run.location(), &run.offer, self.nodes.defaults_of(session), step)?;
+        self.tasks.assign(
+            (attempt, gpus),
+            session,
+            run.location(),
+            &run.offer,
+            self.nodes.defaults_of(session),
+            step,
+        )?;
         if run.outside.is_some() {
             self.tasks
                 .set_runner(attempt, Runner { worker: run.node, name: run.offer.label.clone(), via: run.location() });

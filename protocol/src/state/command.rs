@@ -24,7 +24,7 @@ use crate::state::{
     Resources, RightOperation, ScheduleOperation, ShardOperation, StepAction, Submission, TaskDefinition, TaskPlan,
     TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
 };
-use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
+use crate::types::{Attempt, ClusterTime, Fence, Incarnation, JobId, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::{Build, Version};
 
 /// One command of the replicated log. An entry carries a batch of them.
@@ -366,6 +366,15 @@ pub enum MasterCommand {
         /// Its node and its process.
         outside: Box<Outside>,
     },
+    /// Like `Assign`, and names the GPUs of the attempt. Since [`Version::V9`].
+    AssignGpus {
+        /// The task and the number of the attempt.
+        attempt: Attempt,
+        /// The worker's session.
+        session: SessionId,
+        /// The GPUs.
+        gpus: super::GpuSet,
+    },
 }
 
 numbered_in_old_form! {
@@ -404,6 +413,10 @@ numbered_in_old_form! {
         9 => pub prefetch: u32,
         /// The bounds on further parents, while waiting ones keep resources there.
         14 => pub keeper_room: Option<super::KeeperRoom>,
+        /// Its GPUs, if grants may name them.
+        40 => pub gpus: Option<Box<super::GpuOffer>>,
+        /// The tasks and the GPUs to which `failing` is confined. The master records it from cluster version 9 on.
+        41 => pub failing_scope: Option<Box<FailingScope>>,
     }
 }
 
@@ -423,6 +436,21 @@ impl WorkerOffer {
         self.free_beside(&self.held_by_parents)
     }
 
+    /// Returns a sentence that names the work and the place of [`Self::failing`].
+    #[must_use]
+    pub fn failing_in_words(&self) -> Option<String> {
+        let Failing { kind, why, .. } = self.failing.as_deref()?;
+        let FailingScope { job, name, gpus } = self.failing_scope.as_deref().cloned().unwrap_or_default();
+        let work = match job {
+            Some(_) => format!("job `{name}`"),
+            None if name.is_empty() => format!("kind `{kind}`"),
+            None => format!("kind `{kind}` and tenant `{name}`"),
+        };
+        let gpus: Vec<_> = self.gpus.iter().flat_map(|offer| gpus.positions().map(|it| offer.name(it))).collect();
+        let place = if gpus.is_empty() { self.label.clone() } else { format!("{} of {}", gpus.join(", "), self.label) };
+        Some(format!("tasks of {work} fail on {place} and succeed elsewhere: {why}"))
+    }
+
     /// Returns true if these amounts become free only after waiting parents have ended.
     pub(crate) fn needs_parents_to_end(&self, asked: &Resources) -> bool {
         !self.held_by_parents.is_empty() && !self.attainable().covers(asked)
@@ -438,6 +466,18 @@ pub struct Failing {
     pub since: ClusterTime,
     /// The message of one failure. It may be cut.
     pub why: String,
+}
+
+/// The part of a kind and of a worker that a [`Failing`] concerns.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FailingScope {
+    /// The job of the tasks.
+    pub job: Option<JobId>,
+    /// The name of that job, or else of their tenant. It may be cut.
+    pub name: String,
+    /// The GPUs. Empty for the whole worker.
+    pub gpus: super::GpuSet,
 }
 
 /// The attempts that may have started on a node that leaves. Its other attempts have not started and never will.

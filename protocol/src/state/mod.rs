@@ -130,6 +130,7 @@ use self::rights::Rights;
 use self::roster::former_voters::FormerVoters;
 use self::tasks::Tasks;
 pub use self::tasks::definition::changes::TaskChanges;
+pub use self::tasks::definition::gpus::{GpuOffer, GpuSet};
 pub use self::tasks::definition::header_bytes;
 pub use self::tasks::definition::once_keys::replay_key;
 pub use self::tasks::definition::parents::{Depth, KeeperRoom, Nesting, Parent};
@@ -141,9 +142,9 @@ pub use self::tasks::views::survey::resources::ResourceDemands;
 pub use self::tasks::{
     AttemptReport, Delivery, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation,
     LimitView, LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Queue, Rate, ReleaseCause, Replay,
-    ReplayChoice, Replayed, ReturnedTasks, Runner, Setbacks, StoppingAttempt, Submitted, TaskDefinition, TaskDetails,
-    TaskFilter, TaskLimits, TaskPart, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket,
-    WaitingTasks, When,
+    ReplayChoice, Replayed, ReturnedTasks, Runner, Setbacks, Site, StoppingAttempt, Submitted, TaskDefinition,
+    TaskDetails, TaskFilter, TaskLimits, TaskPart, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView,
+    Ticket, WaitingTasks, When,
 };
 pub(crate) use self::tasks::{Loss, Submission};
 use self::tokens::Tokens;

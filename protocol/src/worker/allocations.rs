@@ -1,7 +1,8 @@
 //! The resources and the GPUs that the attempts of one worker hold.
 //!
 //! The master counts them, too. But it cannot know all: a handler may outlast its session, and an offer may shrink
-//! while a grant is in flight.
+//! while a grant is in flight. If a grant names a GPU that has a holder, the worker hands it back. Its offer then lists
+//! the GPUs of that moment's holders, until these return.
 //!
 //! # Invariants
 //!
@@ -11,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use crate::mutants::{Bug, is_on};
-use crate::state::Resources;
+use crate::state::{GpuSet, Resources};
 use crate::types::{Fence, SessionId};
 
 /// The part of a worker that one attempt may use. It is empty if the task names no resources.
@@ -29,13 +30,34 @@ pub struct Allocation {
 pub(super) struct Allocations(BTreeMap<Fence, (SessionId, Allocation)>);
 
 impl Allocations {
-    /// Returns an allocation of these amounts, if they are free at a worker with this capacity and these GPUs.
-    pub(super) fn find(&self, resources: Resources, mut capacity: Resources, gpu_ids: &[String]) -> Option<Allocation> {
+    /// Returns an allocation of these amounts, if they are free at a worker with this capacity and these GPUs. It has
+    /// the `named` GPUs, or else the first free ones.
+    pub(super) fn find(
+        &self,
+        resources: Resources,
+        named: GpuSet,
+        mut capacity: Resources,
+        gpu_ids: &[String],
+    ) -> Option<Allocation> {
         capacity -= &self.sum(|_, _| true);
-        let held = || self.0.values().flat_map(|(_, held)| held.gpu_ids.iter().flatten());
-        let free = gpu_ids.iter().filter(|id| !held().any(|held| held == *id));
-        let gpu_ids = (!gpu_ids.is_empty()).then(|| free.take(resources.gpus as usize).cloned().collect());
-        (capacity.covers(&resources) || is_on(Bug::TrustsTheGrant)).then_some(Allocation { resources, gpu_ids })
+        let wanted: Vec<&String> = match named {
+            GpuSet::NONE => gpu_ids.iter().collect(),
+            _ => named.positions().filter_map(|position| gpu_ids.get(position)).collect(),
+        };
+        let free: Vec<_> =
+            wanted.into_iter().filter(|id| !self.holds(id)).take(resources.gpus as usize).cloned().collect();
+        let fits = capacity.covers(&resources) && free.len() as u64 == resources.gpus;
+        let gpu_ids = (!gpu_ids.is_empty()).then_some(free);
+        (fits || is_on(Bug::TrustsTheGrant)).then_some(Allocation { resources, gpu_ids })
+    }
+
+    /// Returns those of these GPUs that have a holder.
+    pub(super) fn held(&self, gpu_ids: &[String]) -> GpuSet {
+        (0..gpu_ids.len()).filter(|&position| self.holds(&gpu_ids[position])).collect()
+    }
+
+    fn holds(&self, gpu_id: &str) -> bool {
+        self.0.values().flat_map(|(_, held)| held.gpu_ids.iter().flatten()).any(|held| held == gpu_id)
     }
 
     pub(super) fn insert(&mut self, fence: Fence, session: SessionId, allocation: &Allocation) {

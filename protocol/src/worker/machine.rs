@@ -27,7 +27,7 @@ use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
 use crate::state::compat::PackedOptions;
 use crate::state::compat::shares::Share;
-use crate::state::{Begun, KeeperRoom, Nesting, Outcome, Refused, Resources, TaskEffect, WorkerOffer, check_result};
+use crate::state::{GpuSet, Begun, KeeperRoom, Nesting, Outcome, Refused, Resources, TaskEffect, WorkerOffer, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -55,6 +55,8 @@ pub struct Worker {
     held_by_parents: Resources,
     /// The resources of the handlers of earlier sessions. The master does not count them, so they are not offered.
     held_by_leftovers: Resources,
+    /// The GPUs that the offer lists as taken.
+    taken_gpus: GpuSet,
     seen: Fence,
     /// The time of the next `Hello` or `Renew`.
     speak_at: Nanos,
@@ -114,6 +116,7 @@ impl Worker {
             allocations: Allocations::default(),
             held_by_parents: Resources::default(),
             held_by_leftovers: Resources::default(),
+            taken_gpus: GpuSet::NONE,
             seen: Fence(0),
             speak_at: now,
             stretch: 1,
@@ -376,7 +379,9 @@ impl Worker {
         let was_offered = !has_handler && self.shares.is_some();
         let is_wanted = self.min_depth().is_some_and(|min_depth| options.depth() >= min_depth);
         let may_start = is_wanted && self.has_room(grant.delivery, options.depth()) && !is_known && !was_offered;
-        let Some(allocation) = self.find_allocation(&options).filter(|_| may_start) else {
+        let gpus = options.gpus_of(attempt.number);
+        let Some(allocation) = self.find_allocation(&options, gpus).filter(|_| may_start) else {
+            self.review_gpus(now, gpus);
             let never_started = self.attempts.decline(fence, attempt);
             return self.hand_back(now, attempt, fence, never_started, effects);
         };

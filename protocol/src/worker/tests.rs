@@ -10,7 +10,7 @@ use crate::effects::{Effects, Event, Outgoing};
 use crate::master::{Grant, ToWorker};
 use crate::message::Body;
 use crate::profile::{Profile, shortened};
-use crate::state::{Begun, Delivery, Depth, Options, Outcome, Refused, WorkerOffer};
+use crate::state::{GpuSet, Begun, Delivery, Depth, Options, Outcome, Refused, WorkerOffer};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 
 const OWN: NodeId = NodeId(1);
@@ -748,4 +748,37 @@ fn renewals_follow_the_time_to_live_of_the_last_welcome() {
     bench.greet(1);
     bench.after(LAN.renewal);
     assert!(matches!(bench.said()[..], [ToMaster::Renew { .. }]));
+}
+
+#[test]
+fn a_grant_for_a_taken_gpu_goes_back_and_the_offer_lists_that_gpu_until_it_is_free() {
+    let mut bench = Bench::new(3);
+    bench.worker =
+        Worker::new(Config { gpu_ids: vec!["4".into(), "5".into()], ..bench.worker.config().clone() }, bench.now);
+    bench.step(Input::LinkUp { node: MASTER });
+    bench.greet(1);
+    let second = GpuSet::from_iter([1]);
+    let options = Options {
+        resources: [("gpus", 1)].into_iter().collect(),
+        granted_gpus: [(1, second)].into(),
+        ..Options::new()
+    };
+    for fence in [1, 2] {
+        bench.said();
+        bench.hear(
+            MASTER,
+            ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(fence), options: options.clone().into() },
+        );
+    }
+    let started =
+        bench.events(|event| if let Event::Start(run) = event { run.allocation.gpu_ids.clone() } else { None });
+    assert_eq!(started, [["5"]]);
+    let taken = |message: &ToMaster| match message {
+        ToMaster::Hello { offer, .. } => offer.gpus.as_ref().map(|gpus| gpus.taken),
+        _ => None,
+    };
+    let said = bench.said();
+    assert_eq!((&said[0], taken(&said[1])), (&hand_back(2, true), Some(second)));
+    bench.finish(1, done());
+    assert_eq!(bench.said().iter().find_map(taken), Some(GpuSet::NONE));
 }

@@ -107,6 +107,7 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
     (Bug::LendsOnlyToChildren, "I13", include_str!("scripts/parents/d41_an_idle_slot_goes_to_any_task.txt")),
     (Bug::KeepsPrefetched, "D43", include_str!("scripts/outside_workers/d43_a_prefetched_task_goes_back.txt")),
     (Bug::PrefetchesAtMostOnce, "D44", include_str!("scripts/outside_workers/d44_at_most_once_is_not_prefetched.txt")),
+    (Bug::ProbesWithLastTry, "M12", include_str!("scripts/retries/m12_a_last_try_is_no_probe.txt")),
     (Bug::GrantsWhileStopping, "M1", include_str!("scripts/resources/m1_a_stopping_attempt_keeps_its_resources.txt")),
     (Bug::ForgetsMovedDevices, "M2", include_str!("scripts/resources/m2_a_moved_attempt_keeps_its_gpu.txt")),
     (Bug::IgnoresShares, "M7", include_str!("scripts/resources/m7_the_least_share_goes_first.txt")),

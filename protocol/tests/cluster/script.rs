@@ -500,6 +500,7 @@ impl Stage {
                 let mut spec = TaskSpec::new(kind.clone(), value(call, place_in_batch));
                 spec.needs = place.iter().map(|place| ("at".to_owned(), place.clone())).collect();
                 (spec.timeout, spec.once_key) = (timeout, key.clone());
+                spec.retries = words.number("retries", spec.retries.into()) as u32;
                 spec.keep = keep.unwrap_or(spec.keep);
                 if is_once {
                     (spec.delivery, spec.retries) = (Delivery::AtMostOnce, 0);
@@ -645,9 +646,10 @@ impl Stage {
             Decided::Master(MasterCommand::AssignSubmitted { .. }, Answer::Ok) if self.tells_grants => {
                 Some("a task is granted in the entry that records it".into())
             }
-            Decided::Master(MasterCommand::Assign { attempt, .. }, Answer::Ok) if self.tells_grants => {
-                Some(format!("{} is granted", self.attempt(attempt)))
-            }
+            Decided::Master(
+                MasterCommand::Assign { attempt, .. } | MasterCommand::AssignGpus { attempt, .. },
+                Answer::Ok,
+            ) if self.tells_grants => Some(format!("{} is granted", self.attempt(attempt))),
             Decided::Master(MasterCommand::Stopped { task, .. }, _) => Some(format!("{} has stopped", self.task(task))),
             Decided::Master(..) => None,
             Decided::Over(name, cause) => Some(format!("{name} ends: {cause:?}")),

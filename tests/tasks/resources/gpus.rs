@@ -1,6 +1,6 @@
-//! Tests that no GPU has two holders.
+//! Tests that no GPU has two holders, and that retries leave a broken one.
 
-use api::types::{TaskState, Workers};
+use api::types::{ProblemCode, TaskState, Workers};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getuid};
 use serde_json::json;
@@ -49,6 +49,30 @@ fn a_program_keeps_its_gpu_when_the_node_of_its_worker_is_killed() {
         assert_eq!((ended.state, ended.attempts), (TaskState::Done, 1));
     }
     assert_eq!(holders.lines().len(), 4, "{:?}", holders.lines());
+}
+
+#[test]
+fn retries_leave_a_broken_gpu_and_a_broken_worker_at_the_same_node() {
+    let workers: [&[[&str; 2]]; 2] =
+        [&[["--name=sick", "--gpu-ids=4,5"]], &[["--name=sick", "--gpu-ids=4"], ["--name=well", "--gpu-ids=5"]]];
+    for workers in workers {
+        let cluster = node(&[]);
+        let tries = cluster.ledger("tries");
+        let script = format!("{}; [ $CUDA_VISIBLE_DEVICES = 5 ] || exit 1; {}", tries.append("x"), tries.until_open());
+        let _running =
+            Vec::from_iter(workers.iter().map(|&[name, ids]| worker(&cluster, &[name, ids, "--slots=2"], &script)));
+        cluster.until("the workers are listed", || {
+            let listed = run(&cluster, &["worker", "ls"]);
+            workers.iter().all(|[name, _]| listed.contains(name.trim_start_matches("--name=")))
+        });
+        let tasks = [(); 5].map(|()| run(&cluster, &["submit", "job", "--queue", "--gpus=1", "--retries=1"]));
+        cluster.until("all tasks have had an attempt", || tries.lines().len() >= 5);
+        tries.open();
+        assert!(tasks.iter().all(|task| cluster.ended(task).state == TaskState::Done));
+        cluster.until("a problem names the place", || {
+            cluster.problems(&ProblemCode::FailingWorker).concat().contains("fail on GPU 4 of sick")
+        });
+    }
 }
 
 #[test]

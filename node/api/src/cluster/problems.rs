@@ -102,6 +102,8 @@ words! {
         ScheduleSkips = "schedule-skips",
         /// The last run of a schedule has failed or was lost. The subject is the schedule.
         FailingSchedule = "failing-schedule",
+        /// Tasks fail at a worker or on its GPUs, and succeed elsewhere. The subject is the worker.
+        FailingWorker = "failing-worker",
         /// A hook has failed, so a failure may be unreported. The subject is its schedule, its job, or else its kind.
         FailedHook = "failed-hook",
         /// Tasks have failed for good or were lost, and were not replayed.

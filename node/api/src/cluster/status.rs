@@ -354,7 +354,7 @@ pub struct Member {
     pub failing: Option<Option<Failing>>,
 }
 
-/// A kind of task that fails on one node and succeeds on others. The node gets few tasks of this kind.
+/// A kind of task that fails on one node and succeeds on others. It may concern only one job, tenant or GPU.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]

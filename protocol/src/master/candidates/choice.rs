@@ -6,7 +6,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use super::Candidates;
-use crate::master::filter::{Applicant, Purpose, Rank};
+use crate::master::filter::{Applicant, Rank};
 use crate::master::live_tasks::Wish;
 use crate::master::offer_index::Standing;
 use crate::state::Need;
@@ -22,7 +22,7 @@ pub(in crate::master) struct Choice<'a> {
     with_spare: Option<Peekable<Box<dyn Iterator<Item = NodeId> + 'a>>>,
     /// The workers that were read and not refused, with lower bounds of their ranks.
     read: BinaryHeap<Reverse<Rank>>,
-    /// The workers that are not trusted and may get one task as a probe.
+    /// The workers that are failing and may get one task as a probe.
     probes: BTreeSet<NodeId>,
 }
 
@@ -41,8 +41,7 @@ impl<'a> Choice<'a> {
     fn ranked(wish: Wish<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
         let task = Applicant::new(wish, known, candidates)?;
         let group = candidates.ground.workers.offers().narrowest(wish.need)?;
-        let mut probes = task.blame.probes(group);
-        probes.retain(|&node| candidates.fits(node, wish.need));
+        let probes = task.blame.probes();
         let (free, unread) = (&group.free, group.free.range::<Standing, _>(..));
         Some(Self { task, free, unread, with_spare: None, read: BinaryHeap::new(), probes })
     }
@@ -63,7 +62,7 @@ impl<'a> Choice<'a> {
 
     /// Returns true if one of the workers has a free slot.
     pub(in crate::master) fn has_room(&mut self, candidates: &mut Candidates<'_>) -> bool {
-        self.probes.iter().any(|&node| candidates.meet(node).has_room()) || self.least_loaded(candidates).is_some()
+        self.least_loaded(candidates).is_some()
     }
 
     /// Returns the worker for the next task of this demand, if one has room and their job has, too.
@@ -72,8 +71,7 @@ impl<'a> Choice<'a> {
             return None;
         }
         while let Some(node) = self.probes.pop_first() {
-            if candidates.admit(&Applicant { purpose: Purpose::Probe, ..self.task }, node).is_ok() {
-                candidates.meet(node).is_probed = true;
+            if candidates.admit(&self.task, node).is_ok() && !candidates.meet(node).has_new_grant {
                 return Some(node);
             }
         }

@@ -1,114 +1,216 @@
-//! The rule of blame: a task avoids the nodes at which it or its kind has failed. `faults` records the failures.
+//! The rule of blame: a task avoids the places at which it or its work has failed. `faults` records the failures.
 //!
-//! Every worker with a suitable offer has a [`rank`]. The best rank counts, with or without room: so a task waits for a
-//! busy worker rather than go back to one where it has failed.
+//! A place is one GPU if the grant names GPUs, and otherwise a worker.
+//!
+//! * While a retry is choosy, it waits for the best place that exists, with or without room.
+//! * A failing place gets only probes, while another place exists (M11).
+//! * A retry returns to a fault only as a probe, while its work runs at a better place (M12).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::Purpose;
 use crate::master::candidates::{Candidate, Candidates, Ground};
-use crate::master::faults::{Fault, Trust};
+use crate::master::faults::{Fault, WorkFaults};
 use crate::master::live_tasks::Wish;
-use crate::master::offer_index::Group;
 use crate::mutants::{Bug, is_on};
+use crate::state::{GpuSet, Site};
 use crate::types::{ClusterTime, NodeId, TaskId};
-use crate::waits::{Unfit, WaitEnd};
+use crate::waits::{Blocker, Unfit, WaitEnd};
 
-/// The facts that rank the nodes for one demand.
+/// The facts that judge the places for one demand.
 #[derive(Clone, Copy)]
 pub(in crate::master) struct Blame<'a> {
-    avoids: &'a [NodeId],
-    faults: Option<&'a BTreeMap<NodeId, Fault>>,
-    /// True if these tasks may serve as probes.
-    can_probe: bool,
-    now: ClusterTime,
-    /// The best rank of any worker.
-    pub(in crate::master) best: u8,
-    /// The worst rank that is accepted.
-    worst: u8,
+    wish: Wish<'a>,
+    ground: Ground<'a>,
+    faults: Option<&'a WorkFaults>,
+    /// The least suspicion of any worker.
+    pub(in crate::master) best: Suspicion,
+    /// The least suspicion of a site at which the work runs, with the task there.
+    running: Option<(Suspicion, Option<TaskId>)>,
+}
+
+/// The evidence against a place. The least is the best.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::master) struct Suspicion {
+    is_failing: bool,
+    tried: Tried,
+}
+
+/// The setbacks of the task itself. A failure on one GPU may be that of the whole worker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Tried {
+    #[default]
+    Never,
+    OtherGpu,
+    /// Another GPU of this worker, and other tasks have failed on this one.
+    OtherGpuInVain,
+    Here,
+}
+
+/// The rule that keeps a task from a place.
+enum Bar<'a> {
+    Choosy,
+    Failing(&'a Fault),
+    RunsElsewhere(&'a Fault),
 }
 
 impl<'a> Blame<'a> {
-    /// Accepts every worker.
-    pub(in crate::master) const NONE: Self =
-        Self { avoids: &[], faults: None, can_probe: false, now: ClusterTime(0), best: 0, worst: u8::MAX };
+    /// Returns the facts for a task that no offer suits.
+    pub(in crate::master) fn unserved(wish: Wish<'a>, ground: Ground<'a>) -> Self {
+        Self { wish, ground, faults: ground.faults.of(wish.need), best: Suspicion::default(), running: None }
+    }
 
-    /// Finds the best rank. Returns `None` if no offer suits.
+    /// Returns `None` if no offer suits. Its searches end at the first suitable worker without suspicion.
     pub(super) fn new(wish: Wish<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
-        let (ground, Wish { need, avoids, .. }) = (candidates.ground(), wish);
-        let can_probe = !need.is_last_try && !wish.is_isolated;
-        let blame = Self { avoids, faults: ground.faults.of(&need.kind), can_probe, now: ground.now, ..Self::NONE };
-        let group = ground.workers.offers().narrowest(need)?;
-        let others = group.locations().filter(|&at| group.at(at).any(|node| candidates.fits(node, need)));
-        let mut ranks = known.map(|node| ground.location(node)).into_iter().chain(others).map(|at| blame.rank_of(at));
-        let mut best = ranks.next()?;
-        while best > 0
-            && let Some(next) = ranks.next()
-        {
-            best = best.min(next);
+        let blame = Self::unserved(wish, candidates.ground());
+        let group = blame.ground.workers.offers().narrowest(wish.need)?;
+        let mut suitable = known.into_iter().chain(group.workers().filter(|&node| candidates.fits(node, wish.need)));
+        if blame.is_blank() {
+            return suitable.next().map(|_| blame);
         }
-        let worst = match best {
-            0 | 1 if wish.is_choosy => 1,
-            0 | 1 => 2,
-            best => best,
+        let (best, ()) = least(suitable.map(|node| (blame.when_idle(node), ())))?;
+        // A worker that has not greeted a new master yet counts, too.
+        let may_serve = |node| {
+            blame.ground.workers.get(&node).is_some_and(|worker| worker.session.is_some())
+                && matches!(candidates.check_offer(wish.need, node), Ok(()) | Err(Unfit::UNREACHABLE))
         };
-        Some(Self { best, worst, ..blame })
+        let running = blame.faults.filter(|_| !wish.avoids.is_empty()).into_iter().flat_map(|it| &it.running);
+        let running = running.filter(|(site, _)| may_serve(site.worker)).map(|(site, &task)| {
+            (site.places().map(|place| blame.suspicion(place)).fold(blame.when_idle(site.worker), Ord::max), task)
+        });
+        Some(Self { best, running: least(running), ..blame })
     }
 
-    /// Returns the rank of a worker, if it is accepted.
-    pub(in crate::master) fn check(&self, purpose: Purpose, worker: &Candidate<'_>) -> Result<u8, Unfit> {
-        let rank = self.rank_of(worker.location);
-        let is_accepted = match purpose {
-            Purpose::Probe => !worker.is_probed && self.may_probe(worker.location),
-            Purpose::Ordinary | Purpose::Collect => rank <= self.worst,
+    /// Returns the best free places of a worker that the task may use: their suspicion, and their GPUs.
+    pub(super) fn check(&self, worker: &Candidate<'_>) -> Result<(Suspicion, GpuSet), Unfit> {
+        if self.is_blank() && self.wish.need.resources.gpus == 0 {
+            return Ok(Default::default());
+        }
+        let free = self.free_gpus(worker);
+        self.choose(worker.node, free, |place| self.bar(place, worker).is_none()).ok_or_else(|| {
+            match self.first_bar(worker) {
+                Some(Bar::Failing(_)) => Unfit::FAILING,
+                Some(Bar::Choosy | Bar::RunsElsewhere(_)) => Unfit::AVOIDED,
+                None => Unfit::IN_USE,
+            }
+        })
+    }
+
+    /// Returns true if the task could use a worker after the attempts there have ended, and an earmark would not just
+    /// keep GPUs that it avoids.
+    pub(in crate::master) fn may_collect(&self, worker: &Candidate<'_>) -> bool {
+        let (free, allows) = (self.free_gpus(worker), |place| self.bar(place, worker).is_none());
+        (free == Some(GpuSet::NONE) || places(worker.node, free).any(allows))
+            && self.choose(worker.node, self.all_gpus(worker.node), allows).is_some()
+    }
+
+    /// Returns the end of a refusal.
+    pub(super) fn end(&self, task: TaskId, worker: &Candidate<'_>) -> WaitEnd {
+        match self.first_bar(worker) {
+            Some(Bar::Choosy) => WaitEnd::at(self.ground.live_tasks.patient_until(task, self.ground.now)),
+            Some(Bar::Failing(fault)) => {
+                WaitEnd::at(self.next_probe(fault).into_iter().chain([fault.lapses_at()]).min())
+            }
+            Some(Bar::RunsElsewhere(fault)) => {
+                let other = self.running.and_then(|(_, task)| Some(Blocker::new(task?, self.wish.need.kind.clone())));
+                WaitEnd { time: self.next_probe(fault), ..WaitEnd::after(other) }
+            }
+            None => WaitEnd::new(),
+        }
+    }
+
+    /// Returns the failing workers that are due for a probe. They get it even if others have room.
+    pub(in crate::master) fn probes(&self) -> BTreeSet<NodeId> {
+        let Some(faults) = self.faults.filter(|_| self.wish.avoids.is_empty()) else { return BTreeSet::new() };
+        let due = faults.places.iter().filter(|(_, it)| it.is_failing(self.ground.now) && self.is_probe_due(it));
+        due.filter(|(place, _)| place.gpus.is_empty()).map(|(place, _)| place.worker).collect()
+    }
+
+    fn bar(&self, place: Site, worker: &Candidate<'_>) -> Option<Bar<'a>> {
+        let suspicion = self.suspicion(place);
+        let is_return = suspicion.tried != Tried::Never;
+        if is_return && self.wish.is_choosy && suspicion > self.best {
+            return Some(Bar::Choosy);
+        }
+        // The next pause begins after the placement, so only its first grant at a worker may be a probe.
+        let fault = self.fault(place).filter(|fault| worker.has_new_grant || !self.is_probe_due(fault))?;
+        if suspicion.is_failing && !self.best.is_failing {
+            return Some(Bar::Failing(fault));
+        }
+        let runs_elsewhere = self.running.is_some_and(|(there, _)| there < suspicion);
+        (is_return && runs_elsewhere).then_some(Bar::RunsElsewhere(fault))
+    }
+
+    fn first_bar(&self, worker: &Candidate<'_>) -> Option<Bar<'a>> {
+        places(worker.node, self.free_gpus(worker)).find_map(|place| self.bar(place, worker))
+    }
+
+    fn suspicion(&self, place: Site) -> Suspicion {
+        let (fault, avoids) = (self.fault(place), self.wish.avoids);
+        let tried = if avoids.iter().all(|site| site.worker != place.worker) ^ is_on(Bug::RetriesWhereItFailed) {
+            Tried::Never
+        } else if place.gpus.is_empty() || avoids.iter().any(|site| site.overlaps(place)) {
+            Tried::Here
+        } else if fault.is_some() {
+            Tried::OtherGpuInVain
+        } else {
+            Tried::OtherGpu
         };
-        if is_accepted {
-            return Ok(rank);
-        }
-        Err(if self.distrust(worker.location).is_some() { Unfit::FAILING } else { Unfit::AVOIDED })
+        Suspicion { is_failing: fault.is_some_and(|fault| fault.is_failing(self.ground.now)), tried }
     }
 
-    /// Returns the time at which a refused worker is tried or trusted again.
-    pub(super) fn end(&self, task: TaskId, node: NodeId, ground: Ground<'_>) -> WaitEnd {
-        let location = ground.location(node);
-        match self.distrust(location) {
-            Some(fault) => WaitEnd::at(fault.next_chance(self.can_probe && !self.avoids.contains(&location), self.now)),
-            None => WaitEnd::at(ground.live_tasks.patient_until(task, self.now)),
-        }
+    /// Chooses as many allowed places as the task needs, the least suspect ones first.
+    fn choose(&self, node: NodeId, gpus: Option<GpuSet>, allows: impl Fn(Site) -> bool) -> Option<(Suspicion, GpuSet)> {
+        let allowed = places(node, gpus).filter(|&place| allows(place));
+        let mut ranked: Vec<_> = allowed.map(|it| (self.suspicion(it), self.fault(it).is_some(), it.gpus)).collect();
+        ranked.sort_unstable();
+        let chosen = ranked.get(..gpus.map_or(1, |_| self.wish.need.resources.gpus as usize))?;
+        Some((chosen.last()?.0, chosen.iter().fold(GpuSet::NONE, |all, it| all | it.2)))
     }
 
-    /// Returns the workers of a group that are due for a probe.
-    pub(in crate::master) fn probes(&self, group: &Group) -> BTreeSet<NodeId> {
-        let due = self.faults.into_iter().flat_map(BTreeMap::keys).filter(|&&at| self.may_probe(at));
-        due.flat_map(|&at| group.at(at)).collect()
+    fn when_idle(&self, node: NodeId) -> Suspicion {
+        self.choose(node, self.all_gpus(node), |_| true).unwrap_or_default().0
     }
 
-    fn may_probe(&self, location: NodeId) -> bool {
-        let is_due = self.distrust(location).is_some_and(|fault| fault.may_probe(self.now));
-        is_due && self.can_probe && !self.avoids.contains(&location)
+    /// Returns the GPUs of a worker, if the grant would name some.
+    fn all_gpus(&self, node: NodeId) -> Option<GpuSet> {
+        self.ground.gpus_for(node, self.wish.need).map(|offer| offer.all)
     }
 
-    fn rank_of(&self, location: NodeId) -> u8 {
-        rank(
-            self.distrust(location).map_or(Trust::Full, |fault| fault.trust(self.now)),
-            self.avoids.contains(&location),
-        )
+    fn free_gpus(&self, worker: &Candidate<'_>) -> Option<GpuSet> {
+        let offer = self.ground.gpus_for(worker.node, self.wish.need)?;
+        Some(offer.all - offer.taken - self.ground.workers[&worker.node].ledger.gpus() - worker.new_gpus)
     }
 
-    /// Returns the failures at a node, unless it is fully trusted.
-    fn distrust(&self, location: NodeId) -> Option<&'a Fault> {
-        self.faults?.get(&location).filter(|fault| fault.trust(self.now) != Trust::Full)
+    fn next_probe(&self, fault: &Fault) -> Option<ClusterTime> {
+        let may_fail = !self.wish.need.is_last_try || is_on(Bug::ProbesWithLastTry);
+        fault.next_probe().filter(|_| may_fail && !self.wish.is_isolated)
+    }
+
+    fn is_probe_due(&self, fault: &Fault) -> bool {
+        self.next_probe(fault).is_some_and(|time| time <= self.ground.now)
+    }
+
+    fn fault(&self, place: Site) -> Option<&'a Fault> {
+        self.faults?.places.get(&place)
+    }
+
+    fn is_blank(&self) -> bool {
+        self.faults.is_none() && self.wish.avoids.is_empty()
     }
 }
 
-/// Returns the rank of a worker for a task that it could run; lower is better.
-pub(in crate::master) fn rank(trust: Trust, is_avoided: bool) -> u8 {
-    match (trust, is_avoided ^ is_on(Bug::RetriesWhereItFailed)) {
-        (Trust::Full, false) => 0,
-        (Trust::Doubted, false) => 1,
-        (Trust::Full, true) => 2,
-        (Trust::Doubted, true) => 3,
-        (Trust::Failing, false) => 4,
-        (Trust::Failing, true) => 5,
+/// Returns each of these GPUs, or the whole worker if the grant names none.
+fn places(worker: NodeId, gpus: Option<GpuSet>) -> impl Iterator<Item = Site> {
+    Site { worker, gpus: gpus.unwrap_or_default() }.places().filter(move |_| gpus != Some(GpuSet::NONE))
+}
+
+/// Returns the item with the least suspicion. It reads no further than the first one without any.
+fn least<T>(mut items: impl Iterator<Item = (Suspicion, T)>) -> Option<(Suspicion, T)> {
+    let mut least = items.next()?;
+    while least.0 > Suspicion::default()
+        && let Some(next) = items.next()
+    {
+        least = std::cmp::min_by_key(least, next, |it| it.0);
     }
+    Some(least)
 }

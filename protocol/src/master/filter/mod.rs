@@ -14,9 +14,7 @@ mod earmarks;
 mod isolation;
 mod keepers;
 
-pub(super) use self::blame::Blame;
-#[cfg(test)]
-pub(super) use self::blame::rank;
+pub(super) use self::blame::{Blame, Suspicion};
 pub(super) use self::depths::{DepthRoom, Depths};
 pub(super) use self::earmarks::Spare;
 pub(super) use self::isolation::{Isolation, Trial};
@@ -25,7 +23,7 @@ use super::candidates::Candidates;
 use super::ledger::Holding;
 use super::live_tasks::Wish;
 use super::offer_index::Standing;
-use crate::state::Need;
+use crate::state::{GpuSet, Need};
 use crate::types::{NodeId, TaskId};
 use crate::waits::{Unfit, WaitEnd};
 
@@ -41,8 +39,6 @@ pub(super) struct Applicant<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     Ordinary,
-    /// The task finds out if a worker that is not trusted works again.
-    Probe,
     /// The task takes the resources that its earmark has collected.
     Collect,
 }
@@ -50,7 +46,7 @@ pub(super) enum Purpose {
 /// The position of a worker among those that would take a task. The least one is the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    pub(super) blame: u8,
+    pub(super) blame: Suspicion,
     pub(super) standing: Standing,
 }
 
@@ -60,9 +56,11 @@ impl<'a> Applicant<'a> {
         Some(Self { wish, blame: Blame::new(wish, known, candidates)?, purpose: Purpose::Ordinary })
     }
 
-    /// Returns a task whose earmark is complete. Blame was considered when the earmark was made.
-    pub(super) fn collecting(need: &'a Need) -> Self {
-        Self { wish: Wish::plain(need), blame: Blame::NONE, purpose: Purpose::Collect }
+    /// Returns a task whose earmark is complete.
+    pub(super) fn collecting(id: TaskId, need: &'a Need, candidates: &Candidates<'a>) -> Self {
+        let wish = candidates.ground().live_tasks.wish_of(id, need);
+        let blame = Blame::new(wish, None, candidates).unwrap_or_else(|| Blame::unserved(wish, candidates.ground()));
+        Self { wish: Wish::plain(need), blame, purpose: Purpose::Collect }
     }
 }
 
@@ -81,8 +79,20 @@ impl Candidates<'_> {
         worker.check_resources(&need.resources)?;
         Unfit::DEPTH.unless(worker.keepers.as_ref().is_none_or(|keepers| keepers.has_room(need)))?;
         worker.spare.check(task, ground.now)?;
-        let blame = task.blame.check(task.purpose, worker)?;
+        let (blame, _) = task.blame.check(worker)?;
         Ok(Rank { blame, standing })
+    }
+
+    /// Takes the GPUs on which a task was admitted, if its grant names any. It must precede [`Self::take`].
+    pub(super) fn take_gpus(&mut self, node: NodeId, id: TaskId, need: &Need) -> GpuSet {
+        if need.resources.gpus == 0 {
+            return GpuSet::NONE;
+        }
+        let blame = Blame::new(self.ground().live_tasks.wish_of(id, need), Some(node), self);
+        let worker = self.meet(node);
+        let (_, gpus) = blame.and_then(|blame| blame.check(worker).ok()).unwrap_or_default();
+        worker.new_gpus = worker.new_gpus | gpus;
+        gpus
     }
 
     /// Applies the rules that do not depend on the load of a worker.
@@ -118,7 +128,7 @@ impl Candidates<'_> {
                     .end_of(|it| it.has_resources() && lacking().any(|(name, _)| it.need.resources.get(name) > 0))
             }
             Unfit::EARMARKED | Unfit::NO_TIME_LIMIT => self.meet(node).spare.end(id, task, ground),
-            Unfit::AVOIDED | Unfit::FAILING => task.blame.end(id, node, ground),
+            Unfit::AVOIDED | Unfit::FAILING => task.blame.end(id, self.meet(node)),
             _ => WaitEnd::new(),
         }
     }

@@ -83,7 +83,7 @@ impl<'a> Overtaking<'a> {
                 && ground.workers.earmarks().may_add(id, node, ground.now)
                 && !(passed.is_rival_of(next) && shares.has_enough(need, next.wish.need))
                 && let Some(larger) = Applicant::new(passed.wish, Some(node), candidates)
-                && larger.blame.check(larger.purpose, candidates.meet(node)).is_ok()
+                && larger.blame.may_collect(candidates.meet(node))
             {
                 let kept = candidates.earmark(node, (id, need));
                 self.served.insert(id);

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::dice::Dice;
 use crate::master::candidates::{Candidates, Choice, Ground};
-use crate::master::faults::{Faults, Trust};
-use crate::master::filter::rank;
+use crate::master::faults::Faults;
 use crate::master::ledger::{Holder, Holding, Stage};
 use crate::master::live_tasks::{LiveTasks, Wish};
 use crate::master::worker_state::{Route, WorkerState};
 use crate::master::worker_table::WorkerTable;
-use crate::state::{Need, NodeSession, Pauses, WorkerOffer};
+use crate::state::{Failing, FailingScope, Need, NodeSession, Pauses, WorkerOffer};
 
 #[test]
 fn the_index_chooses_the_same_workers_as_a_walk_over_all() {
@@ -27,7 +26,7 @@ fn the_index_chooses_the_same_workers_as_a_walk_over_all() {
             workers.set_pauses(pauses);
             workers.refresh(now);
             let ground = Ground { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now };
-            placed += compare(dice, Walk { ground, pauses, taken: Vec::new(), probed: BTreeSet::new() }, seed);
+            placed += compare(dice, Walk { ground, pauses, taken: Vec::new() }, seed);
 
             let has_expired = |node: &NodeId| workers[node].session.as_ref().is_some_and(|it| it.deadline < now);
             let expired: BTreeSet<NodeId> = workers.keys().copied().filter(has_expired).collect();
@@ -73,42 +72,42 @@ struct Walk<'a> {
     ground: Ground<'a>,
     pauses: &'a Pauses,
     taken: Vec<NodeId>,
-    probed: BTreeSet<NodeId>,
 }
 
 impl Walk<'_> {
-    fn pick(&mut self, wish: Wish<'_>) -> Option<NodeId> {
+    fn pick(&self, wish: Wish<'_>) -> Option<NodeId> {
         let Ground { workers, faults, now, .. } = self.ground;
-        let (mut best, mut free) = (u8::MAX, Vec::new());
+        let (mut best, mut free) = ((true, true), Vec::new());
         for (&node, worker) in workers.iter() {
             let Some(NodeSession { offer, .. }) = worker.present(now) else { continue };
             let (at, slots) = (worker.location(node), offer.slots as usize);
             if slots == 0 || !wish.need.is_met_by(offer) || self.pauses.is_drained(node) || self.pauses.is_drained(at) {
                 continue;
             }
-            let fault = faults.of(&wish.need.kind).and_then(|nodes| nodes.get(&at));
-            let (trust, is_avoided) = (fault.map_or(Trust::Full, |it| it.trust(now)), wish.avoids.contains(&at));
-            best = best.min(rank(trust, is_avoided));
+            let fault = faults.of(wish.need).and_then(|it| it.places.get(&node.into()));
+            let suspicion = (fault.is_some(), wish.avoids.contains(&node.into()));
+            best = best.min(suspicion);
             let load = worker.ledger.load() + self.taken.iter().filter(|&&other| other == node).count();
             if worker.is_full || load >= slots {
                 continue;
             }
-            let may_probe = trust != Trust::Full && !is_avoided && !wish.need.is_last_try;
-            if may_probe && fault.is_some_and(|it| it.may_probe(now)) && self.probed.insert(node) {
-                return Some(node);
-            }
+            let is_due = !wish.need.is_last_try && fault.is_some_and(|it| it.next_probe() <= Some(now));
             // All numbers of slots divide 60.
-            free.push((rank(trust, is_avoided), 60 * load / slots, at == OWN, node));
+            free.push((suspicion, 60 * load / slots, at == OWN, node, is_due));
         }
-        let worst = best.max(if wish.is_choosy { 1 } else { 2 });
-        free.into_iter().filter(|&(rank, ..)| rank <= worst).min().map(|(.., node)| node)
+        free.retain(|&(suspicion @ (is_failing, is_tried), .., node, is_due)| {
+            let waits = is_tried && wish.is_choosy && suspicion > best;
+            !waits && (!is_failing || best.0 || (is_due && !self.taken.contains(&node)))
+        });
+        let is_probe = |node, is_due| is_due && wish.avoids.is_empty() && !self.taken.contains(&node);
+        free.iter().find(|it| is_probe(it.3, it.4)).or(free.iter().min()).map(|it| it.3)
     }
 }
 
 /// Places tasks of three random demands in both ways, and returns the number of those that found a worker.
 fn compare(dice: &mut Dice, mut walk: Walk<'_>, seed: u64) -> usize {
     let needs = [(); 3].map(|()| Need::new(word(dice), labels(dice, 4), dice.below(2) == 0));
-    let avoids = [(); 2].map(|()| NodeId(dice.below(5)));
+    let avoids = [(); 2].map(|()| NodeId(dice.below(16)).into());
     let wishes = needs.each_ref().map(|need| Wish {
         need,
         time_limit: None,
@@ -131,9 +130,9 @@ fn compare(dice: &mut Dice, mut walk: Walk<'_>, seed: u64) -> usize {
     walk.taken.len()
 }
 
-/// Changes a random worker, or the trust in a node.
+/// Changes a random worker, or its faults.
 fn change(dice: &mut Dice, workers: &mut WorkerTable, faults: &mut Faults, now: ClusterTime) {
-    let (node, at, task) = (NodeId(dice.below(16)), NodeId(dice.below(5)), TaskId(dice.any()));
+    let (node, at) = (NodeId(dice.below(16)), NodeId(dice.below(5)));
     match dice.below(14) {
         0 => workers.remove(&node),
         1 => workers.entry(node).or_default().is_full ^= true,
@@ -146,8 +145,11 @@ fn change(dice: &mut Dice, workers: &mut WorkerTable, faults: &mut Faults, now: 
                 ledger.insert(Holder::Reserved(task), Holding::new(Stage::Reserved, Some(task), Need::default(), now));
             }
         }
-        7 | 8 => faults.on_failed(&word(dice), (at, Incarnation(1), task), &[], "no", now),
-        9 => faults.on_done(&word(dice), (node, task), &[at]),
+        7 => {
+            let failing = Failing { kind: word(dice), since: now, why: "no".into() };
+            faults.inherit(node, failing, FailingScope::default(), now);
+        }
+        8 | 9 => faults.clear(node),
         _ => {
             let (kinds, slots) = ([word(dice), word(dice)].into(), dice.below(7) as u32);
             let offer = Offer { label: word(dice), slots, kinds, labels: labels(dice, 2) };

@@ -2,7 +2,10 @@
 
 use super::*;
 use crate::master::live_tasks::TIMEOUT;
-use crate::state::{Failing, Limit, LimitOperation, PolicyChoices, Query, TaskLimits, TaskPlan, WorkerOffer};
+use crate::state::{
+    Failing, GpuOffer, GpuSet, Limit, LimitOperation, LiveTask, PolicyChoices, Query, TaskDefinition, TaskLimits,
+    TaskPlan, WorkerOffer,
+};
 use crate::version::{Build, Version};
 
 const NODES: [NodeId; 3] = [OWN, B, C];
@@ -166,6 +169,59 @@ fn a_node_on_which_everything_fails_gets_only_probes_until_one_succeeds() {
     bench.live(&[B, C], LAN.renewal);
     assert_eq!(bench.failing(B), None);
     assert!(run_tasks(&mut bench, 3, &eager(), B) > 0);
+}
+
+#[test]
+fn the_failures_of_one_tenant_bar_no_other() {
+    let mut bench = Bench::with_workers(&[(B, 4), (C, 1)]);
+    run_tasks(&mut bench, 3, &eager(), B);
+    let own = TaskSpec { retries: 0, ..echo() };
+    let mut other = own.clone();
+    other.set_tenant("other");
+    let tasks = bench.submit_all(vec![own.clone(), own, other.clone(), other]);
+    bench.settle();
+    assert_eq!(bench.tasks_on(B), tasks[2..]);
+    bench.live(&[B, C], 11 * TIMEOUT);
+    assert!(bench.is_granted(tasks[1]) && bench.failing(B).is_none(), "the blame has lapsed");
+}
+
+#[test]
+fn a_broken_gpu_fails_no_long_task_even_under_a_new_master() {
+    let mut bench = Bench::new();
+    bench.commit(&Vec::from_iter((2..=Version::V9.0).map(|next| Command::Raise { version: Version(next) })));
+    let offer = Offer::from(WorkerOffer {
+        label: "n2".into(),
+        slots: 8,
+        build: Some(Build { speaks: Version::V9, release: "1".into() }),
+        resources: [("gpus", 4)].into_iter().collect(),
+        gpus: GpuOffer::new(&["4", "5", "6", "7"].map(String::from), GpuSet::NONE),
+        ..offer().into()
+    });
+    bench.hello_offering(B, offer.clone(), &[]);
+    let mut task = TaskDefinition::from(TaskSpec { retries: 2, ..eager() });
+    task.options.resources.gpus = 1;
+    bench.operate(Operation::submit(vec![task; 12]));
+    let is_broken = |task: &&LiveTask| task.options.gpus_of(task.attempts) == GpuSet::from_iter([2]);
+    let mut reports = Vec::new();
+    // The third round outlasts every pause and lapse.
+    for (round, seconds) in [(1, 20), (2, 60), (3, 700), (4, 60)] {
+        for _ in 0..seconds {
+            bench.live(&[B], Duration::from_secs(1));
+            let view = bench.state.master_view(bench.epoch);
+            view.tasks.iter().filter(is_broken).for_each(|task| _ = bench.finish(task.id, failed()));
+            reports.extend(view.nodes[0].offer.failing_in_words());
+        }
+        if round == 3 {
+            bench.begin(2);
+            bench.hello_offering(B, offer.clone(), &bench.held(B));
+            bench.settle();
+        }
+        let running = bench.state.master_view(bench.epoch).tasks;
+        running.iter().filter(|task| !is_broken(task)).for_each(|task| _ = bench.finish(task.id, done()));
+    }
+    assert!((1..=12).all(|id| matches!(bench.state.task_state(TaskId(id)), Some(TaskState::Done { .. }))));
+    let expected = "tasks of kind `echo` fail on GPU 6 of n2 and succeed elsewhere: no such file";
+    assert_eq!(reports.first().map(String::as_str), Some(expected));
 }
 
 #[test]

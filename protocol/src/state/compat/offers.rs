@@ -129,7 +129,7 @@ impl WorkerOffer {
 
     /// Returns the offer without a failing kind, and without a malformed label that one would replace.
     pub(crate) fn without_failing(&self) -> Self {
-        let mut offer = Self { failing: None, ..self.clone() };
+        let mut offer = Self { failing: None, failing_scope: None, ..self.clone() };
         offer.labels.remove(Failing::LABEL);
         offer
     }

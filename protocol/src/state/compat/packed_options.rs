@@ -14,7 +14,9 @@ use crate::numbered::Numbered as _;
 use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
 use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::definition::policy::PolicyChoices;
-use crate::state::{ChildKey, Depth, FailureNotice, Hook, JobMembership, Options, Parent, Refused, Resources, Resumed};
+use crate::state::{
+    ChildKey, Depth, FailureNotice, GpuSet, Hook, JobMembership, Options, Parent, Refused, Resources, Resumed,
+};
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 
@@ -169,6 +171,11 @@ impl PackedOptions {
     /// Returns the [rounded](Resources::rounded) resources without unpacking the list, if there are any.
     pub(crate) fn resources(&self) -> Option<Resources> {
         Some(&self.numbered()?.resources).filter(|asked| !asked.is_empty()).map(Resources::rounded)
+    }
+
+    /// Returns the GPUs that the grant of an attempt has named.
+    pub(crate) fn gpus_of(&self, attempt: u32) -> GpuSet {
+        self.numbered().and_then(|options| options.granted_gpus.get(&attempt)).copied().unwrap_or_default()
     }
 
     /// Removes [`Options::headers`]. A list without them stays as it is.

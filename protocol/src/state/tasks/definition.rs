@@ -4,6 +4,7 @@
 //! change, so a new fact is one more field of [`Options`].
 
 pub(in crate::state) mod changes;
+pub(in crate::state) mod gpus;
 pub(in crate::state) mod hook;
 pub(in crate::state) mod once_keys;
 pub(in crate::state) mod owners;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::gpus::GpuSet;
 use self::hook::{FailureNotice, PackedHook};
 use self::owners::Owner;
 use self::parents::{Depth, Parent};
@@ -109,6 +111,8 @@ numbered! {
         33, V9 => pub has_chosen_keep: bool,
         /// The task that the state submits if this one fails for good or is lost.
         34, V9 => pub on_failure: Option<PackedHook>,
+        /// The GPUs that the grants of its last attempts have named, by their numbers. The state sets it.
+        40, V9 => pub granted_gpus: BTreeMap<u32, GpuSet>,
     }
 }
 

@@ -58,7 +58,7 @@ use self::records::counts::Counts;
 pub(super) use self::records::counts::Totals;
 pub(super) use self::records::record::Record;
 use self::records::record::endings::Endings;
-pub use self::records::setbacks::Setbacks;
+pub use self::records::setbacks::{Setbacks, Site};
 pub(super) use self::records::stored_task::PackedTask;
 use self::records::stored_task::StoredTask;
 pub use self::types::{

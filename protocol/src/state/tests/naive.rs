@@ -380,7 +380,9 @@ impl Naive {
                 });
                 Ok(Answer::Ok)
             }
-            MasterCommand::Assign { attempt, session } => self.assign(*attempt, *session),
+            MasterCommand::Assign { attempt, session } | MasterCommand::AssignGpus { attempt, session, .. } => {
+                self.assign(*attempt, *session)
+            }
             MasterCommand::AssignSubmitted { ticket, session } => {
                 let client = self.content.clients.iter().find(|client| client.id == ticket.client);
                 let answer = client.and_then(|client| client.replies.iter().find(|(seq, _)| *seq == ticket.seq));

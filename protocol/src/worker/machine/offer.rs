@@ -6,7 +6,7 @@ use super::{RunState, Worker};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::check_offer;
 use crate::state::compat::PackedOptions;
-use crate::state::{Delivery, Depth, KeeperRoom, Nesting, Resources, WorkerOffer};
+use crate::state::{GpuOffer, GpuSet, Delivery, Depth, KeeperRoom, Nesting, Resources, WorkerOffer};
 use crate::types::Nanos;
 use crate::worker::{Allocation, PREFETCH_MAX, Share};
 
@@ -32,6 +32,10 @@ impl Worker {
         // These fields take the room of a label, and the worker may have used them all.
         if (offer.nesting.is_some() || offer.prefetch > 0) && check_offer(&offer).is_err() {
             (offer.nesting, offer.prefetch) = (None, 0);
+        }
+        offer.gpus = GpuOffer::new(&self.config.gpu_ids, self.taken_gpus);
+        if offer.gpus.is_some() && check_offer(&offer).is_err() {
+            offer.gpus = None;
         }
         offer.keeper_room = self.keeper_room;
         if offer.keeper_room.is_some() && check_offer(&offer).is_err() {
@@ -96,6 +100,18 @@ impl Worker {
             (self.held_by_parents, self.held_by_leftovers) = (parents, leftovers);
             self.announce_offer(now + HELLO_PAUSE * self.lent);
         }
+        if !self.taken_gpus.is_empty() {
+            self.review_gpus(now, GpuSet::NONE);
+        }
+    }
+
+    /// Announces the taken GPUs if a grant has named one of them, and when one of these is free again.
+    pub(super) fn review_gpus(&mut self, now: Nanos, named: GpuSet) {
+        let held = self.allocations.held(&self.config.gpu_ids);
+        let taken = if held.overlaps(named) { held } else { held & self.taken_gpus };
+        if std::mem::replace(&mut self.taken_gpus, taken) != taken {
+            self.announce_offer(now);
+        }
     }
 
     /// Announces a change of the room for tasks that keep resources while they wait (M14).
@@ -117,11 +133,11 @@ impl Worker {
     }
 
     /// Returns the allocation for a task with these options, if its resources are free.
-    pub(super) fn find_allocation(&self, options: &PackedOptions) -> Option<Allocation> {
+    pub(super) fn find_allocation(&self, options: &PackedOptions, gpus: GpuSet) -> Option<Allocation> {
         let Some(asked) = options.resources() else { return Some(Allocation::default()) };
         let mut capacity = self.config.offer.resources.clone();
         capacity.cpus = capacity.cpus.saturating_add(self.held_by_parents.cpus);
-        self.allocations.find(asked, capacity, &self.config.gpu_ids)
+        self.allocations.find(asked, gpus, capacity, &self.config.gpu_ids)
     }
 
     /// Returns true if the worker can hold one more attempt. The master may have granted it for a slot that was lent

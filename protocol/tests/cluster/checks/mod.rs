@@ -1,6 +1,7 @@
 //! The invariants of the simulation, and the independent records with which they compare the cluster.
 
 pub(crate) mod backfill;
+pub(crate) mod blame;
 pub(crate) mod book;
 pub(crate) mod check;
 pub(crate) mod dates;

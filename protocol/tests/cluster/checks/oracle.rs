@@ -27,6 +27,7 @@ use crate::calls::outages::submitted_survival;
 use crate::calls::plans::{Planned, Ticks};
 use crate::calls::policies::Policies;
 use crate::calls::undo::UndoRecords;
+use crate::checks::blame::BlameLaws;
 use crate::checks::book::{Book, Moment, Version};
 use crate::checks::dates::{Dates, schedules};
 use crate::checks::depths::DepthBounds;
@@ -113,6 +114,7 @@ pub struct Oracle {
     last_fence: Fence,
     depths: DepthBounds,
     keepers: KeeperBounds,
+    pub blame: BlameLaws,
 }
 
 /// A decision of the log, for the output of a script.
@@ -237,6 +239,7 @@ impl Oracle {
                     self.book.follow(command, &answer, &changes, moment)?;
                     self.follow_purge(command, &answer, &changes)?;
                     self.follow_tasks(command, &answer, &changes)?;
+                    changes.iter().try_for_each(|change| self.blame.follow(command, change, &self.state))?;
                     self.follow_jobs(&changes)?;
                     changes.iter().try_for_each(|change| self.depths.follow(change, &self.state))?;
                     changes.iter().try_for_each(|change| self.keepers.follow(change, &self.state))?;

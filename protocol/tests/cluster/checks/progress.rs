@@ -147,7 +147,7 @@ pub fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Need)> {
     fresh.chain(due.map(|task| (task.id, Need::of(&task.spec).with_options(&task.options))))
 }
 
-/// Returns true if the master has no reason to let a task wait. A kind that fails may wait for the best worker.
+/// Returns true if the master has no reason to let a task wait. A kind that fails may wait for the best worker or GPU.
 fn could_run(need: &Need, view: &MasterView, workers: &[LiveWorker]) -> bool {
     let has_room = |session: &&NodeSession| {
         let worker = workers.iter().find(|it| it.id == session.node);
@@ -164,7 +164,7 @@ fn could_run(need: &Need, view: &MasterView, workers: &[LiveWorker]) -> bool {
     !pauses.is_paused(&need.kind)
         && view.waiting.may_start(need)
         && !with_room.is_empty()
-        && (never_fails || busy.is_empty())
+        && (never_fails || (busy.is_empty() && need.resources.gpus == 0))
 }
 
 /// Returns true if the master may keep workers idle, to find out whether a task kills them.

@@ -3,6 +3,8 @@
 //! The check asks a copy of the master, and compares its answer with the log and the simulated handlers. An answer may
 //! lag for a moment, so a wrong one is a stall.
 
+use std::collections::BTreeMap;
+
 use protocol::state::MasterView;
 use protocol::waits::{HoldCode, TaskWait, Unfit, WaitEnd};
 use protocol::{NodeId, TaskId};
@@ -14,7 +16,11 @@ impl World {
     /// Returns the ready tasks for which the master has no true reason.
     pub fn unexplained(&self, workers: &[LiveWorker], view: &MasterView) -> Vec<TaskId> {
         let ready: Vec<TaskId> = ready_tasks(view).map(|(task, _)| task).collect();
-        self.ask_master(&ready).iter().filter(|wait| !is_explained(wait, workers, view)).map(|wait| wait.task).collect()
+        let needs: BTreeMap<_, _> = ready_tasks(view).collect();
+        let is_wrong = |wait: &TaskWait| {
+            !is_explained(wait, workers, view) || self.check.oracle.blame.is_barred_by_others(wait, &needs[&wait.task])
+        };
+        self.ask_master(&ready).into_iter().filter(is_wrong).map(|wait| wait.task).collect()
     }
 
     /// Returns the reasons that a copy of the master gives, if there is a master.

@@ -123,7 +123,7 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
 fn failure(failing: &Failing) -> String {
     let since = failing.for_ms.flatten().map_or(String::new(), |ms| format!(" for {}", times::rounded(ms)));
     format!(
-        "gets few tasks of kind `{}`: they have failed there{since} and succeed on other nodes; last failure: {}",
+        "is avoided by some tasks of kind `{}`: they have failed there{since} and succeed elsewhere; last failure: {}",
         failing.kind, failing.last_failure
     )
 }

@@ -9,6 +9,7 @@
 
 mod actors;
 mod data;
+mod failing;
 mod fleet;
 mod held;
 mod nodes;
@@ -79,6 +80,7 @@ async fn check_work(state: &HttpState, status: &Status, client: &Client, workers
         report.check(runs::NAME, runs::failures(client, report)),
         report.check("held tasks", held::tasks(client, report)),
         report.check(stalls::NAME, stalls::all(client, report)),
+        report.check("workers", failing::places(client, workers, report)),
         report.check("actors", actors::all(client, report)),
     );
 }

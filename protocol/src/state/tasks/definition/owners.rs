@@ -46,5 +46,6 @@ owners! {
     Work: on_failure, hook_for, planned_at;
     Submission: trace, trace_state, attached_to, is_detached, parent;
     Task: replay_of, from_step, schedule, defaults, depth;
-    State: job, has_steps, resumes, is_child, child_key, undoes_step, replayed_schedule, key_round, origin, is_lingering;
+    State: job, has_steps, resumes, is_child, child_key, undoes_step, replayed_schedule, key_round, origin, is_lingering,
+        granted_gpus;
 }

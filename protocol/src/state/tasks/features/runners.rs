@@ -43,6 +43,11 @@ impl Row for Runner {
 }
 
 impl Runners {
+    /// Returns the outside worker of an attempt, if it had one.
+    pub(in crate::state::tasks) fn worker_of(&self, task: TaskId, number: u32) -> Option<NodeId> {
+        self.attempts.get(&(task, number)).map(|runner| runner.worker)
+    }
+
     /// Removes the entries of a task.
     pub(in crate::state::tasks) fn forget(&mut self, task: TaskId) {
         self.remove(task, 0..=u32::MAX);

@@ -17,15 +17,15 @@ use bytes::Bytes;
 
 use super::losses::{Loss, is_poisonous};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::NO_ROOM_FOR_RESULT;
+use crate::state::bounds::{MAX_PAST, NO_ROOM_FOR_RESULT};
 use crate::state::tasks::features::effects::{Metadata, check_result};
 use crate::state::tasks::features::stopping::Process;
 use crate::state::tasks::features::undo::UNDO_PAUSE;
 use crate::state::tasks::records::record::{Fate, Record, kept_line, kept_text};
 use crate::state::tasks::{Doubt, Tasks};
 use crate::state::{
-    Answer, Assigned, ClusterChange, Delivery, HistoryEvent, KindDefaults, Options, Outcome, Refused, ReleaseCause,
-    Step, TaskState, WorkerOffer,
+    Answer, Assigned, ClusterChange, Delivery, GpuSet, HistoryEvent, KindDefaults, Options, Outcome, Refused,
+    ReleaseCause, Step, TaskState, WorkerOffer,
 };
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
@@ -54,7 +54,7 @@ impl Tasks {
     /// session exists.
     pub(in crate::state) fn assign(
         &mut self,
-        attempt: Attempt,
+        (attempt, gpus): (Attempt, GpuSet),
         session: SessionId,
         node: NodeId,
         offer: &WorkerOffer,
@@ -79,8 +79,12 @@ impl Tasks {
         let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
         let has_other_defaults = record.options.defaults() != defaults;
         let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
-        if has_other_defaults {
-            let options = self.records.open(attempt.task, unpacked.take())?.options.unpack();
+        if has_other_defaults || !gpus.is_empty() {
+            let mut options = self.records.open(attempt.task, unpacked.take())?.options.unpack();
+            options.granted_gpus.extend((!gpus.is_empty()).then_some((attempt.number, gpus)));
+            if options.granted_gpus.len() > MAX_PAST {
+                options.granted_gpus.pop_first();
+            }
             self.records
                 .set_options(attempt.task, Options { defaults: defaults.cloned().map(Box::new), ..options }.into());
         }
@@ -91,7 +95,7 @@ impl Tasks {
         record.note(since, number, HistoryEvent::Assigned(node));
         self.workflows.on_grant(attempt.task);
         self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
-        let assigned = self.live_record(attempt.task)?.for_master();
+        let assigned = self.live_record(attempt.task)?.for_master(&self.runners);
         step.changes.push(ClusterChange::Assigned(Box::new(assigned)));
         Ok(())
     }
@@ -347,7 +351,7 @@ impl Tasks {
         let is_stopping = self.begin_stop((id, grant), process, not_before, step);
         let not_before = if is_stopping { ClusterTime::NEVER } else { self.undo_before_retry(id, not_before, step) };
         self.transit(id, TaskState::Pending { not_before });
-        let setbacks = self.live_record(id).ok().and_then(|record| record.setbacks());
+        let setbacks = self.live_record(id).ok().and_then(|record| record.setbacks(&self.runners));
         let attempt = Attempt { task: id, number: grant.number };
         step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, setbacks });
         if !self.queues.returned().contains(&id) {

@@ -60,7 +60,7 @@ impl Tasks {
         match (task.attempts, is_queued) {
             (0, true) => Some(ClusterChange::Due(id)),
             (0, false) => None,
-            (_, true) => Some(ClusterChange::Readmitted(Box::new(task.for_master()))),
+            (_, true) => Some(ClusterChange::Readmitted(Box::new(task.for_master(&self.runners)))),
             (_, false) => Some(ClusterChange::HeldBack(id)),
         }
     }

@@ -89,7 +89,7 @@ impl Tasks {
         self.records.open(id, None).expect("the task is pending");
         self.transit(id, TaskState::Pending { not_before });
         let is_queued = self.queues.returned().contains(&id);
-        is_queued.then(|| ClusterChange::Undone(Box::new(self.records[&id].record().for_master())))
+        is_queued.then(|| ClusterChange::Undone(Box::new(self.records[&id].record().for_master(&self.runners))))
     }
 
     /// Frees what an ended task has held, unless its attempt is stopping. Its record expires at `end`.

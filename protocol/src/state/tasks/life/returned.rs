@@ -9,6 +9,7 @@ use std::hash::{Hash, Hasher};
 use imbl::{OrdMap, OrdSet};
 
 use crate::state::LiveTask;
+use crate::state::tasks::features::runners::Runners;
 use crate::state::tasks::records::stored_task::StoredTask;
 use crate::types::TaskId;
 
@@ -19,11 +20,16 @@ pub struct ReturnedTasks {
     tasks: OrdSet<TaskId>,
     /// The records of all tasks. Empty if `tasks` is.
     records: OrdMap<TaskId, StoredTask>,
+    runners: Runners,
 }
 
 impl ReturnedTasks {
-    pub(in crate::state::tasks) fn new(tasks: OrdSet<TaskId>, records: OrdMap<TaskId, StoredTask>) -> Self {
-        let mut returned = Self { tasks, records };
+    pub(in crate::state::tasks) fn new(
+        tasks: OrdSet<TaskId>,
+        records: OrdMap<TaskId, StoredTask>,
+        runners: Runners,
+    ) -> Self {
+        let mut returned = Self { tasks, records, runners };
         returned.drop_records_at_the_end();
         returned
     }
@@ -49,7 +55,7 @@ impl ReturnedTasks {
 
     fn drop_records_at_the_end(&mut self) {
         if self.tasks.is_empty() {
-            self.records = OrdMap::new();
+            (self.records, self.runners) = Default::default();
         }
     }
 }
@@ -59,7 +65,7 @@ impl Iterator for ReturnedTasks {
 
     fn next(&mut self) -> Option<LiveTask> {
         let id = self.tasks.remove_min()?;
-        let task = self.records.get(&id).expect("a pending task has a record").record().for_master();
+        let task = self.records.get(&id).expect("a pending task has a record").record().for_master(&self.runners);
         self.drop_records_at_the_end();
         Some(task)
     }

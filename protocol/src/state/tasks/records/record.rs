@@ -19,8 +19,9 @@ use crate::state::bounds::{DEAD_KEEP, MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT,
 use crate::state::compat::PackedOptions;
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::tasks::definition::policy::AttemptPolicy;
+use crate::state::tasks::features::runners::Runners;
 use crate::state::{
-    Assigned, HistoryEvent, HistoryLine, LiveTask, Need, Options, Place, Setbacks, TaskSpec, TaskState, TaskView,
+    Assigned, HistoryEvent, HistoryLine, LiveTask, Need, Options, Place, Setbacks, Site, TaskSpec, TaskState, TaskView,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Revision, TaskId};
 use crate::wire::MAX_VALUE;
@@ -333,7 +334,7 @@ impl Record {
     }
 
     /// Returns the task as the master sees it.
-    pub(in crate::state::tasks) fn for_master(&self) -> LiveTask {
+    pub(in crate::state::tasks) fn for_master(&self, runners: &Runners) -> LiveTask {
         LiveTask {
             id: self.id,
             spec: self.spec_in_force(),
@@ -341,17 +342,20 @@ impl Record {
             attempts: self.attempts,
             not_before: self.not_before(),
             assigned: self.grant(),
-            setbacks: self.setbacks(),
+            setbacks: self.setbacks(runners),
         }
     }
 
     /// Returns the failures of earlier attempts, if there were any since the last stored step.
-    pub(in crate::state::tasks) fn setbacks(&self) -> Option<Box<Setbacks>> {
+    pub(in crate::state::tasks) fn setbacks(&self, runners: &Runners) -> Option<Box<Setbacks>> {
         let has_progressed = self.options.has_steps() && (self.failures, self.deaths) == (0, 0);
         if self.attempts == 0 || has_progressed {
             return None;
         }
-        Setbacks::of(self.failures, self.deaths, &self.history)
+        Setbacks::of(self.failures, self.deaths, &self.history, |attempt, node| Site {
+            worker: runners.worker_of(self.id, attempt).unwrap_or(node),
+            gpus: self.options.gpus_of(attempt),
+        })
     }
 
     /// Returns true if the attempt before the live one was suspended.

@@ -1,14 +1,14 @@
 //! Failures of a task's earlier attempts, which influence the choice of the next worker.
 //!
-//! They are computed from the record of the task. So every new master knows them, and nothing else is stored.
+//! They are computed from the record and the runners of the task, so every new master knows them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::state::{HistoryEvent, HistoryLine, ReleaseCause};
+use crate::state::{GpuSet, HistoryEvent, HistoryLine, LiveTask, ReleaseCause};
 use crate::types::{ClusterTime, NodeId};
 
-/// The nodes on which earlier attempts of a task failed or were lost, and the numbers of these attempts.
+/// The sites at which earlier attempts of a task failed or were lost, and the numbers of these attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Setbacks {
     /// Attempts that failed or timed out.
@@ -17,14 +17,49 @@ pub struct Setbacks {
     pub deaths: u32,
     /// Attempts that were lost, but do not count against the task. See [`ReleaseCause::NotHeld`].
     pub spared: u32,
-    /// Nodes on which an attempt failed, ordered by id.
-    pub failed_on: Vec<NodeId>,
-    /// Nodes on which an attempt was lost, ordered by id.
+    /// Sites at which an attempt failed, in order.
+    pub failed_on: Vec<Site>,
+    /// Workers at which an attempt was lost, ordered by id.
     pub lost_on: Vec<NodeId>,
     /// The longest time between the grant and the loss of an attempt.
     pub longest: Duration,
     /// The time at which the last attempt was lost.
     pub lost_at: Option<ClusterTime>,
+}
+
+/// The worker of an attempt, and its GPUs if the grant has named them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct Site {
+    /// The node, or the id of an outside worker.
+    pub worker: NodeId,
+    /// The GPUs.
+    pub gpus: GpuSet,
+}
+
+impl Site {
+    /// Returns the places that a failure here counts against: each GPU, or else the worker.
+    pub(crate) fn places(self) -> impl Iterator<Item = Self> {
+        let gpus = self.gpus.positions().map(move |position| Self { gpus: GpuSet::from_iter([position]), ..self });
+        gpus.chain(self.gpus.is_empty().then_some(self))
+    }
+
+    /// Returns true if both have a place in common.
+    pub(crate) fn overlaps(self, other: Self) -> bool {
+        self == other || (self.worker == other.worker && self.gpus.overlaps(other.gpus))
+    }
+}
+
+impl From<NodeId> for Site {
+    fn from(worker: NodeId) -> Self {
+        Self { worker, gpus: GpuSet::NONE }
+    }
+}
+
+impl LiveTask {
+    pub(crate) fn failed_on(&self) -> &[Site] {
+        self.setbacks.as_ref().map_or(&[], |setbacks| &setbacks.failed_on)
+    }
 }
 
 impl Setbacks {
@@ -33,6 +68,7 @@ impl Setbacks {
         failures: u32,
         deaths: u32,
         history: &VecDeque<HistoryLine>,
+        site_of: impl Fn(u32, NodeId) -> Site,
     ) -> Option<Box<Self>> {
         let mut setbacks = Self { failures, deaths, ..Self::default() };
         let mut current: Option<(u32, NodeId, ClusterTime)> = None;
@@ -52,22 +88,23 @@ impl Setbacks {
                 HistoryEvent::Done | HistoryEvent::LateResultRefused(_) | HistoryEvent::Cancelled => continue,
             };
             let Some((_, node, since)) = current.take_if(|(attempt, ..)| *attempt == line.attempt) else { continue };
+            let site = site_of(line.attempt, node);
             if is_lost {
                 let ran = Duration::from_millis(line.at.0.saturating_sub(since.0));
                 setbacks.longest = setbacks.longest.max(ran);
-                insert(&mut setbacks.lost_on, node);
+                insert(&mut setbacks.lost_on, site.worker);
             } else {
-                insert(&mut setbacks.failed_on, node);
+                insert(&mut setbacks.failed_on, site);
             }
         }
         (setbacks != Self::default()).then(|| Box::new(setbacks))
     }
 }
 
-/// Adds a node to a sorted list, unless the list contains it already.
-fn insert(nodes: &mut Vec<NodeId>, node: NodeId) {
-    if let Err(place) = nodes.binary_search(&node) {
-        nodes.insert(place, node);
+/// Adds an item to a sorted list, unless the list contains it already.
+fn insert<T: Ord>(items: &mut Vec<T>, item: T) {
+    if let Err(index) = items.binary_search(&item) {
+        items.insert(index, item);
     }
 }
 
@@ -93,12 +130,12 @@ mod tests {
             line(90, 4, HistoryEvent::Released(ReleaseCause::NotHeld)),
             line(91, 5, HistoryEvent::Assigned(NodeId(9))),
         ];
-        let setbacks = Setbacks::of(1, 1, &history.into()).map(|setbacks| *setbacks);
+        let setbacks = Setbacks::of(1, 1, &history.into(), |_, node| node.into()).map(|setbacks| *setbacks);
         let expected = Setbacks {
             failures: 1,
             deaths: 1,
             spared: 1,
-            failed_on: vec![NodeId(3)],
+            failed_on: vec![NodeId(3).into()],
             lost_on: vec![NodeId(1), NodeId(2)],
             longest: Duration::from_millis(60),
             lost_at: Some(ClusterTime(90)),
@@ -109,6 +146,6 @@ mod tests {
     #[test]
     fn a_task_that_nothing_happened_to_has_none() {
         let history = [line(0, 1, HistoryEvent::Assigned(NodeId(3)))];
-        assert_eq!(Setbacks::of(0, 0, &history.into()), None);
+        assert_eq!(Setbacks::of(0, 0, &history.into(), |_, node| node.into()), None);
     }
 }

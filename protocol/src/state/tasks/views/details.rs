@@ -112,6 +112,7 @@ impl Tasks {
             definition.spec.keep = self.keep_before_purge(task);
             // A client of version 8 would copy these into its replay, because it does not know them.
             definition.options = Options { origin: None, is_lingering: false, key_round: 0, ..definition.options };
+            definition.options.granted_gpus.clear();
         } else {
             definition.clear_input();
             let is_repetition =

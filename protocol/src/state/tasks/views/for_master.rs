@@ -24,7 +24,7 @@ impl Tasks {
         if is_on(Bug::ForgetsReturned) {
             return ReturnedTasks::default();
         }
-        ReturnedTasks::new(self.queues.returned().clone(), OrdMap::clone(&self.records))
+        ReturnedTasks::new(self.queues.returned().clone(), OrdMap::clone(&self.records), self.runners.clone())
     }
 
     /// Returns the assigned tasks.
@@ -33,7 +33,7 @@ impl Tasks {
             .granted()
             .values()
             .flatten()
-            .filter_map(|id| Some(self.records.get(id)?.record().for_master()))
+            .filter_map(|id| Some(self.records.get(id)?.record().for_master(&self.runners)))
             .collect()
     }
 

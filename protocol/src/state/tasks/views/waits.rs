@@ -29,7 +29,8 @@ impl State {
 
     fn pending_task(&self, id: TaskId) -> Option<PendingTask> {
         let tasks = &self.tasks;
-        let task = tasks.records.get(&id).filter(|it| it.stage() == TaskStage::Pending)?.record().for_master();
+        let task =
+            tasks.records.get(&id).filter(|it| it.stage() == TaskStage::Pending)?.record().for_master(&tasks.runners);
         let is_early = task.not_before > self.time && task.not_before != ClusterTime::NEVER;
         let holds = [
             tasks.hold(id).map(|hold| tasks.with_end(id, hold, self.time)),

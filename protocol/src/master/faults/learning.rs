@@ -1,0 +1,83 @@
+//! The master's upkeep of faults: it learns from the ends of attempts, and surveys where the blamed works run.
+
+use super::{LAPSE, Work};
+use crate::master::candidates::Candidates;
+use crate::master::filter::Applicant;
+use crate::master::machine::Master;
+use crate::state::{LiveTask, Outcome, ReleaseCause, Site, Suspension};
+use crate::types::{ClusterTime, Fence, NodeId, TaskId};
+
+impl Master {
+    /// Learns from the outcome of an attempt that still has its grant.
+    pub(in crate::master) fn learn(&mut self, task: TaskId, outcome: &Outcome, now: ClusterTime) {
+        let Some((task, grant, _)) = self.live_tasks.granted(task) else { return };
+        let site = site_of(task, grant.node);
+        match outcome {
+            Outcome::Done { .. } | Outcome::Suspended(Suspension::Wait(_)) => self.faults.on_done(task, site),
+            // The obstacle may be the same at every worker.
+            Outcome::Suspended(Suspension::Pause(_)) => {}
+            Outcome::Failed { message, .. } => self.faults.on_failed(task, site, message, now),
+        }
+        self.has_faults_to_note |= !self.faults.is_empty();
+    }
+
+    /// Learns from an attempt whose grant ends, if the master has taken it back for its time limit.
+    pub(in crate::master) fn learn_timeout(&mut self, task: TaskId, fence: Fence, now: ClusterTime) {
+        if self.releases.get(&(task, fence)) == Some(&ReleaseCause::TimedOut)
+            && let Some((task, grant, _)) = self.live_tasks.granted(task)
+        {
+            self.faults.on_failed(task, site_of(task, grant.node), "it ran longer than it may", now);
+        }
+    }
+
+    /// Forgets the faults that no longer matter, and asks for a survey of the others.
+    pub(in crate::master) fn review_faults(&mut self, now: ClusterTime) {
+        self.has_faults_to_note |= !self.faults.is_empty();
+        self.faults.by_work.retain(|_, faults| {
+            faults.places.retain(|_, fault| {
+                while fault.retries.first().is_some_and(|&task| self.live_tasks.item(task).is_none()) {
+                    fault.retries.pop_first();
+                }
+                // Soon after the lapse, one failure makes the place failing again.
+                !fault.retries.is_empty() || now < fault.lapses_at() + LAPSE
+            });
+            !faults.places.is_empty()
+        });
+        self.faults.needs_survey = !self.faults.is_empty();
+    }
+
+    /// Finds the attempts of the blamed works, if that is due. It visits all workers, so that no placement has to.
+    pub(in crate::master) fn survey_faults(&mut self) {
+        if !std::mem::take(&mut self.faults.needs_survey) {
+            return;
+        }
+        self.faults.by_work.values_mut().for_each(|faults| faults.running.clear());
+        for (&worker, state) in self.workers.iter() {
+            for holding in state.ledger.iter() {
+                if let Some(faults) = self.faults.find_mut(|| Work::of(&holding.need)) {
+                    faults.running.insert(Site { worker, gpus: holding.gpus }, holding.task);
+                }
+            }
+        }
+    }
+
+    /// Ends the complete earmarks at workers that their tasks have come to avoid. They would bar other works (M10).
+    pub(in crate::master) fn end_blamed_earmarks(&mut self, now: ClusterTime) {
+        if self.faults.is_empty() {
+            return;
+        }
+        self.workers.refresh(now);
+        let mut candidates = Candidates::new(self.ground(now));
+        let blamed = self.workers.collected().filter(|&(node, task)| {
+            let Applicant { blame, .. } = Applicant::collecting(task.id, &task.need, &candidates);
+            !blame.may_collect(candidates.meet(node))
+        });
+        for (node, task) in blamed.map(|(node, task)| (node, task.id)).collect::<Vec<_>>() {
+            self.workers.end_earmark(node, task);
+        }
+    }
+}
+
+fn site_of(task: &LiveTask, worker: NodeId) -> Site {
+    Site { worker, gpus: task.options.gpus_of(task.attempts) }
+}
