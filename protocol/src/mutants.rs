@@ -193,6 +193,10 @@ deliberate_bugs! {
     PinsNothing,
     /// Takes no permit back when an attempt or a task ends (D13).
     KeepsPermits,
+    /// Lets a task keep contested permits while no worker has room for it (M15).
+    WaitsWithPermits,
+    /// Grants a task that was passed over although its permits are in use (M15).
+    StandbyNeedsNoPermit,
     /// Counts for a limit only the tasks that run, and not those that have a permit and wait for a worker (D13).
     CountsRunningOnly,
     /// Never ends the window of a rate that is used up, so that no further task starts.

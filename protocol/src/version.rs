@@ -98,7 +98,7 @@ impl Command {
             | Self::Ticks(_)
             | Self::Master(MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. }) => Version::V4,
             Self::Master(MasterCommand::Finish { outcome: Outcome::Suspended(_), .. }) => Version::V8,
-            Self::Master(MasterCommand::AssignGpus { .. }) => Version::V9,
+            Self::Master(MasterCommand::AssignGpus { .. } | MasterCommand::PassOver { .. }) => Version::V9,
             Self::RegisterWorker { .. } => Version::V3,
             Self::Register { .. } | Self::Renew { .. } | Self::Heard { .. } | Self::Expire { .. } | Self::Master(_) => {
                 Version::FIRST

@@ -23,6 +23,7 @@ use super::live_tasks::{DispatchState, LiveTasks, is_suspect};
 use super::message::{IncomingTask, ToWorker};
 use super::placement::hooks::{self, HookSlot};
 use super::placement::{self, Placement, Plan};
+use super::resources::PassedOver;
 use super::turns::Turns;
 use super::worker_state::{Opening, Report};
 use super::worker_table::WorkerTable;
@@ -68,6 +69,7 @@ pub(super) struct Master {
     pub(super) releasing: Decisions<Host, ()>,
     /// Grants in flight for tasks that have no id yet, and the chosen nodes.
     pub(super) tickets: BTreeMap<Ticket, NodeId>,
+    pub(super) passed_over: PassedOver,
     /// The times at which attempts have run for too long.
     pub(super) due: BTreeSet<(ClusterTime, TaskId, Fence)>,
     pub(super) next_expiry: ClusterTime,
@@ -118,6 +120,7 @@ impl Master {
             endings: Decisions::default(),
             releasing: Decisions::default(),
             tickets: BTreeMap::new(),
+            passed_over: PassedOver::default(),
             due: BTreeSet::new(),
             next_expiry: view.next_expiry,
             expire_after: now,
@@ -203,6 +206,7 @@ impl Master {
         effects: &mut Effects,
     ) {
         self.clock.observe(now, time);
+        self.passed_over.is_current = false;
         if self.live_tasks.renew_fresh(waiting) {
             self.workers.set_pauses(self.live_tasks.pauses());
             self.has_news = true;
@@ -285,6 +289,9 @@ impl Master {
         self.propose_expiry(now, &mut commands);
         self.free_finished_slots(&commands);
         self.propose_placements(now, &mut commands);
+        if !self.had_no_room {
+            self.propose_passing_over(&mut commands);
+        }
         if !commands.is_empty() {
             effects.local.push(Local::Replica(replica::Input::Propose { epoch: self.epoch, commands }));
         }
@@ -558,6 +565,7 @@ impl Master {
             self.review_earmarks(self.clock.time(now));
             self.forget_outside();
             self.review_faults(self.clock.time(now));
+            self.passed_over = PassedOver::default();
             self.say_here(now, effects);
         }
     }

@@ -197,6 +197,7 @@ fn size_of_decision(decision: &MasterCommand) -> usize {
         | MasterCommand::AssignGpus { .. }
         | MasterCommand::AssignSubmitted { .. }
         | MasterCommand::Stopped { .. }
+        | MasterCommand::PassOver { .. }
         | MasterCommand::Release { .. } => 0,
     }
 }

@@ -414,6 +414,10 @@ impl State {
             MasterCommand::Release { task, fence, cause } => {
                 (Some(*task), self.tasks.release(*task, *fence, *cause, step).map(|()| Answer::Ok))
             }
+            MasterCommand::PassOver { task } => {
+                self.tasks.put_on_standby(*task);
+                return Ok(Answer::Ok);
+            }
             MasterCommand::Stopped { task, fence } => {
                 self.tasks.confirm_stop(*task, *fence, step);
                 return Ok(Answer::Ok);

@@ -180,7 +180,7 @@ pub enum ClusterChange {
     Due(TaskId),
     /// An attempt has stopped, or its undo tasks have ended. The time of the task's next attempt has changed.
     Undone(Box<LiveTask>),
-    /// A task that is pending again sleeps, or a limit holds it back. It must not be placed until it is readmitted.
+    /// A pending task sleeps, or a limit holds it back. It must not be placed until it is readmitted or due.
     HeldBack(TaskId),
     /// A task that slept, or that a limit held back after an attempt may be placed again.
     Readmitted(Box<LiveTask>),

@@ -308,7 +308,7 @@ pub enum MasterCommand {
         begun: Begun,
     },
     /// Grants an attempt to a worker. Changes nothing unless the task is pending, this is its next attempt and the
-    /// worker's session exists.
+    /// worker's session exists. A task that was passed over lines up instead if its permits are in use.
     Assign {
         /// The task and the number of the attempt.
         attempt: Attempt,
@@ -374,6 +374,11 @@ pub enum MasterCommand {
         session: SessionId,
         /// The GPUs.
         gpus: super::GpuSet,
+    },
+    /// Leaves the permits of a task to others, because no worker has room for it (M15). Since [`Version::V9`].
+    PassOver {
+        /// The task.
+        task: TaskId,
     },
 }
 

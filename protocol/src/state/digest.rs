@@ -195,6 +195,8 @@ pub(super) enum Tag {
     ActorMethod,
     /// The task that has taken up the work of an ended one.
     Successor,
+    /// The task that keeps its next permit of a limit.
+    PermitClaim,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -294,6 +294,8 @@ pub(super) enum Item {
     Workflow(WorkflowItem),
     /// An ended task, and the one that has taken up its work. The tasks come before.
     Successor(TaskId, Successor),
+    /// A task that keeps its next permits until it starts. Its limits come before.
+    PermitClaim(TaskId),
 }
 
 /// A record on its way into an image.
@@ -435,6 +437,7 @@ impl Restore {
             | Item::Limit(..)
             | Item::LimitedTask(..)
             | Item::SeatedTask(..)
+            | Item::PermitClaim(_)
             | Item::Acknowledged(..)
             | Item::Pin(..)
             | Item::SpentKey(..)

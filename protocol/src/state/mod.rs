@@ -347,6 +347,12 @@ impl State {
         self.tasks.is_queued(task)
     }
 
+    /// Returns true if a task waits for a worker, and has left its permits to others meanwhile.
+    #[must_use]
+    pub fn is_on_standby(&self, task: TaskId) -> bool {
+        self.tasks.is_on_standby(task)
+    }
+
     /// Returns true if the live attempt of a task follows a suspension, and so is no retry.
     pub(crate) fn has_woken(&self, task: TaskId) -> bool {
         self.tasks.has_woken(task)

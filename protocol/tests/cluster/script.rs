@@ -318,6 +318,11 @@ impl Stage {
                 let task = self.named(words.plain[1]);
                 self.call(&words, |_| Work::Write(Operation::Cancel { task, reason: "no use".into() }));
             }
+            "limit" => {
+                let limit = state::Limit { at_once: Some(words.number("at-once", 1) as u32), rate: None };
+                let set = state::LimitOperation::Set { name: words.plain[1].to_owned(), limit };
+                self.call(&words, |_| Work::Write(Operation::Limit(set)));
+            }
             "signal" => {
                 let (task, name) = (self.named(words.plain[1]), words.plain[2].to_owned());
                 let action = StepAction::Signal("yes".into());
@@ -485,8 +490,8 @@ impl Stage {
         let count = names.len() as u64;
         let now = self.world.hosts[0].usual_date(self.world.time);
         let date = |word| words.named.get(word).map(|text| When::At(UnixTime(now.0 + span(text) / MS)));
-        let limits =
-            TaskLimits { one_per: words.named.get("one-per").map(|key| (*key).to_owned()), ..TaskLimits::default() };
+        let text = |word| words.named.get(word).map(|text| (*text).to_owned());
+        let limits = TaskLimits { names: text("limit").into_iter().collect(), one_per: text("one-per") };
         let after = words.named.get("after").map(|name| self.named(name)).into_iter().collect();
         let keep = words.named.get("keep").map(|text| Duration::from_nanos(span(text)));
         let plan = TaskPlan { start: date("start"), deadline: date("deadline"), after, limits, ..TaskPlan::default() };
@@ -542,6 +547,7 @@ impl Stage {
             Work::Write(Operation::Roster(RosterChange::Remove(_))) => format!("remove {}", words.plain[1]),
             Work::Write(Operation::Acknowledge(_)) => format!("acknowledge {}", words.plain[1]),
             Work::Write(Operation::Step { name, .. }) => format!("signal {name}"),
+            Work::Write(Operation::Limit(_)) => format!("limit {}", words.plain[1]),
             Work::Write(Operation::SetQuota(_)) => "quota".to_owned(),
             Work::Write(Operation::Job(..)) | Work::Read(Query::Jobs(_), _) => words.plain[1..3].join(" "),
             Work::Read(..) => format!("get {}", words.plain[1]),

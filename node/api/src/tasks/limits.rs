@@ -60,7 +60,7 @@ pub struct Limit {
     /// The time for `starts`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub per_ms: Option<u64>,
-    /// The number of tasks that have a permit: they run, or wait only for a worker.
+    /// The number of tasks that have a permit: they run, or are stopping.
     pub running: u64,
     /// The permits for starts that are used at present.
     pub started: u64,

@@ -163,13 +163,14 @@ async fn metrics_are_prometheus_text() {
 #[tokio::test]
 async fn metrics_show_tasks_by_kind_and_limits_by_name() {
     let fixture = fixture();
-    fixture.toy.add_worker("tenure.echo");
+    let worker = fixture.toy.add_worker("tenure.echo");
     fixture.toy.upgrade();
     let limit = Request::new(Method::PUT, "/v1/limits/ceph").json(&json!({ "at_once": 1 }));
     fixture.once(limit).await.unwrap();
     for _ in 0..2 {
         fixture.post("/v1/tasks", json!({ "kind": "tenure.echo", "limits": ["ceph"] })).await.unwrap();
     }
+    fixture.toy.grant_first(worker, TaskId(1));
     let numbered = (0..protocol::state::StateStats::KINDS_MAX).map(|number| format!("k{number:03}"));
     let kinds = numbered.chain(["a\"b".to_owned(), "other".to_owned()]);
     let tasks = kinds.map(|kind| protocol::state::TaskSpec::new(kind, "")).collect();
@@ -178,7 +179,7 @@ async fn metrics_show_tasks_by_kind_and_limits_by_name() {
     for line in [
         r#"tenure_tasks{kind="a\"b",state="pending"} 1"#,
         r#"tenure_tasks{kind="k048",state="pending"} 1"#,
-        r#"tenure_tasks{kind="other",state="pending"} 4"#,
+        r#"tenure_tasks{kind="other",state="pending"} 3"#,
         r#"tenure_ended_tasks{state="done"} 0"#,
         r#"tenure_limit_permits{limit="ceph"} 1"#,
         r#"tenure_limit_permits_max{limit="ceph"} 1"#,

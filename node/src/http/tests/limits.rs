@@ -20,6 +20,7 @@ async fn a_limit_is_set_holds_tasks_back_and_is_removed() {
     for _ in 0..2 {
         fixture.post("/v1/tasks", task.clone()).await.unwrap();
     }
+    fixture.toy.grant_first(worker, TaskId(1));
     let shown = fixture.get("/v1/limits/ceph").await;
     assert_eq!((&shown["running"], &shown["waiting"]), (&json!(1), &json!(1)));
     let explained = fixture.get("/v1/tasks/t2/explain").await;
@@ -46,12 +47,12 @@ async fn a_schedule_and_a_replay_keep_the_limits_of_their_tasks() {
     let worker = fixture.toy.add_worker("tenure.echo");
     fixture.toy.upgrade();
     let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
-    let running = async || fixture.get("/v1/limits/ceph").await["running"].clone();
+    let waiting = async || fixture.get("/v1/limits/ceph").await["waiting"].clone();
     let schedule = json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo", "limits": ["ceph"] } });
     fixture.once(Request::new(Method::PUT, "/v1/schedules/copy").json(&schedule)).await.unwrap();
     fixture.post("/v1/schedules/copy/run", json!({})).await.unwrap();
-    assert_eq!(running().await, 1);
+    assert_eq!(waiting().await, 1);
     fixture.toy.finish(worker, TaskId(1), Outcome::Failed { message: "no".into(), retry: false, output: "".into() });
     let replayed = library.replay_tasks(&[TaskId(1)]).await.unwrap();
-    assert_eq!((replayed[0].task, running().await), (TaskId(2), json!(1)));
+    assert_eq!((replayed[0].task, waiting().await), (TaskId(2), json!(1)));
 }

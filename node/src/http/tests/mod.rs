@@ -131,10 +131,14 @@ impl Toy {
     }
 
     fn finish(&self, session: SessionId, task: TaskId, outcome: Outcome) {
-        let attempt = Attempt { task, number: 1 };
-        self.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
+        self.grant_first(session, task);
         let fence = self.fence(task);
         self.apply(&Command::Master(MasterCommand::Finish { task, fence, outcome }));
+    }
+
+    /// Grants the first attempt of a task, unless it has had one.
+    fn grant_first(&self, session: SessionId, task: TaskId) {
+        self.apply(&Command::Master(MasterCommand::Assign { attempt: Attempt { task, number: 1 }, session }));
     }
 
     /// Returns the payloads of all waiting tasks, as their workers get them. The tasks go on waiting.

@@ -12,9 +12,11 @@
 mod backfill;
 mod earmarks;
 mod overtaking;
+mod permits;
 mod size_index;
 
 pub(super) use backfill::{Booking, Earmark, Outlook, collected_from};
 pub(super) use earmarks::{Earmarks, WaitingTask};
 pub(super) use overtaking::{KeptPlaces, Overtaking};
+pub(super) use permits::PassedOver;
 pub(super) use size_index::{LargestGaps, SizeIndex};

@@ -156,8 +156,6 @@ impl Tasks {
             self.link_marked_replays();
         }
         self.weigh_for(version);
-        if version >= Version::V4 {
-            self.permits.follow_offers();
-        }
+        self.permits.begin_version(version);
     }
 }

@@ -330,7 +330,9 @@ impl Naive {
 
     fn decide(&mut self, command: &MasterCommand) -> Outcomes {
         match command {
-            MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. } => panic!("it has tests of its own"),
+            MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. } | MasterCommand::PassOver { .. } => {
+                panic!("it has tests of its own")
+            }
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
                 check_offer(offer)?;
                 check_ttl(*ttl)?;

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use protocol::client::Work;
 use protocol::state::{
-    Answer, ClusterChange, Command, KindPause, Limit, LimitOperation, LiveTask, Operation, PauseOperation, Rate,
-    TaskLimits, TaskPlan, TaskSpec, TaskState,
+    Answer, ClusterChange, Command, KindPause, Limit, LimitOperation, LiveTask, MasterCommand, Operation,
+    PauseOperation, Rate, TaskLimits, TaskPlan, TaskSpec, TaskState,
 };
 use protocol::version::Version;
 use protocol::{Attempt, ClusterTime, NodeId, TaskId};
@@ -37,6 +37,8 @@ pub struct Orders {
     windows: BTreeMap<String, (ClusterTime, usize)>,
     /// The tasks that have their permits. The value is true if an attempt was granted since then.
     permits: BTreeMap<TaskId, bool>,
+    /// The tasks that were passed over. Their grants take the permits.
+    on_standby: BTreeSet<TaskId>,
     kinds: BTreeMap<String, KindPause>,
     workers: BTreeSet<NodeId>,
 }
@@ -193,6 +195,12 @@ impl Oracle {
                 self.orders.adopt(operation);
             }
         }
+        if let Command::Master(MasterCommand::PassOver { task }) = command
+            && self.state.is_on_standby(*task)
+        {
+            self.orders.permits.remove(task);
+            self.orders.on_standby.insert(*task);
+        }
         for change in changes {
             match change {
                 // Undo tasks are accepted always.
@@ -202,6 +210,8 @@ impl Oracle {
                         return Err(format!("I4 {id} was accepted, although `{kind}` is draining"));
                     }
                 }
+                // Only its depth has changed.
+                ClusterChange::Due(id) if self.state.is_on_standby(*id) => {}
                 ClusterChange::Due(id) => self.take_permits(*id)?,
                 ClusterChange::Readmitted(task) => self.take_permits(task.id)?,
                 ClusterChange::Assigned(task) => self.starts_as_ordered(task)?,
@@ -235,6 +245,7 @@ impl Oracle {
         self.follow_recalls();
         // It may have lost its permits in this entry, and got them again.
         self.orders.permits.remove(&id);
+        self.orders.on_standby.remove(&id);
         let Some(limits) = self.limits_of(id) else { return Ok(()) };
         for name in &limits.names {
             let (mut taken, mut queued) = (0, 0);
@@ -263,12 +274,21 @@ impl Oracle {
             return Err(format!("I5 {id} got an attempt on {}, whose worker is drained", grant.node));
         }
         let Some(names) = self.limits_of(id).map(|limits| limits.names.clone()) else { return Ok(()) };
+        if self.orders.on_standby.contains(&id) {
+            self.take_permits(id)?;
+        }
         if self.orders.permits.insert(id, true).is_none() {
             return Err(format!("D13 {id} got an attempt without its permits"));
         }
         let now = self.state.time();
         names.iter().for_each(|name| self.orders.count_start(name, now));
         Ok(())
+    }
+
+    /// Returns the number of running and stopping attempts that name a limit.
+    pub fn attempts_under(&self, name: &str) -> usize {
+        let started = self.orders.permits.iter().filter(|(_, has_started)| **has_started);
+        started.filter(|(id, _)| self.limits_of(**id).is_some_and(|limits| limits.names.contains(name))).count()
     }
 
     /// Returns the limits that a task names, if it names some.

@@ -286,7 +286,7 @@ impl History {
                 Kind::Get { key: key.clone(), floor: self.floor(key), is_stale, after: self.frontier }
             }
             Work::Write(Operation::SetQuota(_)) => Kind::Quota,
-            Work::Write(Operation::Acknowledge(_)) => Kind::Order,
+            Work::Write(Operation::Acknowledge(_) | Operation::Limit(_)) => Kind::Order,
             Work::Write(Operation::Job(..)) | Work::Read(Query::Jobs(_), _) => Kind::Order,
             Work::Write(Operation::Roster(_)) => Kind::Roster,
             Work::Write(Operation::Report { .. } | Operation::DecideHeld(..) | Operation::Step { .. }) => Kind::Order,

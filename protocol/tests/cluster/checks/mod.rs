@@ -11,6 +11,7 @@ pub(crate) mod hooks;
 pub(crate) mod keepers;
 pub(crate) mod locks;
 pub(crate) mod oracle;
+pub(crate) mod permits;
 pub(crate) mod progress;
 pub(crate) mod reasons;
 pub(crate) mod resources;

@@ -262,6 +262,7 @@ impl Oracle {
                 }
             }
         }
+        self.permits_equal_attempts()?;
         self.digests.push(self.state.digest());
         self.rooms.push(room(&self.state));
         Ok(())

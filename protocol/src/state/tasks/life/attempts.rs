@@ -79,6 +79,9 @@ impl Tasks {
         let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
         let has_other_defaults = record.options.defaults() != defaults;
         let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
+        if self.is_on_standby(attempt.task) {
+            self.end_standby(attempt.task, step)?;
+        }
         if has_other_defaults || !gpus.is_empty() {
             let mut options = self.records.open(attempt.task, unpacked.take())?.options.unpack();
             options.granted_gpus.extend((!gpus.is_empty()).then_some((attempt.number, gpus)));

@@ -29,7 +29,7 @@ use self::slot_bound::SlotBound;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::compat::split_labels;
 use crate::state::compat::{OWN_LABELS, PackedOptions, label_group};
-use crate::state::tasks::features::limits::permits::Permits;
+use crate::state::tasks::features::limits::permits::{Contests, Permits};
 use crate::state::tasks::features::plans::Plans;
 use crate::state::tasks::records::record::Record;
 use crate::state::{Delivery, Depth, Pauses, Resources, TaskDefinition, TaskSpec, WorkerOffer};
@@ -87,6 +87,8 @@ pub struct WaitingTasks {
     slot_bound: SlotBound,
     /// The tasks without permits whose need is blocked. Only the master's copy has them.
     blocked: BlockedTasks,
+    /// The contested limits. Only the master's copy has them.
+    contests: Option<Arc<Contests>>,
 }
 
 impl Need {
@@ -434,7 +436,13 @@ impl WaitingTasks {
     /// Adds the limits and the deadlines of tasks, for the master.
     pub(in crate::state::tasks) fn with_plans(mut self, plans: &Plans, permits: &Permits) -> Self {
         (self.slot_bound.planned, self.slot_bound.limited) = (plans.conditions(), permits.tasks());
+        self.contests = permits.contests();
         self
+    }
+
+    /// Returns the ready tasks whose permits other tasks may be able to use, if there are any.
+    pub(crate) fn contested(&self) -> Option<impl Iterator<Item = TaskId>> {
+        self.contests.as_deref().map(Contests::tasks)
     }
 
     /// Returns true if the grant of a task counts as its start, so that it needs a free slot.

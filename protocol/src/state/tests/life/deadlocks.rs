@@ -20,7 +20,7 @@ pub(super) fn under(names: &[&str]) -> TaskPlan {
 }
 
 impl World {
-    fn allow(&mut self, name: &str, at_once: u32) {
+    pub(super) fn allow(&mut self, name: &str, at_once: u32) {
         let limit = Limit { at_once: Some(at_once), rate: None };
         self.client(Operation::Limit(LimitOperation::Set { name: name.into(), limit }));
     }
@@ -74,11 +74,14 @@ fn a_wait_ends_when_it_is_given_up_and_with_its_attempt() {
 }
 
 #[test]
-fn a_child_is_stuck_behind_a_task_that_needs_the_permit_of_its_parent() {
+fn a_child_is_stuck_only_behind_a_task_that_collects_the_permit_of_its_parent() {
     let mut world = limited();
-    let parent = world.begin(under(&["one"]));
+    let [(holder, fence), _] = [(); 2].map(|()| world.begin(under(&["two"])));
     world.submit_with(task(), under(&["one", "two"]));
+    let parent = world.begin(under(&["one"]));
     world.wait_for_child(parent, under(&["two"]));
+    assert_eq!(world.causes(), []);
+    world.finish(holder, fence, done(""));
     assert_eq!(world.causes(), [DeadlockCause::Limit("one".into())]);
 }
 

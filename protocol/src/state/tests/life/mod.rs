@@ -13,6 +13,7 @@ mod outside;
 mod pins;
 mod replays;
 mod reports;
+mod standby;
 mod steps;
 mod stops;
 mod successions;

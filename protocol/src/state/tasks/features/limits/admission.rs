@@ -8,8 +8,8 @@ use super::permits::{LimitedTask, PermitSeat, Rank, Stage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
 use crate::state::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::state::tasks::Tasks;
-use crate::state::{Need, Refused, Step, TaskStage, WorkerOffer};
-use crate::types::{ClusterTime, NodeId, TaskId};
+use crate::state::{ClusterChange, Need, Refused, Step, TaskStage, WorkerOffer};
+use crate::types::{ClusterTime, NodeId, Revision, TaskId};
 use crate::version::Version;
 
 impl Tasks {
@@ -65,9 +65,33 @@ impl Tasks {
             if self.permits.advance(step.time) {
                 continue;
             }
-            let Some(id) = self.permits.recall_next().or_else(|| self.permits.admit_next()) else { break };
-            step.changes.extend(self.settle(id));
+            if let Some(id) = self.permits.recall_next().or_else(|| self.permits.admit_next()) {
+                step.changes.extend(self.settle(id));
+            } else if !self.permits.move_stalled() {
+                break;
+            }
         }
+    }
+
+    /// Leaves the permits of a task to others, because the master has no worker for it.
+    pub(in crate::state) fn put_on_standby(&mut self, id: TaskId) {
+        self.permits.put_on_standby(id);
+    }
+
+    /// Returns true if a task waits for a worker without its permits.
+    pub(in crate::state) fn is_on_standby(&self, id: TaskId) -> bool {
+        self.permits.is_on_standby(id)
+    }
+
+    /// Takes the permits for the grant of a task on standby. If they are in use, the task lines up for the next ones.
+    pub(in crate::state::tasks) fn end_standby(&mut self, id: TaskId, step: &mut Step<'_>) -> Result<(), Refused> {
+        let recalled = self.permits.end_standby(id);
+        for &task in recalled.as_deref().unwrap_or(&[id]) {
+            self.settle(task);
+            // The master may have a grant in flight. It must not pause the task because of that refusal.
+            step.changes.push(ClusterChange::HeldBack(task));
+        }
+        recalled.map(drop).ok_or(Refused::Conflict { current: Revision(0) })
     }
 
     /// Holds a new task back until it has the permits that it needs. Its plan was added before.
@@ -100,8 +124,15 @@ impl Tasks {
             (Some(TaskStage::Pending), Stage::Planned) => is_planned,
             (
                 Some(TaskStage::Pending),
-                Stage::Later(_) | Stage::InLine | Stage::Admitted | Stage::Paused | Stage::Parked,
+                Stage::Later(_)
+                | Stage::InLine
+                | Stage::Admitted
+                | Stage::Paused
+                | Stage::Parked
+                | Stage::Standby
+                | Stage::Collecting,
             ) => !is_planned,
+            (Some(TaskStage::Pending), Stage::Behind(_)) => !is_planned && !task.lines().is_empty(),
             (Some(TaskStage::Assigned), Stage::Running) => true,
             (_, Stage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
             _ => false,
@@ -125,9 +156,11 @@ impl Tasks {
             _ => Rank::Plain,
         };
         if let Some(stored) = self.records.get(&id) {
-            let need = stored.record().need();
+            let record = stored.record();
+            let (need, is_fresh) = (record.need(), seat.is_some() && record.attempts == 0 && task.stage != Stage::Dead);
             // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.
-            task.describe(if seat.is_some() { need } else { Need { kind: need.kind, ..Need::default() } });
+            let need = if seat.is_some() { need } else { Need { kind: need.kind, ..Need::default() } };
+            task.describe(need, is_fresh);
         }
         self.permits.insert(id, task);
         self.settle(id);

@@ -64,9 +64,9 @@ pub struct LimitView {
     pub name: String,
     /// The limit. `None` if tasks name it and it is not set.
     pub limit: Option<Limit>,
-    /// The number of tasks that have a permit: they run, or wait only for a worker.
+    /// The number of tasks that have a permit: they run or stop. Before version 9, they may wait for a worker.
     pub taken: u64,
-    /// The starts that count for the rate at present, together with the permits of tasks that have not started.
+    /// The starts that count for the rate at present. Before version 9, the permits of waiting tasks count, too.
     pub started: u64,
     /// The time at which these starts no longer count, if there are any.
     pub renewed: Option<ClusterTime>,

@@ -14,6 +14,8 @@
 //! a schedule for itself (W13). Higher ranks come first, so a task that a reservation keeps out blocks none that it admits.
 //!
 //! `recall` takes permits back from tasks that still wait for a worker. `gates` keeps them from members of a full job.
+//! From version 9 on, `standby` and `lanes` let others pass a task that finds no worker, and `several` one that waits for
+//! another limit.
 //!
 //! # Invariants
 //!
@@ -24,9 +26,12 @@
 //!   is not exceeded if many tasks wait for a worker that comes later. Only a lower limit makes an exception.
 
 mod gates;
+mod lanes;
 mod needs;
 mod obstacles;
 mod recall;
+mod several;
+mod standby;
 mod turns;
 
 use std::cmp::Reverse;
@@ -37,8 +42,11 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use self::gates::Gates;
+use self::lanes::{FirstTry, Lanes};
 use self::needs::Needs;
 use self::recall::Recalls;
+pub(in crate::state::tasks) use self::standby::Contests;
+use self::standby::Standby;
 pub(in crate::state) use self::turns::PermitSeat;
 use self::turns::{Position, Turns};
 use super::{Limit, LimitView, LimitWait, TaskLimits, weight};
@@ -48,6 +56,7 @@ use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::tasks::life::waiting::Need;
 use crate::types::{ClusterTime, JobId, TaskId};
+use crate::version::Version;
 
 /// A task that names limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -68,6 +77,9 @@ pub(in crate::state) struct LimitedTask {
     /// The job of the task, from its record. A task that has only a key needs no gate, and has none here.
     #[serde(skip)]
     job: Option<JobId>,
+    /// From its record, while the task waits for its first attempt.
+    #[serde(skip)]
+    first_try: Option<FirstTry>,
     /// Its rank, from its record, its steps and its ancestors.
     #[serde(skip)]
     pub(in crate::state::tasks) rank: Rank,
@@ -107,6 +119,12 @@ pub(in crate::state) enum Stage {
     Paused,
     /// It would have its permits, but its job has no room. It is only in the line of its key.
     Parked,
+    /// It has had its turn, and waits for a worker without its permits. It has its key.
+    Standby,
+    /// It waits for its permits, but only in the line of its limit with this number.
+    Behind(u8),
+    /// It is back in all its lines.
+    Collecting,
 }
 
 /// The starts that count for a rate.
@@ -127,6 +145,8 @@ struct Account {
     taken: u64,
     /// Those of these that wait for a worker.
     queued: u64,
+    /// The lanes with a task on standby. A task without a lane counts as one.
+    closed_lanes: i32,
 }
 
 /// All limits, and the tasks that name them.
@@ -144,6 +164,8 @@ pub(in crate::state::tasks) struct Permits {
     /// The reserved keys, each with the lowest rank that gets it and the task that reserves it.
     reserved: OrdSet<(Arc<str>, Reverse<Rank>, TaskId)>,
     ready: OrdSet<Position>,
+    /// The tasks that must change their lines; see `several`.
+    stalled: OrdSet<Position>,
     /// The tasks that wait for the time of their next attempt.
     later: OrdSet<(ClusterTime, TaskId)>,
     /// The limits whose rate is used up, by the end of the window.
@@ -151,6 +173,9 @@ pub(in crate::state::tasks) struct Permits {
     needs: Needs,
     recalls: Recalls,
     gates: Gates,
+    lanes: Lanes,
+    standby: Standby,
+    version: Version,
     /// Size of the tasks that have not ended, in bytes.
     backlog: u64,
     /// Size of everything else, in bytes.
@@ -171,12 +196,15 @@ impl LimitedTask {
             need: Arc::default(),
             tenant: Arc::default(),
             job: None,
+            first_try: None,
             rank: Rank::Plain,
         }
     }
 
     /// Takes the facts that the record of the task has.
-    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, resources, tenant, job, .. }: Need) {
+    pub(in crate::state::tasks) fn describe(&mut self, need: Need, is_fresh: bool) {
+        let Need { kind, labels, resources, tenant, job, depth, is_last_try, .. } = need;
+        self.first_try = is_fresh.then_some(FirstTry { depth, is_last_try });
         self.job = job.filter(|_| !self.names.is_empty());
         self.need = Arc::new(Need { kind, labels, resources, ..Need::default() });
         if !tenant.is_empty() {
@@ -194,6 +222,14 @@ impl LimitedTask {
         (Reverse((self.rank, self.priority)), id)
     }
 
+    /// Returns the limits in whose lines it stands. There are none if its stage is invalid.
+    pub(in crate::state::tasks) fn lines(&self) -> &[Arc<str>] {
+        match self.stage {
+            Stage::Behind(number) => self.names.get(usize::from(number)).map_or(&[], std::slice::from_ref),
+            _ => &self.names,
+        }
+    }
+
     fn weight(&self) -> u64 {
         weight(self.names.iter().map(|name| name.len()), self.one_per.as_deref())
     }
@@ -202,7 +238,11 @@ impl LimitedTask {
 impl Stage {
     /// Returns true if the task has a seat, and waits for its permits.
     fn is_waiting(self) -> bool {
-        matches!(self, Self::InLine | Self::Parked)
+        matches!(self, Self::InLine | Self::Parked | Self::Behind(_) | Self::Collecting)
+    }
+
+    fn may_have_claim(self) -> bool {
+        matches!(self, Self::InLine | Self::Behind(_) | Self::Collecting | Self::Admitted)
     }
 }
 
@@ -250,21 +290,32 @@ impl Account {
         self.limit.map_or(0, |limit| fingerprint(Tag::Limit, &(name, limit, self.window)))
     }
 
-    fn view(&self, name: &str, now: ClusterTime) -> LimitView {
+    fn view(&self, name: &str, now: ClusterTime, version: Version) -> LimitView {
+        // From version 9 on, other tasks can get the permit of an admitted one. So only its grant uses it.
+        let queued = if version < Version::V9 { self.queued } else { 0 };
+        let taken = self.taken - self.queued + queued;
         let window = self.window.filter(|window| now < window.end);
-        let started = self.limit.and_then(|limit| limit.rate).map_or(0, |_| self.queued);
+        let started = self.limit.and_then(|limit| limit.rate).map_or(0, |_| queued);
         LimitView {
             name: name.to_owned(),
             limit: self.limit,
-            taken: self.taken,
+            taken,
             started: started + window.map_or(0, |window| u64::from(window.starts)),
             renewed: window.map(|window| window.end),
-            waiting: self.named - self.taken,
+            waiting: self.named.saturating_sub(taken),
         }
     }
 }
 
 impl Permits {
+    /// Adopts the rules of a cluster version.
+    pub(in crate::state::tasks) fn begin_version(&mut self, version: Version) {
+        self.version = version;
+        if version >= Version::V4 {
+            self.follow_offers();
+        }
+    }
+
     /// Returns the size of everything here, in bytes.
     pub(in crate::state::tasks) fn bytes(&self) -> u64 {
         self.backlog + self.others
@@ -294,12 +345,12 @@ impl Permits {
     pub(in crate::state::tasks) fn holds_back(&self, id: TaskId) -> bool {
         self.tasks
             .get(&id)
-            .is_some_and(|task| matches!(task.stage, Stage::Later(_) | Stage::InLine | Stage::Paused | Stage::Parked))
+            .is_some_and(|task| task.stage.is_waiting() || matches!(task.stage, Stage::Later(_) | Stage::Paused))
     }
 
     /// Returns the time at which there is something to admit, to recall or to advance.
     pub(in crate::state::tasks) fn next_time(&self) -> Option<ClusterTime> {
-        if !self.ready.is_empty() || self.recalls.has_work() || self.gates.has_work() {
+        if !self.ready.is_empty() || self.recalls.has_work() || self.gates.has_work() || self.next_stalled().is_some() {
             return Some(ClusterTime(0));
         }
         let later = self.later.get_min().map(|(time, _)| *time);
@@ -330,12 +381,7 @@ impl Permits {
         }
         self.index(id, &task, task.stage, true);
         task.names.iter().for_each(|name| self.change(name, |account| account.named += 1));
-        match task.stage {
-            Stage::Planned | Stage::Dead | Stage::Paused => {}
-            Stage::Later(time) => drop(self.later.insert((time, id))),
-            Stage::InLine | Stage::Parked => self.stand(id, &task),
-            Stage::Admitted | Stage::Running => self.take(id, &task),
-        }
+        self.enter(id, &task);
     }
 
     /// Lets a task wait for its permits. It gives back those that it has. Returns false if it names no limits.
@@ -350,9 +396,7 @@ impl Permits {
 
     /// Takes a pending task out of all lines, and its permits back, until it lines up again.
     pub(in crate::state::tasks) fn set_aside(&mut self, id: TaskId) {
-        if let Some((before, task)) = self.set_stage(id, Stage::Planned) {
-            self.leave(id, &task, before);
-        }
+        self.move_to(id, Stage::Planned);
     }
 
     /// Lets a task wait for its permits, if it was set aside. After an attempt, it lines up at the time of the next one.
@@ -361,8 +405,7 @@ impl Permits {
             return;
         }
         if let Some(time) = next_attempt {
-            self.set_stage(id, Stage::Later(time));
-            self.later.insert((time, id));
+            self.move_to(id, Stage::Later(time));
         } else {
             self.line_up(id);
         }
@@ -395,6 +438,7 @@ impl Permits {
             return;
         }
         if let Some((_, task)) = self.set_stage(id, Stage::Running) {
+            self.end_first_try(id);
             task.names.iter().for_each(|name| self.change(name, |account| account.start(now)));
             if let Some(key) = &task.one_per {
                 self.compare_key(key);
@@ -414,9 +458,17 @@ impl Permits {
         self.backlog -= task.weight();
         self.others += task.weight();
         if !is_repeatable {
-            self.forget(id);
-        } else if task.rank != Rank::Plain {
+            return self.forget(id);
+        }
+        self.end_first_try(id);
+        if task.rank != Rank::Plain {
             self.edit(id, |task| task.rank = Rank::Plain);
+        }
+    }
+
+    fn end_first_try(&mut self, id: TaskId) {
+        if let Some(task) = self.tasks.get_mut(&id) {
+            Arc::make_mut(task).first_try = None;
         }
     }
 
@@ -474,14 +526,14 @@ impl Permits {
 
     /// Returns the limit with this name, if it is set or tasks name it.
     pub(in crate::state::tasks) fn view(&self, name: &str, now: ClusterTime) -> Option<LimitView> {
-        self.accounts.get(name).map(|account| account.view(name, now))
+        self.accounts.get(name).map(|account| account.view(name, now, self.version))
     }
 
     /// Returns a page of limits after this name, in the order of their names.
     pub(in crate::state::tasks) fn page(&self, after: Option<&str>, limit: u32, now: ClusterTime) -> Vec<LimitView> {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let accounts = self.accounts.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
-        accounts.take(page_len(limit)).map(|(name, account)| account.view(name, now)).collect()
+        accounts.take(page_len(limit)).map(|(name, account)| account.view(name, now, self.version)).collect()
     }
 
     /// Returns the limits of a task that has ended or not.
@@ -492,13 +544,15 @@ impl Permits {
         })
     }
 
-    /// Returns the limits for which a task waits in line.
+    /// Returns the limits for which a task waits in line. One in a closed lane waits for a worker instead.
     pub(in crate::state::tasks) fn wait_of(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
         let task = self.tasks.get(&id).filter(|task| task.stage.is_waiting())?;
-        Some(LimitWait {
+        let running = task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserver(task)));
+        let is_closed = task.lane(task.position(id)).is_some_and(|lane| self.lanes.is_closed(&lane));
+        (running.is_some() || !is_closed).then(|| LimitWait {
             limits: task.names.iter().filter_map(|name| self.view(name, now)).collect(),
             one_per: task.one_per.as_deref().map(str::to_owned),
-            running: task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserver(task))),
+            running,
         })
     }
 
@@ -509,7 +563,16 @@ impl Permits {
             Some(seat) => Item::SeatedTask(id, Arc::unwrap_or_clone(task), seat),
             None => Item::LimitedTask(id, Arc::unwrap_or_clone(task)),
         });
-        self.accounts.into_iter().filter_map(limit).chain(tasks)
+        let claims = self.standby.claimants().into_iter().map(Item::PermitClaim);
+        self.accounts.into_iter().filter_map(limit).chain(tasks).chain(claims)
+    }
+
+    /// Moves a task to a stage that needs no new seat.
+    fn move_to(&mut self, id: TaskId, stage: Stage) {
+        if let Some((before, task)) = self.set_stage(id, stage) {
+            self.leave(id, &task, before);
+            self.enter(id, &task);
+        }
     }
 
     /// Moves a task to another stage. Returns its previous stage. The caller updates everything else.
@@ -518,6 +581,9 @@ impl Permits {
         let task = self.edit(id, |task| task.stage = stage)?;
         self.index(id, &task, before, false);
         self.index(id, &task, stage, true);
+        if !stage.may_have_claim() {
+            self.set_claim(id, false);
+        }
         Some((before, task))
     }
 
@@ -530,12 +596,24 @@ impl Permits {
         Some(task.clone())
     }
 
+    /// Applies the effects of the stage of a task.
+    fn enter(&mut self, id: TaskId, task: &LimitedTask) {
+        match task.stage {
+            Stage::Planned | Stage::Dead | Stage::Paused => {}
+            Stage::Later(time) => drop(self.later.insert((time, id))),
+            Stage::InLine | Stage::Parked | Stage::Behind(_) | Stage::Collecting => self.stand(id, task),
+            Stage::Standby => self.set_standby(id, task, true),
+            Stage::Admitted | Stage::Running => self.take(id, task),
+        }
+    }
+
     /// Undoes the effects of a stage that a task has left.
     fn leave(&mut self, id: TaskId, task: &LimitedTask, before: Stage) {
         match before {
             Stage::Planned | Stage::Dead | Stage::Paused => {}
             Stage::Later(time) => drop(self.later.remove(&(time, id))),
-            Stage::InLine | Stage::Parked => self.step_out(id, task),
+            Stage::InLine | Stage::Parked | Stage::Behind(_) | Stage::Collecting => self.step_out(id, task),
+            Stage::Standby => self.set_standby(id, task, false),
             Stage::Admitted | Stage::Running => {
                 let queued = u64::from(before == Stage::Admitted);
                 for name in &task.names {
@@ -544,22 +622,26 @@ impl Permits {
                         account.queued -= queued;
                     });
                 }
-                if let Some(key) = &task.one_per {
-                    self.change_key(key, |permits| {
-                        permits.busy.remove(key);
-                    });
-                }
+                self.set_busy(id, task, false);
             }
         }
     }
 
+    /// Takes the key of a task, or gives it back.
+    fn set_busy(&mut self, id: TaskId, task: &LimitedTask, is_busy: bool) {
+        let Some(key) = &task.one_per else { return };
+        self.change_key(key, |permits| {
+            if is_busy {
+                permits.busy.insert(key.clone(), id);
+            } else {
+                permits.busy.remove(key);
+            }
+        });
+    }
+
     /// Takes the permits of a task that is admitted or runs.
     fn take(&mut self, id: TaskId, task: &LimitedTask) {
-        if let Some(key) = &task.one_per {
-            self.change_key(key, |permits| {
-                permits.busy.insert(key.clone(), id);
-            });
-        }
+        self.set_busy(id, task, true);
         let queued = u64::from(task.stage == Stage::Admitted);
         for name in &task.names {
             self.change(name, |account| {
@@ -621,12 +703,10 @@ impl Permits {
         let Some(task) = self.tasks.get(&place.task).filter(|task| task.stage != Stage::Parked).cloned() else {
             return;
         };
-        for name in &task.names {
-            // The task that was first may have been ready. It is not if this one comes before it.
-            if let Some(next) = first(&self.lines, name).filter(|next| place < *next) {
-                self.ready.remove(&next);
-            }
+        for name in task.lines() {
+            let passed = first(&self.lines, name).filter(|next| place < *next);
             self.lines.insert((name.clone(), place));
+            passed.into_iter().for_each(|next| self.review(next));
             self.compare_line(name);
         }
         self.review(place);
@@ -634,6 +714,7 @@ impl Permits {
 
     fn leave_lines(&mut self, place: Position) {
         self.ready.remove(&place);
+        self.stalled.remove(&place);
         let Some(task) = self.tasks.get(&place.task).cloned() else { return };
         for name in &task.names {
             self.lines.remove(&(name.clone(), place));
@@ -670,15 +751,21 @@ impl Permits {
     /// Finds out if a task in the lines of its limits may take its permits.
     fn review(&mut self, place: Position) {
         let Some(task) = self.tasks.get(&place.task) else { return };
-        let is_free = |name: &Arc<str>| {
-            first(&self.lines, name) == Some(place) && self.accounts.get(name).is_none_or(Account::has_room)
-        };
-        if task.names.iter().all(is_free) {
-            self.ready.insert(place);
-        } else {
-            self.ready.remove(&place);
-        }
+        let free = task.names.iter().filter(|name| self.is_free_for(name, place)).count();
+        let is_ready = free == task.names.len();
+        recall::set(&mut self.ready, &place, is_ready);
+        recall::set(&mut self.stalled, &place, free > 0 && !is_ready && task.stage != Stage::Collecting);
     }
+
+    fn is_free_for(&self, name: &Arc<str>, place: Position) -> bool {
+        first(&self.lines, name) == Some(place) && self.accounts.get(name).is_none_or(Account::has_room)
+    }
+}
+
+/// Returns the tasks of one limit in an index, in the order of its line.
+fn line(index: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>) -> impl DoubleEndedIterator<Item = Position> {
+    let all = (name.clone(), Position::before(i32::MAX))..=(name.clone(), Position::after(i32::MIN));
+    index.range(all).map(|(_, place)| *place)
 }
 
 /// Returns the first task in one of the lines.

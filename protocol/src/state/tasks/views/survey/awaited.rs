@@ -45,6 +45,7 @@ impl Tasks {
         if pending.map(|stored| stored.record()).is_none_or(|it| it.attempts > 0 || it.options.depth() >= depth) {
             return;
         }
+        self.permits.set_depth(id, depth);
         self.requeue(id, |record| record.options = Options { depth, ..record.options.unpack() }.into());
         if self.is_queued(id) {
             step.changes.push(ClusterChange::Due(id));

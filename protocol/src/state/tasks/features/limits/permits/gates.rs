@@ -24,9 +24,9 @@ use crate::types::{JobId, TaskId};
 pub(super) struct Gates {
     /// The number of further members that may start, for the jobs that limit it.
     room: OrdMap<JobId, i64>,
-    /// The members that wait for permits, and not for their key.
+    /// The members that lead their lanes.
     groups: OrdSet<(Group, Position)>,
-    /// The members that have their permits, and wait for a worker. No set is empty.
+    /// The members that are admitted or on standby. No set is empty.
     admitted: OrdMap<JobId, OrdSet<Position>>,
     parked: OrdSet<(JobId, Position)>,
     /// The jobs with more admitted members than room.
@@ -54,7 +54,7 @@ impl Gates {
         let Some(job) = task.job else { return };
         match stage {
             Stage::Parked => set(&mut self.parked, &(job, task.position(id)), is_new),
-            Stage::Admitted => {
+            Stage::Admitted | Stage::Standby => {
                 let admitted = self.admitted.entry(job).or_default();
                 set(admitted, &task.position(id), is_new);
                 if admitted.is_empty() {
@@ -98,8 +98,8 @@ impl Permits {
         self.gates.review(job);
     }
 
-    /// Records whether a task waits for the permits of its limits, and lets the first of its group stand in their lines.
-    pub(super) fn set_waiting(&mut self, place: Position, is_waiting: bool) {
+    /// Records whether a task leads its lane, and lets the first of its group stand in the lines of its limits.
+    pub(super) fn set_at_gate(&mut self, place: Position, is_waiting: bool) {
         let Some(group) = self.group_of(place) else {
             return if is_waiting { self.join_lines(place) } else { self.leave_lines(place) };
         };

@@ -9,7 +9,8 @@ impl Permits {
     pub(in crate::state::tasks) fn obstacles(&self, id: TaskId) -> Vec<Vertex<'_>> {
         let Some(task) = self.tasks.get(&id).filter(|task| task.stage.is_waiting()) else { return Vec::new() };
         let key = task.one_per.as_deref().filter(|key| self.turn_of_key(key) != Some(id));
-        let heads = task.names.iter().filter_map(|name| first(&self.lines, name));
+        let heads =
+            task.names.iter().filter_map(|name| first(&self.lines, name)).filter(|head| self.stays_first(*head));
         let ahead = heads.filter(|head| *head < task.position(id)).map(|head| Vertex::Task(head.task));
         key.map(Vertex::Key).into_iter().chain(self.names_of(id).map(Vertex::Limit)).chain(ahead).collect()
     }

@@ -28,10 +28,10 @@ use crate::types::{NodeId, TaskId};
 /// The tasks that blocked needs and priorities concern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Recalls {
-    /// The admitted tasks, by need.
+    /// The tasks that are admitted or on standby, by need.
     by_need: OrdSet<(Arc<Need>, TaskId)>,
     /// The admitted tasks, by limit, in the order of the lines.
-    by_limit: OrdSet<(Arc<str>, Position)>,
+    pub(super) by_limit: OrdSet<(Arc<str>, Position)>,
     /// The tasks that are in no line because their need was blocked, by need.
     paused: OrdSet<(Arc<Need>, TaskId)>,
     /// The blocked needs with admitted tasks, and the other needs with tasks in `paused`.
@@ -92,7 +92,7 @@ impl Permits {
     }
 
     /// Gives no permits to tasks that no worker can run, from here on.
-    pub(in crate::state::tasks) fn follow_offers(&mut self) {
+    pub(super) fn follow_offers(&mut self) {
         self.change_needs(Needs::follow_offers);
     }
 
@@ -105,7 +105,7 @@ impl Permits {
     /// Takes the permits back from one task that must not keep them, and returns it.
     pub(in crate::state::tasks) fn recall_next(&mut self) -> Option<TaskId> {
         if let Some(id) = self.recalls.unsettled(&self.needs, true) {
-            self.leave_for_pause(id);
+            self.move_to(id, Stage::Paused);
             return Some(id);
         }
         let by_limit = self.recalls.overtaken.get_min().and_then(|name| last(&self.recalls.by_limit, name));
@@ -124,7 +124,7 @@ impl Permits {
         let Some(&Position { task: id, .. }) = self.ready.get_min() else { return false };
         let is_paused = self.tasks.get(&id).is_some_and(|task| self.needs.is_blocked(&task.need));
         if is_paused {
-            self.leave_for_pause(id);
+            self.move_to(id, Stage::Paused);
         }
         is_paused
     }
@@ -146,6 +146,7 @@ impl Permits {
                     self.recalls.by_limit.remove(&(name.clone(), task.position(id)));
                 }
             }
+            (Stage::Standby, _) => set(&mut self.recalls.by_need, &entry, is_new),
             (Stage::Paused, true) => drop(self.recalls.paused.insert(entry)),
             (Stage::Paused, false) => drop(self.recalls.paused.remove(&entry)),
             _ => return,
@@ -160,21 +161,17 @@ impl Permits {
         let is_overtaken =
             last.is_some_and(|last| first(&self.lines, name).is_some_and(|next| next.priority < last.priority));
         set(&mut self.recalls.overtaken, name, is_overtaken);
+        self.review_contest(name);
     }
 
     /// Does the same for the tasks with this key.
     pub(super) fn compare_key(&mut self, key: &Arc<str>) {
-        let holder = self.busy.get(key).and_then(|id| self.tasks.get(id)).filter(|task| task.stage == Stage::Admitted);
+        let holder = self.busy.get(key).and_then(|id| self.tasks.get(id));
+        let holder = holder.filter(|task| matches!(task.stage, Stage::Admitted | Stage::Standby));
         let is_overtaken = holder.is_some_and(|holder| {
             first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.rank, holder.priority)))
         });
         set(&mut self.recalls.overtaken_keys, key, is_overtaken);
-    }
-
-    fn leave_for_pause(&mut self, id: TaskId) {
-        if let Some((before, task)) = self.set_stage(id, Stage::Paused) {
-            self.leave(id, &task, before);
-        }
     }
 }
 
@@ -202,6 +199,6 @@ fn last(tasks: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>) -> Option<Positio
 impl Permits {
     /// Returns the same pauses and offers without any limit or task.
     pub(in crate::state::tasks) fn without_tasks(&self) -> Self {
-        Self { needs: self.needs.without_tasks(), ..Self::default() }
+        Self { needs: self.needs.without_tasks(), version: self.version, ..Self::default() }
     }
 }

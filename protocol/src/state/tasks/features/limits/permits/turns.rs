@@ -32,7 +32,7 @@ pub(in crate::state) struct PermitSeat {
 }
 
 /// The place of a task in all lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Position {
     pub(super) priority: Reverse<i32>,
     turn: u64,
@@ -74,14 +74,16 @@ impl Permits {
     pub(super) fn next_seat(&self, task: &LimitedTask, before: Stage) -> Option<PermitSeat> {
         task.seat?;
         let priority = task.priority;
-        let fronts = task.names.iter().filter_map(|name| self.first_with(name, priority));
+        // The tasks on standby stand for their lanes, which are in no line.
+        let fronts_in = |index| task.names.iter().filter_map(move |name| first_with(index, name, priority));
+        let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
         let lasts = task.names.iter().filter_map(|name| {
             let end = (name.clone(), task.tenant.clone(), Position::after(priority));
             let (limit, tenant, last) = self.turns.get_prev(&end)?;
             Some(*last).filter(|last| limit == name && *tenant == task.tenant && last.priority.0 == priority)
         });
         let turn = match before {
-            Stage::Later(_) | Stage::Admitted => fronts.map(|front| front.turn).min().unwrap_or(0),
+            Stage::Later(_) | Stage::Admitted | Stage::Standby => fronts.map(|front| front.turn).min().unwrap_or(0),
             _ => fronts.chain(lasts).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
         };
         Some(PermitSeat { priority, turn })
@@ -115,12 +117,6 @@ impl Permits {
         }
     }
 
-    /// Returns the first task with this priority in a line.
-    fn first_with(&self, name: &Arc<str>, priority: i32) -> Option<Position> {
-        let (line, first) = self.lines.get_next(&(name.clone(), Position::before(priority)))?;
-        Some(*first).filter(|first| line == name && first.priority.0 == priority)
-    }
-
     /// Returns the first tasks of the lowest priorities in a line, as far as they are below this one.
     fn fronts_below<'a>(&'a self, name: &'a Arc<str>, priority: i32) -> impl Iterator<Item = Position> + 'a {
         let before = move |end: Position| {
@@ -129,6 +125,12 @@ impl Permits {
         };
         let priorities =
             std::iter::successors(before(Position::after(i32::MIN)), move |&lower| before(Position::before(lower)));
-        priorities.take(PRIORITIES_MAX).filter_map(move |lower| self.first_with(name, lower))
+        priorities.take(PRIORITIES_MAX).filter_map(move |lower| first_with(&self.lines, name, lower))
     }
+}
+
+/// Returns the first task with this priority in a line.
+fn first_with(lines: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>, priority: i32) -> Option<Position> {
+    let (line, first) = lines.get_next(&(name.clone(), Position::before(priority)))?;
+    Some(*first).filter(|first| line == name && first.priority.0 == priority)
 }

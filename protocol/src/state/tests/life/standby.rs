@@ -1,0 +1,137 @@
+//! The permits of tasks that find no worker, or that wait for another limit (M15).
+
+use super::deadlocks::{limited, under};
+use super::*;
+use crate::dice::Dice;
+
+impl World {
+    fn queued(&mut self) -> Vec<TaskId> {
+        self.pass(Duration::ZERO);
+        (1..=40).map(TaskId).filter(|id| self.state.is_queued(*id)).collect()
+    }
+
+    fn contested(&self) -> Vec<TaskId> {
+        self.state.waiting_tasks().contested().into_iter().flatten().collect()
+    }
+
+    fn pass_over(&mut self, task: TaskId) {
+        self.master(MasterCommand::PassOver { task });
+    }
+
+    fn submit_under(&mut self, kind: &str, names: &[&str]) -> TaskId {
+        self.submit_with(TaskSpec::new(kind, ""), under(names))
+    }
+
+    fn set_rate(&mut self, name: &str, starts: u32) {
+        let limit = Limit { at_once: None, rate: Some(Rate { starts, per: Duration::from_secs(1) }) };
+        self.client(Operation::Limit(LimitOperation::Set { name: name.into(), limit }));
+    }
+}
+
+/// Returns a task on standby, and one of another kind that has passed its whole lane.
+fn passed() -> (World, TaskId, TaskId) {
+    let mut world = limited();
+    world.offer(1, &["a", "b"]);
+    let [scarce, ..] = [(); 20].map(|()| world.submit_under("b", &["one"]));
+    assert_eq!(world.contested(), []);
+    let other = world.submit_under("a", &["one"]);
+    assert_eq!(world.contested(), [scarce]);
+    world.pass_over(scarce);
+    assert!(world.changes.contains(&ClusterChange::Due(other)));
+    assert_eq!(world.queued(), [scarce, other]);
+    world.reload();
+    (world, scarce, other)
+}
+
+#[test]
+fn a_grant_takes_the_permit_of_a_later_task_that_has_not_started() {
+    let (mut world, scarce, _) = passed();
+    let taken = |world: &World| world.state.tasks.limit("one", world.now).map(|it| (it.taken, it.waiting));
+    assert_eq!(taken(&world), Some((0, 21)));
+    world.assign(scarce, 1);
+    assert_eq!((world.queued(), taken(&world)), (vec![], Some((1, 20))));
+}
+
+#[test]
+fn a_task_that_has_missed_a_worker_keeps_the_next_permit() {
+    let (mut world, scarce, other) = passed();
+    let fence = world.assign(other, 1);
+    world.submit_under("a", &["one"]);
+    assert!(matches!(world.assign_raw(scarce, 1, world.worker), Answer::Refused(_)));
+    world.reload();
+    world.finish(other, fence, done(""));
+    world.pass_over(scarce);
+    assert_eq!((world.queued(), world.contested()), (vec![scarce], vec![]));
+}
+
+#[test]
+fn a_task_that_waits_for_one_limit_is_passed_at_another_until_its_turn() {
+    let mut world = limited();
+    let (holder, fence) = world.begin(under(&["one"]));
+    let both = world.submit_under("a", &["one", "two"]);
+    let [first, _] = [(); 2].map(|()| world.begin(under(&["two"])));
+    world.submit_under("a", &["one"]);
+    world.submit_under("a", &["two"]);
+    world.finish(holder, fence, done(""));
+    assert_eq!(world.queued(), []);
+    world.finish(first.0, first.1, done(""));
+    assert_eq!(world.queued(), [both]);
+}
+
+#[test]
+fn a_used_up_rate_holds_up_no_other_limit() {
+    let mut world = limited();
+    world.set_rate("rate", 1);
+    let (holder, fence) = world.begin(under(&["one"]));
+    world.submit_under("a", &["one", "rate"]);
+    world.begin(under(&["rate"]));
+    let other = world.submit_under("a", &["one"]);
+    world.finish(holder, fence, done(""));
+    assert_eq!(world.queued(), [other]);
+}
+
+#[test]
+fn any_tasks_end_within_their_limits_across_the_raise() {
+    let draw = |dice: &mut Dice| {
+        let mut plan = under(&[(); 2].map(|()| ["one", "two", "rate", "free"][dice.below(4) as usize]));
+        plan.limits.one_per = (dice.below(4) == 0).then(|| "k".into());
+        plan
+    };
+    for seed in 0..12 {
+        let (mut world, mut dice) = (World::with_version(Version::V8), Dice(seed));
+        world.allow("one", 1);
+        world.allow("two", 2);
+        world.set_rate("rate", 2);
+        world.start_job(JobSetting::MaxRunning(Some(2)), (0..8).map(|_| draw(&mut dice)).collect());
+        for _ in 0..12 {
+            let spec = TaskSpec { priority: dice.below(2) as i32, backoff: Duration::ZERO, ..task() };
+            world.submit_with(spec, draw(&mut dice));
+        }
+        let has_ended = (0..1_000).any(|round| {
+            if round == seed {
+                world.upgrade();
+            }
+            take_any_step(&mut world, &mut dice);
+            for (name, most) in [("one", 1), ("two", 2), ("rate", u64::MAX)] {
+                let view = world.state.tasks.limit(name, world.now).unwrap();
+                assert!(view.taken <= most && view.started <= 2, "seed {seed}: {view:?}");
+            }
+            world.summary().pending + world.summary().assigned == 0
+        });
+        assert!(has_ended, "seed {seed}");
+    }
+}
+
+fn take_any_step(world: &mut World, dice: &mut Dice) {
+    world.advance(Duration::from_millis(200));
+    let mut active = world.queued();
+    active.extend(world.state.tasks.assigned().iter().map(|task| task.id));
+    let Some(&task) = active.get(dice.below(active.len().max(1) as u64) as usize) else { return };
+    if let Some(fence) = world.state.tasks.running_fence(task) {
+        world.finish(task, fence, if dice.below(4) == 0 { failed("no", true) } else { done("") });
+    } else if world.contested().contains(&task) && dice.below(4) > 0 {
+        world.pass_over(task);
+    } else {
+        world.assign_raw(task, world.view(task).attempts + 1, world.worker);
+    }
+}
