@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::order::ShareChange;
-use crate::state::{GpuSet, Depth, LiveTask, Need, Resources, Ticket};
+use crate::state::{Depth, GpuSet, LiveTask, Need, Resources, Ticket};
 use crate::types::{ClusterTime, Fence, JobId, TaskId};
 use crate::waits::{Blocker, WaitEnd};
 

@@ -27,7 +27,7 @@ use super::resources::WaitingTask;
 use super::shortcuts::Shortcut;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_DEATHS;
-use crate::state::{Site, Assigned, Depth, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks, WorkerOffer};
+use crate::state::{Assigned, Depth, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, Site, WaitingTasks, WorkerOffer};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 use crate::version::Version;
 use bytes::Bytes;

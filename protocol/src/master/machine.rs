@@ -548,7 +548,9 @@ impl Master {
         let worker = self.workers.entry(placement.node).or_default();
         worker.count_grant(&placement.need);
         let holding = Holding::new(Stage::Reserved, Some(placement.task), placement.need, time);
-        worker.ledger.insert(Holder::Reserved(placement.task), Holding { gpus, limit: placement.time_limit, ..holding });
+        worker
+            .ledger
+            .insert(Holder::Reserved(placement.task), Holding { gpus, limit: placement.time_limit, ..holding });
         commands.push(Command::Master(match gpus {
             GpuSet::NONE => MasterCommand::Assign { attempt, session },
             _ => MasterCommand::AssignGpus { attempt, session, gpus },

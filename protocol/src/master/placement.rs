@@ -34,7 +34,7 @@ use super::choices::Choices;
 use super::filter::{Applicant, Trial};
 use super::live_tasks::{Stage, TIMEOUT, Wish, trial};
 use super::message::IncomingTask;
-use super::order::{Next, Order, ReadyTasks, Shares};
+use super::order::{Order, ReadyTasks, Shares};
 use super::resources::{KeptPlaces, Overtaking, WaitingTask};
 use super::turns::Turns;
 use crate::state::{GpuSet, Need, Resources, Ticket};
@@ -115,7 +115,9 @@ pub(super) fn place<'a>(ground: Ground<'a>, turns: &mut Turns, limit: usize) -> 
             choices.adapt(next.choice, next.wish);
         }
         let mut choice = choices.get(next.choice, &mut candidates);
-        let mut pick = |candidates: &mut Candidates<'_>| pick(choice.as_mut()?, next, &order, candidates);
+        let mut pick = |candidates: &mut Candidates<'_>| {
+            pick(choice.as_mut()?, next.task, || order.rivals_of(next.wish.need), candidates)
+        };
         let mut picked = pick(&mut candidates);
         let had_room = picked.is_some();
         while picked.is_some_and(|node| overtaking.prevent(next, node, &shares, &mut candidates)) {
@@ -156,9 +158,14 @@ pub(super) fn place<'a>(ground: Ground<'a>, turns: &mut Turns, limit: usize) -> 
 }
 
 /// Returns the worker for a task, if one has room.
-fn pick(choice: &mut Choice<'_>, next: Next<'_>, order: &Order<'_>, candidates: &mut Candidates<'_>) -> Option<NodeId> {
+fn pick<'a, R: Iterator<Item = &'a Need>>(
+    choice: &mut Choice<'_>,
+    task: TaskId,
+    rivals: impl FnOnce() -> R,
+    candidates: &mut Candidates<'_>,
+) -> Option<NodeId> {
     let node = choice.pick(candidates)?;
-    if !candidates.is_busy(node) || may_prefetch(next, node, order, candidates) {
+    if !candidates.is_busy(node) || may_prefetch(task, node, rivals(), candidates) {
         return Some(node);
     }
     // No slot would ever be free for this task if those after it were prefetched.
@@ -168,9 +175,14 @@ fn pick(choice: &mut Choice<'_>, next: Next<'_>, order: &Order<'_>, candidates: 
 
 /// Returns true if a task may wait at a busy worker. It would take the next free slot whatever the shares are then, so
 /// no other tenant may want that slot.
-fn may_prefetch(next: Next<'_>, node: NodeId, order: &Order<'_>, candidates: &Candidates<'_>) -> bool {
-    candidates.ground().live_tasks.may_prefetch(next.task)
-        && !order.rivals_of(next.wish.need).any(|rival| candidates.jobs.has(rival.job) && candidates.fits(node, rival))
+fn may_prefetch<'a>(
+    task: TaskId,
+    node: NodeId,
+    mut rivals: impl Iterator<Item = &'a Need>,
+    candidates: &Candidates<'_>,
+) -> bool {
+    candidates.ground().live_tasks.may_prefetch(task)
+        && !rivals.any(|rival| candidates.jobs.has(rival.job) && candidates.fits(node, rival))
 }
 
 /// Returns the queues that this placement visits, and their choices of workers.

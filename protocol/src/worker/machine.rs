@@ -27,7 +27,9 @@ use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
 use crate::state::compat::PackedOptions;
 use crate::state::compat::shares::Share;
-use crate::state::{GpuSet, Begun, KeeperRoom, Nesting, Outcome, Refused, Resources, TaskEffect, WorkerOffer, check_result};
+use crate::state::{
+    Begun, GpuSet, KeeperRoom, Nesting, Outcome, Refused, Resources, TaskEffect, WorkerOffer, check_result,
+};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 

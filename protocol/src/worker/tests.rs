@@ -10,7 +10,7 @@ use crate::effects::{Effects, Event, Outgoing};
 use crate::master::{Grant, ToWorker};
 use crate::message::Body;
 use crate::profile::{Profile, shortened};
-use crate::state::{GpuSet, Begun, Delivery, Depth, Options, Outcome, Refused, WorkerOffer};
+use crate::state::{Begun, Delivery, Depth, GpuSet, Options, Outcome, Refused, WorkerOffer};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 
 const OWN: NodeId = NodeId(1);

@@ -3,6 +3,7 @@
 //! A worker that runs no hook takes one out of turn. Further hooks wait like other tasks, so a flood of failures takes at
 //! most one slot of each worker from more urgent work.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::{Placement, isolate, pick};
@@ -41,20 +42,21 @@ pub(in crate::master) fn place(ground: Ground<'_>, slot: HookSlot, limit: usize)
     queues.sort_by_cached_key(|(_, tasks)| tasks.ranks().next());
     let (mut placements, mut served) = (Vec::new(), BTreeSet::new());
     for (wish, tasks) in queues {
-        for (.., task) in tasks.ranks().take(limit - placements.len()) {
+        for (Reverse(priority), _, task) in tasks.ranks().take(limit - placements.len()) {
+            let wish = Wish { time_limit: ground.live_tasks.time_limit(task, priority, wish.need), ..wish };
             let found = match slot {
                 HookSlot::Next => find_next_slot(wish, task, &mut candidates),
                 HookSlot::Extra => find_extra_slot(wish, &served, &mut candidates),
             };
             let Some(node) = found.filter(|&node| served.insert(node)) else { break };
-            placements.push(Placement::take(&mut candidates, node, task, wish.need));
+            placements.push(Placement::take(&mut candidates, node, task, priority, wish.need));
         }
     }
     placements
 }
 
 fn find_next_slot<'a>(wish: Wish<'a>, task: TaskId, candidates: &mut Candidates<'a>) -> Option<NodeId> {
-    let node = pick(&mut Choice::new(wish, candidates)?, task, candidates)?;
+    let node = pick(&mut Choice::new(wish, candidates)?, task, std::iter::empty, candidates)?;
     let worker = &candidates.ground().workers[&node];
     // Endless hooks would otherwise starve the other tasks of a worker with one slot.
     let is_turn_of_others = (worker.hooks_in_a_row + 1).is_multiple_of(AGED_EVERY.into());

@@ -6,7 +6,7 @@ use super::{RunState, Worker};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::check_offer;
 use crate::state::compat::PackedOptions;
-use crate::state::{GpuOffer, GpuSet, Delivery, Depth, KeeperRoom, Nesting, Resources, WorkerOffer};
+use crate::state::{Delivery, Depth, GpuOffer, GpuSet, KeeperRoom, Nesting, Resources, WorkerOffer};
 use crate::types::Nanos;
 use crate::worker::{Allocation, PREFETCH_MAX, Share};
 

@@ -1,12 +1,12 @@
 //! The law of shares: no start passes a like task whose tenant holds less (M7).
 //!
-//! It needs a cluster without faults and tasks of one priority. Starts with resources may be earmarked, so they only
-//! count towards the shares.
+//! It needs a cluster without faults and tasks of one priority. Starts with resources may be earmarked, and hooks go
+//! out of turn, so both only count towards the shares.
 
 use std::time::Duration;
 
 use protocol::Epoch;
-use protocol::state::{ClusterChange, LiveTask, MasterView, Need, Resources, State, TaskState};
+use protocol::state::{ClusterChange, Depth, LiveTask, MasterView, Need, Resources, State, TaskState};
 
 use crate::checks::check::Verdict;
 use crate::checks::progress::ready_tasks;
@@ -19,6 +19,7 @@ pub fn least_goes_first(change: &ClusterChange, state: &State) -> Verdict {
     let passed = ready_tasks(&view).find(|(task, other)| {
         matches!(state.task_state(*task), Some(TaskState::Pending { not_before }) if not_before + LAG < view.time)
             && need.resources.is_empty()
+            && need.depth != Depth::HOOK
             && other.is_like(&need)
             && share(other, &view) < share(&need, &view)
     });
