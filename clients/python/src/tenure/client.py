@@ -134,8 +134,8 @@ class Client:
         the ``headers``. The task is cancelled if the session ``attached_to`` ends.
 
         A second submission with the same ``key`` returns the first task. The record stays for the time ``keep`` after
-        the end of the task, by default for an hour. ``needs`` names labels that the node must have. Tasks of equal
-        priority are taken in turns between tenants. ``limits`` names limits under which the task runs, and only one
+        the end of the task, by default for an hour. ``needs`` names labels that the node must have. At equal priority,
+        the tenant that holds least goes first. ``limits`` names limits under which the task runs, and only one
         task runs at a time for each value of ``one_per``. The task waits if no worker runs its kind yet.
 
         ``resources`` has the amounts that a worker sets aside for the task, such as ``{"cpus": 4, "memory": "8GiB",

@@ -199,7 +199,7 @@ pub struct NewTask {
     /// The amounts that each attempt takes of its worker: `cpus`, `memory` in bytes, `gpus`, and at most 16 other names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
-    /// The tenant of the task. Tasks of equal priority are taken in turns between tenants.
+    /// The tenant of the task. At equal priority, the tenant that holds least goes first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// Accepts the task even if no worker has a handler for its kind. It then waits for one.

@@ -67,7 +67,7 @@ pub(crate) struct TaskOptions {
     /// Let an attempt go on for this long without a master, at most 24h; two attempts may then overlap
     #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with_all = ["limits", "one_per"])]
     survive_outage: Option<Duration>,
-    /// Tenant of the task; tasks of equal priority are taken in turns between tenants
+    /// Tenant of the task; at equal priority, the tenant that holds least goes first
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
     /// Text that each attempt gets beside its input, such as a request id; repeat the flag for further headers

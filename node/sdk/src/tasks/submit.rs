@@ -281,7 +281,7 @@ impl<T> Submit<T> {
         self.with(|task| task.options.resources.set(name.as_ref(), amount))
     }
 
-    /// Sets the tenant. Ready tasks of equal priority are taken in turns between tenants. So a tenant with very many
+    /// Sets the tenant. At equal priority, the tenant that holds least goes first. So a tenant with very many
     /// tasks does not hold up the others.
     ///
     /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.

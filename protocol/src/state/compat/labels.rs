@@ -35,7 +35,7 @@ impl TaskSpec {
     /// The name of the label that stores the trace of the submission, as the header `traceparent` has it.
     pub const TRACE: &str = "tenure.trace";
 
-    /// Returns the tenant of the task, if it has one. Ready tasks of equal priority are taken in turns between tenants.
+    /// Returns the tenant of the task, if it has one. At equal priority, the tenant that holds least goes first.
     #[must_use]
     pub fn tenant(&self) -> Option<&str> {
         self.needs.get(Self::TENANT).map(String::as_str).filter(|tenant| !tenant.is_empty())

@@ -51,7 +51,7 @@ numbered! {
     /// The options of a task.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct Options {} and {
-        /// Its tenant. Ready tasks of equal priority are taken in turns between tenants.
+        /// Its tenant. At equal priority, the tenant that holds least goes first.
         1, V4 => pub tenant: Option<String>,
         /// The trace of its submission, as the header `traceparent` has it.
         2, V4 => pub trace: Option<String>,

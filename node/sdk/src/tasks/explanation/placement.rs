@@ -193,9 +193,10 @@ impl Facts {
         let only = if with_slots == 1 { " only" } else { "" };
         let next = ends(group).filter_map(|end| end.time).filter(|time| *time > self.now).min();
         let next = next.map(|time| format!("; the master decides again in {}", self.time_until(time)));
+        let running = blockers(ends(group)).pop().map(|task| format!(", such as that of {task}")).unwrap_or_default();
         let text = format!(
-            "free slots are{only} on {}, where this task or others of its kind went wrong; it waits for another node \
-             for some time{}",
+            "free slots are{only} on {}, where this task or others like it went wrong; it waits for another worker \
+             or GPU{running}{}",
             self.names_in(group),
             next.unwrap_or_default()
         );

@@ -240,8 +240,8 @@ fn a_task_waits_for_a_node_where_it_has_not_failed() {
     avoided.examples[0].end.time = Some(NOW + Duration::from_secs(12));
     (busy.count, busy.slots) = (3, 12);
     let mut facts = answered(vec![group(Unfit::DRAINED, 3), busy, avoided]);
-    let text = "free slots are only on n1, where this task or others of its kind went wrong; it waits for another node \
-                for some time; the master decides again in 12s";
+    let text = "free slots are only on n1, where this task or others like it went wrong; it waits for another worker \
+                or GPU; the master decides again in 12s";
     check(&facts, &[("avoided", text), ("no-slot", "all 12 slots of n2 and 2 more are taken")]);
     facts.answer.as_mut().unwrap().workers.push(group(None, 3));
     check(&facts, &[("soon", "there are free slots on n3, so its next attempt starts soon")]);
