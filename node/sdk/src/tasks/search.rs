@@ -261,7 +261,7 @@ pub async fn begin_of(client: &Client, span: Option<Duration>) -> Result<Option<
 }
 
 /// Returns true if a token limits the client to the names with a prefix.
-fn has_prefix(client: &Client) -> bool {
+pub(super) fn has_prefix(client: &Client) -> bool {
     !client.backend().name_prefix().is_empty()
 }
 
