@@ -415,11 +415,14 @@ impl Judge<'_> {
             // The tasks of others are left out of the answer.
             Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),
             Query::TaskHistory(search) => {
-let key = search.key.as_deref().map(|key| schedule_of(key).unwrap_or(key));
-search.names().map(String::as_str).chain(key).try_for_each(|name| self.need(Observer, Scope::Name(name)))
-}
+                let key = search.key.as_deref().map(|key| schedule_of(key).unwrap_or(key));
+                let mut names = search.names().map(String::as_str).chain(key);
+                names.try_for_each(|name| self.need(Observer, Scope::Name(name)))
+            }
             // A task of another client's kind is left out of the answer.
-            Query::TaskWithKey(key) | Query::NewestWithKey(key) => self.need(Observer, Scope::Name(schedule_of(key).unwrap_or(key))),
+            Query::TaskWithKey(key) | Query::NewestWithKey(key) => {
+                self.need(Observer, Scope::Name(schedule_of(key).unwrap_or(key)))
+            }
             Query::Offering(kind) => self.need(Observer, Scope::Name(kind)),
             Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
             Query::Nodes
@@ -527,6 +530,10 @@ search.names().map(String::as_str).chain(key).try_for_each(|name| self.need(Obse
         // The failure of a run starts the hook of its schedule, which may be any task.
         if options.schedule.is_some() {
             self.need(ClientRole::Operator, Scope::Everything)?;
+        }
+        // A notice can name any task.
+        if options.hook_for.as_ref().is_some_and(|notice| notice.may_read) {
+            self.need(ClientRole::Submitter, Scope::Everything)?;
         }
         for name in options.hook_for.iter().flat_map(|notice| notice.names()) {
             self.need(ClientRole::Submitter, Scope::Name(name))?;

@@ -192,11 +192,12 @@ impl State {
                 Ok(Answer::Ok)
             }
             Operation::Job(job, action) => {
-                let allowance = Allowance { quota: self.quota, taken, share, pauses: &self.pauses };
+                let tokens = (self.version >= Version::V9).then_some(&self.tokens);
+                let allowance = Allowance { quota: self.quota, taken, share, pauses: &self.pauses, tokens };
                 self.tasks.change_job(job, action, allowance, step)
             }
             Operation::Replay(replay) => {
-                let allowance = Allowance { quota: self.quota, taken, share, pauses: &self.pauses };
+                let allowance = Allowance { quota: self.quota, taken, share, pauses: &self.pauses, tokens: None };
                 self.tasks.replay(replay, allowance, step).map(Answer::Replayed)
             }
             Operation::Step { task, name, action } => self.change_step((*task, name), action, changes),

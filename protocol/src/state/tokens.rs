@@ -17,7 +17,7 @@ use super::calendar::Now;
 use super::digest::{Sum, Tag, fingerprint};
 use super::expiry_dates::ExpiryDates;
 use super::image::Item;
-use crate::access::Access;
+use crate::access::{Access, ClientRole};
 use crate::sorting::OrderBy as _;
 use crate::state::{Answer, Refused, TokenHash};
 use crate::types::{ClusterTime, UnixTime};
@@ -149,9 +149,11 @@ impl Tokens {
         all
     }
 
-    /// Returns the permissions of all tokens.
-    pub(super) fn accesses(&self) -> impl Iterator<Item = &Access> {
-        self.tokens.values().map(|token| &token.access)
+    /// Returns the longest prefix of a token that may submit under all these names. It is empty if there is none.
+    pub(super) fn longest_prefix_for(&self, names: &[&str]) -> &str {
+        let fits = |it: &&Access| it.role >= ClientRole::Submitter && names.iter().all(|name| it.covers(name));
+        let teams = self.tokens.values().map(|token| &token.access).filter(fits);
+        teams.map(|team| team.prefix.as_str()).max_by_key(|prefix| prefix.len()).unwrap_or_default()
     }
 
     fn is_valid(&self, hash: &TokenHash, token: &Token, now: Now) -> bool {

@@ -154,8 +154,7 @@ impl Failure {
         let (ended, submitted) = tokio::join!(failed_task(cx, TaskPart::View), failed_task(cx, TaskPart::Input));
         let Some((ended, submitted)) = ended.zip(submitted) else { return Self::of(notice, None) };
         let mut failure = Self::of(notice, Some(&ended.definition));
-        let TaskDefinition { spec, options, .. } = ended.definition;
-        failure.key = options.origin.map_or(spec.once_key, |first| first.once_key);
+        failure.key = ended.definition.key_of_work().map(str::to_owned);
         match String::from_utf8(submitted.definition.spec.payload.into()) {
             Ok(text) => failure.input = Some(text),
             Err(other) => failure.input_base64 = Some(base64(other.as_bytes())),

@@ -4,8 +4,8 @@ use protocol::TaskId;
 use protocol::access::{Access, ClientRole, Request, judge};
 use protocol::state::bounds::MIN_KEEP;
 use protocol::state::{
-    Delivery, FailedHooks, FailureNotice, HeldQuery, NewToken, Operation, Query, Replay, ReplayChoice, TaskDefinition,
-    TaskDetails, TaskPart, TaskSpec, TokenHash, TokenOperation,
+    Delivery, FailedHooks, FailureNotice, HeldQuery, Operation, Query, Replay, ReplayChoice, TaskDefinition,
+    TaskDetails, TaskPart, TaskSpec,
 };
 
 use super::BareState;
@@ -30,10 +30,6 @@ impl BareState {
             "replay" => {
                 let kinds = words.plain[3..].iter().map(|&kind| kind.to_owned()).collect();
                 self.ask_aloud(Operation::Replay(Replay::new(vec![task()], kinds, ReplayChoice::Named).into()));
-            }
-            "token" => {
-                let token = NewToken { name: "team".into(), hash: TokenHash([1; 32]), access, ttl: None };
-                self.request(Operation::Token(TokenOperation::Create(token)));
             }
             "read" => {
                 let found = self.state.query(&Query::FailedTask { hook: task(), part: TaskPart::Input });
@@ -67,7 +63,8 @@ fn definition(words: &Words) -> TaskDefinition {
         }
     }
     if words.named.contains_key("for") {
-        task.options.hook_for.insert(Box::new(FailureNotice::new())).task = Some(TaskId(words.number("for", 0)));
+        let notice = task.options.hook_for.insert(Box::new(FailureNotice::new()));
+        (notice.task, notice.may_read) = (Some(TaskId(words.number("for", 0))), words.plain.contains(&"reading"));
     }
     task
 }

@@ -21,7 +21,7 @@ pub struct Job {
     pub signature: String,
     /// A short text for people, such as the command. Empty for observers.
     pub description: String,
-    /// The kinds of its tasks. A client can retry the job only if it may submit all of them.
+    /// The kinds of its tasks and of their hooks. A client can retry the job only if it may submit all of them.
     pub kinds: Vec<String>,
     /// The state of the job.
     pub state: JobState,

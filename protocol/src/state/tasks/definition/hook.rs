@@ -44,6 +44,8 @@ numbered! {
         7, V8 => pub total: u64,
         /// True if the run has not failed, but had no worker at the next date of its schedule (N7).
         8, V9 => pub has_no_worker: bool,
+        /// True if the hook may read the record of that task (N8).
+        9, V9 => pub may_read: bool,
     }
 }
 

@@ -9,11 +9,17 @@ use crate::state::compat::{attached_to, replayed_task, schedule_of};
 use crate::types::{TaskId, UnixTime};
 
 impl TaskDefinition {
+    /// Returns the once key with which its work was submitted.
+    #[must_use]
+    pub fn key_of_work(&self) -> Option<&str> {
+        self.options.origin.as_ref().map_or(&self.spec.once_key, |first| &first.once_key).as_deref()
+    }
+
     /// Returns the once key with which its work was submitted, unless Tenure has made that key up.
     #[must_use]
     pub fn chosen_key(&self) -> Option<&str> {
         let Self { spec, options, .. } = self;
-        let key = options.origin.as_ref().map_or(&spec.once_key, |first| &first.once_key).as_deref()?;
+        let key = self.key_of_work()?;
         let is_made_up = options.is_child
             || options.undoes_step
             || is_drawn_key(key, &spec.kind)

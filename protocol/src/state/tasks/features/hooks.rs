@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::access::Access;
 use crate::state::bounds::{MAX_PAGE, cut};
 use crate::state::tasks::definition::hook::ERROR_MAX;
 use crate::state::tasks::views::survey::VISITED_MAX;
@@ -73,7 +72,8 @@ impl Tasks {
 
     /// Returns a notice about one task, to which the caller adds the schedule or the job.
     pub(in crate::state) fn notice_of(&self, dead: TaskId) -> FailureNotice {
-        let notice = FailureNotice { task: Some(dead), failed: 1, total: 1, ..FailureNotice::new() };
+        let may_read = self.version >= Version::V9;
+        let notice = FailureNotice { task: Some(dead), failed: 1, total: 1, may_read, ..FailureNotice::new() };
         match self.state(dead) {
             Some(TaskState::Failed { message, .. }) => {
                 FailureNotice { error: cut(&message, ERROR_MAX).into(), ..notice }
@@ -114,17 +114,7 @@ impl State {
     /// Returns the task about which a hook tells, if it has a record and the hook may read it (N8).
     pub(in crate::state) fn failed_task(&self, hook: TaskId, part: TaskPart) -> Option<TaskDetails> {
         let hook = self.tasks.records.get(&hook)?.record();
-        let (kind, notice) = (&hook.spec().kind, hook.options.hook_for()?);
-        let task = self.tasks.records.get(&notice.task?)?.record();
-        let is_own =
-            task.state().stage().is_dead() && task.options.on_failure().is_some_and(|own| own.task.spec.kind == *kind);
-        // A team can name any task in a notice, and give a hook to a schedule or a job that has tasks of others.
-        let would_gain = |team: &Access| {
-            notice.names().chain([kind]).all(|name| team.covers(name)) && !team.covers(&task.spec().kind)
-        };
-        if !is_own && self.tokens.accesses().any(would_gain) {
-            return None;
-        }
-        self.tasks.details(&[task.id()], part, self.time).pop()?
+        let task = hook.options.hook_for().filter(|notice| notice.may_read)?.task?;
+        self.tasks.details(&[task], part, self.time).pop()?
     }
 }

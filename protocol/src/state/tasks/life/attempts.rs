@@ -383,6 +383,7 @@ impl Tasks {
         let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
         step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
         if is_dead {
+            self.yield_to_resubmission(id);
             self.report_death(id, step);
         }
         if self.stopping.has(id) {

@@ -155,6 +155,19 @@ impl Tasks {
         self.named_by_replay(&spec.kind, key).or_else(resubmitted)
     }
 
+    /// Links a replay that has just died to the work that was submitted under its freed once key while it was alive.
+    pub(super) fn yield_to_resubmission(&mut self, dead: TaskId) {
+        let younger = {
+            let record = self.records[&dead].record();
+            let newest = record.options.origin().and_then(|first| self.newest_with_key(first.once_key.as_deref()?));
+            let first = newest.and_then(|task| self.lineages.back_from(task).last());
+            first.filter(|&task| task > dead && self.kind_of(task).is_some_and(|kind| kind == record.spec().kind))
+        };
+        if let Some(younger) = younger {
+            self.link(dead, younger);
+        }
+    }
+
     /// Returns the first task of the work of a recorded task. A replay of version 8 does not know it.
     pub(in crate::state::tasks) fn origin_of(&self, id: TaskId) -> Resumed {
         let mut first = Resumed { task: id, once_key: None };

@@ -113,6 +113,7 @@ impl Tasks {
             // A client of version 8 would copy these into its replay, because it does not know them.
             definition.options = Options { origin: None, is_lingering: false, key_round: 0, ..definition.options };
             definition.options.granted_gpus.clear();
+            definition.options.hook_for.iter_mut().for_each(|notice| notice.may_read = false);
         } else {
             definition.clear_input();
             let is_repetition =

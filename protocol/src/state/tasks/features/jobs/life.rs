@@ -83,7 +83,9 @@ impl Tasks {
             _ => return None,
         };
         let (failed, total) = (status.counts.dead(), status.counts.total());
-        Some(self.fire(hook, FailureNotice { job: Some(job.name.clone()), failed, total, ..cause }, step))
+        let kind = cause.task.and_then(|task| self.kind_of(task));
+        let may_read = kind.zip(job.hook_prefix.as_ref()).is_some_and(|(kind, prefix)| kind.starts_with(prefix));
+        Some(self.fire(hook, FailureNotice { job: Some(job.name.clone()), failed, total, may_read, ..cause }, step))
     }
 }
 

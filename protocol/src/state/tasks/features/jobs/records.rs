@@ -26,6 +26,8 @@ numbered! {
         4, V8 => pub(super) kinds: BTreeSet<String>,
         5, V8 => pub(super) expected: Option<u64>,
         6, V8 => pub(super) owner: Option<TaskId>,
+        /// The beginning of the kinds that its hook may read. It is decided when the hook is set (N8).
+        7, V9 => pub(super) hook_prefix: Option<String>,
     }
 }
 

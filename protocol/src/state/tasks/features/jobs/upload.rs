@@ -16,6 +16,7 @@ use crate::state::bounds::{
     MAX_BATCH, MAX_KEEP, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut,
 };
 use crate::state::tasks::Tasks;
+use crate::state::tokens::Tokens;
 use crate::state::{ChildKey, Need, Pauses, Refusal, RefusalCode, Refused, Step, TaskDefinition};
 use crate::types::JobId;
 
@@ -28,6 +29,16 @@ pub(in crate::state) struct Allowance<'a> {
     /// The share of all tasks.
     pub(in crate::state) share: Share,
     pub(in crate::state) pauses: &'a Pauses,
+    /// The tokens, if the request can set a hook that reads tasks.
+    pub(in crate::state) tokens: Option<&'a Tokens>,
+}
+
+impl Allowance<'_> {
+    /// Returns the prefix of the narrowest team that could have set the hook among these changes of a job.
+    fn hook_prefix(self, job: &str, changes: &[JobSetting]) -> Option<String> {
+        let hook = changes.iter().rev().find_map(JobSetting::hook)?;
+        Some(self.tokens?.longest_prefix_for(&[job, &hook.task.spec.kind]).to_owned())
+    }
 }
 
 impl Jobs {
@@ -47,6 +58,7 @@ impl Jobs {
             description: cut(&new.description, MAX_LINE).to_owned(),
             settings: JobSettings::new().with(&new.settings)?,
             expected: new.tasks,
+            hook_prefix: allowance.hook_prefix(name, &new.settings),
             ..Job::new(name.to_owned(), step.time)
         };
         let reserve = new.tasks.map_or(0, |tasks| job.charge(tasks, new.bytes).saturating_add(QUEUES_BYTES));
@@ -72,7 +84,8 @@ impl Jobs {
         allowance: Allowance<'_>,
     ) -> Result<(), Refused> {
         let old = &self.records[&id];
-        let job = Job { settings: old.settings.clone().with(changes)?, ..Job::clone(old) };
+        let hook_prefix = allowance.hook_prefix(&old.name, changes).or_else(|| old.hook_prefix.clone());
+        let job = Job { settings: old.settings.clone().with(changes)?, hook_prefix, ..Job::clone(old) };
         // A full cluster must still let a user slow a job down.
         if job.settings.on_failure != old.settings.on_failure {
             self.check_room(job.bytes().saturating_sub(old.bytes()), allowance)?;
@@ -174,11 +187,13 @@ impl Tasks {
 }
 
 impl Job {
-    /// Adds the kinds of these tasks, and returns them as the members from this one on.
+    /// Adds the kinds of these tasks and of their hooks, and returns the tasks as the members from this one on.
     pub(super) fn accept(&mut self, (id, first): MemberKey, tasks: &[JobTask]) -> Result<Vec<TaskDefinition>, Refused> {
         let members = (first..).zip(tasks).map(|(number, task)| self.member((id, number), &task.definition));
         let members = members.collect::<Result<Vec<_>, _>>()?;
         self.kinds.extend(members.iter().map(|task| task.spec.kind.clone()));
+        let hooks = members.iter().filter_map(|task| task.options.on_failure.as_ref()?.unpack());
+        self.kinds.extend(hooks.map(|hook| hook.task.spec.kind));
         require(self.kinds.len() <= KINDS_MAX, RefusalCode::JOB_KINDS, 0).map(|()| members)
     }
 

@@ -44,7 +44,7 @@ numbered! {
         2, V8 => pub description: String,
         /// Its settings.
         3, V8 => pub settings: JobSettings,
-        /// The task kinds of its members.
+        /// The task kinds of its members, and of their own hooks.
         4, V8 => pub kinds: BTreeSet<String>,
         /// The number of members that it has when it is closed, if that is known.
         5, V8 => pub expected: Option<u64>,

@@ -116,17 +116,12 @@ impl State {
         let is_hook = hook_for.is_some() && !is_on(Bug::HookStartsHook);
         let Some(name) = hook_for.map_or(schedule, |notice| notice.schedule) else { return };
         let Ok(mut record) = self.schedules.record(&name) else { return };
-        let is_same_kind = ended.spec().kind == record.schedule.task.spec.kind;
         if is_hook {
             record.runs.failed_hook = (is_dead && record.schedule.on_failure.is_some()).then_some(task);
         } else if is_dead {
             (record.runs.last_failure, record.runs.last_failed_task) = (self.date(), Some(task));
             record.runs.failures_in_a_row = record.runs.failures_in_a_row.saturating_add(1);
-            let mut notice = FailureNotice { schedule: Some(name.clone()), ..self.tasks.notice_of(task) };
-            // The client that has replaced the schedule meanwhile may have no access to the earlier kind.
-            if !is_same_kind {
-                notice.error.clear();
-            }
+            let notice = FailureNotice { schedule: Some(name.clone()), ..self.tasks.notice_of(task) };
             self.start_hook(&mut record, notice, changes);
         } else {
             (record.runs.last_success, record.runs.failures_in_a_row) = (self.date(), 0);
@@ -137,7 +132,7 @@ impl State {
     pub(super) fn start_hook(
         &mut self,
         record: &mut ScheduleRecord,
-        notice: FailureNotice,
+        mut notice: FailureNotice,
         changes: &mut Vec<ClusterChange>,
     ) {
         let Some(hook) = &record.schedule.on_failure else { return };
@@ -147,6 +142,14 @@ impl State {
         if self.tasks.bytes() > most && last.is_some_and(|stage| !stage.is_final()) {
             record.runs.skipped_hooks = record.runs.skipped_hooks.saturating_add(1);
             return;
+        }
+        // The client that has replaced the schedule meanwhile may have no access to the earlier kind.
+        if notice
+            .task
+            .and_then(|run| self.tasks.kind_of(run))
+            .is_some_and(|kind| kind != record.schedule.task.spec.kind)
+        {
+            (notice.error, notice.may_read) = (String::new(), false);
         }
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         record.runs.last_hook = Some(self.tasks.fire(hook, notice, step));

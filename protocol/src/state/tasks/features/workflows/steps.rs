@@ -48,7 +48,7 @@ impl State {
         let share = Shares::of(quota, self.version, taken, 0).tasks;
         // A kind that drains waits for its parents, so it accepts their children.
         let pauses = &Pauses::default();
-        let target = Target { task, name, allowance: Allowance { quota, taken, share, pauses } };
+        let target = Target { task, name, allowance: Allowance { quota, taken, share, pauses, tokens: None } };
         let (tasks, mut metadata, mut step) = self.for_effects(changes);
         let step = &mut step;
         match action {

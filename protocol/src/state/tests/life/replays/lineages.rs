@@ -109,3 +109,17 @@ fn a_task_and_its_replay_name_the_followers_that_are_still_dead() {
     world.successor(near);
     assert_eq!(world.details(dead).dead_followers, []);
 }
+
+#[test]
+fn a_replay_that_dies_after_a_new_submission_of_its_key_is_not_repeated() {
+    let mut world = newest();
+    let first = world.submit_dead(nightly());
+    let replay = world.successor(first);
+    world.idle(STANDARD_KEEP);
+    let next = world.submit(nightly());
+    world.end_with(next, done(""));
+    world.kill(replay);
+    world.idle(STANDARD_KEEP);
+    world.reload();
+    assert_eq!(world.successor(replay), next);
+}

@@ -1,5 +1,6 @@
 //! Tests of work that runs again (D45), and of the dead tasks that linger for it (D46).
 
+mod hooks;
 mod lineages;
 mod lingering;
 mod requests;
