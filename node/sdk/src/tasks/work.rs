@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use protocol::TaskId;
-use protocol::state::{Answer, Query, TaskStage};
-use protocol::task_history::HistorySearch;
+use protocol::state::{Answer, Query, TaskDetails, TaskStage, TaskView};
+use protocol::task_history::{HistoryPage, HistorySearch};
 
 use super::history;
 use crate::client::{Client, ClientInternals as _, unexpected};
@@ -47,16 +47,26 @@ impl Client {
 /// Searches for the newest task with a key. Stops early when `timeout` has expired.
 pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Duration) -> Result<Newest, Error> {
     if !compat::replays::are_known(client).await? {
-        return in_records(client, Query::TaskWithKey(key.to_owned())).await;
+        return Ok(in_records(client, Query::TaskWithKey(key.to_owned())).await?.0);
     }
-    let recorded = in_records(client, Query::NewestWithKey(key.to_owned())).await?;
-    if matches!(recorded.stage, Some(TaskStage::Pending | TaskStage::Assigned | TaskStage::Done)) {
+    let (recorded, view) = in_records(client, Query::NewestWithKey(key.to_owned())).await?;
+    if let Some(view) = &view
+        && (!view.state.stage().is_final()
+            || client.describe(&[view.id]).await?.iter().flatten().any(|it| is_newest(it, key)))
+    {
         return Ok(recorded);
     }
-    // A dead task may outlast the record of later work with its key.
     let mut search = HistorySearch::new(1);
     (search.key, search.before) = (Some(key.to_owned()), before);
-    let page = history::find(client, search, timeout).await?;
+    if let Some(view) = &view
+        && let Answer::Calendar(calendar) = client.read(Query::Calendar).await?
+    {
+        search.since = calendar.date_of(view.submitted);
+    }
+    let page = match history::find(client, search, timeout).await {
+        Err(_) if view.is_some() => HistoryPage::default(),
+        page => page?,
+    };
     Ok(match page.tasks.first() {
         Some(past) if Some(past.id) >= recorded.task => {
             Newest { task: Some(past.id), stage: Some(past.stage), next: None }
@@ -66,9 +76,33 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
     })
 }
 
-async fn in_records(client: &Client, query: Query) -> Result<Newest, Error> {
+/// Returns true if an ended task needs no search of the history. Others may outlast the record of later work with the key.
+fn is_newest(task: &TaskDetails, key: &str) -> bool {
+    let has_key = task.definition.spec.once_key.as_deref() == Some(key);
+    !task.definition.options.is_lingering && (has_key || task.stage == TaskStage::Done)
+}
+
+async fn in_records(client: &Client, query: Query) -> Result<(Newest, Option<TaskView>), Error> {
     let answer = client.read(query).await?;
     let Answer::Found { tasks, next: expired, .. } = answer else { return Err(unexpected(&answer)) };
     let (task, stage) = tasks.first().map(|view| (view.id, view.state.stage())).unzip();
-    Ok(Newest { task: task.or(expired), stage, next: None })
+    Ok((Newest { task: task.or(expired), stage, next: None }, tasks.into_iter().next()))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::state::TaskSpec;
+
+    use super::*;
+
+    #[test]
+    fn a_record_is_trusted_while_it_holds_its_key() {
+        for stage in [TaskStage::Failed, TaskStage::Done] {
+            let mut task = TaskDetails::new(TaskId(1), stage, TaskSpec::new("mail", "").into());
+            task.definition.spec.once_key = Some("order".into());
+            assert!(is_newest(&task, "order"));
+            task.definition.options.is_lingering = true;
+            assert!(!is_newest(&task, "order"));
+        }
+    }
 }
