@@ -15,7 +15,7 @@ use protocol::state::{
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::replays::{Wanted, older, replay, submitted};
+use crate::tasks::replays::{Wanted, describe_dead, older, replay, submitted};
 use crate::tasks::search;
 use crate::tasks::search::Found;
 
@@ -132,7 +132,8 @@ impl Client {
         changes: TaskChanges,
         from_step: Option<String>,
     ) -> Result<Vec<Submitted>, Error> {
-        let replays = replay(self, tasks, &Wanted { choice: ReplayChoice::Named, changes, from_step }).await?;
+        let dead = describe_dead(self, tasks).await?;
+        let replays = replay(self, dead, &Wanted { choice: ReplayChoice::Named, changes, from_step }).await?;
         let left_out = |task: &TaskId| Error::Codec(format!("the cluster's answer contains no replay of {task}"));
         tasks.iter().map(|task| submitted(replays[task]).ok_or_else(|| left_out(task))).collect()
     }

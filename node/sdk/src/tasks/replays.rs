@@ -23,11 +23,17 @@ pub struct Wanted {
     pub from_step: Option<String>,
 }
 
-/// Replays tasks, and returns the result for each. None is replayed unless each is dead, or a cancelled replay or undo
-/// task of a step.
-pub async fn replay(client: &Client, tasks: &[TaskId], wanted: &Wanted) -> Result<BTreeMap<TaskId, Replayed>, Error> {
-    let known = tasks.iter().zip(client.describe(tasks).await?).map(|(&task, known)| dead(task, known));
-    let mut known = known.collect::<Result<Vec<_>, _>>()?;
+/// Describes tasks for a replay. Fails unless each is dead, or a cancelled replay or undo task of a step.
+pub async fn describe_dead(client: &Client, tasks: &[TaskId]) -> Result<Vec<TaskDetails>, Error> {
+    tasks.iter().zip(client.describe(tasks).await?).map(|(&task, known)| dead(task, known)).collect()
+}
+
+/// Replays dead tasks, and returns the result for each.
+pub async fn replay(
+    client: &Client,
+    mut known: Vec<TaskDetails>,
+    wanted: &Wanted,
+) -> Result<BTreeMap<TaskId, Replayed>, Error> {
     if !compat::replays::are_known(client).await? {
         return Box::pin(compat::replays::submit(client, &known, wanted)).await;
     }

@@ -8,9 +8,8 @@ use api::tasks::dead_tasks;
 use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
 use axum::http::HeaderMap;
 use protocol::TaskId;
-use protocol::state::{ReplayChoice, Replayed, Submitted, TaskLimits};
+use protocol::state::{Operation, ReplayChoice, Replayed, Submitted, TaskDefinition, TaskSpec};
 use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
 use sdk::tasks::dead_tasks::{DeadTasks, find};
 use sdk::tasks::replays::{self, Wanted};
 
@@ -30,23 +29,25 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     let client = state.client(&headers);
     let wanted = wanted_tasks(body)?;
     let changes = wanted.changes.clone().unwrap_or_default().with_resources(wanted.resources.clone())?;
-    let Chosen { tasks: mut dead, next, before, choice } = chosen(&state, &client, &wanted).await?;
-    if choice == ReplayChoice::Found && !admission::name_prefix().is_empty() {
-        dead = state.answer(under_own_limits(&client, &dead)).await?;
-    }
+    let Chosen { tasks, next, before, choice } = chosen(&state, &client, &wanted).await?;
+    let dead = if choice == ReplayChoice::Found {
+        let found = state.answer(client.describe(&tasks)).await?;
+        found.into_iter().flatten().filter(|found| !has_foreign_part(&found.definition)).collect()
+    } else {
+        state.answer(replays::describe_dead(&client, &tasks)).await?
+    };
     let wanted = Wanted { choice, changes, from_step: wanted.from_step };
-    let known = state.answer(client.describe(&dead)).await?;
-    let results = state.answer(replays::replay(&client, &dead, &wanted)).await?;
+    let keys = Vec::from_iter(dead.iter().map(|it| (it.task, it.definition.chosen_key().map(str::to_owned))));
+    let results = state.answer(replays::replay(&client, dead, &wanted)).await?;
     let mut answer = ReplayedTasks::default();
     let mut new = Vec::new();
-    for (task, known) in dead.into_iter().zip(known) {
+    for (task, key) in keys {
         let id = task.to_string();
         let left_out =
             |need: TaskId| LeftOutTask { id: task.to_string(), needs: need.to_string(), ..Default::default() };
         match results[&task] {
             result @ (Replayed::Submitted(submitted) | Replayed::Without(submitted, _)) => {
                 let Submitted { task: replay, fresh } = submitted;
-                let key = known.and_then(|known| known.definition.chosen_key().map(str::to_owned));
                 new.extend(fresh.then_some(replay));
                 answer.tasks.push(ReplayedTask {
                     id,
@@ -136,11 +137,15 @@ async fn chosen(state: &HttpState, client: &Client, wanted: &WantedDeadTasks) ->
     Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()), before, choice: ReplayChoice::Found })
 }
 
-/// Returns the tasks that name no limit of another team. The client cannot replay the others.
-async fn under_own_limits(client: &Client, tasks: &[TaskId]) -> Result<Vec<TaskId>, Error> {
-    let is_own = |limits: &TaskLimits| limits.names.iter().chain(&limits.one_per).all(|name| admission::covers(name));
-    let found = client.describe(tasks).await?.into_iter().flatten();
-    Ok(found.filter(|found| is_own(&found.definition.plan.limits)).map(|found| found.task).collect())
+/// Returns true if the client may submit the kind of a task, but may not use its limits, its hook, or the schedule or the
+/// job whose hook it is.
+fn has_foreign_part(TaskDefinition { spec, plan, options, .. }: &TaskDefinition) -> bool {
+    let mut parts = TaskDefinition::from(TaskSpec::new(&spec.kind, ""));
+    (parts.plan.limits, parts.options.on_failure) = (plan.limits.clone(), options.on_failure.clone());
+    let mut owners = options.hook_for.iter().flat_map(|notice| notice.schedule.iter().chain(&notice.job));
+    let is_own =
+        owners.all(|name| admission::covers(name)) && admission::allow_write(&Operation::submit(vec![parts])).is_ok();
+    !is_own && admission::allow_running(&spec.kind).is_ok()
 }
 
 /// Maximum number of tasks that one request finds by conditions. Their inputs are read and written again.

@@ -405,6 +405,23 @@ async fn a_replay_of_all_leaves_out_a_task_that_needs_one_of_another_team() {
 }
 
 #[tokio::test]
+async fn a_team_is_offered_no_replay_of_foreign_hooks_or_followers() {
+    let teams = TwoTeams::new().await;
+    let client = unlimited(&teams.fixture);
+    let need = client.submit_raw("alpha.job", "").await.unwrap().id();
+    let hook = crate::Hook::kind("bravo.mail");
+    let dead = client.submit_raw("alpha.job", "").after([need]).on_failure(hook).await.unwrap().id();
+    client.submit_raw("bravo.job", "").after([dead]).await.unwrap();
+    client.write(Operation::Cancel { task: need, reason: String::new() }).await.unwrap();
+    for _ in 0..2 {
+        teams.fixture.toy.pass(Duration::ZERO);
+    }
+    assert_eq!(teams.ask(&format!("GET /v1/tasks/{dead}")).await["dead_followers"], Value::Null);
+    let replayed = teams.ask(r#"POST /v1/tasks:replay {"all": true}"#).await;
+    assert_eq!(replayed["tasks"].as_array().unwrap().len(), 1, "its other dead task is replayed");
+}
+
+#[tokio::test]
 async fn a_replay_neither_takes_a_limit_of_another_team_nor_follows_its_task() {
     let teams = TwoTeams::new().await;
     let client = unlimited(&teams.fixture);
