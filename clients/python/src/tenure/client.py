@@ -183,6 +183,7 @@ class Client:
         new = describe_schedule(describe(call_of(kind, args, named), self.nodes, options, "schedule"), options)
         if hook is not None:
             new["on_failure"] = describe_hook(hook, self.nodes)
+            new["task"].pop("on_failure", None)  # It replaces the hook of the decorator.
         return self.schedules._set(name, new)
 
     def task(self, id: str) -> Task:

@@ -17,6 +17,7 @@ from real_cluster import TESTS, RealCluster
 import tenure
 from tenure._calls.options import FIELDS, fields_of
 from tenure._calls.undo import record_undo
+from tenure.batch.uploads import announced
 
 from .test_options import properties
 
@@ -65,6 +66,10 @@ class Table(TestCase):
         others = {"kind", "payload", "payload_text", "payload_base64", "queue"}
         assert {row["HTTP"] for row in TABLE} == properties("NewTask") - others
         assert {row["Python"] for row in TABLE} == FIELDS.keys()
+
+    def test_a_job_reserves_room_for_the_hooks_of_its_tasks(self) -> None:
+        task = {"kind": "a", "payload_text": "", "on_failure": {"kind": "b", "payload_text": "x" * 5000}}
+        assert announced([task], 2)["expected_bytes"] > 10_000
 
     def test_an_old_node_gets_the_short_form_of_an_undo_task(self) -> None:
         call = tenure.task(name="clean", needs={"a": "b"}, resources={"cpus": 1})(lambda: 0).with_args()
@@ -251,10 +256,26 @@ class Ways(RealCluster):
         def flags_of(row: Mapping[str, str], sample: Sample) -> list[str] | None:
             return [*filter(None, [row["flag"], sample.word])] or None
 
+        def hook(kind: str, flags: list[str]) -> None:
+            finish(start("submit", "late", "--deadline", "1ms", "--on-failure-kind", kind, *flags))
+
+        def flags_of_hook(row: Mapping[str, str], sample: Sample) -> list[str | None] | None:
+            flag = f"--on-failure-{row['flag'][2:]}"
+            return [flag, sample.word] if f"`{flag}`" in PAGE else None
+
+        self.check("hook", hook, flags_of_hook)
         self.check("submit", lambda kind, flags: finish(start("submit", kind, *flags)), flags_of)
         self.check("schedule", schedule, flags_of)
         self.check("map", map, flags_of)
         self.check("job", lambda kind, flags: map(kind, ["--job", kind, "--detach", *flags]), flags_of)
+
+    def test_the_hook_of_a_job_or_a_schedule_replaces_that_of_the_decorator(self) -> None:
+        marked = tenure.task(name="marked", on_failure=tenure.Hook("alert"))(lambda number: 0)
+        for name, hook in [("kept", None), ("replaced", tenure.Hook("mail"))]:
+            self.client.job(name).add(marked, [1], on_failure=hook)
+            assert bool(self.newest("marked").get("on_failure")) == (hook is None)
+            self.client.schedules.run(self.client.schedule(name, marked, 1, every=SPAN, on_failure=hook).name)
+            assert bool(self.newest("marked").get("on_failure")) == (hook is None)
 
     def test_a_command_and_its_hook_get_the_variables(self) -> None:
         (self.folder / "lines").write_text("1\n")

@@ -1,10 +1,11 @@
 //! The flags for the hook of a task, a schedule or a job.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::NewTask;
+use api::types::{NewTask, millis};
 use clap::builder::NonEmptyStringValueParser;
 use protocol::sorting::CollectTree as _;
 use sdk::handler::exec::{self, Order};
@@ -27,6 +28,15 @@ pub(crate) struct HookArgs {
     /// Amount that this command or task asks for, such as cpus=2 or memory=1GiB; repeat the flag for further resources
     #[arg(long, requires = "hook", value_parser = parse::amount, value_name = "NAME=N")]
     on_failure_resource: Vec<(String, u64)>,
+    /// Time limit for one attempt of this command or task
+    #[arg(long, requires = "hook", value_parser = parse::duration, value_name = "TIME")]
+    on_failure_attempt_timeout: Option<Duration>,
+    /// Number of retries of this command or task [default: 3]
+    #[arg(long, requires = "hook", value_name = "N")]
+    on_failure_retries: Option<u32>,
+    /// Priority of this command or task
+    #[arg(long, requires = "hook", allow_negative_numbers = true, value_name = "PRIORITY")]
+    on_failure_priority: Option<i32>,
 }
 
 impl HookArgs {
@@ -47,7 +57,15 @@ impl HookArgs {
             return Err(Diagnostic::new(Code::Usage, why).hint("use --on-failure COMMAND"));
         }
         let resources = checked_amounts(&self.on_failure_resource)?;
-        let settings = NewTask { needs, resources, queue: task.queue, ..NewTask::default() };
+        let settings = NewTask {
+            needs,
+            resources,
+            timeout_ms: self.on_failure_attempt_timeout.map(millis),
+            retries: self.on_failure_retries,
+            priority: self.on_failure_priority,
+            queue: task.queue,
+            ..NewTask::default()
+        };
         let Some(script) = &self.on_failure else {
             return Ok(self.on_failure_kind.clone().map(|kind| NewTask { kind, ..settings }));
         };

@@ -83,6 +83,8 @@ class Job:
         signature, closes = uploads.signature_of(shared), options.get("close", False)
         calls = uploads.calls_of(kind, inputs)
         tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, shared) for call in calls)
+        if "on_failure" in settings["set"]:  # It replaces the hook of the decorator.
+            tasks = ({name: value for name, value in task.items() if name != "on_failure"} for task in tasks)
         with self._adding:
             found = None
             if self._signature is None:
