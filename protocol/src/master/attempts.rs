@@ -79,9 +79,9 @@ impl Master {
     pub(super) fn on_assigned(&mut self, granted: LiveTask, effects: &mut Effects) {
         let granted = self.with_worker(granted);
         let task = granted.id;
-        self.unreserve(task);
+        let reserved = self.unreserve(task);
         let Some(grant) = granted.assigned else { return };
-        self.hold(&granted, &grant);
+        self.hold(&granted, &grant, reserved);
         self.live_tasks.grant(granted, grant);
         if self.workers.get(&grant.node).is_some_and(|worker| worker.is_dead || !worker.is_linked) {
             self.take_back_unheard(task, grant.fence);
@@ -97,7 +97,7 @@ impl Master {
         for key in self.releases.keys((task, Fence(0)), (task, Fence(u64::MAX))) {
             self.releases.remove(&key);
         }
-        if self.unreserve(task) {
+        if self.unreserve(task).is_some() {
             let time = self.clock.time(now);
             self.live_tasks.put_back(task, time + self.profile.heartbeat, time);
             self.has_news = true;
@@ -243,10 +243,10 @@ impl Master {
     }
 
     /// Records the grant of a worker, and the time at which the attempt has run for too long.
-    pub(super) fn hold(&mut self, granted: &LiveTask, grant: &Assigned) {
+    pub(super) fn hold(&mut self, granted: &LiveTask, grant: &Assigned, reserved: Option<Box<Holding>>) {
         let (task, timeout) = (granted.id, granted.spec.timeout);
         let worker = self.workers.entry(grant.node).or_default();
-        worker.ledger.insert(Holder::Attempt(grant.fence), Holding::running(granted, grant.since));
+        worker.ledger.insert(Holder::Attempt(grant.fence), Holding::running(granted, grant.since, reserved));
         if !timeout.is_zero() && worker.route.is_none() {
             self.due.insert((self.due_time(grant, timeout), task, grant.fence));
         }
@@ -333,12 +333,11 @@ impl Master {
         grant.since + timeout + LAST_WORDS + self.profile.heartbeat
     }
 
-    /// Cancels the reservation of a task. Returns true if there was one.
-    fn unreserve(&mut self, task: TaskId) -> bool {
+    /// Cancels the reservation of a task, and returns it.
+    fn unreserve(&mut self, task: TaskId) -> Option<Box<Holding>> {
         self.live_tasks.members.starting.remove(&task);
-        let Some(node) = self.live_tasks.reserved_for(task) else { return false };
-        let Some(worker) = self.workers.get_mut(&node) else { return false };
-        worker.ledger.remove(Holder::Reserved(task)).is_some()
+        let node = self.live_tasks.reserved_for(task)?;
+        self.workers.get_mut(&node)?.ledger.remove(Holder::Reserved(task))
     }
 }
 

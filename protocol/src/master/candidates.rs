@@ -55,7 +55,7 @@ impl Ground<'_> {
 /// The workers that may get tasks, with the changes by this placement.
 pub(super) struct Candidates<'a> {
     ground: Ground<'a>,
-    met: BTreeMap<NodeId, Candidate<'a>>,
+    met: BTreeMap<NodeId, Box<Candidate<'a>>>,
     /// The number of workers with room.
     free: usize,
     /// The largest gaps in the groups for which they were needed since the last grant or earmark.
@@ -133,7 +133,7 @@ impl<'a> Candidates<'a> {
     /// Returns offers of workers with room that lead to the same ready tasks as those of all such workers.
     pub(super) fn sample_offers(&self) -> Vec<&'a WorkerOffer> {
         let index = self.ground.workers.offers();
-        let has_room = |node: &NodeId| self.met.get(node).is_none_or(Candidate::has_room);
+        let has_room = |node: &NodeId| self.met.get(node).is_none_or(|candidate| candidate.has_room());
         let needs: Vec<&Need> = self.ground.live_tasks.searched_needs().take(self.free).collect();
         let sample: BTreeSet<NodeId> = if needs.len() < self.free {
             needs.into_iter().filter_map(|need| index.free_with_beginning(need)?.find(has_room)).collect()
@@ -210,7 +210,7 @@ impl<'a> Candidates<'a> {
     /// Returns the record of a worker that is in the index.
     pub(super) fn meet(&mut self, node: NodeId) -> &mut Candidate<'a> {
         let ground = self.ground;
-        self.met.entry(node).or_insert_with(|| Candidate::new(ground, node))
+        self.met.entry(node).or_insert_with(|| Box::new(Candidate::new(ground, node)))
     }
 }
 

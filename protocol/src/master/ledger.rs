@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //!
-//! * The sums follow from the entries. Only [`Ledger::insert`] and [`Ledger::remove`] change them.
+//! * The sums follow from the entries. Only [`Sums::add`] and [`Sums::subtract`] change them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +22,12 @@ use crate::waits::{Blocker, WaitEnd};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Ledger {
     entries: BTreeMap<Holder, Box<Holding>>,
+    sums: Sums,
+}
+
+/// The sums over the entries of a ledger.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Sums {
     /// The number of entries in each stage.
     stages: [usize; Stage::Stopping as usize + 1],
     slots: SlotsByDepth,
@@ -83,26 +89,22 @@ impl Ledger {
     /// Adds an entry, or replaces it.
     pub(super) fn insert(&mut self, holder: Holder, holding: impl Into<Box<Holding>>) {
         let holding = holding.into();
-        self.note(&holding, true);
-        self.stages[holding.stage as usize] += 1;
-        self.slots.0[holding.need.depth.index()] += usize::from(holding.takes_slot());
-        if holding.has_resources() {
-            self.resources += &holding.need.resources;
-        }
+        self.sums.add(&holding);
         if let Some(replaced) = self.entries.insert(holder, holding) {
-            self.subtract(&replaced);
+            self.sums.subtract(&replaced);
         }
     }
 
     pub(super) fn remove(&mut self, holder: Holder) -> Option<Box<Holding>> {
-        self.entries.remove(&holder).inspect(|holding| self.subtract(holding))
+        self.entries.remove(&holder).inspect(|holding| self.sums.subtract(holding))
     }
 
     /// Moves an attempt to another stage.
     pub(super) fn advance(&mut self, fence: Fence, stage: Stage) {
-        if let Some(mut holding) = self.remove(Holder::Attempt(fence)) {
+        if let Some(holding) = self.entries.get_mut(&Holder::Attempt(fence)) {
+            self.sums.subtract(holding);
             holding.stage = stage;
-            self.insert(Holder::Attempt(fence), holding);
+            self.sums.add(holding);
         }
     }
 
@@ -135,7 +137,7 @@ impl Ledger {
     }
 
     pub(super) fn count(&self, stage: Stage) -> usize {
-        self.stages[stage as usize]
+        self.sums.stages[stage as usize]
     }
 
     /// Returns the number of grants in flight.
@@ -153,11 +155,11 @@ impl Ledger {
     }
 
     pub(super) fn slots_by_depth(&self) -> &SlotsByDepth {
-        &self.slots
+        &self.sums.slots
     }
 
     pub(super) fn resources(&self) -> &Resources {
-        &self.resources
+        &self.sums.resources
     }
 
     /// Returns the GPUs that are known to be held.
@@ -173,12 +175,23 @@ impl Ledger {
     /// Returns the changes since the last call. The first call returns all entries.
     pub(super) fn report(&mut self) -> impl Iterator<Item = ShareChange> {
         let all = || self.entries.values().filter_map(|holding| ShareChange::of(holding, true)).collect();
-        self.unreported.get_or_insert_with(all).drain(..)
+        self.sums.unreported.get_or_insert_with(all).drain(..)
     }
+}
 
+impl Sums {
     fn note(&mut self, holding: &Holding, is_added: bool) {
         if let Some(unreported) = &mut self.unreported {
             unreported.extend(ShareChange::of(holding, is_added));
+        }
+    }
+
+    fn add(&mut self, holding: &Holding) {
+        self.note(holding, true);
+        self.stages[holding.stage as usize] += 1;
+        self.slots.0[holding.need.depth.index()] += usize::from(holding.takes_slot());
+        if holding.has_resources() {
+            self.resources += &holding.need.resources;
         }
     }
 
@@ -198,17 +211,18 @@ impl Holding {
         Self { stage, task, need, gpus: GpuSet::NONE, since, limit: None }
     }
 
-    pub(super) fn running(task: &LiveTask, since: ClusterTime) -> Self {
-        let need = Need::of(&task.spec).with_options(&task.options);
-        let limit = Some(task.spec.timeout).filter(|limit| !limit.is_zero());
-        Self {
-            stage: Stage::Running,
-            task: Some(task.id),
-            need,
-            gpus: task.options.gpus_of(task.attempts),
-            since,
-            limit,
-        }
+    /// Returns the entry of a grant. That of a first attempt is made from its reservation, which has the same need.
+    pub(super) fn running(task: &LiveTask, since: ClusterTime, reserved: Option<Box<Self>>) -> Box<Self> {
+        let mut holding = reserved.filter(|_| task.attempts == 1).unwrap_or_else(|| {
+            let need = Need::of(&task.spec).with_options(&task.options);
+            Box::new(Self::new(Stage::Running, Some(task.id), need, since))
+        });
+        (holding.stage, holding.since) = (Stage::Running, since);
+        holding.gpus = task.options.gpus_of(task.attempts);
+        holding.limit = Some(task.spec.timeout).filter(|limit| !limit.is_zero());
+        // Only the depth can change while a grant is in flight.
+        holding.need.depth = task.options.depth();
+        holding
     }
 
     pub(super) fn is_granted(&self) -> bool {

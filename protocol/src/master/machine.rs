@@ -141,7 +141,10 @@ impl Master {
         master.live_tasks.take_over(view.returned);
         master.scale_loss_pause(view.nodes.iter().filter(|session| session.outside.is_none()).count());
         for session in view.nodes {
-            if let Some(failing) = session.offer.failing.clone().filter(|it| session.offer.kinds.contains(&it.kind)) {
+            // A report without its scope would blame the wrong work.
+            if master.records_scopes()
+                && let Some(failing) = session.offer.failing.clone().filter(|it| session.offer.kinds.contains(&it.kind))
+            {
                 let scope = session.offer.failing_scope.clone().unwrap_or_default();
                 master.faults.inherit(session.node, *failing, *scope, view.time);
             }
@@ -155,7 +158,7 @@ impl Master {
         for task in view.tasks {
             let task = master.with_worker(task);
             if let Some(grant) = task.assigned {
-                master.hold(&task, &grant);
+                master.hold(&task, &grant, None);
             }
             master.faults.recall(&task, view.time);
             master.live_tasks.insert(task, view.time);
@@ -228,7 +231,8 @@ impl Master {
         if now >= self.hold_until {
             let time = self.clock.time(now);
             self.workers.refresh(time);
-            for (ticket, need, node, session) in placement::place_incoming(self.ground(time), &incoming) {
+            for (index, node, session) in placement::place_incoming(self.ground(time), &incoming) {
+                let (ticket, need) = (incoming[index].ticket, std::mem::take(&mut incoming[index].need));
                 self.faults.on_placed(&need, None, node.into(), &[], time);
                 self.tickets.insert(ticket, node);
                 let holding = Holding::new(Stage::Expected, None, need, time);
@@ -522,6 +526,7 @@ impl Master {
 
     fn place_hooks(&mut self, slot: HookSlot, time: ClusterTime, commands: &mut Vec<Command>) {
         if self.live_tasks.has_hooks() {
+            self.workers.index_extra_slots();
             let limit = self.room_for_grants(time);
             let placements = hooks::place(self.ground(time), slot, limit);
             self.had_no_room |= placements.len() == limit;

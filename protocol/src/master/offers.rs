@@ -30,6 +30,7 @@ impl Master {
         let Some(incarnation) = worker.greeted else { return };
         let is_latest =
             |it: &WorkerOffer| *it == worker.offer || it.without_failing() == worker.offer.without_failing();
+        let records_scopes = self.records_scopes();
         let is_recorded = worker.session_of(incarnation).is_some_and(|session| is_latest(&session.offer));
         let stays = self.openings.get(&node).is_none_or(|opening| is_latest(&opening.offer));
         if is_recorded && (stays || is_on(Bug::OverlooksPendingOffer)) {
@@ -76,9 +77,8 @@ impl Master {
         self.note_faults_at = now + self.profile.renewal;
         let at = self.clock.time(now);
         let (mut reports, mut changed) = (self.faults.failing(at), Vec::new());
-        // A node of an earlier release would show the scope to other teams.
-        let is_recorded =
-            |scope: &FailingScope| *scope != FailingScope::default() && self.live_tasks.version() >= Version::V9;
+        let records_scopes = self.records_scopes();
+        let is_recorded = |scope: &FailingScope| *scope != FailingScope::default() && records_scopes;
         for (&node, worker) in self.workers.iter() {
             let Some(session) = &worker.session else { continue };
             let (failing, scope) = reports.remove(&node).unzip();
@@ -107,6 +107,11 @@ impl Master {
             effects.note(line);
             self.decide_opening(node, opening);
         }
+    }
+
+    /// Returns true if a report of failures names its work. A node of an earlier release would show that to other teams.
+    pub(super) fn records_scopes(&self) -> bool {
+        self.live_tasks.version() >= Version::V9
     }
 
     fn decide_opening(&mut self, node: NodeId, opening: Opening) {

@@ -37,7 +37,7 @@ use super::message::IncomingTask;
 use super::order::{Order, ReadyTasks, Shares};
 use super::resources::{KeptPlaces, Overtaking, WaitingTask};
 use super::turns::Turns;
-use crate::state::{GpuSet, Need, Resources, Ticket};
+use crate::state::{GpuSet, Need, Resources};
 use crate::types::{NodeId, SessionId, TaskId};
 
 /// A task and the worker that gets it.
@@ -234,8 +234,8 @@ pub(super) fn place_earmarked(ground: Ground<'_>, limit: usize) -> Vec<Placement
 }
 
 /// Places tasks that are about to be recorded, in the given order, which has the highest priority first. None of them
-/// overtakes a ready task of the same demand. The result also contains the need of each task.
-pub(super) fn place_incoming(ground: Ground<'_>, incoming: &[IncomingTask]) -> Vec<(Ticket, Need, NodeId, SessionId)> {
+/// overtakes a ready task of the same demand. The result names each task by its index.
+pub(super) fn place_incoming(ground: Ground<'_>, incoming: &[IncomingTask]) -> Vec<(usize, NodeId, SessionId)> {
     let mut placements = Vec::new();
     let mut candidates = Candidates::new(ground);
     if !candidates.has_room() {
@@ -245,14 +245,14 @@ pub(super) fn place_incoming(ground: Ground<'_>, incoming: &[IncomingTask]) -> V
     isolate(ground, &mut candidates, 0);
     candidates.skips_shared = true;
     let mut choices = BTreeMap::new();
-    for IncomingTask { ticket, need, .. } in incoming {
+    for (index, IncomingTask { need, .. }) in incoming.iter().enumerate() {
         if ground.live_tasks.has_ready(need) || ground.live_tasks.pauses().is_paused(&need.kind) {
             continue;
         }
         let alike = (&need.kind, &need.labels, need.is_last_try, ground.faults.blamed(need));
         let choice = choices.entry(alike).or_insert_with(|| Choice::new(Wish::plain(need), &candidates));
         if let Some(node) = choice.as_mut().and_then(|choice| choice.pick(&mut candidates)) {
-            placements.push((*ticket, need.clone(), node, candidates.take(node, need)));
+            placements.push((index, node, candidates.take(node, need)));
         }
     }
     // If tenants compete for the room, their shares decide once the tasks are recorded.

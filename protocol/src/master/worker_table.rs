@@ -35,8 +35,8 @@ pub(super) struct WorkerTable {
     /// The outside workers, by the nodes that speak for them.
     routes: BTreeSet<(NodeId, NodeId)>,
     renewals: BTreeSet<(Renewal, NodeId)>,
-    /// The nodes whose extra slot is free.
-    extra_slots: BTreeSet<((), NodeId)>,
+    /// The nodes whose extra slot is free. `None` until there is a hook.
+    extra_slots: Option<BTreeSet<NodeId>>,
     reserved: usize,
     /// True if `offers` has the spare resources.
     indexes_resources: bool,
@@ -53,7 +53,6 @@ struct Keys {
     deadline: Option<ClusterTime>,
     via: Option<NodeId>,
     renewal: Option<Renewal>,
-    extra_slot: Option<()>,
     reserved: usize,
 }
 
@@ -118,6 +117,14 @@ impl WorkerTable {
     /// Indexes earmarked resources as spare from here on, because tasks may use them for a limited time.
     pub(super) fn index_earmarked(&mut self) {
         if !std::mem::replace(&mut self.earmarks.are_spare, true) {
+            self.changed.extend(self.workers.keys());
+        }
+    }
+
+    /// Indexes the free extra slots from here on. The first call visits all workers.
+    pub(super) fn index_extra_slots(&mut self) {
+        if self.extra_slots.is_none() {
+            self.extra_slots = Some(BTreeSet::new());
             self.changed.extend(self.workers.keys());
         }
     }
@@ -199,7 +206,7 @@ impl WorkerTable {
 
     /// Returns the nodes whose extra slot was free at the last refresh.
     pub(super) fn with_extra_slot(&self) -> impl ExactSizeIterator<Item = NodeId> {
-        self.extra_slots.iter().map(|&((), node)| node)
+        self.extra_slots.as_ref().map(BTreeSet::iter).unwrap_or_default().copied()
     }
 
     /// Returns the outside workers that work through a node.
@@ -238,7 +245,9 @@ impl WorkerTable {
         rekey(&mut self.deadlines, node, old.deadline, new.deadline);
         rekey(&mut self.routes, node, old.via, new.via);
         rekey(&mut self.renewals, node, old.renewal, new.renewal);
-        rekey(&mut self.extra_slots, node, old.extra_slot, new.extra_slot);
+        if let Some(extra_slots) = &mut self.extra_slots {
+            set_member(extra_slots, node, self.workers.get(&node).is_some_and(WorkerState::has_extra_slot));
+        }
         self.reserved = self.reserved - old.reserved + new.reserved;
     }
 
@@ -265,11 +274,7 @@ impl WorkerTable {
             Some((offer, listing))
         });
         self.offers.set(node, listed);
-        if has_collected {
-            self.collected.insert(node);
-        } else {
-            self.collected.remove(&node);
-        }
+        set_member(&mut self.collected, node, has_collected);
     }
 }
 
@@ -290,9 +295,17 @@ impl Keys {
             deadline,
             via: worker.route.map(|route| route.via),
             renewal,
-            extra_slot: worker.has_extra_slot().then_some(()),
             reserved: worker.ledger.count(Stage::Reserved),
         }
+    }
+}
+
+/// Adds a worker to a set, or removes it.
+fn set_member(set: &mut BTreeSet<NodeId>, node: NodeId, is_member: bool) {
+    if is_member {
+        set.insert(node);
+    } else {
+        set.remove(&node);
     }
 }
 

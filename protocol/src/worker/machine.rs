@@ -379,7 +379,7 @@ impl Worker {
             shares.map(|share| &share.kinds).chain([&self.config.offer.kinds]).any(|kinds| kinds.contains(&grant.kind));
         // The master may have granted it before it heard that the program for this kind is gone.
         let was_offered = !has_handler && self.shares.is_some();
-        let is_wanted = self.min_depth().is_some_and(|min_depth| options.depth() >= min_depth);
+        let is_wanted = self.min_depth().is_some_and(|min_depth| options.depth().as_parent() >= min_depth);
         let may_start = is_wanted && self.has_room(grant.delivery, options.depth()) && !is_known && !was_offered;
         let gpus = options.gpus_of(attempt.number);
         let Some(allocation) = self.find_allocation(&options, gpus).filter(|_| may_start) else {

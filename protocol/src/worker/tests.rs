@@ -645,6 +645,19 @@ fn a_grant_for_an_outside_program_that_has_left_is_handed_back() {
 }
 
 #[test]
+fn a_draining_worker_with_a_waiting_parent_starts_a_child_and_no_hook() {
+    let mut bench = Bench::welcome();
+    bench.dispatch(1);
+    bench.step(Input::Lend { fence: Fence(1), loan: Loan::ToChildren });
+    bench.step(Input::Drain);
+    for (fence, depth) in [(2, Depth::HOOK), (3, Depth::TOP.below())] {
+        let options = Options { depth, ..Options::new() }.into();
+        bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(fence), options });
+    }
+    assert_eq!(bench.started(), [1, 3].map(Fence));
+}
+
+#[test]
 fn one_hook_starts_beyond_the_slots() {
     let mut bench = Bench::welcome();
     (1..=3).for_each(|fence| bench.dispatch(fence));

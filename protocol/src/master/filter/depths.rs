@@ -42,9 +42,8 @@ impl DepthRoom {
         let Nesting { per_depth, min_depth, .. } = self.nesting;
         let per_depth = if is_on(Bug::IgnoresDepths) { u32::MAX } else { per_depth };
         let min_depth = if min_depth > Depth::TOP && is_on(Bug::EndsWithoutChildren) { Depth::MAX } else { min_depth };
-        let is_closed = |&index: &usize| index < min_depth.index() || self.loads.0[index] >= per_depth as usize;
-        let bounded = (0..Depth::MAX.index()).chain([Depth::HOOK.index()]);
-        Depths(bounded.filter(is_closed).map(|index| 1_u64 << index).sum())
+        let is_closed = |it: &Depth| it.as_parent() < min_depth || self.loads.0[it.index()] >= per_depth as usize;
+        Depths(Depth::bounded().filter(is_closed).map(|depth| 1_u64 << depth.index()).sum())
     }
 }
 
@@ -70,4 +69,19 @@ impl Depths {
 /// Names the attempts of the same depth, and the deeper ones for which these may wait.
 pub(super) fn end(need: &Need, ledger: &Ledger) -> WaitEnd {
     ledger.end_of(|holding| holding.takes_slot() && holding.need.depth >= need.depth)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_that_is_ending_gets_children_and_no_hooks() {
+        let child = Depth::TOP.below();
+        for (min_depth, closed) in [(Depth::TOP, [false; 3]), (child, [true, true, false])] {
+            let nesting = Nesting { slots: 2, per_depth: 1, min_depth };
+            let room = DepthRoom { nesting, loads: SlotsByDepth::default() };
+            assert_eq!([Depth::TOP, Depth::HOOK, child].map(|depth| room.closed().contains(depth)), closed);
+        }
+    }
 }

@@ -59,7 +59,9 @@ impl<'a> Applicant<'a> {
     /// Returns a task whose earmark is complete.
     pub(super) fn collecting(id: TaskId, need: &'a Need, candidates: &Candidates<'a>) -> Self {
         let wish = candidates.ground().live_tasks.wish_of(id, need);
-        let blame = Blame::new(wish, None, candidates).unwrap_or_else(|| Blame::unserved(wish, candidates.ground()));
+        let earmarked = candidates.ground().workers.earmarks().workers_of(id);
+        let known = earmarked.iter().copied().find(|&node| candidates.fits(node, need));
+        let blame = Blame::new(wish, known, candidates).unwrap_or_else(|| Blame::unserved(wish, candidates.ground()));
         Self { wish: Wish::plain(need), blame, purpose: Purpose::Collect }
     }
 }
@@ -76,9 +78,11 @@ impl Candidates<'_> {
         let standing = worker.check_slot(&need.kind, may_prefetch)?;
         worker.isolation.check(task)?;
         standing.closed.check(need)?;
-        worker.check_resources(&need.resources)?;
-        Unfit::DEPTH.unless(worker.keepers.as_ref().is_none_or(|keepers| keepers.has_room(need)))?;
-        worker.spare.check(task, ground.now)?;
+        if !need.resources.is_empty() {
+            worker.check_resources(&need.resources)?;
+            Unfit::DEPTH.unless(worker.keepers.as_ref().is_none_or(|keepers| keepers.has_room(need)))?;
+            worker.spare.check(task, ground.now)?;
+        }
         let (blame, _) = task.blame.check(worker)?;
         Ok(Rank { blame, standing })
     }

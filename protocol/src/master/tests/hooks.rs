@@ -24,8 +24,7 @@ fn other_hooks_get_the_next_free_slot_but_not_eight_times_in_a_row() {
 
 /// Returns a master and some hooks of this kind. Their only worker has one slot, and two urgent tasks.
 fn behind_urgent_work(kind: &str, count: u64) -> (Bench, Vec<TaskId>) {
-    let mut bench = Bench::new();
-    bench.commit(&Vec::from_iter((2..=Version::V9.0).map(|next| Command::Raise { version: Version(next) })));
+    let mut bench = Bench::with_version(Version::V9);
     for (node, kinds) in [(B, &["echo", EXEC][..]), (C, &["broken"])] {
         let build = Some(Build { speaks: Version::V9, release: "1".into() });
         let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();

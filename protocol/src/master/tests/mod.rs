@@ -32,6 +32,7 @@ use crate::state::{
     Put, Refused, ReleaseCause, State, TaskSpec, TaskState, Ticket,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Seq, SessionId, TaskId};
+use crate::version::Version;
 use crate::worker::{Held, LAST_WORDS, ToMaster};
 
 const OWN: NodeId = NodeId(1);
@@ -71,6 +72,13 @@ impl Bench {
         bench.link_up(B);
         bench.link_up(C);
         bench.begin(1);
+        bench
+    }
+
+    /// Creates a master whose cluster has this version.
+    fn with_version(version: Version) -> Self {
+        let mut bench = Self::new();
+        bench.commit(&Vec::from_iter((2..=version.0).map(|next| Command::Raise { version: Version(next) })));
         bench
     }
 

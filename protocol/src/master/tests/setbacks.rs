@@ -77,6 +77,16 @@ impl Bench {
         self.settle();
     }
 
+    /// Lets B and C offer four slots each.
+    fn greet_both(&mut self) {
+        let build = Some(Build { speaks: Version::V9, release: "1".into() });
+        let offer = Offer::from(WorkerOffer { slots: 4, build, ..offer().into() });
+        for node in [B, C] {
+            self.hello_offering(node, offer.clone(), &[]);
+        }
+        self.settle();
+    }
+
     fn failing(&self, node: NodeId) -> Option<Failing> {
         let Answer::Nodes(nodes) = self.state.query(&Query::Nodes) else { panic!("no nodes") };
         nodes.iter().find(|view| view.node == node).expect("it is here").offer.failing.as_deref().cloned()
@@ -143,7 +153,8 @@ fn run_tasks(bench: &mut Bench, count: usize, spec: &TaskSpec, sick: NodeId) -> 
 
 #[test]
 fn a_node_on_which_everything_fails_gets_only_probes_until_one_succeeds() {
-    let mut bench = Bench::with_workers(&[(B, 4), (C, 4)]);
+    let mut bench = Bench::with_version(Version::V9);
+    bench.greet_both();
     assert_eq!(run_tasks(&mut bench, 3, &eager(), B), 3, "on a tie B comes first");
     bench.live(&[B, C], LAN.renewal);
     let failing = bench.failing(B).expect("it is noted in the log");
@@ -157,9 +168,7 @@ fn a_node_on_which_everything_fails_gets_only_probes_until_one_succeeds() {
     assert_eq!(run_tasks(&mut bench, 20, &last_try, B), 0, "no task is a probe that may not fail");
 
     bench.begin(2);
-    bench.hello(B, 4, &[]);
-    bench.hello(C, 4, &[]);
-    bench.settle();
+    bench.greet_both();
     assert_eq!(run_tasks(&mut bench, 20, &last_try, B), 0, "a new master knows it");
 
     bench.live(&[B, C], TIMEOUT);
@@ -186,9 +195,25 @@ fn the_failures_of_one_tenant_bar_no_other() {
 }
 
 #[test]
+fn a_new_master_does_not_blame_other_work_for_the_failures_of_a_tenant() {
+    for version in [Version::V8, Version::V9] {
+        let (mut bench, mut broken) = (Bench::with_version(version), eager());
+        bench.greet_both();
+        broken.set_tenant("other");
+        run_tasks(&mut bench, 3, &broken, B);
+        bench.live(&[B, C], LAN.renewal);
+        assert!(bench.failing(B).is_some());
+        bench.begin(2);
+        bench.greet_both();
+        bench.submit_all(vec![TaskSpec { retries: 0, ..echo() }; 8]);
+        bench.settle();
+        assert_eq!(bench.tasks_on(B).len(), 4, "{version}");
+    }
+}
+
+#[test]
 fn a_broken_gpu_fails_no_long_task_even_under_a_new_master() {
-    let mut bench = Bench::new();
-    bench.commit(&Vec::from_iter((2..=Version::V9.0).map(|next| Command::Raise { version: Version(next) })));
+    let mut bench = Bench::with_version(Version::V9);
     let offer = Offer::from(WorkerOffer {
         label: "n2".into(),
         slots: 8,
@@ -226,15 +251,8 @@ fn a_broken_gpu_fails_no_long_task_even_under_a_new_master() {
 
 #[test]
 fn a_worker_whose_default_is_no_retries_gets_no_probes() {
-    let mut bench = Bench::new();
-    let raises: Vec<Command> = (2..=Version::V8.0).map(|next| Command::Raise { version: Version(next) }).collect();
-    bench.commit(&raises);
-    let build = Some(Build { speaks: Version::V8, release: "1".into() });
-    let offer = WorkerOffer { slots: 4, kinds: [echo().kind].into(), build, ..WorkerOffer::default() };
-    for node in [B, C] {
-        bench.hello_offering(node, Offer::from(offer.clone()), &[]);
-    }
-    bench.settle();
+    let mut bench = Bench::with_version(Version::V8);
+    bench.greet_both();
     let defaults = [(echo().kind, PolicyChoices { retries: Some(0), ..PolicyChoices::new() })].into();
     assert_eq!(bench.operate(Operation::DeclareDefaults(B, defaults)), Answer::Ok);
     assert_eq!(run_tasks(&mut bench, 3, &TaskSpec { retries: 1, ..eager() }, B), 3);

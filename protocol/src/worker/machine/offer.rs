@@ -122,10 +122,9 @@ impl Worker {
         let waiting = Vec::from_iter(self.allocations.keepers().filter(|it| self.attempts.loans.bars_keepers(it.0)));
         let idle = waiting.first().filter(|_| !self.attempts.has_busy_child());
         self.attempts.loans.age_keeper(now, idle.map(|&(fence, _)| fence));
-        let all_cpus = self.config.offer.resources.cpus.saturating_add(self.held_by_parents.cpus);
         let room = (!waiting.is_empty()).then(|| KeeperRoom {
             slots: self.slots_with(self.lent.saturating_sub(waiting.len() as u32)),
-            cpus: waiting.iter().map(|&(_, cpus)| cpus).fold(all_cpus, u64::saturating_sub),
+            cpus: waiting.iter().map(|&(_, cpus)| cpus).fold(self.cpus_with_lent(), u64::saturating_sub),
         });
         if std::mem::replace(&mut self.keeper_room, room) != room {
             self.announce_offer(now + HELLO_PAUSE * self.lent);
@@ -136,7 +135,7 @@ impl Worker {
     pub(super) fn find_allocation(&self, options: &PackedOptions, gpus: GpuSet) -> Option<Allocation> {
         let Some(asked) = options.resources() else { return Some(Allocation::default()) };
         let mut capacity = self.config.offer.resources.clone();
-        capacity.cpus = capacity.cpus.saturating_add(self.held_by_parents.cpus);
+        capacity.cpus = self.cpus_with_lent();
         self.allocations.find(asked, gpus, capacity, &self.config.gpu_ids)
     }
 
@@ -162,6 +161,11 @@ impl Worker {
             return Some(Depth::TOP);
         }
         self.attempts.loans.top_parent().filter(|_| !self.is_stopping()).map(Depth::below)
+    }
+
+    /// Returns the processors of this worker, with those that waiting parents lend.
+    fn cpus_with_lent(&self) -> u64 {
+        self.config.offer.resources.cpus.saturating_add(self.held_by_parents.cpus)
     }
 
     /// Returns true unless the node or the program is ending.

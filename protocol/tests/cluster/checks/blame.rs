@@ -105,7 +105,7 @@ impl BlameLaws {
             MasterCommand::Finish { task, .. } if task == id => {
                 self.uncleared.retain(|_, (it, _)| (it.worker, &it.work.kind) != (grant.worker, &grant.work.kind));
                 for Grant { worker, work, .. } in self.failed.iter().filter(|it| it.task == id).cloned() {
-                    // The next master of an older cluster learns only the kind.
+                    // A master that begins just after the raise may find a report with only the kind.
                     if state.version() < Version::V9 {
                         self.proven.insert((worker, Work { job: None, tenant: String::new(), ..work.clone() }));
                     }

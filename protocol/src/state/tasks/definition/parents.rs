@@ -81,6 +81,11 @@ impl Depth {
     /// The depth of a failure hook, which thus has queues and room of its own (M13).
     pub const HOOK: Self = Self(32);
 
+    /// Returns the depths at which a worker has limited room.
+    pub(crate) fn bounded() -> impl Iterator<Item = Self> {
+        (0..Self::MAX.0).map(Self).chain([Self::HOOK])
+    }
+
     /// Returns the depth that a task has towards its children. A hook has no ancestors.
     pub(crate) fn as_parent(self) -> Self {
         if self == Self::HOOK { Self::TOP } else { self }

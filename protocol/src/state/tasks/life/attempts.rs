@@ -200,7 +200,7 @@ impl Tasks {
         }
         record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Cancelled);
         let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
-        let is_in_doubt = self.doubts.is_held(id) || self.doubts.has(Doubt::Attempt, id);
+        let is_in_doubt = self.is_in_doubt(id);
         self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
         // A retry of its job would run the task again.
         if is_in_doubt && self.jobs.has(id) {
@@ -217,12 +217,17 @@ impl Tasks {
             record.set_fate(grant.fence, Fate::TakenBack);
         }
         record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Failed(kept_line(&message)));
-        let state = if self.doubts.is_held(id) || self.doubts.has(Doubt::Attempt, id) {
+        let state = if self.is_in_doubt(id) {
             TaskState::Lost { at: step.time }
         } else {
             TaskState::Failed { message, output: Bytes::new(), at: step.time }
         };
         self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
+    }
+
+    /// Returns true if the task may have run without a record of that.
+    fn is_in_doubt(&self, id: TaskId) -> bool {
+        self.doubts.is_held(id) || self.doubts.has(Doubt::Attempt, id)
     }
 
     fn judge(

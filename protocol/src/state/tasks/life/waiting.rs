@@ -101,7 +101,11 @@ impl Need {
     /// Returns what a new task needs.
     #[must_use]
     pub fn of(spec: &TaskSpec) -> Self {
-        Self::new(spec.kind.clone(), spec.needs.clone(), spec.retries == 0)
+        let (kind, is_last_try) = (spec.kind.clone(), spec.retries == 0);
+        if spec.needs.is_empty() {
+            return Self { kind, is_last_try, ..Self::default() };
+        }
+        Self::new(kind, spec.needs.clone(), is_last_try)
     }
 
     /// Returns what a task with this kind and these [needs](TaskSpec::needs) needs.
@@ -122,14 +126,14 @@ impl Need {
 
     /// Returns the same need for the tenant, the job, the depth and the resources in these options.
     #[must_use]
-    pub fn with_options(self, options: &PackedOptions) -> Self {
-        let resources = options.resources().unwrap_or_default();
-        Self {
-            resources,
-            job: options.job().filter(|_| !options.is_child()).map(|job| job.id),
-            depth: options.depth(),
-            ..self.for_tenant(options.tenant())
+    pub fn with_options(mut self, options: &PackedOptions) -> Self {
+        if options.is_empty() {
+            return self;
         }
+        self.resources = options.resources().unwrap_or_default();
+        self.job = options.job().filter(|_| !options.is_child()).map(|job| job.id);
+        self.depth = options.depth();
+        self.for_tenant(options.tenant())
     }
 
     /// Returns the need that a task will have when it is recorded.

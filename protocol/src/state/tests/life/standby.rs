@@ -53,6 +53,32 @@ fn a_grant_takes_the_permit_of_a_later_task_that_has_not_started() {
 }
 
 #[test]
+fn another_tenant_or_time_limit_passes_a_task_without_a_worker() {
+    let mut of_tenant = task();
+    of_tenant.set_tenant("other");
+    for rival in [of_tenant, TaskSpec { timeout: Duration::from_secs(7), ..task() }] {
+        let mut world = limited();
+        let offer = Offer::from(WorkerOffer {
+            slots: 1,
+            kinds: [task().kind].into(),
+            resources: [("gpus", 1)].into_iter().collect(),
+            build: Some(Build { speaks: Version::NEWEST, release: "1".into() }),
+            ..WorkerOffer::default()
+        });
+        let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(600));
+        world.master(MasterCommand::OpenNode { node: NodeId(2), incarnation, offer: offer.into(), ttl });
+        for spec in [task(), task(), rival] {
+            let mut task = TaskDefinition { plan: under(&["one"]), ..spec.into() };
+            task.options.resources.gpus = 1;
+            world.client(Operation::submit(vec![task]));
+        }
+        assert_eq!((world.queued(), world.contested()), (vec![TaskId(1)], vec![TaskId(1)]));
+        world.pass_over(TaskId(1));
+        assert_eq!(world.queued(), [1, 3].map(TaskId));
+    }
+}
+
+#[test]
 fn a_task_that_has_missed_a_worker_keeps_the_next_permit() {
     let (mut world, scarce, other) = passed();
     let fence = world.assign(other, 1);

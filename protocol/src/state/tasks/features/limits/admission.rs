@@ -160,7 +160,7 @@ impl Tasks {
             let (need, is_fresh) = (record.need(), seat.is_some() && record.attempts == 0 && task.stage != Stage::Dead);
             // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.
             let need = if seat.is_some() { need } else { Need { kind: need.kind, ..Need::default() } };
-            task.describe(need, is_fresh);
+            task.describe(need, record.spec(), is_fresh);
         }
         self.permits.insert(id, task);
         self.settle(id);

@@ -51,6 +51,7 @@ pub(in crate::state) use self::turns::PermitSeat;
 use self::turns::{Position, Turns};
 use super::{Limit, LimitView, LimitWait, TaskLimits, weight};
 use crate::mutants::{Bug, is_on};
+use crate::state::TaskSpec;
 use crate::state::bounds::{LIMIT_BYTES, page_len};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
@@ -202,9 +203,10 @@ impl LimitedTask {
     }
 
     /// Takes the facts that the record of the task has.
-    pub(in crate::state::tasks) fn describe(&mut self, need: Need, is_fresh: bool) {
+    pub(in crate::state::tasks) fn describe(&mut self, need: Need, spec: &TaskSpec, is_fresh: bool) {
+        let time_limit = need.time_limit(spec);
         let Need { kind, labels, resources, tenant, job, depth, is_last_try, .. } = need;
-        self.first_try = is_fresh.then_some(FirstTry { depth, is_last_try });
+        self.first_try = is_fresh.then_some(FirstTry { depth, is_last_try, time_limit });
         self.job = job.filter(|_| !self.names.is_empty());
         self.need = Arc::new(Need { kind, labels, resources, ..Need::default() });
         if !tenant.is_empty() {

@@ -40,7 +40,7 @@ impl Queue {
 
     /// Returns the time limit of the last task up to this place.
     pub(crate) fn time_limit(&self, place: Place) -> Option<Duration> {
-        *self.limits.get_prev(&place)?.1
+        if self.limits.is_empty() { None } else { *self.limits.get_prev(&place)?.1 }
     }
 
     /// Returns the later tasks at which the time limit changes.

@@ -9,6 +9,7 @@
 //! * A lane has one priority, and is a part of one group of `gates`. So open lanes change no decision.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdSet;
 
@@ -36,6 +37,8 @@ pub(super) struct Lane {
     priority: i32,
     first_try: FirstTry,
     need: Arc<Need>,
+    /// A tenant avoids the workers at which its own tasks fail.
+    tenant: Arc<str>,
 }
 
 /// The further facts by which the master chooses a worker for a first attempt.
@@ -43,6 +46,7 @@ pub(super) struct Lane {
 pub(super) struct FirstTry {
     pub(super) depth: Depth,
     pub(super) is_last_try: bool,
+    pub(super) time_limit: Option<Duration>,
 }
 
 impl LimitedTask {
@@ -50,7 +54,8 @@ impl LimitedTask {
     pub(super) fn lane(&self, place: Position) -> Option<Arc<Lane>> {
         let Self { job, priority, .. } = *self;
         let first_try = self.first_try.filter(|_| !self.names.is_empty() && place.priority.0 == priority)?;
-        Some(Arc::new(Lane { names: self.names.clone(), job, priority, first_try, need: self.need.clone() }))
+        let (names, need, tenant) = (self.names.clone(), self.need.clone(), self.tenant.clone());
+        Some(Arc::new(Lane { names, job, priority, first_try, need, tenant }))
     }
 }
 
