@@ -30,7 +30,6 @@ impl Master {
         let Some(incarnation) = worker.greeted else { return };
         let is_latest =
             |it: &WorkerOffer| *it == worker.offer || it.without_failing() == worker.offer.without_failing();
-        let records_scopes = self.records_scopes();
         let is_recorded = worker.session_of(incarnation).is_some_and(|session| is_latest(&session.offer));
         let stays = self.openings.get(&node).is_none_or(|opening| is_latest(&opening.offer));
         if is_recorded && (stays || is_on(Bug::OverlooksPendingOffer)) {
