@@ -43,7 +43,8 @@ fn dead_tasks_are_reported_grouped_shown_and_retried() {
     }
     assert_eq!(lines(&cluster, "task dead ls --by-error")[1..], [format!("2 exec failed {} exit code 7", dead[1])]);
     assert_eq!(lines(&cluster, "task dead ls --by-error -o name"), dead);
-    assert!(lines(&cluster, "task dead ls -o wide")[1].ends_with("sh -c 'true; exit 7' -"));
+    let wide = lines(&cluster, "task dead ls -o wide");
+    assert!(wide[0].ends_with("INPUT KEY") && wide[1].contains("sh -c 'true; exit 7' test-"), "{wide:?}");
     let shown = lines(&cluster, &format!("task show {}", dead[0])).join("\n");
     assert_eq!(shown.matches("exit code 7").count(), 1, "{shown}");
     let replay = lines(&cluster, &format!("task retry {} -o name", dead[0])).concat();

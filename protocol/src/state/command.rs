@@ -452,8 +452,10 @@ impl WorkerOffer {
             None => format!("kind `{kind}` and tenant `{name}`"),
         };
         let gpus: Vec<_> = self.gpus.iter().flat_map(|offer| gpus.positions().map(|it| offer.name(it))).collect();
-        let place = if gpus.is_empty() { self.label.clone() } else { format!("{} of {}", gpus.join(", "), self.label) };
-        Some(format!("tasks of {work} fail on {place} and succeed elsewhere: {why}"))
+        let worker = if self.label.is_empty() { "this node" } else { self.label.as_str() };
+        let place = if gpus.is_empty() { worker.to_owned() } else { format!("{} of {worker}", gpus.join(", ")) };
+        let colon = if why.is_empty() { "" } else { ": " };
+        Some(format!("tasks of {work} fail on {place} and succeed elsewhere{colon}{why}"))
     }
 
     /// Returns true if these amounts become free only after waiting parents have ended.

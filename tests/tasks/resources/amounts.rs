@@ -61,6 +61,20 @@ fn a_job_says_why_its_lines_wait() {
 }
 
 #[test]
+fn a_job_shows_the_error_of_a_line_that_waits_for_another_gpu() {
+    let cluster = node(&["--gpu-ids=4,5"]);
+    let lines = cluster.processes.folder().join("lines");
+    std::fs::write(&lines, "1\n2\n3\n").expect("the folder is writable");
+    let input = format!("--input={}", lines.display());
+    let script = "[ $CUDA_VISIBLE_DEVICES = 4 ] || exit 7; sleep 600";
+    run(&cluster, &["map", "--job=sick", "--detach", "--gpus=1", "--retries=1", &input, "--", "sh", "-c", script]);
+    cluster.until("the job shows the wait and the error", || {
+        let shown = run(&cluster, &["job", "get", "sick"]);
+        shown.contains("waits for another worker or GPU") && shown.contains("exit code 7")
+    });
+}
+
+#[test]
 fn a_mistaken_amount_is_refused_with_advice() {
     let cluster = node(&[]);
     for (flag, advice) in [

@@ -13,7 +13,7 @@ use api::types::{Budget, Explanation, Placement, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
     HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, PauseView, PlanView, Query, Rate, ReleaseCause,
-    StoppingAttempt, TaskDetails, TaskState, TaskView, WorkerView,
+    Runner, StoppingAttempt, TaskDetails, TaskState, TaskView, WorkerView,
 };
 use protocol::waits::TaskWait;
 use protocol::{ClusterTime, NodeId, TaskId};
@@ -58,6 +58,8 @@ pub struct Facts {
     pub(crate) nodes: Vec<WorkerView>,
     /// The answer to the question why it waits, if the cluster has given one.
     answer: Option<TaskWait>,
+    /// True if the version of the cluster is too low for that question.
+    needs_upgrade: bool,
     /// Its steps and children, if it waits for children, is closing, or has ended without a result.
     steps: StepFacts,
     pub(crate) now: ClusterTime,
@@ -84,7 +86,6 @@ impl Facts {
         let (view, details) = details::with_view(client, task).await?;
         let mut pauses: PauseView = client.read_if_known(Query::Pauses).await?.unwrap_or_default();
         let is_pending = matches!(view.state, TaskState::Pending { .. });
-        let answer = if is_pending { placement::ask(client, task).await? } else { None };
         let nodes = if is_pending {
             outside::beside_nodes(client, &mut pauses).await?
         } else {
@@ -93,7 +94,21 @@ impl Facts {
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
         let steps = StepFacts::default();
-        let mut facts = Self { task: view, details, pauses, nodes, answer, steps, now, names, unled: None };
+        let mut facts = Self {
+            task: view,
+            details,
+            pauses,
+            nodes,
+            answer: None,
+            needs_upgrade: false,
+            steps,
+            now,
+            names,
+            unled: None,
+        };
+        if is_pending {
+            facts.read_answer(client).await?;
+        }
         facts.read_steps(client).await?;
         facts.read_tasks_ahead(client).await?;
         Ok(facts)
@@ -124,7 +139,7 @@ impl Facts {
         match &self.task.state {
             TaskState::Pending { not_before } => self.add_waits(*not_before, &mut reasons),
             TaskState::Assigned { number, node, since, .. } => {
-                let (node, span) = (self.name(*node), self.now.since(*since));
+                let (node, span) = (self.worker_name(*number, *node), self.now.since(*since));
                 let woken =
                     if self.has_woken() { "; it goes on after a wait or a pause, which is no retry" } else { "" };
                 let text = format!("attempt {number} has been running on {node} for {span:.1?}{woken}");
@@ -203,7 +218,11 @@ impl Facts {
             reasons.push(reason(ReasonCode::Later, format!("its next attempt starts in {span:.1?}{why}")));
         }
         if let Some(StoppingAttempt { attempt, node, .. }) = self.details.as_ref().and_then(|known| known.stopping) {
-            let text = format!("it waits until attempt {} has stopped on {}", attempt.number, self.name(node));
+            let text = format!(
+                "it waits until attempt {} has stopped on {}",
+                attempt.number,
+                self.worker_name(attempt.number, node)
+            );
             reasons.push(Reason { attempt: Some(attempt.number), ..reason(ReasonCode::Later, text) });
         }
         reasons.extend(planned.into_iter().chain(self.behind_closing()));
@@ -283,11 +302,12 @@ impl Facts {
             // The task ended between two attempts.
             return None;
         }
-        let node = self.worker(number).map_or_else(|| "its node".to_owned(), |node| self.name(node));
+        let node = self.node_of(number).map_or_else(|| "its node".to_owned(), |node| self.name(node));
+        let worker = self.runner(number).map_or(&node, |runner| &runner.name);
         let (code, mut text) = match &line.what {
-            HistoryEvent::Failed(_) => (ReasonCode::Failed, failure(line, &format!(" on {node}"))?),
+            HistoryEvent::Failed(_) => (ReasonCode::Failed, failure(line, &format!(" on {worker}"))?),
             HistoryEvent::Released(ReleaseCause::TimedOut) => {
-                (ReasonCode::TimedOut, failure(line, &format!(" on {node}"))?)
+                (ReasonCode::TimedOut, failure(line, &format!(" on {worker}"))?)
             }
             HistoryEvent::Released(ReleaseCause::Evidence) => {
                 let text = format!("{node} died during attempt {number}: it refused connections");
@@ -295,14 +315,14 @@ impl Facts {
             }
             HistoryEvent::Released(ReleaseCause::SessionEnded) => {
                 let span = self.ttl(number).map(|ttl| format!(" for {ttl:.1?}")).unwrap_or_default();
-                let text = format!("{node} did not renew its session{span}, or restarted, during attempt {number}");
+                let text = format!("{worker} did not renew its session{span}, or restarted, during attempt {number}");
                 (ReasonCode::SessionEnded, text)
             }
             HistoryEvent::Released(ReleaseCause::NotHeld) => {
-                (ReasonCode::NotHeld, format!("{node} lost attempt {number}, through no fault of the task"))
+                (ReasonCode::NotHeld, format!("{worker} lost attempt {number}, through no fault of the task"))
             }
             HistoryEvent::Released(ReleaseCause::HandedBack) => {
-                (ReasonCode::HandedBack, format!("{node} handed attempt {number} back before it began"))
+                (ReasonCode::HandedBack, format!("{worker} handed attempt {number} back before it began"))
             }
             HistoryEvent::Assigned(_)
             | HistoryEvent::Done
@@ -315,7 +335,7 @@ impl Facts {
             _ => None,
         });
         if let Some((next, node)) = next {
-            text.push_str(&format!("; attempt {next} went to {}", self.name(node)));
+            text.push_str(&format!("; attempt {next} went to {}", self.worker_name(next, node)));
         }
         let is_late =
             |line: &HistoryLine| line.attempt == number && matches!(line.what, HistoryEvent::LateResultRefused(_));
@@ -326,19 +346,33 @@ impl Facts {
     }
 
     /// Returns the node that got this attempt, if the history still has it.
-    fn worker(&self, attempt: u32) -> Option<NodeId> {
+    fn node_of(&self, attempt: u32) -> Option<NodeId> {
         self.task.history.iter().find_map(|line| match line.what {
             HistoryEvent::Assigned(node) if line.attempt == attempt => Some(node),
             _ => None,
         })
     }
 
-    /// Returns the time to live of the session of the node that had this attempt. If the node has no session, that of
+    /// Returns the outside worker that got this attempt, if it has a name.
+    fn runner(&self, attempt: u32) -> Option<&Runner> {
+        let (_, runner) = self.details.as_ref()?.runners.iter().find(|(number, _)| *number == attempt)?;
+        (!runner.name.is_empty()).then_some(runner)
+    }
+
+    /// Returns the time to live of the session of the worker that had this attempt. If a node has no session, that of
     /// another node is taken, because the nodes of a cluster normally have the same timers.
     fn ttl(&self, attempt: u32) -> Option<Duration> {
-        let worker = self.worker(attempt);
-        let session = self.nodes.iter().find(|node| Some(node.node) == worker).or(self.nodes.first());
-        session.map(|node| node.ttl)
+        let session_of = |worker: NodeId| self.nodes.iter().find(|view| view.node == worker);
+        let session = match self.runner(attempt) {
+            Some(runner) => session_of(runner.worker),
+            None => self.node_of(attempt).and_then(session_of).or(self.nodes.first()),
+        };
+        session.map(|view| view.ttl)
+    }
+
+    /// Names the outside worker of an attempt, or else its node.
+    fn worker_name(&self, attempt: u32, node: NodeId) -> String {
+        self.runner(attempt).map_or_else(|| self.name(node), |runner| runner.name.clone())
     }
 
     fn name(&self, node: NodeId) -> String {

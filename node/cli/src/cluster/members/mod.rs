@@ -122,8 +122,9 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
 /// Returns a text that says which kind of task fails on a node, since when, and why.
 fn failure(failing: &Failing) -> String {
     let since = failing.for_ms.flatten().map_or(String::new(), |ms| format!(" for {}", times::rounded(ms)));
+    let last = if failing.last_failure.is_empty() { "" } else { "; last failure: " };
     format!(
-        "is avoided by some tasks of kind `{}`: they have failed there{since} and succeed elsewhere; last failure: {}",
+        "is avoided by some tasks of kind `{}`: they have failed there{since} and succeed elsewhere{last}{}",
         failing.kind, failing.last_failure
     )
 }

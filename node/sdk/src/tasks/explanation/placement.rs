@@ -11,14 +11,6 @@ use super::{Facts, NAMED_MAX, reason};
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// Asks why a task waits. Returns `None` if the cluster is too old, the master does not answer, or the wait has ended.
-pub(super) async fn ask(client: &Client, task: TaskId) -> Result<Option<TaskWait>, Error> {
-    match client.read_if_known::<Vec<TaskWait>>(Query::Waits(vec![task])).await {
-        Err(Error::Busy | Error::NoQuorum { .. }) => Ok(None),
-        waits => Ok(waits?.unwrap_or_default().pop()),
-    }
-}
-
 /// Returns the groups of workers. The one that comes closest to taking the task is the first.
 pub fn closest_first(wait: &TaskWait) -> Vec<&WorkerGroup> {
     let distance = |unfit: Unfit| {
@@ -40,6 +32,17 @@ pub fn shortage(asked: &Resources, group: &WorkerGroup) -> String {
 }
 
 impl Facts {
+    /// Asks why the task waits. There is no answer if the cluster is too old, the master is silent, or the wait has ended.
+    pub(super) async fn read_answer(&mut self, client: &Client) -> Result<(), Error> {
+        match client.read_if_known::<Vec<TaskWait>>(Query::Waits(vec![self.task.id])).await {
+            Ok(Some(mut waits)) => self.answer = waits.pop(),
+            Ok(None) => self.needs_upgrade = true,
+            Err(Error::Busy | Error::NoQuorum { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
     /// Returns the exact reasons for programs, if the task waits.
     pub fn placement(&self) -> Option<Placement> {
         if !matches!(self.task.state, TaskState::Pending { .. }) {
@@ -139,7 +142,12 @@ impl Facts {
         if is_from_master {
             reason(ReasonCode::Soon, format!("there are free slots on {names}, so its next attempt starts soon"))
         } else {
-            reason(ReasonCode::NoSlot, format!("it waits for its turn on {names}; no master has given details"))
+            let note = if self.needs_upgrade {
+                "for details, finish the upgrade of the cluster"
+            } else {
+                "no master has given details"
+            };
+            reason(ReasonCode::NoSlot, format!("it waits for its turn on {names}; {note}"))
         }
     }
 
@@ -160,7 +168,7 @@ impl Facts {
             }
             Some(Unfit::IN_USE) => format!("it waits until a worker{among} has free {missing}"),
             Some(Unfit::PARENTS) => {
-                format!("tasks that wait for other tasks hold resources, and leave no worker{among} {missing}")
+                format!("waiting parents hold resources, so no worker{among} has free {missing}")
             }
             Some(Unfit::EARMARKED) => format!("{asked} is free on {names}, but is kept for {others}"),
             Some(Unfit::NO_TIME_LIMIT) => {

@@ -166,7 +166,8 @@ impl Facts {
 
     fn remaining_work(&self, known: &TaskDetails) -> String {
         if let Some(stopping) = &known.stopping {
-            return format!("attempt {} must stop on {}", stopping.attempt.number, self.name(stopping.node));
+            let number = stopping.attempt.number;
+            return format!("attempt {number} must stop on {}", self.worker_name(number, stopping.node));
         }
         if let Some(step) = self.step_with_open_children() {
             return format!("it has cancelled {}", self.children_of(step));

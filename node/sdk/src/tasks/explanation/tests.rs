@@ -46,6 +46,7 @@ fn facts(state: TaskState, nodes: Vec<WorkerView>, needs: &[(&str, &str)], histo
         pauses,
         nodes,
         answer: None,
+        needs_upgrade: false,
         steps: StepFacts::default(),
         now: NOW,
         names,
@@ -102,6 +103,31 @@ fn a_task_waits_for_a_node_that_can_run_it() {
     }
     let text = "it waits for its turn on n2; no master has given details";
     check(&waits(nodes(), &[("name", "n2")]), &[("no-slot", text)]);
+}
+
+#[test]
+fn an_old_cluster_gives_details_after_its_upgrade() {
+    let facts = Facts { needs_upgrade: true, ..facts(pending(), vec![node(1, &[])], &[], Vec::new()) };
+    check(&facts, &[("no-slot", "it waits for its turn on n1; for details, finish the upgrade of the cluster")]);
+}
+
+#[test]
+fn an_outside_worker_is_named_instead_of_its_node() {
+    let history = vec![
+        assigned(1, 1),
+        line(1, HistoryEvent::Failed("no space".into())),
+        assigned(2, 1),
+        released(2, ReleaseCause::SessionEnded),
+        assigned(3, 1),
+    ];
+    let mut facts = facts(pending(), vec![node(1, &[])], &[], history);
+    let runner = |id, name: &str| Runner { worker: NodeId(id), name: name.into(), via: NodeId(1) };
+    facts.details.as_mut().unwrap().runners = vec![(1, runner(8, "left")), (2, runner(9, "right"))];
+    let expected = [
+        ("failed", "attempt 1 failed on left: no space; attempt 2 went to right"),
+        ("session-ended", "right did not renew its session, or restarted, during attempt 2; attempt 3 went to n1"),
+    ];
+    assert_eq!(said(&facts.explanation().repeats), expected);
 }
 
 #[test]
@@ -350,7 +376,7 @@ fn the_missing_amount_is_named() {
     for (asked, code, text) in [
         (size(1, 64), "no-label", "no worker that runs `resize` offers memory=64GiB (the most is 32GiB)"),
         (size(8, 16), "no-label", "offers cpus=8 memory=16GiB together"),
-        (size(1, 30), "no-slot", "leave no worker memory=30GiB (the most is 28GiB)"),
+        (size(1, 30), "no-slot", "so no worker has free memory=30GiB (the most is 28GiB)"),
     ] {
         facts.details.as_mut().unwrap().definition.options.resources = asked;
         let reasons = facts.reasons();

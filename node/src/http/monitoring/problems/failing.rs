@@ -1,7 +1,8 @@
 //! The check for workers and GPUs at which tasks fail that succeed elsewhere.
 
-use api::types::ProblemCode;
-use protocol::state::WorkerView;
+use api::types::{ClusterProblem, ProblemCode, short};
+use protocol::NodeId;
+use protocol::state::WorkerOffer;
 use sdk::client::Client;
 use sdk::error::Error;
 
@@ -9,11 +10,30 @@ use super::report::{Report, warning};
 use crate::http::monitoring::workers::Workers;
 
 pub(super) async fn places(client: &Client, workers: &Workers, report: &Report) -> Result<(), Error> {
-    for WorkerView { offer, .. } in workers.all(client).await? {
-        if let Some(message) = offer.failing_in_words() {
-            let hint = "repair or drain the worker; few of these tasks go there until one succeeds or it restarts";
-            report.add(warning(ProblemCode::FailingWorker, &offer.label, message, hint));
-        }
-    }
+    let failing = workers.all(client).await?.iter().filter(|view| view.offer.failing.is_some());
+    failing.filter_map(|view| problem(view.node, view.offer.clone())).for_each(|found| report.add(found));
     Ok(())
+}
+
+fn problem(worker: NodeId, mut offer: WorkerOffer) -> Option<ClusterProblem> {
+    if offer.label.is_empty() {
+        offer.label = short(worker);
+    }
+    let hint = "repair or drain the worker; few of these tasks go there until one succeeds or it restarts";
+    Some(warning(ProblemCode::FailingWorker, &offer.label, offer.failing_in_words()?, hint))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::state::Offer;
+
+    use super::*;
+
+    #[test]
+    fn the_sentence_is_whole_without_a_name_and_an_error() {
+        let labels = [("tenure.failing".to_owned(), "1\nexec\n".to_owned())].into();
+        let offer = Offer { label: String::new(), slots: 1, kinds: ["exec".to_owned()].into(), labels };
+        let found = problem(NodeId(1), offer.into()).unwrap();
+        assert_eq!(found.message, "tasks of kind `exec` fail on 000000 and succeed elsewhere");
+    }
 }

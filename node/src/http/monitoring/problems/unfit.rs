@@ -88,8 +88,8 @@ fn problem(Need { kind, labels, resources, .. }: &Need, Finding { closest, tasks
             (format!("none has {}", labels.escape_debug()), format!("start a worker with these labels{explain}"))
         }
         Some(Unfit::PARENTS) => (
-            format!("tasks that wait for other tasks leave none {}", shortage(resources, closest)),
-            "if those wait for these, let the parents ask for less, or limit their number".to_owned(),
+            format!("waiting parents hold resources, so none has free {}", shortage(resources, closest)),
+            "if these tasks are their children, let the parents ask for less, or limit their number".to_owned(),
         ),
         _ => (
             format!("none offers {}", shortage(resources, closest)),
@@ -101,4 +101,18 @@ fn problem(Need { kind, labels, resources, .. }: &Need, Finding { closest, tasks
     let is_critical = due.is_some() && closest.unfit.is_some_and(Unfit::is_never);
     let problem = critical_if(is_critical, warning(ProblemCode::NoWorker, kind, message, hint));
     ClusterProblem { task: due.map(|task| task.to_string()), ..problem }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parents_that_hold_the_memory_are_the_cause() {
+        let resources = Resources::from_iter([("memory", 1_u64 << 30)]);
+        let need = Need { kind: "exec".into(), resources, ..Need::default() };
+        let finding = Finding { closest: WorkerGroup::new(Some(Unfit::PARENTS)), tasks: 1, due: None };
+        let message = problem(&need, &finding).message;
+        assert!(message.contains(": waiting parents hold resources, so none has free memory=1GiB"), "{message}");
+    }
 }

@@ -8,7 +8,7 @@ use api::tasks::jobs::{self, JobTasksQuery};
 use api::tasks::task;
 use api::text::{counted, quoted, truncated};
 use api::types::{
-    ExplainedTask, Job, JobDistribution, JobFailureGroup, JobFailures, JobState, JobTasks, JobUsage, PageQuery,
+    ExplainedTask, Job, JobDistribution, JobFailureGroup, JobFailures, JobState, JobTasks, JobUsage, PageQuery, Task,
     TaskState,
 };
 use protocol::state::Resources;
@@ -56,15 +56,20 @@ pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
     Ok(())
 }
 
-/// Explains the first unfinished task of a job if it waits, or else the last task. The job is shown without that, too,
-/// so errors are ignored.
+/// Explains a waiting task of a job. It looks at a page from the first unfinished task on, and else at the last task.
+/// The job is shown without that, too, so errors are ignored.
 async fn waiting_task(job: &Job, cluster: &Cluster) -> Option<ExplainedTask> {
-    if let Some(first) = explain_if_waiting(job.first_unfinished.as_deref()?, cluster).await {
-        return Some(first);
+    let first: Task = cluster.fetch(task::GET.at(job.first_unfinished.as_deref()?)).await.ok()?;
+    for from in [first.number, Some(job.total)] {
+        let query = JobTasksQuery { id: Some(job.id), from, brief: true, ..JobTasksQuery::default() };
+        let page: JobTasks = cluster.call(jobs::TASKS, &job.name, &query).await.ok()?;
+        // One that has had an attempt comes first, because it has an error to show.
+        let chosen = page.tasks.iter().filter(|it| it.state == TaskState::Pending).min_by_key(|it| it.attempts == 0);
+        if let Some(chosen) = chosen {
+            return explain_if_waiting(&chosen.id, cluster).await;
+        }
     }
-    let query = JobTasksQuery { id: Some(job.id), from: Some(job.total), limit: Some(1), ..JobTasksQuery::default() };
-    let last: JobTasks = cluster.call(jobs::TASKS, &job.name, &query).await.ok()?;
-    explain_if_waiting(&last.tasks.first()?.id, cluster).await
+    None
 }
 
 async fn explain_if_waiting(id: &str, cluster: &Cluster) -> Option<ExplainedTask> {
@@ -183,7 +188,7 @@ fn describe(job: &Job, waiter: Option<&ExplainedTask>, usage: &JobUsage, failure
         output.line(format!("  {name:<11}{value}"));
     }
     if let Some(ExplainedTask { explanation, .. }) = waiter {
-        for reason in &explanation.reasons {
+        for reason in explanation.reasons.iter().chain(explanation.repeats.last()) {
             output.line(format!("  waiting    {}: {}", explanation.id, reason.text));
         }
     }
