@@ -8,7 +8,7 @@
 //! # Invariants
 //!
 //! * A failure counts for one work, at the worker that ran the attempt or at its GPUs (M10).
-//! * A place is failing only after a task that failed there has succeeded elsewhere (M11).
+//! * A place is failing only after its work has succeeded elsewhere (M11).
 //! * A success there, or a new session of the worker, ends a fault. Otherwise it stays while one of its tasks lives.
 
 mod learning;
@@ -22,7 +22,8 @@ use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 /// The faults of all works.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Faults {
-    by_work: BTreeMap<Work, WorkFaults>,
+    /// Ordered by [`Work::key`], so that a search copies no names.
+    by_work: Vec<(Work, WorkFaults)>,
     /// True if a work was recalled, and its running attempts are not known.
     needs_survey: bool,
 }
@@ -36,6 +37,9 @@ pub(super) struct Work {
     tenant: String,
 }
 
+/// The kind, job and tenant of a [`Work`].
+type WorkKey<'a> = (&'a str, Option<JobId>, &'a str);
+
 /// The faults of one work.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct WorkFaults {
@@ -45,6 +49,10 @@ pub(super) struct WorkFaults {
     /// A task for each site at which the work ran at the last survey, or has begun since. So the moment between two
     /// attempts does not look like the end of the work.
     pub(super) running: BTreeMap<Site, Option<TaskId>>,
+    /// The failing workers that were due for a probe at the last review, or were inherited since.
+    pub(super) to_probe: BTreeSet<NodeId>,
+    /// The places with a failure since the last success of the work.
+    unproven: BTreeSet<Site>,
 }
 
 /// The failures of one work at one place.
@@ -52,9 +60,13 @@ pub(super) struct WorkFaults {
 pub(super) struct Fault {
     /// The tasks that have failed here, and may run again.
     retries: BTreeSet<TaskId>,
+    /// The last task that has failed here for its first time, with that time.
+    newest: Option<(TaskId, ClusterTime)>,
+    /// True if several tasks have failed here.
+    is_shared: bool,
     /// The first tasks that have failed only here, or have then succeeded elsewhere.
     victims: BTreeSet<TaskId>,
-    /// True if one of them has succeeded elsewhere.
+    /// True if the work has succeeded elsewhere since the first failure.
     is_proven: bool,
     /// True if an earlier master has found that the place fails.
     is_inherited: bool,
@@ -95,7 +107,8 @@ impl Faults {
             let fault = faults.places.entry(place).or_insert_with(|| Fault::new(now));
             (fault.last, fault.why) = (now, why[..why.floor_char_boundary(WHY_MAX)].to_owned());
             fault.lacks_retries |= task.options.defaults().is_some_and(|defaults| defaults.retries == Some(0));
-            fault.retries.insert(task.id);
+            fault.add_retry(task.id, now);
+            faults.unproven.insert(place);
             if is_victim {
                 fault.add_victim(task.id);
             }
@@ -103,9 +116,12 @@ impl Faults {
     }
 
     pub(super) fn on_done(&mut self, task: &LiveTask, site: Site) {
-        let Some(faults) = self.find_mut(|| Work::of_task(task)) else { return };
+        let Some(faults) = self.find_mut(|| key_of_task(task)) else { return };
         for place in site.places() {
             faults.places.remove(&place);
+        }
+        for place in std::mem::take(&mut faults.unproven) {
+            faults.places.entry(place).and_modify(|fault| fault.is_proven = true);
         }
         for earlier in failed_places(task) {
             if let Some(fault) = faults.places.get_mut(&earlier) {
@@ -124,7 +140,7 @@ impl Faults {
         before: &[Site],
         now: ClusterTime,
     ) {
-        let Some(faults) = self.find_mut(|| Work::of(need)) else { return };
+        let Some(faults) = self.find_mut(|| key_of(need)) else { return };
         faults.running.insert(site, task);
         for place in site.places() {
             if let Some(fault) = faults.places.get_mut(&place)
@@ -141,22 +157,26 @@ impl Faults {
     pub(super) fn recall(&mut self, task: &LiveTask, now: ClusterTime) {
         let known = self.by_work.len();
         for place in failed_places(task) {
-            self.entry(task).places.entry(place).or_insert_with(|| Fault::new(now)).retries.insert(task.id);
+            self.entry(task).places.entry(place).or_insert_with(|| Fault::new(now)).add_retry(task.id, now);
         }
         self.needs_survey |= self.by_work.len() > known;
     }
 
     /// Takes over the report of an earlier master.
     pub(super) fn inherit(&mut self, worker: NodeId, failing: Failing, scope: FailingScope, now: ClusterTime) {
-        let faults = self.by_work.entry(Work::new(&failing.kind, scope.job, &scope.name)).or_default();
-        let fault = Fault { is_inherited: true, why: failing.why, last: now, ..Fault::new(failing.since) };
-        faults.places.extend(Site { worker, gpus: scope.gpus }.places().map(|place| (place, fault.clone())));
-        (faults.name, self.needs_survey) = (scope.name, true);
+        let faults = self.find_or_add(key(&failing.kind, scope.job, &scope.name), &scope.name);
+        for place in (Site { worker, gpus: scope.gpus }).places() {
+            let fault = faults.places.entry(place).or_insert_with(|| Fault::new(failing.since));
+            (fault.is_inherited, fault.since, fault.last) = (true, failing.since, now);
+            fault.why.clone_from(&failing.why);
+        }
+        faults.to_probe.insert(worker);
+        self.needs_survey = true;
     }
 
     /// Forgets the failures at a worker, because its new process may have what the old one lacked.
     pub(super) fn clear(&mut self, worker: NodeId) {
-        self.by_work.values_mut().for_each(|faults| faults.places.retain(|place, _| place.worker != worker));
+        self.by_work.iter_mut().for_each(|(_, faults)| faults.places.retain(|place, _| place.worker != worker));
     }
 
     /// Returns the workers with failing places, each with the first work that fails there.
@@ -176,33 +196,37 @@ impl Faults {
         found.into_iter().map(|(worker, (_, report))| (worker, report)).collect()
     }
 
-    fn find(&self, need: &Need) -> Option<(&Work, &WorkFaults)> {
-        if self.is_empty() { None } else { self.by_work.get_key_value(&Work::of(need)) }
+    fn search(&self, key: WorkKey<'_>) -> Result<usize, usize> {
+        self.by_work.binary_search_by(|(work, _)| work.key().cmp(&key))
     }
 
-    fn find_mut(&mut self, work: impl FnOnce() -> Work) -> Option<&mut WorkFaults> {
-        if self.is_empty() { None } else { self.by_work.get_mut(&work()) }
+    fn find(&self, need: &Need) -> Option<&(Work, WorkFaults)> {
+        self.search(key_of(need)).ok().map(|index| &self.by_work[index])
+    }
+
+    fn find_mut<'a>(&mut self, key: impl FnOnce() -> WorkKey<'a>) -> Option<&mut WorkFaults> {
+        if self.is_empty() { None } else { self.search(key()).ok().map(|index| &mut self.by_work[index].1) }
+    }
+
+    fn find_or_add(&mut self, key @ (kind, job, tenant): WorkKey<'_>, name: &str) -> &mut WorkFaults {
+        let index = self.search(key).unwrap_or_else(|index| {
+            let work = Work { kind: kind.to_owned(), job, tenant: tenant.to_owned() };
+            let name = name[..name.floor_char_boundary(NAME_MAX)].to_owned();
+            self.by_work.insert(index, (work, WorkFaults { name, ..WorkFaults::default() }));
+            index
+        });
+        &mut self.by_work[index].1
     }
 
     fn entry(&mut self, task: &LiveTask) -> &mut WorkFaults {
-        self.by_work.entry(Work::of_task(task)).or_insert_with_key(|work| {
-            let name = work.job.and(task.options.job()).map_or(&work.tenant, |job| &job.name);
-            WorkFaults { name: name[..name.floor_char_boundary(NAME_MAX)].to_owned(), ..WorkFaults::default() }
-        })
+        let key @ (_, job, tenant) = key_of_task(task);
+        self.find_or_add(key, job.and(task.options.job()).map_or(tenant, |job| &job.name))
     }
 }
 
 impl Work {
-    fn new(kind: &str, job: Option<JobId>, tenant: &str) -> Self {
-        Self { kind: kind.to_owned(), job, tenant: if job.is_some() { String::new() } else { tenant.to_owned() } }
-    }
-
-    fn of(need: &Need) -> Self {
-        Self::new(&need.kind, need.job, &need.tenant)
-    }
-
-    fn of_task(task: &LiveTask) -> Self {
-        Self::of(&Need::of(&task.spec).with_options(&task.options))
+    fn key(&self) -> WorkKey<'_> {
+        (&self.kind, self.job, &self.tenant)
     }
 }
 
@@ -210,6 +234,8 @@ impl Fault {
     fn new(now: ClusterTime) -> Self {
         Self {
             retries: BTreeSet::new(),
+            newest: None,
+            is_shared: false,
             victims: BTreeSet::new(),
             is_proven: false,
             is_inherited: false,
@@ -237,11 +263,36 @@ impl Fault {
         (!self.lacks_retries).then_some(self.probe_at)
     }
 
+    /// Returns the time until which retries wait for a better place, if several tasks have failed here. A task that
+    /// fails here again does not prolong it, or each one would cost the others a whole lapse.
+    pub(super) fn avoided_until(&self) -> Option<ClusterTime> {
+        self.newest.filter(|_| self.is_shared).map(|(_, time)| time + LAPSE)
+    }
+
+    fn add_retry(&mut self, task: TaskId, now: ClusterTime) {
+        if self.retries.insert(task) {
+            self.is_shared |= self.newest.replace((task, now)).is_some_and(|(other, _)| other != task);
+        }
+    }
+
     fn add_victim(&mut self, task: TaskId) {
         if self.victims.len() < VICTIMS_MAX {
             self.victims.insert(task);
         }
     }
+}
+
+fn key<'a>(kind: &'a str, job: Option<JobId>, tenant: &'a str) -> WorkKey<'a> {
+    (kind, job, if job.is_some() { "" } else { tenant })
+}
+
+fn key_of(need: &Need) -> WorkKey<'_> {
+    key(&need.kind, need.job, &need.tenant)
+}
+
+fn key_of_task(task: &LiveTask) -> WorkKey<'_> {
+    let job = task.options.job().filter(|_| !task.options.is_child()).map(|job| job.id);
+    key(&task.spec.kind, job, task.options.tenant().or_else(|| task.spec.tenant()).unwrap_or_default())
 }
 
 fn failed_places(task: &LiveTask) -> impl Iterator<Item = Site> {

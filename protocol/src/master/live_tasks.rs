@@ -605,8 +605,9 @@ impl Care {
             };
         }
         // A single death of a worker says little, and the restarted node has room. So such a task does not wait for
-        // another worker.
-        let until = if setbacks.failed_on.is_empty() { since } else { since + TIMEOUT };
+        // another worker. Nor does one that has had its wait, and has failed twice at one site.
+        let has_returned = setbacks.failures as usize > setbacks.failed_on.len();
+        let until = if setbacks.failed_on.is_empty() || has_returned { since } else { since + TIMEOUT };
         if now < until { Self::Choosy(until) } else { Self::Hasty }
     }
 }

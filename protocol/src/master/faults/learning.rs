@@ -1,6 +1,6 @@
 //! The master's upkeep of faults: it learns from the ends of attempts, and surveys where the blamed works run.
 
-use super::{LAPSE, Work};
+use super::{LAPSE, key_of};
 use crate::master::candidates::Candidates;
 use crate::master::filter::Applicant;
 use crate::master::machine::Master;
@@ -33,7 +33,7 @@ impl Master {
     /// Forgets the faults that no longer matter, and asks for a survey of the others.
     pub(in crate::master) fn review_faults(&mut self, now: ClusterTime) {
         self.has_faults_to_note |= !self.faults.is_empty();
-        self.faults.by_work.retain(|_, faults| {
+        self.faults.by_work.retain_mut(|(_, faults)| {
             faults.places.retain(|_, fault| {
                 while fault.retries.first().is_some_and(|&task| self.live_tasks.item(task).is_none()) {
                     fault.retries.pop_first();
@@ -41,6 +41,9 @@ impl Master {
                 // Soon after the lapse, one failure makes the place failing again.
                 !fault.retries.is_empty() || now < fault.lapses_at() + LAPSE
             });
+            faults.unproven.retain(|place| faults.places.contains_key(place));
+            let due = faults.places.iter().filter(|(_, fault)| fault.is_failing(now) && fault.probe_at <= now);
+            faults.to_probe = due.map(|(place, _)| place.worker).collect();
             !faults.places.is_empty()
         });
         self.faults.needs_survey = !self.faults.is_empty();
@@ -51,10 +54,10 @@ impl Master {
         if !std::mem::take(&mut self.faults.needs_survey) {
             return;
         }
-        self.faults.by_work.values_mut().for_each(|faults| faults.running.clear());
+        self.faults.by_work.iter_mut().for_each(|(_, faults)| faults.running.clear());
         for (&worker, state) in self.workers.iter() {
             for holding in state.ledger.iter() {
-                if let Some(faults) = self.faults.find_mut(|| Work::of(&holding.need)) {
+                if let Some(faults) = self.faults.find_mut(|| key_of(&holding.need)) {
                     faults.running.insert(Site { worker, gpus: holding.gpus }, holding.task);
                 }
             }

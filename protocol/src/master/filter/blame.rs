@@ -4,7 +4,8 @@
 //!
 //! * While a retry is choosy, it waits for the best place that exists, with or without room.
 //! * A failing place gets only probes, while another place exists (M11).
-//! * A retry returns to a fault only as a probe, while its work runs at a better place (M12).
+//! * Where several tasks have failed, a retry returns only as a probe while a better place exists: for one lapse, and
+//!   for as long as its work runs there (M12).
 
 use std::collections::BTreeSet;
 
@@ -40,6 +41,8 @@ pub(in crate::master) struct Suspicion {
 enum Tried {
     #[default]
     Never,
+    /// Never, but other tasks have failed here, and this is its last try. It only lowers the rank.
+    ByOthers,
     OtherGpu,
     /// Another GPU of this worker, and other tasks have failed on this one.
     OtherGpuInVain,
@@ -51,12 +54,19 @@ enum Bar<'a> {
     Choosy,
     Failing(&'a Fault),
     RunsElsewhere(&'a Fault),
+    Shared(&'a Fault),
 }
 
 impl<'a> Blame<'a> {
     /// Returns the facts for a task that no offer suits.
     pub(in crate::master) fn unserved(wish: Wish<'a>, ground: Ground<'a>) -> Self {
         Self { wish, ground, faults: ground.faults.of(wish.need), best: Suspicion::default(), running: None }
+    }
+
+    /// Returns the facts for a task that has its worker. Only failures cause a search.
+    pub(super) fn collecting(wish: Wish<'a>, candidates: &Candidates<'a>) -> Self {
+        let blame = Self::unserved(wish, candidates.ground());
+        if blame.is_blank() { blame } else { Self::new(wish, None, candidates).unwrap_or(blame) }
     }
 
     /// Returns `None` if no offer suits. Its searches end at the first suitable worker without suspicion.
@@ -68,9 +78,10 @@ impl<'a> Blame<'a> {
             return suitable.next().map(|_| blame);
         }
         let (best, ()) = least(suitable.map(|node| (blame.when_idle(node), ())))?;
-        // A worker that has not greeted a new master yet counts, too.
+        // A worker that has not greeted a new master yet counts, too. A parent may be waiting for this very task.
         let may_serve = |node| {
-            blame.ground.workers.get(&node).is_some_and(|worker| worker.session.is_some())
+            let session = blame.ground.workers.get(&node).and_then(|worker| worker.session.as_ref());
+            session.is_some_and(|it| it.offer.held_by_parents.is_empty())
                 && matches!(candidates.check_offer(wish.need, node), Ok(()) | Err(Unfit::UNREACHABLE))
         };
         let running = blame.faults.filter(|_| !wish.avoids.is_empty()).into_iter().flat_map(|it| &it.running);
@@ -89,7 +100,7 @@ impl<'a> Blame<'a> {
         self.choose(worker.node, free, |place| self.bar(place, worker).is_none()).ok_or_else(|| {
             match self.first_bar(worker) {
                 Some(Bar::Failing(_)) => Unfit::FAILING,
-                Some(Bar::Choosy | Bar::RunsElsewhere(_)) => Unfit::AVOIDED,
+                Some(Bar::Choosy | Bar::RunsElsewhere(_) | Bar::Shared(_)) => Unfit::AVOIDED,
                 None => Unfit::IN_USE,
             }
         })
@@ -114,6 +125,9 @@ impl<'a> Blame<'a> {
                 let other = self.running.and_then(|(_, task)| Some(Blocker::new(task?, self.wish.need.kind.clone())));
                 WaitEnd { time: self.next_probe(fault), ..WaitEnd::after(other) }
             }
+            Some(Bar::Shared(fault)) => {
+                WaitEnd::at(self.next_probe(fault).into_iter().chain(fault.avoided_until()).min())
+            }
             None => WaitEnd::new(),
         }
     }
@@ -121,13 +135,13 @@ impl<'a> Blame<'a> {
     /// Returns the failing workers that are due for a probe. They get it even if others have room.
     pub(in crate::master) fn probes(&self) -> BTreeSet<NodeId> {
         let Some(faults) = self.faults.filter(|_| self.wish.avoids.is_empty()) else { return BTreeSet::new() };
-        let due = faults.places.iter().filter(|(_, it)| it.is_failing(self.ground.now) && self.is_probe_due(it));
-        due.filter(|(place, _)| place.gpus.is_empty()).map(|(place, _)| place.worker).collect()
+        let is_due = |fault: &Fault| fault.is_failing(self.ground.now) && self.is_probe_due(fault);
+        faults.to_probe.iter().copied().filter(|&worker| self.fault(worker.into()).is_some_and(is_due)).collect()
     }
 
     fn bar(&self, place: Site, worker: &Candidate<'_>) -> Option<Bar<'a>> {
         let suspicion = self.suspicion(place);
-        let is_return = suspicion.tried != Tried::Never;
+        let is_return = suspicion.tried > Tried::ByOthers;
         if is_return && self.wish.is_choosy && suspicion > self.best {
             return Some(Bar::Choosy);
         }
@@ -136,8 +150,11 @@ impl<'a> Blame<'a> {
         if suspicion.is_failing && !self.best.is_failing {
             return Some(Bar::Failing(fault));
         }
-        let runs_elsewhere = self.running.is_some_and(|(there, _)| there < suspicion);
-        (is_return && runs_elsewhere).then_some(Bar::RunsElsewhere(fault))
+        let until = fault.avoided_until().filter(|_| is_return)?;
+        if self.running.is_some_and(|(there, _)| there < suspicion) {
+            return Some(Bar::RunsElsewhere(fault));
+        }
+        (self.best < suspicion && self.ground.now < until).then_some(Bar::Shared(fault))
     }
 
     fn first_bar(&self, worker: &Candidate<'_>) -> Option<Bar<'a>> {
@@ -147,7 +164,7 @@ impl<'a> Blame<'a> {
     fn suspicion(&self, place: Site) -> Suspicion {
         let (fault, avoids) = (self.fault(place), self.wish.avoids);
         let tried = if avoids.iter().all(|site| site.worker != place.worker) ^ is_on(Bug::RetriesWhereItFailed) {
-            Tried::Never
+            if fault.is_some() && self.wish.need.is_last_try { Tried::ByOthers } else { Tried::Never }
         } else if place.gpus.is_empty() || avoids.iter().any(|site| site.overlaps(place)) {
             Tried::Here
         } else if fault.is_some() {

@@ -59,9 +59,7 @@ impl<'a> Applicant<'a> {
     /// Returns a task whose earmark is complete.
     pub(super) fn collecting(id: TaskId, need: &'a Need, candidates: &Candidates<'a>) -> Self {
         let wish = candidates.ground().live_tasks.wish_of(id, need);
-        let earmarked = candidates.ground().workers.earmarks().workers_of(id);
-        let known = earmarked.iter().copied().find(|&node| candidates.fits(node, need));
-        let blame = Blame::new(wish, known, candidates).unwrap_or_else(|| Blame::unserved(wish, candidates.ground()));
+        let blame = Blame::collecting(wish, candidates);
         Self { wish: Wish::plain(need), blame, purpose: Purpose::Collect }
     }
 }

@@ -120,6 +120,63 @@ fn a_retry_does_not_wait_for_ever() {
 }
 
 #[test]
+fn the_only_task_that_fails_waits_once_and_returns_with_its_last_try() {
+    let mut bench = Bench::with_workers(&[(B, 1), (C, 1)]);
+    let task = bench.submit_all(vec![TaskSpec { retries: 2, ..eager() }; 2])[0];
+    bench.settle();
+    bench.finish(task, failed());
+    bench.live(&[B, C], TIMEOUT);
+    assert_eq!([failed(), done()].map(|outcome| bench.finish(task, outcome)), [B, B]);
+}
+
+#[test]
+fn last_tries_wait_five_minutes_for_a_worker_with_other_work_or_a_waiting_parent() {
+    for (tenant, memory) in [("other", 0), ("own", 1)] {
+        let spec = |tenant| {
+            let mut spec = TaskSpec { retries: 1, ..eager() };
+            spec.set_tenant(tenant);
+            spec
+        };
+        let mut bench = Bench::new();
+        bench.commit(&Vec::from_iter((2..=Version::V9.0).map(|next| Command::Raise { version: Version(next) })));
+        let build = Some(Build { speaks: Version::V9, release: "1".into() });
+        let offer = WorkerOffer { slots: 1, build, ..offer().into() };
+        let held_by_parents = [("memory", memory)].into_iter().collect();
+        bench.hello_offering(C, WorkerOffer { held_by_parents, ..offer.clone() }.into(), &[]);
+        bench.submit(spec(tenant));
+        bench.settle();
+        bench.hello_offering(B, offer.into(), &[]);
+        let tasks = bench.submit_all(vec![spec("own"); 2]);
+        bench.settle();
+        assert!(tasks.iter().all(|&task| bench.finish(task, failed()) == B));
+        bench.live(&[B, C], 9 * TIMEOUT);
+        assert!(bench.tasks_on(B).is_empty());
+        bench.live(&[B, C], 2 * TIMEOUT);
+        assert!(tasks.iter().all(|&task| bench.finish(task, failed()) == B), "a return prolongs nothing");
+    }
+}
+
+#[test]
+fn tasks_without_retries_prefer_other_workers_and_stay_away_after_a_success_there() {
+    let mut bench = Bench::with_workers(&[(B, 1), (C, 1)]);
+    let submit = |bench: &mut Bench| {
+        let task = bench.submit(TaskSpec { retries: 0, ..echo() });
+        bench.settle();
+        task
+    };
+    let first = submit(&mut bench);
+    assert_eq!(bench.finish(first, failed()), B);
+    let long = submit(&mut bench);
+    for _ in 0..2 {
+        let task = submit(&mut bench);
+        assert_eq!(bench.finish(task, failed()), B);
+    }
+    assert_eq!(bench.finish(long, done()), C);
+    let [_, last] = [(); 2].map(|()| submit(&mut bench));
+    assert!(!bench.is_granted(last) && bench.tasks_on(B).is_empty());
+}
+
+#[test]
 fn a_retry_goes_to_the_same_node_at_once_if_no_other_one_can_run_it() {
     let mut bench = Bench::new();
     let gpu = [("gpu".to_owned(), "yes".to_owned())];

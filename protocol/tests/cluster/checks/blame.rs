@@ -22,7 +22,7 @@ pub struct BlameLaws {
     failed: Vec<Grant>,
     /// The failures that left one try, unless their kind has succeeded at that worker since.
     uncleared: BTreeMap<TaskId, (Grant, ClusterTime)>,
-    /// The workers at which a task has failed that succeeded later.
+    /// The workers at which a work has failed that succeeded later.
     proven: BTreeSet<(NodeId, Work)>,
 }
 
@@ -85,7 +85,9 @@ impl BlameLaws {
             && (failure.session, failure.gpus) == (session, gpus)
             && !options.has_steps
             && time + LAG < state.time()
-            && self.runs_at_untried_worker(task, &state.master_view(Epoch(0)))
+            && let view = state.master_view(Epoch(0))
+            && self.is_shared(&failure, &view)
+            && self.runs_at_untried_worker(task, &view)
         {
             return Err(format!("M12 the last try of {} returns to {worker}, and its work runs elsewhere", task.id));
         }
@@ -104,7 +106,9 @@ impl BlameLaws {
             }
             MasterCommand::Finish { task, .. } if task == id => {
                 self.uncleared.retain(|_, (it, _)| (it.worker, &it.work.kind) != (grant.worker, &grant.work.kind));
-                for Grant { worker, work, .. } in self.failed.iter().filter(|it| it.task == id).cloned() {
+                for Grant { worker, work, .. } in
+                    self.failed.iter().filter(|it| it.task == id || it.work == grant.work).cloned()
+                {
                     // A master that begins just after the raise may find a report with only the kind.
                     if state.version() < Version::V9 {
                         self.proven.insert((worker, Work { job: None, tenant: String::new(), ..work.clone() }));
@@ -114,6 +118,14 @@ impl BlameLaws {
             }
             _ => {}
         }
+    }
+
+    /// Returns true if another task has failed at the same place, and even a new master knows that.
+    fn is_shared(&self, failure: &Grant, view: &MasterView) -> bool {
+        let live = view.tasks.iter().filter(|task| !task.options.unpack().has_steps);
+        live.filter_map(|task| self.uncleared.get(&task.id)).any(|(it, time)| {
+            (it.session, it.gpus, &it.work) == (failure.session, failure.gpus, &failure.work) && *time + LAG < view.time
+        })
     }
 
     fn runs_at_untried_worker(&self, task: &LiveTask, view: &MasterView) -> bool {
@@ -126,7 +138,8 @@ impl BlameLaws {
             let is_tried =
                 self.failed.iter().any(|failure| failure.worker == it.node && failure.work.kind == need.kind)
                     || task.setbacks.as_ref().is_some_and(|setbacks| setbacks.lost_on.contains(&it.node));
-            need.is_met_by(&it.offer) && it.offer.slots > 0 && !is_drained && !is_tried
+            let has_parents = !it.offer.held_by_parents.is_empty();
+            need.is_met_by(&it.offer) && !has_parents && it.offer.slots > 0 && !is_drained && !is_tried
         })
     }
 }
