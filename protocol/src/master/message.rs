@@ -28,7 +28,7 @@ pub enum Input {
         /// Cluster time of the last entry.
         time: ClusterTime,
         /// The tasks that wait for their first attempt after that entry.
-        waiting: WaitingTasks,
+        waiting: Box<WaitingTasks>,
         /// The changes.
         changes: Vec<ClusterChange>,
     },

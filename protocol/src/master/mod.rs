@@ -135,7 +135,7 @@ impl Mastership {
             Input::Results(results) => results.into_iter().for_each(|result| self.on_input(now, result, effects)),
             Input::Applied { epoch, time, waiting, changes } => {
                 if let Some(master) = self.of(epoch) {
-                    master.on_applied(now, time, waiting, changes, effects);
+                    master.on_applied(now, time, *waiting, changes, effects);
                 }
             }
             Input::Submitting { epoch, tasks } => {

@@ -250,7 +250,12 @@ impl Replica {
         let changes = std::mem::take(changes);
         if let Some(epoch) = self.mastering {
             let (time, waiting) = (entry.time, self.state.waiting_tasks());
-            effects.local.push(Local::Master(master::Input::Applied { epoch, time, waiting, changes }));
+            effects.local.push(Local::Master(master::Input::Applied {
+                epoch,
+                time,
+                waiting: Box::new(waiting),
+                changes,
+            }));
         }
     }
 }

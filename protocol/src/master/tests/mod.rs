@@ -161,7 +161,7 @@ impl Bench {
         let mut changes = Vec::new();
         let answers = commands.iter().map(|command| self.state.apply(time(self.now), command, &mut changes)).collect();
         let (time, waiting) = (time(self.now), self.state.waiting_tasks());
-        self.step(Input::Applied { epoch: self.epoch, time, waiting, changes });
+        self.step(Input::Applied { epoch: self.epoch, time, waiting: Box::new(waiting), changes });
         answers
     }
 

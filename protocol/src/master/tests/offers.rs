@@ -51,7 +51,7 @@ fn a_worker_whose_renewal_is_applied_late_gets_the_task_that_came_meanwhile() {
     bench.wait(LAN.renewal);
     let task = bench.submit(TaskSpec::new("echo", ""));
     let waiting = bench.state.waiting_tasks();
-    bench.step(Input::Applied { epoch: bench.epoch, time: time(bench.now), waiting, changes });
+    bench.step(Input::Applied { epoch: bench.epoch, time: time(bench.now), waiting: Box::new(waiting), changes });
     bench.settle();
     assert_eq!(bench.dispatched(), [(B, task)]);
 }

@@ -283,7 +283,7 @@ fn what_was_decided_or_applied_in_another_epoch_changes_nothing() {
     let mut changes = Vec::new();
     bench.state.clone().apply(time(bench.now), &old[0], &mut changes);
     let (time, waiting) = (time(bench.now), bench.state.waiting_tasks());
-    bench.step(Input::Applied { epoch: Epoch(1), time, waiting, changes });
+    bench.step(Input::Applied { epoch: Epoch(1), time, waiting: Box::new(waiting), changes });
     bench.step(Input::End { epoch: Epoch(1) });
     assert_eq!(bench.mastership.epoch(), Some(Epoch(3)));
     assert_eq!(bench.dispatched(), []);

@@ -78,7 +78,7 @@ fn a_void_decision_is_not_repeated_at_once() {
     let Command::Master(MasterCommand::Assign { attempt, .. }) = assign[0] else { panic!("{assign:?}") };
     let changes = vec![ClusterChange::Void { task: Some(attempt.task) }];
     let (time, waiting) = (time(bench.now), bench.state.waiting_tasks());
-    bench.step(Input::Applied { epoch: Epoch(1), time, waiting, changes });
+    bench.step(Input::Applied { epoch: Epoch(1), time, waiting: Box::new(waiting), changes });
     assert_eq!(bench.proposed(), []);
     bench.wait(LAN.heartbeat);
     assert_eq!(bench.proposed(), assign);

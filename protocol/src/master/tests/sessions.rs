@@ -74,7 +74,7 @@ fn a_renewal_is_not_answered_by_an_entry_that_is_older_than_its_question() {
     let mut changes = Vec::new();
     bench.state.apply(stamped, &first[0], &mut changes);
     let waiting = bench.state.waiting_tasks();
-    bench.step(Input::Applied { epoch: Epoch(1), time: stamped, waiting, changes });
+    bench.step(Input::Applied { epoch: Epoch(1), time: stamped, waiting: Box::new(waiting), changes });
     let welcomes = |said: Vec<(NodeId, ToWorker)>| -> Vec<Nanos> {
         said.into_iter()
             .filter_map(|(_, message)| if let ToWorker::Welcome { sent, .. } = message { Some(sent) } else { None })

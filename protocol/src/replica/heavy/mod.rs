@@ -164,7 +164,12 @@ impl Replica {
         self.heavy.confirmed = Some((entry.id.index, renewals));
         if !confirmed.workers.is_empty() {
             let (waiting, changes) = (self.state.waiting_tasks(), vec![ClusterChange::Renewed(confirmed.workers)]);
-            effects.local.push(Local::Master(master::Input::Applied { epoch, time: entry.time, waiting, changes }));
+            effects.local.push(Local::Master(master::Input::Applied {
+                epoch,
+                time: entry.time,
+                waiting: Box::new(waiting),
+                changes,
+            }));
         }
     }
 

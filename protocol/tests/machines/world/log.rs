@@ -113,7 +113,10 @@ impl World {
         self.answer_ended(leader, &changes);
         let epoch = self.log.epoch;
         let waiting = self.log.state.waiting_tasks();
-        self.hand_over(leader, Local::Master(master::Input::Applied { epoch, time, waiting, changes }));
+        self.hand_over(
+            leader,
+            Local::Master(master::Input::Applied { epoch, time, waiting: Box::new(waiting), changes }),
+        );
     }
 
     pub(super) fn answer_ended(&mut self, leader: NodeId, changes: &[ClusterChange]) {

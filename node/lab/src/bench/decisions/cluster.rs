@@ -93,7 +93,7 @@ impl Cluster {
                 }
             }
             let waiting = self.state.waiting_tasks();
-            self.step(Input::Applied { epoch: EPOCH, time: TIME, waiting, changes });
+            self.step(Input::Applied { epoch: EPOCH, time: TIME, waiting: Box::new(waiting), changes });
         }
     }
 
