@@ -280,6 +280,7 @@ fn a_broken_gpu_fails_no_long_task_even_under_a_new_master() {
         ..offer().into()
     });
     bench.hello_offering(B, offer.clone(), &[]);
+    bench.settle();
     let mut task = TaskDefinition::from(TaskSpec { retries: 2, ..eager() });
     task.options.resources.gpus = 1;
     bench.operate(Operation::submit(vec![task; 12]));

@@ -176,7 +176,7 @@ impl Facts {
                 let bound = gap_end.map(|time| format!(" below {}", self.time_until(time))).unwrap_or_default();
                 format!(
                     "{asked} is free on {names}, but is kept for {others}; this task would use the gap if it had a time \
-                     limit{bound}: submit it with `--attempt-timeout`"
+                     limit{bound}, as from `tenure submit --attempt-timeout`"
                 )
             }
             Some(Unfit::DEPTH) if !asked.is_empty() => {

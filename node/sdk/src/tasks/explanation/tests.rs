@@ -160,7 +160,7 @@ fn each_refusal_of_the_master_has_a_sentence_and_a_word() {
         (Unfit::DEPTH, "depth", "no-slot", "the free slots on n1 are lent by waiting parents"),
         (Unfit::IN_USE, "in-use", "no-slot", "it waits until a worker has free cpus=2 (the most is 0)"),
         (Unfit::EARMARKED, "earmarked", "no-slot", "cpus=2 is free on n1, but is kept for t7"),
-        (Unfit::NO_TIME_LIMIT, "no-time-limit", "no-slot", "`--attempt-timeout`"),
+        (Unfit::NO_TIME_LIMIT, "no-time-limit", "no-slot", "--attempt-timeout`"),
         (Unfit::FAILING, "failing", "avoided", "free slots are only on n1"),
         (unknown("99"), "other", "no-label", "it cannot run on n1, for a reason"),
         (unknown("999"), "other", "no-slot", "it cannot start on n1 now, for a reason"),
@@ -267,7 +267,7 @@ fn a_task_waits_for_a_node_where_it_has_not_failed() {
     (busy.count, busy.slots) = (3, 12);
     let mut facts = answered(vec![group(Unfit::DRAINED, 3), busy, avoided]);
     let text = "free slots are only on n1, where this task or others like it went wrong; it waits for another worker \
-                or GPU; the master decides again in 12s";
+                or GPU, such as that of t7; the master decides again in 12s";
     check(&facts, &[("avoided", text), ("no-slot", "all 12 slots of n2 and 2 more are taken")]);
     facts.answer.as_mut().unwrap().workers.push(group(None, 3));
     check(&facts, &[("soon", "there are free slots on n3, so its next attempt starts soon")]);
