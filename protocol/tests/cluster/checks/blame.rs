@@ -122,7 +122,8 @@ impl BlameLaws {
 
     /// Returns true if another task has failed at the same place, and even a new master knows that.
     fn is_shared(&self, failure: &Grant, view: &MasterView) -> bool {
-        let live = view.tasks.iter().filter(|task| !task.options.unpack().has_steps);
+        let live =
+            view.tasks.iter().cloned().chain(view.returned.clone()).filter(|task| !task.options.unpack().has_steps);
         live.filter_map(|task| self.uncleared.get(&task.id)).any(|(it, time)| {
             (it.session, it.gpus, &it.work) == (failure.session, failure.gpus, &failure.work) && *time + LAG < view.time
         })
