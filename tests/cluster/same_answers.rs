@@ -54,7 +54,7 @@ impl Objects {
         cluster.ended(&cluster.submit_script("echo hello"));
         for line in [
             "limit set a --at-once 2",
-            "submit later 2 --queue --limit a",
+            "submit later 2 --queue --limit a --key a",
             "submit later 3 --queue --tenant acme --after t2",
             "submit tenure.sleep 4 --retries 0",
             "kv put a 1",
@@ -95,7 +95,7 @@ impl Objects {
     fn paths(&self, route: &str) -> Vec<String> {
         let claim = route.split('/').find_map(|sort| self.claims.get(sort)).map_or("", String::as_str);
         let named = route.replace("{name}", "a").replace("{key}", "a").replace("{kind}", "demo.counter");
-        let path = named.replace("{claim}", claim).replace("{session}", &self.session);
+        let path = named.replace("{claim}", claim).replace("{session}", &self.session).replace(":find", ":find?key=a");
         let ids: &[&str] = match route.strip_prefix("/v1/tasks/{id}") {
             Some("/logs" | "/stdout" | "/stderr") => &["t1"],
             Some("/input") => &["t2"],

@@ -155,7 +155,9 @@ fn a_task_that_kills_its_workers_fails_and_what_ran_beside_it_does_not() {
     let mut innocent: Vec<String> = (0..6).map(|_| cluster.submit_script(&script)).collect();
     // The killer waits for the last submission, because only the loop below restarts nodes.
     let submitted = cluster.ledger("submitted");
-    let killer = cluster.submit_script(&format!("{}; kill -9 $PPID; exec sleep 600", submitted.until_open()));
+    // Without retries, the third death is its last (D47).
+    let killer = shell(&format!("{}; kill -9 $PPID; exec sleep 600", submitted.until_open()));
+    let killer = cluster.submit(NewTask { retries: Some(0), ..killer });
     innocent.extend((0..3).map(|_| cluster.submit_script(&script)));
     submitted.open();
     // While two nodes are dead, no node answers.
