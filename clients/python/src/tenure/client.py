@@ -17,6 +17,7 @@ from ._claims import acquire
 from ._ends import Ends
 from ._find import find
 from ._forms.fields import decoded, record
+from ._forms.resources import Resources
 from ._http import Transport, escape
 from ._tokens import Hidden
 from .actors import Actor, Actors
@@ -250,7 +251,9 @@ class Client:
     @overload
     def map(self, kind: Callable[[A], T], inputs: Iterable[A], **options: Unpack[TaskOptions]) -> Iterator[T]: ...
 
-    def map(self, kind: Any, inputs: Iterable[Any], **options: Unpack[TaskOptions]) -> Iterator[Any]:
+    def map(
+        self, kind: Any, inputs: Iterable[Any], *, resources: Resources | None = None, **options: Any
+    ) -> Iterator[Any]:
         """Run a task for every input, and yield the results in the order of the inputs.
 
         At most 1000 tasks are open at the same time, so there may be any number of inputs. If the iterator is closed
@@ -258,7 +261,7 @@ class Client:
         """
         from .executor import Executor
 
-        executor = Executor(client=self, **options)
+        executor = Executor(client=self, resources=resources, **options)
         try:
             yield from executor.map(kind, inputs, buffersize=1000)
         finally:

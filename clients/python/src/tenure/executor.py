@@ -16,12 +16,13 @@ from ._calls.describe import describe
 from ._calls.options import TaskOptions, fields_of, given
 from ._fork import PerProcess, process
 from ._forms.fields import check_options
+from ._forms.resources import Resources
 from ._sender import CLOSED, Sender, TaskFuture
 from .client import Client
 from .tasks import Call
 
 if TYPE_CHECKING:
-    from typing_extensions import ParamSpec, Unpack
+    from typing_extensions import ParamSpec
 
     P = ParamSpec("P")
 A = TypeVar("A")
@@ -41,9 +42,9 @@ class Executor(BaseExecutor):
     An executor that is dropped without a shutdown still ends its futures, and then frees its thread.
     """
 
-    def __init__(self, *, client: Client | None = None, **options: Unpack[TaskOptions]) -> None:
+    def __init__(self, *, client: Client | None = None, resources: Resources | None = None, **options: Any) -> None:
         check_options(options, TaskOptions)
-        self._options = given(options)
+        self._options = given({**options, "resources": resources} if resources else options)
         fields_of(self._options)  # A wrong value fails before the first task.
         used, first = client or Client(), process()
         self._http, self._nodes = used._http, used.nodes
