@@ -4,8 +4,8 @@
 //!
 //! * While a retry is choosy, it waits for the best place that exists, with or without room.
 //! * A failing place gets only probes, while another place exists (M11).
-//! * Where several tasks have failed, a retry returns only as a probe while a better place exists: for one lapse, and
-//!   for as long as its work runs there (M12).
+//! * A retry returns only as a probe while its work runs at a better place. Where several tasks have failed, it is
+//!   enough for one lapse that such a place exists (M12).
 
 use std::collections::BTreeSet;
 
@@ -150,11 +150,10 @@ impl<'a> Blame<'a> {
         if suspicion.is_failing && !self.best.is_failing {
             return Some(Bar::Failing(fault));
         }
-        let until = fault.avoided_until().filter(|_| is_return)?;
-        if self.running.is_some_and(|(there, _)| there < suspicion) {
+        if is_return && self.running.is_some_and(|(there, _)| there < suspicion) {
             return Some(Bar::RunsElsewhere(fault));
         }
-        (self.best < suspicion && self.ground.now < until).then_some(Bar::Shared(fault))
+        (is_return && self.best < suspicion && self.ground.now < fault.avoided_until()?).then_some(Bar::Shared(fault))
     }
 
     fn first_bar(&self, worker: &Candidate<'_>) -> Option<Bar<'a>> {

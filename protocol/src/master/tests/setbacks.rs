@@ -120,9 +120,12 @@ fn a_retry_does_not_wait_for_ever() {
 }
 
 #[test]
-fn the_only_task_that_fails_waits_once_and_returns_with_its_last_try() {
-    let mut bench = Bench::with_workers(&[(B, 1), (C, 1)]);
-    let task = bench.submit_all(vec![TaskSpec { retries: 2, ..eager() }; 2])[0];
+fn beside_other_work_the_only_task_that_fails_waits_once() {
+    let (mut bench, mut other) = (Bench::with_workers(&[(B, 1), (C, 1)]), echo());
+    let task = bench.submit(TaskSpec { retries: 2, ..eager() });
+    bench.settle();
+    other.set_tenant("other");
+    bench.submit(other);
     bench.settle();
     bench.finish(task, failed());
     bench.live(&[B, C], TIMEOUT);
@@ -268,8 +271,8 @@ fn a_new_master_does_not_blame_other_work_for_the_failures_of_a_tenant() {
     }
 }
 
-#[test]
-fn a_broken_gpu_fails_no_long_task_even_under_a_new_master() {
+/// Lets B offer the GPUs 4 to 7, and submits tasks that each have three tries and need one GPU.
+fn on_four_gpus(tasks: usize) -> (Bench, Offer) {
     let mut bench = Bench::with_version(Version::V9);
     let offer = Offer::from(WorkerOffer {
         label: "n2".into(),
@@ -283,7 +286,28 @@ fn a_broken_gpu_fails_no_long_task_even_under_a_new_master() {
     bench.settle();
     let mut task = TaskDefinition::from(TaskSpec { retries: 2, ..eager() });
     task.options.resources.gpus = 1;
-    bench.operate(Operation::submit(vec![task; 12]));
+    bench.operate(Operation::submit(vec![task; tasks]));
+    (bench, offer)
+}
+
+#[test]
+fn the_only_task_on_a_broken_gpu_keeps_its_last_try_for_another_one() {
+    let ((mut bench, _), task) = (on_four_gpus(4), TaskId(3));
+    bench.settle();
+    bench.finish(task, failed());
+    bench.live(&[B], TIMEOUT);
+    assert!(bench.is_granted(task), "its second try is a probe");
+    bench.finish(task, failed());
+    bench.live(&[B], 22 * TIMEOUT);
+    assert!(!bench.is_granted(task));
+    bench.finish(TaskId(1), done());
+    let last = bench.state.master_view(bench.epoch).tasks.into_iter().find(|it| it.id == task).unwrap();
+    assert_eq!(last.options.gpus_of(3), GpuSet::from_iter([0]));
+}
+
+#[test]
+fn a_broken_gpu_fails_no_long_task_even_under_a_new_master() {
+    let (mut bench, offer) = on_four_gpus(12);
     let is_broken = |task: &&LiveTask| task.options.gpus_of(task.attempts) == GpuSet::from_iter([2]);
     let mut reports = Vec::new();
     // The third round outlasts every pause and lapse.

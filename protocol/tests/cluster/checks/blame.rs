@@ -85,9 +85,7 @@ impl BlameLaws {
             && (failure.session, failure.gpus) == (session, gpus)
             && !options.has_steps
             && time + LAG < state.time()
-            && let view = state.master_view(Epoch(0))
-            && self.is_shared(&failure, &view)
-            && self.runs_at_untried_worker(task, &view)
+            && self.runs_at_untried_worker(task, &state.master_view(Epoch(0)))
         {
             return Err(format!("M12 the last try of {} returns to {worker}, and its work runs elsewhere", task.id));
         }
@@ -118,15 +116,6 @@ impl BlameLaws {
             }
             _ => {}
         }
-    }
-
-    /// Returns true if another task has failed at the same place, and even a new master knows that.
-    fn is_shared(&self, failure: &Grant, view: &MasterView) -> bool {
-        let live =
-            view.tasks.iter().cloned().chain(view.returned.clone()).filter(|task| !task.options.unpack().has_steps);
-        live.filter_map(|task| self.uncleared.get(&task.id)).any(|(it, time)| {
-            (it.session, it.gpus, &it.work) == (failure.session, failure.gpus, &failure.work) && *time + LAG < view.time
-        })
     }
 
     fn runs_at_untried_worker(&self, task: &LiveTask, view: &MasterView) -> bool {
