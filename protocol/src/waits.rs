@@ -77,6 +77,8 @@ numbered! {
     } and {
         /// The end of the reason at this worker.
         1, V9 => pub end: WaitEnd,
+        /// The display names of the free GPUs that the task avoids. It is empty if the reason concerns the whole worker.
+        2, V9 => pub gpus: Vec<String>,
     }
 }
 
@@ -238,7 +240,7 @@ impl TaskWait {
         let mut wait = Self::new(task, need.kind.clone());
         for (worker, offer, is_drained) in workers {
             let group = wait.group(Unfit::check_without_master(need, offer, is_drained).err(), need);
-            group.add(worker, offer, WaitEnd::new);
+            group.add(worker, offer);
             match group.unfit {
                 Some(Unfit::PARENTS) => group.note_amounts(need, &offer.attainable()),
                 _ => group.note_amounts(need, &offer.resources),
@@ -285,14 +287,16 @@ impl TaskHold {
 }
 
 impl WorkerGroup {
-    /// Counts a worker. `end` is called only for an example.
-    pub(crate) fn add(&mut self, worker: NodeId, offer: &WorkerOffer, end: impl FnOnce() -> WaitEnd) {
+    /// Counts a worker. Returns its record if it becomes an example.
+    pub(crate) fn add(&mut self, worker: NodeId, offer: &WorkerOffer) -> Option<&mut WorkerExample> {
         self.count += 1;
         self.slots += u64::from(offer.capacity());
         self.missing_labels.retain(|name, value| !offer.has_label(name, value));
-        if self.examples.len() < NAMED_MAX && self.unfit != Some(Unfit::KIND) {
-            self.examples.push(WorkerExample { end: end(), ..WorkerExample::new(worker, offer.label.clone()) });
+        if self.examples.len() >= NAMED_MAX || self.unfit == Some(Unfit::KIND) {
+            return None;
         }
+        self.examples.push(WorkerExample::new(worker, offer.label.clone()));
+        self.examples.last_mut()
     }
 
     /// Records the amounts that one worker has for a task.

@@ -56,7 +56,12 @@ fn judge_workers(id: TaskId, wish: Wish<'_>, candidates: &mut Candidates<'_>) ->
         let task = if collected == Some(node) { &collecting } else { &ordinary };
         let unfit = candidates.admit(task, node).err().filter(|it| it.is_never() || !is_on(Bug::WaitsWithoutReason));
         let group = wait.group(unfit, need);
-        group.add(node, offer, || unfit.map(|unfit| candidates.end_of(unfit, id, task, node)).unwrap_or_default());
+        if let (Some(example), Some(unfit)) = (group.add(node, offer), unfit) {
+            example.end = candidates.end_of(unfit, id, task, node);
+            if matches!(unfit, Unfit::AVOIDED | Unfit::FAILING) {
+                example.gpus = task.blame.barred_gpus(candidates.meet(node));
+            }
+        }
         match unfit {
             Some(Unfit::IN_USE) => group.note_amounts(need, &candidates.meet(node).free),
             Some(Unfit::PARENTS) => group.note_amounts(need, &offer.attainable()),

@@ -18,7 +18,7 @@ use protocol::state::{
 use protocol::waits::TaskWait;
 use protocol::{ClusterTime, NodeId, TaskId};
 
-pub use self::placement::{closest_first, shortage};
+pub use self::placement::{closest_first, needs_operator, place_names, shortage};
 use self::steps::StepFacts;
 pub use self::steps::obstacle;
 use crate::client::{Client, ClientInternals as _};

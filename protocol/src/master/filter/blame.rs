@@ -132,6 +132,13 @@ impl<'a> Blame<'a> {
         }
     }
 
+    /// Returns the names of the free GPUs of a worker that the task may not use.
+    pub(in crate::master) fn barred_gpus(&self, worker: &Candidate<'_>) -> Vec<String> {
+        let Some(offer) = self.ground.gpus_for(worker.node, self.wish.need) else { return Vec::new() };
+        let barred = places(worker.node, self.free_gpus(worker)).filter(|&place| self.bar(place, worker).is_some());
+        barred.flat_map(|place| place.gpus.positions()).map(|position| offer.name(position)).collect()
+    }
+
     /// Returns the failing workers that are due for a probe. They get it even if others have room.
     pub(in crate::master) fn probes(&self) -> BTreeSet<NodeId> {
         let Some(faults) = self.faults.filter(|_| self.wish.avoids.is_empty()) else { return BTreeSet::new() };

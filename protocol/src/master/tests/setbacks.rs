@@ -300,6 +300,9 @@ fn the_only_task_on_a_broken_gpu_keeps_its_last_try_for_another_one() {
     bench.finish(task, failed());
     bench.live(&[B], 22 * TIMEOUT);
     assert!(!bench.is_granted(task));
+    let avoided = bench.why(task).workers.remove(0).examples.remove(0);
+    assert_eq!(avoided.gpus, ["GPU 6"]);
+    assert_eq!((avoided.end.time, avoided.end.tasks.len()), (None, 1));
     bench.finish(TaskId(1), done());
     let last = bench.state.master_view(bench.epoch).tasks.into_iter().find(|it| it.id == task).unwrap();
     assert_eq!(last.options.gpus_of(3), GpuSet::from_iter([0]));

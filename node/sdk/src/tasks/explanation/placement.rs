@@ -5,7 +5,7 @@ use api::types::{Placement, PlacementGroup, Reason, ReasonCode};
 use protocol::TaskId;
 use protocol::sorting::OrderBy as _;
 use protocol::state::{Need, Query, Resources, TaskState, WorkerView};
-use protocol::waits::{HoldCode, TaskHold, TaskWait, Unfit, WaitEnd, WorkerGroup};
+use protocol::waits::{HoldCode, TaskHold, TaskWait, Unfit, WaitEnd, WorkerExample, WorkerGroup};
 
 use super::{Facts, NAMED_MAX, reason};
 use crate::client::{Client, ClientInternals as _};
@@ -29,6 +29,19 @@ pub fn shortage(asked: &Resources, group: &WorkerGroup) -> String {
         format!("{} (the most is {most})", Resources::from_iter([(name, amount)]))
     });
     words.reduce(|all, next| format!("{all} and {next}")).unwrap_or_else(|| format!("{asked} together"))
+}
+
+/// Names the workers of a group, or their GPUs if the reason concerns only those, such as `n1, GPU 2 of n3 and 4 more`.
+pub fn place_names(group: &WorkerGroup, name: impl Fn(&WorkerExample) -> String) -> String {
+    let place = |it: &WorkerExample| {
+        if it.gpus.is_empty() { name(it) } else { format!("{} of {}", it.gpus.join(", "), name(it)) }
+    };
+    let names = Vec::from_iter(group.examples.iter().map(place));
+    match (group.count as usize).saturating_sub(names.len()) {
+        0 => names.join(", "),
+        all if names.is_empty() => counted(all, "worker"),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
 }
 
 impl Facts {
@@ -232,17 +245,12 @@ impl Facts {
     }
 
     fn names_in(&self, group: &WorkerGroup) -> String {
-        let names = Vec::from_iter(group.examples.iter().map(|it| self.name(it.worker)));
-        match (group.count as usize).saturating_sub(names.len()) {
-            0 => names.join(", "),
-            all if names.is_empty() => counted(all, "worker"),
-            more => format!("{} and {more} more", names.join(", ")),
-        }
+        place_names(group, |it| self.name(it.worker))
     }
 }
 
 /// Returns true if no end of an attempt and no lapse of time lets these workers take the task.
-fn needs_operator(group: &WorkerGroup) -> bool {
+pub fn needs_operator(group: &WorkerGroup) -> bool {
     group.unfit.is_some_and(|unfit| unfit.is_never() || unfit == Unfit::DRAINED)
 }
 

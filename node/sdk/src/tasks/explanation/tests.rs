@@ -274,6 +274,15 @@ fn a_task_waits_for_a_node_where_it_has_not_failed() {
 }
 
 #[test]
+fn an_avoided_gpu_is_named() {
+    let mut avoided = group(Unfit::AVOIDED, 1);
+    avoided.examples[0].gpus.push("GPU 2".into());
+    let text = "free slots are only on GPU 2 of n1, where this task or others like it went wrong; it waits for another \
+                worker or GPU, such as that of t7";
+    check(&answered(vec![avoided]), &[("avoided", text)]);
+}
+
+#[test]
 fn a_hold_of_the_master_counts_before_the_slots() {
     let suspect = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
     for (hold, unfit, code, text) in [
