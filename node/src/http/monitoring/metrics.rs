@@ -61,7 +61,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
         let runs = tokio::time::timeout(TIMEOUT, schedules::runs(&client));
         let workers = Workers::default();
         let resources = tokio::time::timeout(TIMEOUT, ResourceMetrics::read(&client, &workers));
-        let found = problems::for_metrics(&state, &status, &client, &workers);
+        let found = problems::for_metrics(&state, &status, state.client(&headers), &workers);
         let (found, runs, resources) = tokio::join!(found, runs, resources);
         add_problems(&mut page, found);
         if let Ok(Ok(resources)) = resources {

@@ -17,14 +17,8 @@ impl Workers {
         Ok(workers.as_slice())
     }
 
-    /// Returns the workers that take tasks: they have slots, and are not drained.
-    pub(super) async fn open(&self, client: &Client) -> Result<Vec<&WorkerView>, Error> {
-        let (workers, pauses) = self.with_pauses(client).await?;
-        let open = workers.iter().filter(|worker| worker.offer.slots > 0 && !pauses.workers.contains(&worker.node));
-        Ok(open.collect())
-    }
-
-    async fn with_pauses(&self, client: &Client) -> Result<&(Vec<WorkerView>, PauseView), Error> {
+    /// Returns the same, with the pauses that say which of them are drained.
+    pub(super) async fn with_pauses(&self, client: &Client) -> Result<&(Vec<WorkerView>, PauseView), Error> {
         self.0.get_or_try_init(|| read(client)).await
     }
 }

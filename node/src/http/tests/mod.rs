@@ -48,6 +48,7 @@ use protocol::state::{
     OpenSession, Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State, WorkerView,
 };
 use protocol::version::Version;
+use protocol::waits::TaskWait;
 use protocol::{Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
 use sdk::client::{Backend, Client};
 use sdk::error::Error;
@@ -75,6 +76,8 @@ struct Toy {
     chunks: AtomicUsize,
     /// The events, oldest first. Clients see those whose subjects begin with their prefix.
     events: Mutex<Vec<ClusterEvent>>,
+    /// The answer of the master about waiting tasks. If it is empty, the state answers.
+    waits: Mutex<Vec<TaskWait>>,
 }
 
 impl Toy {
@@ -90,6 +93,7 @@ impl Toy {
             pages: AtomicUsize::new(0),
             chunks: AtomicUsize::new(usize::MAX),
             events: Mutex::default(),
+            waits: Mutex::default(),
         })
     }
 
@@ -280,6 +284,9 @@ impl Backend for Toy {
                         return Err(Error::Busy);
                     }
                     Ok(Answer::FrozenChunk(self.state.lock().unwrap().0.image().nth(place as usize)))
+                }
+                Work::Read(Query::Waits(_), _) if needs_quorum && !self.waits.lock().unwrap().is_empty() => {
+                    Ok(Answer::Waits(self.waits.lock().unwrap().clone()))
                 }
                 Work::HandOver { .. } => Ok(Answer::Ok),
                 Work::Read(query, _) => Ok(self.state.lock().unwrap().0.query(&query)),

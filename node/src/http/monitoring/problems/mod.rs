@@ -1,7 +1,8 @@
 //! `GET /v1/problems`: the answer to the first question of an operator, "what is wrong?"
 //!
 //! The checks read gossip and the state of a single node, so they work without a quorum. They read with the
-//! permissions of the request, so a token with a prefix learns no other names.
+//! permissions of the request, so a token with a prefix learns no other names. If there is a master, it adds its reasons
+//! why tasks wait.
 //!
 //! # Invariants
 //!
@@ -44,12 +45,13 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<ClusterProblems> {
     admission::allow(NodeRequest::Status)?;
     let status = state.node.status().await.ok_or_else(not_running)?;
-    let client = state.client(&headers).stale();
+    let client = state.client(&headers);
+    let stale = client.clone().stale();
     let report = Report::new(TIMEOUT.min(client.call_timeout() / 2));
     let workers = Workers::default();
     tokio::join!(
-        check_work(&state, &status, &client, &workers, &report),
-        report.check(ClusterProblems::DEAD_TASKS_CHECK, tasks::dead(&client, &report))
+        check_work(&state, &status, client, &workers, &report),
+        report.check(ClusterProblems::DEAD_TASKS_CHECK, tasks::dead(&stale, &report))
     );
     Ok(report.finish())
 }
@@ -59,7 +61,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
 pub(super) async fn for_metrics(
     state: &HttpState,
     status: &Status,
-    client: &Client,
+    client: Client,
     workers: &Workers,
 ) -> (Counts, usize) {
     let report = Report::new(TIMEOUT);
@@ -68,7 +70,10 @@ pub(super) async fn for_metrics(
 }
 
 /// Runs the checks whose cost does not grow with the number of tasks.
-async fn check_work(state: &HttpState, status: &Status, client: &Client, workers: &Workers, report: &Report) {
+async fn check_work(state: &HttpState, status: &Status, client: Client, workers: &Workers, report: &Report) {
+    // A silent master must leave time for the rest of the check.
+    let master = status.master_fresh.then(|| client.clone().timeout(report.timeout / 3));
+    let client = &client.stale();
     nodes::master(&*state.node, status, report);
     nodes::master_changes(&state.masters, report);
     nodes::alarms(&*state.node, report);
@@ -76,7 +81,7 @@ async fn check_work(state: &HttpState, status: &Status, client: &Client, workers
     tokio::join!(
         report.check("voters", nodes::voters(&*state.node, status, client, report)),
         report.check("quota", data::room(client, report)),
-        report.check("waiting tasks and schedules", tasks::stuck(client, workers, report)),
+        report.check("waiting tasks and schedules", tasks::stuck(client, master.as_ref(), workers, report)),
         report.check(runs::NAME, runs::failures(client, report)),
         report.check("held tasks", held::tasks(client, report)),
         report.check(stalls::NAME, stalls::all(client, report)),

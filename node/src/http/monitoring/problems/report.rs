@@ -12,7 +12,7 @@ use sdk::error::Error;
 pub(super) struct Report {
     found: Mutex<Found>,
     /// Time limit for each check.
-    timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 #[derive(Default)]

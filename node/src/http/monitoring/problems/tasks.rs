@@ -19,15 +19,22 @@ use super::unfit::{self, WorkersByKind};
 use crate::http::monitoring::workers::Workers;
 
 /// Reports the tasks that wait in vain, and the schedules that skip.
-pub(super) async fn stuck(client: &Client, workers: &Workers, report: &Report) -> Result<(), Error> {
-    let open = workers.open(client).await?;
+pub(super) async fn stuck(
+    client: &Client,
+    master: Option<&Client>,
+    workers: &Workers,
+    report: &Report,
+) -> Result<(), Error> {
+    let (all, pauses) = workers.with_pauses(client).await?;
     let mut workers = WorkersByKind::new();
-    for worker in open {
-        worker.offer.kinds.iter().for_each(|kind| workers.entry(kind).or_default().push(worker));
+    for view in all {
+        let worker = (view.node, &view.offer, pauses.workers.contains(&view.node));
+        view.offer.kinds.iter().for_each(|kind| workers.entry(kind).or_default().push(worker));
     }
+    workers.retain(|_, workers| workers.iter().any(|&(_, offer, is_drained)| offer.slots > 0 && !is_drained));
     let survey = survey(client, report).await?;
     survey.skipping.iter().for_each(|schedule| report.add(skipping(schedule)));
-    unfit::tasks(client, &survey.demands, &workers, report).await?;
+    unfit::tasks(client, master, &survey.demands, &workers, report).await?;
 
     let due: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect_tree();
     let mut page = client.kinds(None, u32::MAX).await?;

@@ -1,26 +1,29 @@
-//! The check for tasks whose kind has workers, but none with their labels or resources.
+//! The check for tasks whose kind has workers, but none that takes them.
 //!
-//! It applies those rules of the master's filter that need only the offers, so it works without a quorum.
+//! The master answers for the oldest demands that are due. An answer costs it a look at all workers, so the others get
+//! only those rules of its filter that need just the offers. These find every critical problem, also without a quorum.
 
 use std::collections::BTreeMap;
 
 use api::text::counted;
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::TaskId;
-use protocol::state::{Demand, LaterDemand, LaterDemands, Need, Query, ResourceDemands, Resources, WorkerView};
+use api::types::{ClusterProblem, ProblemCode, short};
+use protocol::sorting::CollectTree as _;
+use protocol::state::{Demand, LaterDemand, LaterDemands, Need, Query, ResourceDemands, Resources, WorkerOffer};
 use protocol::waits::{TaskWait, Unfit, WorkerGroup};
+use protocol::{NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
-use sdk::tasks::explanation::{closest_first, shortage};
+use sdk::tasks::explanation::{closest_first, needs_operator, place_names, shortage};
 
 use super::report::{Report, critical_if, warning};
 
-/// The workers that take tasks, by kind.
-pub(super) type WorkersByKind<'a> = BTreeMap<&'a str, Vec<&'a WorkerView>>;
+/// The workers of each kind for which some worker takes tasks. Each has its offer, and true if it is drained.
+pub(super) type WorkersByKind<'a> = BTreeMap<&'a str, Vec<(NodeId, &'a WorkerOffer, bool)>>;
 
 /// Reports these tasks. `due` has the demands of the survey, which ignores resources.
 pub(super) async fn tasks(
     client: &Client,
+    master: Option<&Client>,
     due: &[Demand],
     workers: &WorkersByKind<'_>,
     report: &Report,
@@ -35,18 +38,25 @@ pub(super) async fn tasks(
         }
     }
 
+    let due = due.iter().map(|demand| (demand.clone(), Resources::default())).chain(sized.demands);
+    let due = Vec::from_iter(due.filter(|(demand, _)| workers.contains_key(demand.kind.as_str())));
+    let answers = ask(master, &due).await.unwrap_or_default();
+    answers.values().filter_map(avoidance).for_each(|problem| report.add(problem));
+
     // The three lists overlap, so the first one that has a need counts its tasks.
     let mut found = BTreeMap::<Need, Finding>::new();
-    let due = due.iter().map(|demand| (demand.clone(), Resources::default())).chain(sized.demands);
-    for (Demand { kind, labels, tasks, example, .. }, resources) in due {
-        if let Some((need, closest)) = unmet(Need { kind, labels, resources, ..Need::default() }, workers) {
+    for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due.into_iter().enumerate() {
+        let need = Need { kind, labels, resources, ..Need::default() };
+        // The master gives only the first reason of each worker, so taken slots can hide waiting parents.
+        if let Some(closest) = answers.get(&index).and_then(obstacle).or_else(|| obstacle_in_offers(&need, workers)) {
+            let need = unmet_part(need, &closest, &found);
             found.entry(need).or_insert(Finding { closest, tasks, due: Some(example) });
         }
     }
     for LaterDemand { kind, labels, resources, tasks, .. } in later.demands {
-        if let Some((need, closest)) = unmet(Need { kind, labels, resources, ..Need::default() }, workers)
-            && closest.unfit.is_some_and(Unfit::is_never)
-        {
+        let need = Need { kind, labels, resources, ..Need::default() };
+        if let Some(closest) = obstacle_in_offers(&need, workers).filter(needs_operator) {
+            let need = unmet_part(need, &closest, &found);
             let finding = found.entry(need).or_insert(Finding { closest, tasks: 0, due: None });
             if finding.due.is_none() {
                 finding.tasks += tasks;
@@ -66,18 +76,57 @@ struct Finding {
     due: Option<TaskId>,
 }
 
-/// Returns the part of a need that no worker of its kind meets, with the workers that come closest.
-fn unmet(mut need: Need, workers: &WorkersByKind<'_>) -> Option<(Need, WorkerGroup)> {
+/// Returns the master's answers about the oldest examples, by the indexes of their demands.
+async fn ask(master: Option<&Client>, due: &[(Demand, Resources)]) -> Option<BTreeMap<usize, TaskWait>> {
+    let master = master.filter(|_| !due.is_empty())?;
+    // If two demands have the same example, the later one has its resources.
+    let mut indexes = BTreeMap::new();
+    for (index, (demand, _)) in due.iter().enumerate() {
+        indexes.insert(demand.example, index);
+    }
+    let oldest = indexes.keys().copied().take(TaskWait::MAX_TASKS).collect();
+    let waits: Vec<TaskWait> = master.read_if_known(Query::Waits(oldest)).await.ok()??;
+    Some(waits.into_iter().filter_map(|wait| Some((*indexes.get(&wait.task)?, wait))).collect_tree())
+}
+
+/// Returns the workers that come closest, unless the task only waits for its turn at some worker.
+fn obstacle(wait: &TaskWait) -> Option<WorkerGroup> {
+    let is_stuck =
+        |it: &WorkerGroup| needs_operator(it) || matches!(it.unfit, Some(Unfit::PARENTS | Unfit::UNREACHABLE));
+    let closest = closest_first(wait).into_iter().find(|group| group.unfit != Some(Unfit::KIND))?;
+    wait.workers.iter().all(is_stuck).then(|| closest.clone())
+}
+
+fn obstacle_in_offers(need: &Need, workers: &WorkersByKind<'_>) -> Option<WorkerGroup> {
     let workers = workers.get(need.kind.as_str())?;
-    if workers.iter().any(|view| Unfit::check_without_master(&need, &view.offer, false).is_ok()) {
+    if workers.iter().any(|&(_, offer, is_drained)| Unfit::check_without_master(need, offer, is_drained).is_ok()) {
         return None;
     }
-    let wait = TaskWait::from_offers(TaskId(0), &need, workers.iter().map(|view| (view.node, &view.offer, false)));
-    let closest = closest_first(&wait).into_iter().next()?.clone();
-    if closest.unfit == Some(Unfit::LABEL) {
-        need.resources = Resources::default();
+    obstacle(&TaskWait::from_offers(TaskId(0), need, workers.iter().copied()))
+}
+
+/// Returns a need without its resources, if tasks of any size have the same obstacle.
+fn unmet_part(need: Need, closest: &WorkerGroup, found: &BTreeMap<Need, Finding>) -> Need {
+    let any_size = Need { resources: Resources::default(), ..need.clone() };
+    let is_known = found.get(&any_size).is_some_and(|finding| finding.closest.unfit == closest.unfit);
+    if is_known || closest.unfit == Some(Unfit::LABEL) { any_size } else { need }
+}
+
+/// Returns the problem of a retry that leaves a place idle for as long as other attempts run.
+fn avoidance(wait: &TaskWait) -> Option<ClusterProblem> {
+    let TaskWait { task, kind, holds, .. } = wait;
+    let closest = closest_first(wait).into_iter().next().filter(|group| group.unfit == Some(Unfit::AVOIDED))?;
+    if !holds.is_empty() || closest.examples.iter().any(|it| it.end.time.is_some()) {
+        return None;
     }
-    Some((need, closest))
+    let (name, places) = (kind.escape_debug(), names(closest));
+    let message = format!("{task} of the kind `{name}` avoids {places} after a failure, and no other place is free");
+    let hint = format!("wait, add a worker, or repair and restart that one; see `tenure explain {task}`");
+    Some(ClusterProblem { task: Some(task.to_string()), ..warning(ProblemCode::NoWorker, kind, message, hint) })
+}
+
+fn names(group: &WorkerGroup) -> String {
+    place_names(group, |it| if it.name.is_empty() { short(it.worker) } else { it.name.escape_debug().to_string() })
 }
 
 fn problem(Need { kind, labels, resources, .. }: &Need, Finding { closest, tasks, due }: &Finding) -> ClusterProblem {
@@ -91,6 +140,14 @@ fn problem(Need { kind, labels, resources, .. }: &Need, Finding { closest, tasks
             format!("waiting parents hold resources, so none has free {}", shortage(resources, closest)),
             "if these tasks are their children, let the parents ask for less, or limit their number".to_owned(),
         ),
+        Some(Unfit::UNREACHABLE) => (
+            format!("the master cannot reach {}", names(closest)),
+            "see if these workers run; `tenure doctor` checks the links".to_owned(),
+        ),
+        Some(Unfit::DRAINED | Unfit::ZERO_SLOTS) => (
+            format!("the suitable ones are drained or have no slots: {}", names(closest)),
+            "start another such worker; `tenure worker ls` shows which ones are drained".to_owned(),
+        ),
         _ => (
             format!("none offers {}", shortage(resources, closest)),
             "start a worker that offers more, or submit them again with less".to_owned(),
@@ -98,7 +155,7 @@ fn problem(Need { kind, labels, resources, .. }: &Need, Finding { closest, tasks
     };
     let message =
         format!("no worker can run {} of the kind `{}`: {why}", counted(*tasks, "waiting task"), kind.escape_debug());
-    let is_critical = due.is_some() && closest.unfit.is_some_and(Unfit::is_never);
+    let is_critical = due.is_some() && needs_operator(closest);
     let problem = critical_if(is_critical, warning(ProblemCode::NoWorker, kind, message, hint));
     ClusterProblem { task: due.map(|task| task.to_string()), ..problem }
 }

@@ -6,6 +6,7 @@ use protocol::state::{
     SetPurpose, TaskSpec, Transaction,
 };
 use protocol::version::Build;
+use protocol::waits::{TaskWait, Unfit, WorkerExample, WorkerGroup};
 use sdk::client::ClientInternals as _;
 
 use super::*;
@@ -103,6 +104,36 @@ async fn a_missing_label_or_amount_is_a_warning_until_a_task_is_due() {
     fixture.post("/v1/tasks", json!({ "kind": "render", "needs": gpu, "resources": { "cpus": 1 } })).await.unwrap();
     let label = "critical no worker can run 1 waiting task of the kind `render`: none has gpu=yes";
     assert_eq!(problems(&fixture).await[1..], [label, amount]);
+}
+
+#[tokio::test]
+async fn the_reasons_of_the_master_are_problems_unless_the_task_waits_for_its_turn() {
+    let (fixture, _) = small().await;
+    fixture.post("/v1/tasks", json!({ "kind": "render" })).await.unwrap();
+    let group = |unfit, time| {
+        let (mut group, mut example) = (WorkerGroup::new(Some(unfit)), WorkerExample::new(NodeId(2), "n2".into()));
+        example.end.time = time;
+        group.examples.push(example);
+        group
+    };
+    let unreachable = "warning no worker can run 1 waiting task of the kind `render`: the master cannot reach n2";
+    let avoided = "warning t1 of the kind `render` avoids n2 after a failure, and no other place is free";
+    let drained = "critical no worker can run 1 waiting task of the kind `render`: the suitable ones are drained or \
+                   have no slots: n2";
+    for (unfit, time, other, expected) in [
+        (Unfit::UNREACHABLE, None, Unfit::LABEL, unreachable),
+        (Unfit::UNREACHABLE, None, Unfit::SLOTS_TAKEN, ""),
+        (Unfit::PARENTS, None, Unfit::SLOTS_TAKEN, ""),
+        (Unfit::AVOIDED, None, Unfit::SLOTS_TAKEN, avoided),
+        (Unfit::AVOIDED, Some(ClusterTime(30_000)), Unfit::SLOTS_TAKEN, ""),
+        (Unfit::DRAINED, None, Unfit::LABEL, drained),
+    ] {
+        let mut wait = TaskWait::new(TaskId(1), "render".into());
+        wait.workers = vec![group(other, None), group(unfit, time)];
+        *fixture.toy.waits.lock().unwrap() = vec![wait];
+        assert_eq!(problems(&fixture).await[1..].concat(), expected);
+        assert_eq!(alarms(&fixture).await.is_empty(), expected.is_empty());
+    }
 }
 
 #[tokio::test]
