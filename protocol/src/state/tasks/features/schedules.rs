@@ -367,7 +367,7 @@ impl ScheduleRecord {
 impl Submitter<'_, '_> {
     fn submit(&mut self, schedule: &str, mut task: TaskDefinition) -> Result<Submitted, Refused> {
         task.options.schedule = (self.tasks.version >= Version::V8).then(|| schedule.to_owned());
-        self.tasks.submit_one(task, self.pauses, (&mut self.room, &mut self.share), self.step)
+        self.tasks.submit_one(task, None, self.pauses, (&mut self.room, &mut self.share), self.step)
     }
 }
 

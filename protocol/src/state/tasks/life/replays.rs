@@ -109,7 +109,7 @@ impl Tasks {
             let result = match self.replay_of(dead, &unmet, request) {
                 Ok((task, lacks)) => {
                     work += task.size() + self.workflows.bytes_of(dead);
-                    self.submit_one(task, allowance.pauses, (&mut room, &mut share), step)
+                    self.submit_one(task, Some(dead), allowance.pauses, (&mut room, &mut share), step)
                         .map(|replay| Replayed::new(replay, lacks))
                 }
                 Err(instead) => Ok(instead),

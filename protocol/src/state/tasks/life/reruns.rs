@@ -57,11 +57,10 @@ impl Tasks {
         self.records.get(&dead)?.record().has_work_of(spec).then_some(dead)
     }
 
-    /// Refuses the replays among these tasks that cannot take the place of their dead tasks.
-    pub(super) fn check_replays(&self, specs: &[TaskSpec]) -> Result<(), Refused> {
-        let replayed = || specs.iter().filter_map(|spec| self.replayed_by(spec));
-        replayed().try_for_each(|dead| self.check_independent(dead))?;
-        require(!replayed().any(|dead| self.jobs.is_stopping(dead)), RefusalCode::JOB_BUSY, 0)
+    /// Refuses the replays of a submission that cannot take the place of their dead tasks.
+    pub(super) fn check_replays(&self, replayed: &[(u32, TaskId)]) -> Result<(), Refused> {
+        replayed.iter().try_for_each(|&(_, dead)| self.check_independent(dead))?;
+        require(!replayed.iter().any(|&(_, dead)| self.jobs.is_stopping(dead)), RefusalCode::JOB_BUSY, 0)
     }
 
     /// Refuses the replay of a child, whose parent gets its outcome, and that of a task that is still closing.
@@ -71,7 +70,7 @@ impl Tasks {
         require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
     }
 
-    /// Records a task whose once key names the task that it replays. A stopped job goes on with it.
+    /// Records the replay of a dead task. A stopped job goes on with it.
     pub(super) fn record_replay(
         &mut self,
         dead: TaskId,

@@ -31,9 +31,47 @@ impl Tasks {
         share: Share,
         step: &mut Step<'_>,
     ) -> Result<Vec<Submitted>, Refused> {
+        let replayed =
+            Vec::from_iter((0..).zip(specs).filter_map(|(place, spec)| Some((place, self.replayed_by(spec)?))));
+        self.check_submission(submission, &replayed, room, share)?;
+        Ok((0..)
+            .zip(specs)
+            .map(|(place, spec)| self.record(spec, plans.get(&place), options.get(&place), step))
+            .collect())
+    }
+
+    /// Does the same for one task that the state has made, unless its kind is draining. `replayed` is the dead task
+    /// that it replays.
+    pub(in crate::state::tasks) fn submit_one(
+        &mut self,
+        TaskDefinition { spec, plan, options }: TaskDefinition,
+        replayed: Option<TaskId>,
+        pauses: &Pauses,
+        (room, share): (&mut u64, &mut Share),
+        step: &mut Step<'_>,
+    ) -> Result<Submitted, Refused> {
+        let (plans, options) = (BTreeMap::from([(0, plan)]), BTreeMap::from([(0, PackedOptions::from(options))]));
+        let (before, specs) = (self.bytes(), [spec]);
+        pauses.check_submission(&specs, self)?;
+        let submission = Submission { tasks: &specs, plans: &plans, options: &options };
+        self.check_submission(submission, replayed.map(|dead| (0, dead)).as_slice(), *room, *share)?;
+        let submitted = self.record_after(replayed, &specs[0], plans.get(&0), options.get(&0), step);
+        let added = self.bytes().saturating_sub(before);
+        (*room, *share) = (room.saturating_sub(added), share.with(added));
+        Ok(submitted)
+    }
+
+    /// Refuses tasks that are invalid or do not fit. `replayed` has the places of the replays, with their dead tasks.
+    fn check_submission(
+        &self,
+        submission @ Submission { tasks: specs, plans, options }: Submission<'_>,
+        replayed: &[(u32, TaskId)],
+        room: u64,
+        share: Share,
+    ) -> Result<(), Refused> {
         check_batch(specs)?;
         self.check_plans(specs, plans)?;
-        self.check_replays(specs)?;
+        self.check_replays(replayed)?;
         options.values().try_for_each(PackedOptions::check)?;
         if let Some((place, _)) = options.last_key_value().filter(|(place, _)| **place as usize >= specs.len()) {
             return Err(Refused::Invalid(format!("the submission has options for task {place}, and no such task")));
@@ -42,7 +80,8 @@ impl Tasks {
             definition::check_no_claims(options)?;
             definition::check_survival(options.survive_outage(), &specs[*place as usize], plans.get(place))?;
             if let Some(name) = options.first_step() {
-                self.check_first_step(self.replayed_by(&specs[*place as usize]).ok_or(Refused::NotFound)?, name)?;
+                let &(_, dead) = replayed.iter().find(|(at, _)| at == place).ok_or(Refused::NotFound)?;
+                self.check_first_step(dead, name)?;
             }
         }
         let fresh = self.weight_of(submission);
@@ -56,28 +95,7 @@ impl Tasks {
         if fresh > room {
             return Err(full());
         }
-        Ok((0..)
-            .zip(specs)
-            .map(|(place, spec)| self.record(spec, plans.get(&place), options.get(&place), step))
-            .collect())
-    }
-
-    /// Does the same for one task that the state has made, unless its kind is draining.
-    pub(in crate::state::tasks) fn submit_one(
-        &mut self,
-        TaskDefinition { spec, plan, options }: TaskDefinition,
-        pauses: &Pauses,
-        (room, share): (&mut u64, &mut Share),
-        step: &mut Step<'_>,
-    ) -> Result<Submitted, Refused> {
-        let (plans, options) = (BTreeMap::from([(0, plan)]), BTreeMap::from([(0, PackedOptions::from(options))]));
-        let (before, specs) = (self.bytes(), [spec]);
-        pauses.check_submission(&specs, self)?;
-        let submitted =
-            self.submit(Submission { tasks: &specs, plans: &plans, options: &options }, *room, *share, step)?;
-        let added = self.bytes().saturating_sub(before);
-        (*room, *share) = (room.saturating_sub(added), share.with(added));
-        Ok(submitted[0])
+        Ok(())
     }
 
     /// Returns true if no once key leads from this task to a recorded one.
@@ -103,11 +121,23 @@ impl Tasks {
         options: Option<&PackedOptions>,
         step: &mut Step<'_>,
     ) -> Submitted {
+        self.record_after(self.replayed_by(spec), spec, plan, options, step)
+    }
+
+    /// Does the same for a caller that knows which dead task it replays, if any.
+    fn record_after(
+        &mut self,
+        replayed: Option<TaskId>,
+        spec: &TaskSpec,
+        plan: Option<&TaskPlan>,
+        options: Option<&PackedOptions>,
+        step: &mut Step<'_>,
+    ) -> Submitted {
         if let Some(task) = self.earlier(spec) {
             return Submitted { task, fresh: false };
         }
         let (spec, options) = compat::recorded(spec, options, self.version);
-        let task = match self.replayed_by(&spec) {
+        let task = match replayed {
             Some(dead) => self.record_replay(dead, spec.into_owned(), plan, &options, step),
             None => self.record_first(&spec, plan, options, step),
         };
