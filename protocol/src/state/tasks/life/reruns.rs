@@ -136,6 +136,9 @@ impl Tasks {
 
     /// Returns the task that has taken up the work of this one.
     pub(in crate::state::tasks) fn successor_of(&self, record: &Record) -> Option<TaskId> {
+        if !record.state().stage().is_final() {
+            return None;
+        }
         let marked = || self.records.once_keys().get(&*replay_key(&record.spec().kind, record.id())).copied();
         self.lineages.successor(record.id()).or_else(marked)
     }
