@@ -15,7 +15,9 @@ impl Tasks {
     pub(in crate::state) fn expire_one(&mut self, time: ClusterTime) -> bool {
         let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
         let Some(&(_, id)) = first else { return false };
-        if self.may_linger(id) {
+        // Most tasks are done, and this spares them the unpacking of their records.
+        let may_be_needed = self.stage(id) != Some(TaskStage::Done) || self.serves_dead_follower(id);
+        if may_be_needed && self.may_linger(&self.records[&id].record()) {
             self.linger(id);
         } else {
             self.pin_replay(id);
@@ -58,19 +60,14 @@ impl Tasks {
         if record.options.is_lingering() {
             return Some(end);
         }
-        self.may_linger(record.id()).then(|| end + DEAD_KEEP.saturating_sub(STANDARD_KEEP))
+        self.may_linger(record).then(|| end + DEAD_KEEP.saturating_sub(STANDARD_KEEP))
     }
 
-    fn may_linger(&self, id: TaskId) -> bool {
-        let is_needed = self.serves_dead_follower(id);
-        // Most tasks are done, and this spares them the unpacking of their records.
-        if self.version < Version::V9 || (self.stage(id) == Some(TaskStage::Done) && !is_needed) {
-            return false;
-        }
-        let record = self.records[&id].record();
-        let Options { has_chosen_keep, is_lingering, job, .. } = record.options.unpack();
-        let is_standard = record.spec().keep == STANDARD_KEEP && !has_chosen_keep;
-        is_standard && !is_lingering && (is_needed || (job.is_none() && record.is_replayable(self.version)))
+    fn may_linger(&self, record: &Record) -> bool {
+        let awaits_replay = record.options.job().is_none() && record.is_replayable(self.version);
+        let is_needed = awaits_replay || self.serves_dead_follower(record.id());
+        let is_standard = || record.spec().keep == STANDARD_KEEP && !record.options.unpack().has_chosen_keep;
+        self.version >= Version::V9 && is_needed && !record.options.is_lingering() && is_standard()
     }
 
     fn linger(&mut self, id: TaskId) {
