@@ -37,10 +37,18 @@ pub(in crate::state::tasks) struct Lineages {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct Successor {
     task: TaskId,
-    /// True if it is done and its record is gone.
-    is_done: bool,
-    /// True if a later task whose record is gone has left a trace, so that the link must stay.
-    is_lasting: bool,
+    trace: Trace,
+}
+
+/// The trace that the removed records of later tasks have left in a link. The greatest one counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Trace {
+    /// No record is gone, or only those of tasks whose cancellation has left nothing.
+    Nothing,
+    /// A task may have had an effect, so the link must stay.
+    Effect,
+    /// The successor itself is done, and its record is gone.
+    Done,
 }
 
 impl Lineages {
@@ -72,16 +80,18 @@ impl Lineages {
         if let Some(alias) = alias_of(record) {
             self.aliases.remove(&alias);
         }
-        let (task, stage) = (record.id(), record.state().stage());
+        let task = record.id();
         let next = self.unlink(task);
         let Some(&before) = self.predecessors.get(&task) else { return };
-        let was_lasting = self.unlink(before).iter().chain(&next).any(|link| link.is_lasting);
-        // Steps may have been undone under the keys of the older task, and a job has decided about its member.
-        let is_void = stage == TaskStage::Cancelled && !record.options.has_steps() && record.options.job().is_none();
-        let is_lasting = was_lasting || !is_void;
-        let own = is_lasting.then_some(Successor { task, is_done: stage == TaskStage::Done, is_lasting });
-        if let Some(next) = next.or(own).filter(|_| !is_on(Bug::ForgetsSuccessors)) {
-            self.link(before, Successor { is_lasting, ..next });
+        let own = match record.state().stage() {
+            TaskStage::Done if next.is_none() => Trace::Done,
+            // Steps may have been undone under the keys of the older task, and a job has decided about its member.
+            TaskStage::Cancelled if !record.options.has_steps() && record.options.job().is_none() => Trace::Nothing,
+            _ => Trace::Effect,
+        };
+        let trace = self.unlink(before).iter().chain(&next).map(|link| link.trace).fold(own, Trace::max);
+        if (next.is_some() || trace != Trace::Nothing) && !is_on(Bug::ForgetsSuccessors) {
+            self.link(before, Successor { task: next.map_or(task, |next| next.task), trace });
         }
     }
 
@@ -111,7 +121,7 @@ impl Lineages {
 impl Tasks {
     /// Records that a task takes up the work of an ended one, unless either has such a link already.
     pub(in crate::state::tasks) fn link(&mut self, old: TaskId, new: TaskId) {
-        self.add_successor(old, Successor { task: new, is_done: false, is_lasting: false });
+        self.add_successor(old, Successor { task: new, trace: Trace::Nothing });
     }
 
     /// Adds a link. Returns false if it is invalid or a duplicate.
@@ -131,9 +141,8 @@ impl Tasks {
     /// Returns the last task of a lineage, and its stage if that is known.
     pub(in crate::state::tasks) fn last_of_lineage(&self, task: TaskId) -> (TaskId, Option<TaskStage>) {
         let last = self.lineages.on_from(task).last().unwrap_or(task);
-        let is_done =
-            self.lineages.predecessors.get(&last).is_some_and(|before| self.lineages.successors[before].is_done);
-        (last, if is_done { Some(TaskStage::Done) } else { self.stage(last) })
+        let trace = self.lineages.predecessors.get(&last).map(|before| self.lineages.successors[before].trace);
+        (last, if trace == Some(Trace::Done) { Some(TaskStage::Done) } else { self.stage(last) })
     }
 
     /// Returns the last task of the newest work that was submitted with this once key. It may have no record.
