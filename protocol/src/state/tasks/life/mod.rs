@@ -7,6 +7,7 @@
 //! | `attempts` | its grants, their outcomes, and its end |
 //! | `replays` | which dead tasks run again, and in which order |
 //! | `reruns` | what a replay or the retry of a job inherits |
+//! | `resubmissions` | which new task makes a replay needless |
 //! | `keepers` | if its record may go |
 //! | `expiry` | when it goes |
 //! | `purges` | which tasks an operator ends or removes together |
@@ -28,6 +29,7 @@ pub(super) mod queues;
 mod replay_marks;
 pub(super) mod replays;
 mod reruns;
+mod resubmissions;
 pub(super) mod returned;
 pub(super) mod submission;
 pub(super) mod waiting;

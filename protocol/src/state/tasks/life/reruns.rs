@@ -145,29 +145,11 @@ impl Tasks {
 
     /// Returns the task that the once key of a replay names, if it has a record and this kind.
     pub(super) fn named_by_replay(&self, kind: &str, key: &str) -> Option<TaskId> {
-        replayed_task(kind, Some(key)).filter(|dead| self.kind_of(*dead).is_some_and(|found| found == kind))
+        replayed_task(kind, Some(key)).filter(|dead| self.is_of_kind(*dead, kind))
     }
 
-    /// Returns the dead task that a new one makes needless, although it inherits nothing: a replay with another input, or a
-    /// task of the same kind under a once key that is free again. A key names its work, whatever the input is.
-    pub(super) fn superseded_by(&self, spec: &TaskSpec) -> Option<TaskId> {
-        let key = spec.once_key.as_deref()?;
-        let is_same = |old: &TaskId| self.is_replayable(*old) && self.records[old].record().spec().kind == spec.kind;
-        let resubmitted = || self.lineages.has_aliases().then(|| self.newest_with_key(key))?.filter(is_same);
-        self.named_by_replay(&spec.kind, key).or_else(resubmitted)
-    }
-
-    /// Links a replay that has just died to the work that was submitted under its freed once key while it was alive.
-    pub(super) fn yield_to_resubmission(&mut self, dead: TaskId) {
-        let younger = {
-            let record = self.records[&dead].record();
-            let newest = record.options.origin().and_then(|first| self.newest_with_key(first.once_key.as_deref()?));
-            let first = newest.and_then(|task| self.lineages.back_from(task).last());
-            first.filter(|&task| task > dead && self.kind_of(task).is_some_and(|kind| kind == record.spec().kind))
-        };
-        if let Some(younger) = younger {
-            self.link(dead, younger);
-        }
+    pub(super) fn is_of_kind(&self, task: TaskId, kind: &str) -> bool {
+        self.records.get(&task).is_some_and(|stored| stored.record().spec().kind == kind)
     }
 
     /// Returns the first task of the work of a recorded task. A replay of version 8 does not know it.
