@@ -62,6 +62,26 @@ fn lingering_records_take_no_quota_and_the_oldest_unpinned_one_gives_way() {
 }
 
 #[test]
+fn the_steps_of_a_record_that_gives_way_count_before_they_are_removed() {
+    let mut world = newest();
+    let dead = [(); 3].map(|()| {
+        let id = world.submit(task());
+        let fence = world.assign(id, 1);
+        let action =
+            StepAction::Store { fence, value: vec![0; 100_000].into(), effects: Vec::new(), took: Duration::ZERO };
+        world.client(Operation::Step { task: id, name: "load".into(), action });
+        world.finish(id, fence, failed("no", false));
+        id
+    });
+    world.idle(STANDARD_KEEP);
+    let (quota, others) = (Quota(1_000_000), 500_000);
+    world.state.tasks.give_way(quota, others, world.now);
+    assert_eq!(dead.map(|task| world.has_record(task)), [false, true, true]);
+    world.state.tasks.discard_steps();
+    assert_eq!(world.state.tasks.next_to_give_way(quota, others), None, "one was enough");
+}
+
+#[test]
 fn a_follower_is_replayed_in_the_morning_after_the_tasks_that_it_needs() {
     let mut world = newest();
     let (dead, slow) = (world.submit_dead(task()), world.submit(task()));
