@@ -1,0 +1,95 @@
+//! The events in the history of a task.
+
+use protocol::state;
+use serde::{Deserialize, Serialize};
+
+/// An event in the history of a task.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TaskEvent {
+    /// The time of the event.
+    pub at_ms: u64,
+    /// The date of the event (RFC 3339).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub date: Option<String>,
+    /// The time since the attempt was assigned, if this event ends it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<u64>,
+    /// The number of the attempt, counted from 1. It is 0 if the event is about the whole task.
+    pub attempt: u32,
+    /// The kind of the event.
+    pub event: TaskEventKind,
+    /// The event as a sentence.
+    pub text: String,
+    /// The id of the node that got the attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// The name of that node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// The id of the outside worker that got the attempt. Shown with the task's `options`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker: Option<String>,
+    /// The name of that worker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker_name: Option<String>,
+    /// True if the attempt that was assigned has ended at a step, without a failure. It has no further event.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_suspended: bool,
+    /// The reason why the attempt was taken back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<ReleaseCause>,
+    /// The error of a failure, at most 256 bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The fence of the late result that was refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<u64>,
+}
+
+words! {
+    /// The kind of an event in the history of a task.
+    TaskEventKind {
+        /// The attempt was assigned to a node.
+        Assigned = "assigned",
+        /// The attempt was taken back from its node.
+        Released = "released",
+        /// The result of the attempt was recorded.
+        Done = "done",
+        /// The attempt has failed.
+        Failed = "failed",
+        /// The attempt had been taken back when its result arrived, so the result was refused.
+        LateResultRefused = "late-result-refused",
+        /// A client has cancelled the task.
+        Cancelled = "cancelled",
+    }
+}
+
+words! {
+    /// The reason why an attempt was taken back from its node.
+    ReleaseCause {
+        /// The worker is dead: its connection was closed, and a new one was refused.
+        Evidence = "evidence",
+        /// The worker's session ended.
+        SessionEnded = "session-ended",
+        /// The worker no longer holds the attempt.
+        NotHeld = "not-held",
+        /// The attempt exceeded its time limit.
+        TimedOut = "timed-out",
+        /// The worker handed the attempt back.
+        HandedBack = "handed-back",
+    }
+}
+
+impl From<state::ReleaseCause> for ReleaseCause {
+    fn from(cause: state::ReleaseCause) -> Self {
+        match cause {
+            state::ReleaseCause::Evidence => Self::Evidence,
+            state::ReleaseCause::SessionEnded => Self::SessionEnded,
+            state::ReleaseCause::NotHeld => Self::NotHeld,
+            state::ReleaseCause::TimedOut => Self::TimedOut,
+            state::ReleaseCause::HandedBack => Self::HandedBack,
+        }
+    }
+}
