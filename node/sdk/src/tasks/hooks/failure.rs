@@ -1,0 +1,249 @@
+//! The failure that an attempt of a hook gets as its input.
+//!
+//! # Invariants
+//!
+//! * The words of a command never change. It gets the failure in variables and on stdin, so no error is run as code.
+//! * Its stdin has neither the input nor the output of the failed task, because hooks pass it on to webhooks.
+
+use std::sync::Arc;
+
+use api::types::base64;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use protocol::state::{FailureNotice, Query, TaskDefinition, TaskDetails, TaskPart, TaskState};
+use serde::{Deserialize, Serialize};
+
+use crate::client::ClientInternals as _;
+use crate::handler::exec::{self, Order, Report};
+use crate::handler::task::RawHandler;
+use crate::handler::task_cx::TaskCx;
+use crate::handler::task_error::TaskError;
+use crate::handler::word::Word;
+use crate::tasks::submit::PAUSE;
+
+/// The input of a [`Hook`](super::Hook). The fields from `kind` on are `None` if the record of the task is gone.
+///
+/// ```
+/// use tenure::Failure;
+/// use tenure::prelude::*;
+///
+/// #[task]
+/// async fn alert(_cx: &TaskCx, failure: Failure) -> Result<(), TaskError> {
+///     eprintln!("{}", failure.text);
+///     Ok(())
+/// }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The failure in one line, for people.
+    pub text: String,
+    /// The schedule whose run has failed.
+    pub schedule: Option<String>,
+    /// The job that has failed.
+    pub job: Option<String>,
+    /// The id of the task, of the run, or of one failed task of the job, such as `t42`.
+    pub task: Option<String>,
+    /// The error message of that task, at most 1 KiB.
+    pub error: String,
+    /// True if that task was lost with its worker. It may or may not have run.
+    pub is_lost: bool,
+    /// The number of tasks that failed or were lost.
+    pub failed: u64,
+    /// The number of all tasks. A run has one.
+    pub total: u64,
+    /// True if the run has not failed, but had no worker at the next date of its schedule. It goes on waiting.
+    pub has_no_worker: bool,
+    /// The kind of the task.
+    pub kind: Option<String>,
+    /// The once key of the task. For a replay, it is that of the first task.
+    pub key: Option<String>,
+    /// The exit code, if the task is a command that has exited.
+    pub exit_code: Option<i32>,
+    /// The input of the task, if it is text.
+    pub input: Option<String>,
+    /// The input of the task, if it is not text.
+    pub input_base64: Option<String>,
+    /// The last 32 KiB of the output of the last attempt. For a command, it is stdout.
+    pub output: Option<String>,
+    /// The last 32 KiB of the stderr of a command.
+    pub stderr: Option<String>,
+}
+
+/// A handler whose input gets the failure.
+struct Informed {
+    handler: Arc<dyn RawHandler>,
+    kind: String,
+    notice: FailureNotice,
+}
+
+impl Failure {
+    fn of(notice: &FailureNotice, dead: Option<&TaskDefinition>) -> Self {
+        let FailureNotice { schedule, job, task, error, is_lost, failed, total, has_no_worker, .. } = notice.clone();
+        let task = task.map(|task| task.to_string());
+        let id = task.as_deref().unwrap_or_default();
+        let kind = dead.map(|dead| dead.spec.kind.clone());
+        let key = dead.and_then(TaskDefinition::chosen_key).map(|key| format!(", key {key}")).unwrap_or_default();
+        let what = match (&job, &schedule, &kind) {
+            (Some(job), ..) => format!("job {job} failed in {failed} of {total} tasks"),
+            (_, Some(schedule), _) if has_no_worker => format!("schedule {schedule} is stuck: no worker can run {id}"),
+            (_, Some(schedule), _) => format!("schedule {schedule} failed"),
+            (.., Some(kind)) => format!("task {id} ({kind}{key}) failed"),
+            _ => format!("task {id} failed"),
+        };
+        let why = if is_lost { "the task was lost with its worker" } else { error.as_str() };
+        // A line break in the subject of a mail would begin another header.
+        let text = if why.is_empty() { what } else { format!("{what}: {why}") }.replace(char::is_control, " ");
+        Self { text, schedule, job, task, error, is_lost, failed, total, has_no_worker, kind, ..Self::default() }
+    }
+
+    /// Returns the failure with all that the record of the task has.
+    async fn read(cx: &TaskCx, notice: &FailureNotice) -> Self {
+        let (ended, submitted) = tokio::join!(failed_task(cx, TaskPart::View), failed_task(cx, TaskPart::Input));
+        let Some((ended, submitted)) = ended.zip(submitted) else { return Self::of(notice, None) };
+        let mut failure = Self::of(notice, Some(&ended.definition));
+        failure.key = ended.definition.key_of_work().map(str::to_owned);
+        match String::from_utf8(submitted.definition.spec.payload.into()) {
+            Ok(text) => failure.input = Some(text),
+            Err(other) => failure.input_base64 = Some(base64(other.as_bytes())),
+        }
+        if let Some(TaskState::Failed { output, .. }) = ended.view.map(|view| view.state) {
+            failure.add_output(&output);
+        }
+        failure
+    }
+
+    fn add_output(&mut self, output: &[u8]) {
+        let tail = |all: &[u8]| Some(String::from_utf8_lossy(&all[all.len().saturating_sub(TAIL_MAX)..]).into_owned());
+        (self.exit_code, self.output, self.stderr) = match Report::parse(output) {
+            Some(it) if self.kind.as_deref() == Some(exec::KIND) => (it.exit_code, tail(&it.stdout), tail(&it.stderr)),
+            _ => (None, tail(output), None),
+        };
+    }
+
+    /// Returns the input for an attempt of a hook. A payload or a stdin that the user has given stays.
+    fn into_input(self, kind: &str, payload: Bytes) -> Bytes {
+        let json = |failure: &Self| serde_json::to_string(failure).expect("a failure is plain data");
+        let Some(mut order) = Order::of_task(kind, &payload) else {
+            // Clients that always send every field use `null` for an empty one.
+            return if payload.is_empty() || payload == "null" { json(&self).into() } else { payload };
+        };
+        order.env.extend(self.variables());
+        if order.stdin.is_none() && order.stdin_base64.is_none() {
+            order.stdin =
+                Some(json(&Self { input: None, input_base64: None, output: None, stderr: None, ..self }) + "\n");
+        }
+        serde_json::to_vec(&order).expect("words have a JSON form").into()
+    }
+
+    fn variables(&self) -> [(String, Word); 11] {
+        let exit_code = self.exit_code.map(|code| code.to_string());
+        let values = [
+            ("TENURE_FAILED_TEXT", Some(&self.text)),
+            ("TENURE_FAILED_SCHEDULE", self.schedule.as_ref()),
+            ("TENURE_FAILED_JOB", self.job.as_ref()),
+            ("TENURE_FAILED_TASK", self.task.as_ref()),
+            ("TENURE_FAILED_ERROR", Some(&self.error)),
+            ("TENURE_FAILED_KIND", self.kind.as_ref()),
+            ("TENURE_FAILED_KEY", self.key.as_ref()),
+            ("TENURE_FAILED_EXIT_CODE", exit_code.as_ref()),
+            // A part of an input could be taken for the whole.
+            ("TENURE_FAILED_INPUT", self.input.as_ref().filter(|it| it.len() <= VARIABLE_MAX && !it.contains('\0'))),
+            ("TENURE_FAILED_OUTPUT", self.output.as_ref()),
+            ("TENURE_FAILED_STDERR", self.stderr.as_ref()),
+        ];
+        // A variable cannot contain this character.
+        values.map(|(name, value)| (name.to_owned(), Word(value.map_or("", String::as_str).replace('\0', " ").into())))
+    }
+}
+
+impl RawHandler for Informed {
+    fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
+        Box::pin(async move {
+            let failure = tokio::select! {
+                biased;
+                () = cx.cancelled() => return Err(TaskError::retry("the attempt was stopped before it began")),
+                failure = Failure::read(cx, &self.notice) => failure,
+            };
+            self.handler.run(cx, failure.into_input(&self.kind, payload)).await
+        })
+    }
+}
+
+/// Returns the handler for an attempt of a hook of this kind.
+pub fn informed(handler: Arc<dyn RawHandler>, kind: &str, notice: &FailureNotice) -> Arc<dyn RawHandler> {
+    Arc::new(Informed { handler, kind: kind.into(), notice: notice.clone() })
+}
+
+/// Reads the task about which a hook tells. Waits while the cluster cannot answer. No other error keeps the hook back.
+async fn failed_task(cx: &TaskCx, part: TaskPart) -> Option<TaskDetails> {
+    loop {
+        match cx.client().read_if_known::<Vec<Option<TaskDetails>>>(Query::FailedTask { hook: cx.task(), part }).await {
+            Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
+            found => return found.ok().flatten()?.pop().flatten(),
+        }
+    }
+}
+
+/// The greatest length of a variable, in bytes. Linux starts no program with one of 128 KiB.
+const VARIABLE_MAX: usize = 96 * 1024;
+
+/// The part of an output that a hook gets, in bytes. As text, an invalid byte takes three.
+const TAIL_MAX: usize = VARIABLE_MAX / 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tasks::hooks::Hook;
+
+    fn notice(error: &str) -> FailureNotice {
+        let mut notice = FailureNotice::new();
+        (notice.schedule, notice.error) = (Some("nightly".into()), error.into());
+        notice
+    }
+
+    fn input(kind: &str, payload: Bytes, notice: &FailureNotice) -> Bytes {
+        Failure::of(notice, None).into_input(kind, payload)
+    }
+
+    #[test]
+    fn no_input_or_output_is_too_large_for_a_command_or_reaches_its_stdin() {
+        let mut failure = Failure { input: Some("i".repeat(VARIABLE_MAX + 1)), ..Failure::default() };
+        failure.add_output(&vec![0xff; 1 << 20]);
+        let payload = failure.into_input(exec::KIND, Hook::command(["cat"]).0.spec.payload);
+        let Order { env, stdin, .. } = Order::of_task(exec::KIND, &payload).unwrap();
+        assert_eq!((env["TENURE_FAILED_INPUT"].0.len(), env["TENURE_FAILED_OUTPUT"].0.len()), (0, VARIABLE_MAX));
+        assert_eq!(serde_json::from_str::<Failure>(&stdin.unwrap()).unwrap(), Failure::default());
+    }
+
+    #[test]
+    fn the_text_has_a_chosen_key_and_no_arguments() {
+        let (Hook(mut dead), mut notice) = (Hook::command(["login", "secret"]), FailureNotice::new());
+        notice.task = Some(protocol::TaskId(3));
+        let (drawn, attached) = (format!("exec#auto-{:032x}", 7), crate::tasks::attached::prefix("s7"));
+        for (key, shown) in
+            [("conv", "exec, key conv"), (&*drawn, "exec"), (&*attached, "exec"), ("exec/replay/t1", "exec")]
+        {
+            dead.spec.once_key = Some(key.into());
+            assert_eq!(Failure::of(&notice, Some(&dead)).text, format!("task t3 ({shown}) failed"));
+        }
+    }
+
+    #[test]
+    fn a_command_gets_any_error_as_data() {
+        let Hook(TaskDefinition { spec, .. }) = Hook::command(["cat"]);
+        let order = Order::of_task(exec::KIND, &input(exec::KIND, spec.payload, &notice("a\0b\n$(c)"))).unwrap();
+        assert_eq!(order.command, [Word("cat".into())]);
+        assert_eq!(order.env["TENURE_FAILED_TEXT"].0, "schedule nightly failed: a b $(c)");
+        assert_eq!(order.env["TENURE_FAILED_ERROR"].0, "a b\n$(c)");
+        assert_eq!(serde_json::from_str::<Failure>(&order.stdin.unwrap()).unwrap().error, "a\0b\n$(c)");
+    }
+
+    #[test]
+    fn a_task_gets_the_failure_unless_it_has_an_input() {
+        let failure: Failure = serde_json::from_slice(&input("alert", Bytes::new(), &notice(""))).unwrap();
+        assert_eq!(failure.text, "schedule nightly failed");
+        assert_eq!(input("alert", "own".into(), &notice("")), "own");
+    }
+}
