@@ -115,6 +115,21 @@ fn a_team_sees_neither_the_jobs_nor_the_members_of_another() {
 }
 
 #[test]
+fn a_summary_stands_for_the_input_only_if_it_is_equal_and_visible() {
+    let member = |summary: &str| JobTask::new(TaskSpec::new("b/x", "wait...").into(), summary);
+    let upload = JobAction::Add { first: 1, tasks: vec![member("wait..."), member("wait")] };
+    let state = state_after([on("a/job", JobAction::Open(Box::new(NewJob::new()))), on("a/job", upload)]);
+    let query = Query::Jobs(JobQuery::Members(JobRef::new("a/job", None), MemberRange::new(1, 10, MemberFilter::All)));
+    for (role, prefix, is_visible) in
+        [(ClientRole::Submitter, "", true), (ClientRole::Submitter, "a/", false), (ClientRole::Observer, "", false)]
+    {
+        let (answer, _) = read(&state, &Access { role, prefix: prefix.into() }, query.clone());
+        let (_, members) = <(JobView, Vec<MemberView>)>::try_from(answer).unwrap();
+        assert_eq!(Vec::from_iter(members.iter().map(|it| it.summary_is_input)), [is_visible, false]);
+    }
+}
+
+#[test]
 fn an_observer_sees_no_commands() {
     let new = NewJob { description: "secret".into(), ..NewJob::new() };
     let state = state_after([on("job", JobAction::Open(Box::new(new))), on("job", add("x"))]);

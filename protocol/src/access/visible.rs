@@ -265,7 +265,7 @@ fn clear_inputs(answer: &mut Answer) {
         Answer::Jobs(JobAnswer::Members(job, members)) => {
             clear_inputs_of_job(job);
             for member in members {
-                member.summary.clear();
+                (member.summary, member.summary_is_input) = (String::new(), false);
                 member.source.iter_mut().for_each(|line| line.text.clear());
             }
         }

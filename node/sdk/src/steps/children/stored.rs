@@ -10,7 +10,6 @@ use protocol::state::{
 use super::inputs::Input;
 use crate::client::{Client, until_answered};
 use crate::error::Error;
-use crate::handler::exec;
 use crate::tasks::search::PAGE;
 
 /// The children of a step, in the order of their submission.
@@ -58,8 +57,7 @@ async fn inputs_of(client: &Client, members: &[MemberView]) -> Result<Vec<Input>
     Ok(inputs)
 }
 
-/// Returns the input of a child if its summary has all of it. See [`member_of`](crate::tasks::jobs::member_of).
-fn short_input(MemberView { task, summary, .. }: &MemberView) -> Option<Input> {
-    let is_whole = task.kind != exec::KIND && !summary.ends_with("...") && !summary.contains('\u{fffd}');
-    is_whole.then(|| Input { kind: task.kind.clone(), payload: summary.clone().into() })
+/// Returns the input of a child if its summary has all of it.
+fn short_input(MemberView { task, summary, summary_is_input, .. }: &MemberView) -> Option<Input> {
+    summary_is_input.then(|| Input { kind: task.kind.clone(), payload: summary.clone().into() })
 }

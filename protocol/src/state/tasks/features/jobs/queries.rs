@@ -9,6 +9,7 @@ use crate::state::bounds::{fitting_page, page_len};
 use crate::state::tasks::Tasks;
 use crate::state::{Refused, TaskStage, TaskState};
 use crate::types::{JobId, TaskId};
+use crate::version::Version;
 
 impl Tasks {
     pub(in crate::state) fn query_jobs(&self, query: &JobQuery) -> Result<JobAnswer, Refused> {
@@ -39,8 +40,10 @@ impl Tasks {
     fn member_view(&self, key: MemberKey, with_output: bool) -> (MemberView, usize) {
         let record = self.record_of_member(key);
         let notes = self.reports.notes_of(record.id());
+        let summary = self.jobs.members[&key].summary.to_string();
         let mut member = MemberView {
-            summary: self.jobs.members[&key].summary.to_string(),
+            summary_is_input: self.version >= Version::V9 && record.spec().payload == summary,
+            summary,
             source: self.jobs.members[&key].source.as_deref().cloned(),
             warning: notes.warning.filter(|_| record.state().stage() == TaskStage::Done),
             cancelled_output: notes.output.filter(|_| with_output),

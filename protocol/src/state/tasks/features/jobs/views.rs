@@ -152,6 +152,8 @@ numbered! {
         3, V8 => pub source: Option<SourceLine>,
         /// Its output until it was cancelled, if outputs were asked for.
         15, V8 => pub cancelled_output: Option<Bytes>,
+        /// True if the summary is its whole input.
+        16, V9 => pub summary_is_input: bool,
     }
 }
 
@@ -212,7 +214,7 @@ impl MemberView {
     pub(crate) fn redact(&mut self, text: &str) {
         (self.summary, self.warning, self.source) = (text.into(), None, None);
         (self.task.kind, self.task.once_key, self.task.history) = (text.into(), None, Vec::new());
-        self.cancelled_output = None;
+        (self.cancelled_output, self.summary_is_input) = (None, false);
         match &mut self.task.state {
             TaskState::Done { output, .. } => output.clear(),
             TaskState::Failed { message, output, .. } => (*message, *output) = (text.into(), Bytes::new()),
