@@ -59,6 +59,9 @@ def with_an_executor(executor: tenure.Executor) -> None:
     assert_type(executor.map(fetch, [1]), Iterator[str])
     executor.submit(fetch, "1")  # type: ignore
     executor.map(fetch, ["1"])  # type: ignore
+    tenure.Executor(resources={"cpus": 2}, retries=1, on_failure=fetch)
+    tenure.Executor(retries="1")  # type: ignore
+    tenure.Executor(key="a")  # type: ignore
 
 
 async def in_async_code(client: tenure.AsyncClient) -> None:

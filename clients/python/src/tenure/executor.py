@@ -13,7 +13,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._calls.describe import describe
-from ._calls.options import TaskOptions, fields_of, given
+from ._calls.options import OptionsBesideResources, TaskOptions, fields_of, given
 from ._fork import PerProcess, process
 from ._forms.fields import check_options
 from ._forms.resources import Resources
@@ -22,7 +22,7 @@ from .client import Client
 from .tasks import Call
 
 if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
+    from typing_extensions import ParamSpec, Unpack
 
     P = ParamSpec("P")
 A = TypeVar("A")
@@ -42,7 +42,13 @@ class Executor(BaseExecutor):
     An executor that is dropped without a shutdown still ends its futures, and then frees its thread.
     """
 
-    def __init__(self, *, client: Client | None = None, resources: Resources | None = None, **options: Any) -> None:
+    def __init__(
+        self,
+        *,
+        client: Client | None = None,
+        resources: Resources | None = None,
+        **options: Unpack[OptionsBesideResources],
+    ) -> None:
         check_options(options, TaskOptions)
         self._options = given({**options, "resources": resources} if resources else options)
         fields_of(self._options)  # A wrong value fails before the first task.

@@ -15,9 +15,7 @@ if TYPE_CHECKING:
     from ..submitted import Task
 
 
-class RunOptions(TypedDict, total=False):
-    """The options that every task can have, also a failure hook: see :meth:`tenure.Client.submit`."""
-
+class _CommonOptions(TypedDict, total=False):
     retries: int | None
     backoff: float | timedelta | None
     backoff_max: float | timedelta | None
@@ -26,7 +24,6 @@ class RunOptions(TypedDict, total=False):
     keep: float | timedelta | None
     priority: int | None
     needs: Mapping[str, str] | None
-    resources: Resources | None
     tenant: str | None
     limits: str | Iterable[str]
     one_per: str | None
@@ -35,12 +32,22 @@ class RunOptions(TypedDict, total=False):
     headers: Mapping[str, str] | None
 
 
-class TaskOptions(RunOptions, total=False):
-    """The options of :func:`tenure.task`, and of the tasks of jobs and schedules."""
+class RunOptions(_CommonOptions, total=False):
+    """The options that every task can have, also a failure hook: see :meth:`tenure.Client.submit`."""
+
+    resources: Resources | None
+
+
+class OptionsBesideResources(_CommonOptions, total=False):
+    """The rest of :class:`TaskOptions`, for a signature that names ``resources`` itself."""
 
     start: datetime | timedelta | None
     deadline: datetime | timedelta | None
     on_failure: OnFailure | None
+
+
+class TaskOptions(RunOptions, OptionsBesideResources, total=False):
+    """The options of :func:`tenure.task`, and of the tasks of jobs and schedules."""
 
 
 class SubmitOptions(TaskOptions, total=False):
