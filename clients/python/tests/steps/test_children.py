@@ -55,7 +55,7 @@ def move(source: Any, target: Any = None) -> None:
 
 
 def places(stored: list[str], *calls: tenure.Call[Any]) -> list[int | None]:
-    return places_of([{"id": "t1", "kind": "move", "input": text} for text in stored], calls, lambda _: {})
+    return places_of([{"kind": "move", "input": text} for text in stored], calls)
 
 
 class Results(unittest.TestCase):
@@ -80,6 +80,10 @@ class Inputs(unittest.TestCase):
         stored = ["[1, 2]    ", '{"$tenure": "call", "args": [2], "kwargs": {"target": 1}}', "[3, null]   \t"]
         calls = move.with_args(source=3), move.with_args(2, 1), move.with_args(target=2, source=1)
         assert places(stored, *calls) == [2, 1, 0]
+
+    def test_the_listed_headers_name_the_arguments_of_an_earlier_signature(self) -> None:
+        child = {"kind": "move", "input": "[1, 2]    ", "headers": {"tenure-names": "move(target, source)"}}
+        assert places_of([child], [move.with_args(source=2, target=1)]) == [0]
 
     def test_the_order_counts_in_a_list_and_not_in_a_set(self) -> None:
         stored = ['{"a": {"$tenure": "set", "value": [2, 1]}}', '{"a": [2, 1]}']

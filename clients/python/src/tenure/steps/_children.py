@@ -42,7 +42,7 @@ class Children:
     def call(self, call: Call[Any], undo: Call[Any] | None, options: Mapping[str, Any]) -> Any:
         """Return the result of one child. The name identifies it, so its input may have the current time."""
         (child,) = self._join([checked(call, "a child")], undo, options)
-        if places_of([child], [call], self._headers_of) == [None]:
+        if places_of([child], [call]) == [None]:
             text = "the step `%s` returns the outcome of %s, although the code now gives another child"
             logging.getLogger("tenure").warning(text, self._name, _shown(child))
         outcome = _child_outcome(self._name, child, call.kind)
@@ -67,13 +67,10 @@ class Children:
 
     def _places(self, children: Sequence[Child], calls: Sequence[Call[Any]]) -> list[int | None]:
         """Return the position of the call of each child. The task pauses if a child has none."""
-        places = places_of(children, calls, self._headers_of)
+        places = places_of(children, calls)
         if None in places:
             raise self._other_children(f"a child that the code no longer gives: {_shown(children[places.index(None)])}")
         return places
-
-    def _headers_of(self, child: str) -> Mapping[str, str]:
-        return self._store.headers_of(self._name, child)
 
     def _other_children(self, difference: str) -> Suspended:
         remedy = "give it the same inputs in each attempt, or cancel the task"

@@ -77,9 +77,6 @@ class ClusterStore:
         except TenureError as error:
             raise _pause(record["name"], "the children cannot be read", error) from None
 
-    def headers_of(self, name: str, child: str) -> Mapping[str, str]:
-        return self._get(name, f"/v1/tasks/{child}/input").get("headers") or {}
-
     def _members(self, children: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         path, first = f"/v1/jobs/{escape(children['job'])}/tasks", min(1, children["total"])
         while first:
@@ -97,12 +94,9 @@ class ClusterStore:
         return self._page(path, query)
 
     def _with_input(self, child: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Add the input that a node of release 0.8.0 does not list. The summary of a short one has all of it."""
+        """Add the input and the headers, which a node of release 0.8.0 does not list."""
         if "input" in child:
             return child
-        summary = child.get("summary", "...")
-        if child["kind"] != "exec" and not summary.endswith("...") and "\ufffd" not in summary:
-            return {**child, "input": summary}
         return {**child, **self._insist("GET", f"/v1/tasks/{child['id']}/input", None)}
 
     def _get(self, name: str, path: str) -> Any:

@@ -7,7 +7,7 @@ children in the order of the submission.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -24,10 +24,8 @@ def in_fixed_order(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
     return sorted(calls, key=lambda call: _sent(call)[0])
 
 
-def places_of(
-    children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]], headers_of: Callable[[str], Mapping[str, str]]
-) -> list[int | None]:
-    """Return the position of the call of each stored child, or ``None``. ``headers_of`` costs a request."""
+def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]]) -> list[int | None]:
+    """Return the position of the call of each stored child, or ``None``."""
     stored = [(child["kind"], decoded(child, "input")) for child in children]
     sent = [*map(_sent, calls)]
     given, named_kinds = [it for it, _ in sent], {kind for (kind, _), names in sent if names}
@@ -36,7 +34,7 @@ def places_of(
     if (not named_kinds or stored == given[: len(stored)]) and None not in (places := _places(stored, given)):
         return places
     functions = {kind: task_of(call.kind) for (kind, _), call in zip(given, calls)}
-    stored_names = (names_in(headers_of(it["id"]), it["kind"]) if it["kind"] in named_kinds else {} for it in children)
+    stored_names = (names_in(it.get("headers", {}), it["kind"]) if it["kind"] in named_kinds else {} for it in children)
 
     def meanings(inputs: Iterable[tuple[tuple[str, bytes], Names]]) -> list[Hashable]:
         return [(kind, _meaning(payload, names, functions.get(kind))) for (kind, payload), names in inputs]

@@ -65,10 +65,6 @@ class LocalStore:
         ends: list[Mapping[str, Any]] = record["ends"]
         return ends
 
-    def headers_of(self, name: str, child: str) -> Mapping[str, str]:
-        """Return none, because the parameters of a function cannot change during a local run."""
-        return {}
-
 
 class SingleStep(Workflow):
     """One operation of a function that was called directly. Its stand-in outlasts the call, so it keeps no ending."""

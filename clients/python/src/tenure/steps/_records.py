@@ -39,10 +39,7 @@ class Store(Protocol):
         """Submit the calls that a step with ``submitted`` children lacks."""
 
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
-        """Return the status of each child, with its ``input``. After the step's end, outputs are whole."""
-
-    def headers_of(self, name: str, child: str) -> Mapping[str, str]:
-        """Return the headers of the child with this id."""
+        """Return the status of each child, with its input and headers. After the step's end, outputs are whole."""
 
 
 def check_kind(record: Record, kind: str) -> None:

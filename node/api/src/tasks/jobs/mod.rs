@@ -95,7 +95,7 @@ query! {
         failed: bool,
         /// Leaves the outputs out.
         brief: bool,
-        /// Adds the inputs, for a client that may submit such tasks. A page with large inputs has fewer items.
+        /// Adds inputs and headers, for a client that may submit such tasks. A page with large inputs has fewer items.
         inputs: bool,
     }
 }

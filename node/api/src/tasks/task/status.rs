@@ -1,5 +1,7 @@
 //! A task as answers show it.
 
+use std::collections::BTreeMap;
+
 use protocol::state;
 use serde::{Deserialize, Serialize};
 
@@ -136,6 +138,9 @@ pub struct Task {
     /// The encoding of `input`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input_encoding: Option<Encoding>,
+    /// The headers of the task, if it has any. Shown with `input`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
     /// The number of the line from which the task was made, if its job has lines. Only in the list of a job's tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<u64>,

@@ -37,12 +37,14 @@ pub(super) async fn list(state: HttpState, headers: HeaderMap, name: Name, query
     Ok(list)
 }
 
-/// Gives the first tasks of a page their inputs, and leaves the others to the next page.
+/// Gives the first tasks of a page their inputs and headers, and leaves the others to the next page.
 fn add_inputs(list: &mut JobTasks, found: Vec<Option<TaskDetails>>) {
     list.next = list.tasks.get(found.len()).map_or(list.next, |task| task.number);
     list.tasks.truncate(found.len());
     for (task, details) in list.tasks.iter_mut().zip(found) {
-        (task.input, task.input_encoding) = details.map(|it| encoded(&it.definition.spec.payload)).unwrap_or_default();
+        let Some(TaskDetails { definition, .. }) = details else { continue };
+        (task.input, task.input_encoding) = encoded(&definition.spec.payload);
+        task.headers = definition.options.headers;
     }
 }
 

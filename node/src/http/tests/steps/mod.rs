@@ -175,7 +175,7 @@ async fn children_come_in_parts_and_their_job_has_their_outcomes() {
     let none = json!({ "name": "none", "total": 0, "first": 1, "tasks": [] });
     assert_eq!(flow.step("children", none).await.unwrap()["state"], "done");
     let part = |first: u64, payload: u64| {
-        let tasks = json!([{ "kind": "resize", "payload": payload }]);
+        let tasks = json!([{ "kind": "resize", "payload": payload, "headers": { "order": "7" } }]);
         json!({ "name": "a/b", "total": 2, "first": first, "tasks": tasks })
     };
     for first in [1, 1, 2] {
@@ -200,7 +200,10 @@ async fn children_come_in_parts_and_their_job_has_their_outcomes() {
     assert_eq!(joined["state"], "done");
     assert_eq!(fields(&joined["children"], &["total", "pending", "done", "failed"]), json!([2, 0, 1, 1]));
     assert_eq!(column(&flow.fixture.get(&path).await["tasks"], "output"), json!(["small", ""]));
-    assert_eq!(column(&flow.fixture.get(&format!("{path}&inputs")).await["tasks"], "input"), json!(["1", "2"]));
+    let whole = flow.fixture.get(&format!("{path}&inputs")).await;
+    assert_eq!(column(&whole["tasks"], "input"), json!(["1", "2"]));
+    assert_eq!(whole["tasks"][0]["headers"], json!({ "order": "7" }));
+    assert!(page["tasks"][0].get("headers").is_none(), "they are as private as the input");
     assert_eq!(flow.fixture.post(&format!("/v1/jobs/{job}/retry"), json!({})).await.unwrap_err().code, Code::Invalid);
 
     let child = page["tasks"][1]["id"].as_str().unwrap();
