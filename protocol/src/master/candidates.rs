@@ -77,7 +77,7 @@ pub(super) struct Candidate<'a> {
     /// The free slots of each kind.
     room: Room<'a>,
     depths: Option<Box<DepthRoom>>,
-    pub(super) keepers: Option<Box<Keepers>>,
+    pub(super) keepers: Keepers<'a>,
     /// The resources that no attempt holds.
     pub(super) free: Resources,
     pub(super) spare: Spare<'a>,
@@ -153,13 +153,11 @@ impl<'a> Candidates<'a> {
         if !need.resources.is_empty() {
             candidate.free -= &need.resources;
             candidate.spare.amounts -= &need.resources;
+            candidate.keepers.take(need);
         }
         candidate.room.take(&need.kind);
         if let Some(depths) = &mut candidate.depths {
             depths.take(need.depth);
-        }
-        if let Some(keepers) = &mut candidate.keepers {
-            keepers.take(need);
         }
         if had_room && !candidate.has_room() {
             self.free -= 1;
@@ -230,7 +228,7 @@ impl<'a> Candidate<'a> {
             offer: &session.offer,
             room,
             depths: DepthRoom::of(worker),
-            keepers: Keepers::of(worker),
+            keepers: Keepers::new(&session.offer, &worker.ledger),
             free: session.offer.free_beside(worker.ledger.resources()),
             spare: Spare::of(node, ground),
             isolation: Isolation::default(),

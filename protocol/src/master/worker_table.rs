@@ -11,7 +11,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-use super::filter::DepthRoom;
+use super::filter::{DepthRoom, Keepers};
 use super::ledger::Stage;
 use super::offer_index::{Listing, OfferIndex, Standing};
 use super::order::TenantSums;
@@ -256,7 +256,11 @@ impl WorkerTable {
         if self.earmarks.has(node)
             && let Some(WorkerState { session: Some(session), ledger, .. }) = self.workers.get(&node)
         {
-            self.earmarks.update(node, &Outlook::new(&session.offer, ledger, &[]));
+            self.earmarks.update(
+                node,
+                &Outlook::new(&session.offer, ledger, &[]),
+                &Keepers::new(&session.offer, ledger),
+            );
         }
         let listed = self.workers.get(&node).and_then(|worker| {
             let (offer, location) = (&worker.present(self.now)?.offer, worker.location(node));

@@ -3,7 +3,7 @@
 //! A parent lends its slot only to other depths (D40). But it may need any task, for example one that writes a key. So
 //! if a slot stays idle, one parent after the other is **overdue**, and lends to any task until its attempt ends (D41).
 //!
-//! Among keepers, which keep memory or devices while they wait, that risks a deadlock. So it takes far longer (M14).
+//! Among keepers, which keep memory or devices while they wait, that takes far longer, and the master bounds it (M14).
 //!
 //! # Invariants
 //!
@@ -83,9 +83,14 @@ impl Loans {
         }
     }
 
-    /// Returns true if this keeper has a loan that other keepers of its depth must not use.
+    /// Returns true if this attempt has ever waited for tasks.
+    pub(super) fn is_parent(&self, fence: Fence) -> bool {
+        self.known.contains_key(&fence)
+    }
+
+    /// Returns true if other keepers of its depth must not use a loan of this keeper.
     pub(super) fn bars_keepers(&self, fence: Fence) -> bool {
-        fence > self.overdue_keepers && self.is_lent(fence) && self.known.contains_key(&fence)
+        fence > self.overdue_keepers && self.is_parent(fence)
     }
 
     /// Starts or stops the two clocks.

@@ -6,7 +6,6 @@
 //! No child starves: it competes only with attempts of its own depth, and these run or wait for deeper ones.
 //! [`Depth::MAX`] has no bound, because its tasks wait for each other.
 
-use super::Keepers;
 use crate::master::ledger::{Ledger, SlotsByDepth};
 use crate::master::worker_state::WorkerState;
 use crate::mutants::{Bug, is_on};
@@ -51,7 +50,6 @@ impl WorkerState {
     /// Returns true if the depth of a task has room for it. Otherwise its earmark would hold up the children.
     pub(in crate::master) fn has_room_at_depth(&self, need: &Need) -> bool {
         DepthRoom::of(self).is_none_or(|room| !room.closed().contains(need.depth))
-            && Keepers::of(self).is_none_or(|keepers| keepers.has_room(need))
     }
 }
 

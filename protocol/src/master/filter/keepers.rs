@@ -1,43 +1,102 @@
-//! The rule of keepers: loans open no further parent that would take the memory of the children (M14).
+//! The rule of keepers: a task that borrows from waiting parents leaves memory and devices for their children (M14).
 //!
-//! A **keeper** is a task with resources that it would keep while it waits. A waiting keeper lends its slot and its
-//! processors, but both still count against the other keepers of its depth.
+//! A **keeper** is a task with resources that it would keep while it waits. Its **peers** are the keepers of its depth.
+//! The master cannot know if a task will wait, or what its children will ask for. So a keeper that borrows a slot or
+//! processors must leave a [`Margin`] of each resource that both it and the waiting parents keep.
+//!
+//! # Invariants
+//!
+//! * The first keeper below all waiting ones has no margin, so margins never hold up all children.
+//! * An earmark collects the margin, too. So smaller keepers starve no larger one.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::master::worker_state::WorkerState;
+use crate::master::ledger::Ledger;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Depth, KeeperRoom, Need};
+use crate::state::{Depth, Need, WorkerOffer};
 
-/// The keepers of one worker, and their bounds.
-pub(in crate::master) struct Keepers {
-    room: KeeperRoom,
-    /// The processors of each keeper.
-    by_depth: BTreeMap<Depth, Vec<u64>>,
+/// The keepers of one worker. They are counted only while one of them waits.
+pub(in crate::master) struct Keepers<'a> {
+    offer: &'a WorkerOffer,
+    all: Load,
+    by_depth: BTreeMap<Depth, Load>,
 }
 
-impl Keepers {
-    /// Counts the keepers of a worker. Returns `None` at once if none waits there.
-    pub(in crate::master) fn of(worker: &WorkerState) -> Option<Box<Self>> {
-        let room = worker.session.as_ref()?.offer.keeper_room.filter(|_| !is_on(Bug::LendsToKeepers))?;
-        let mut keepers = Box::new(Self { room, by_depth: BTreeMap::new() });
-        worker.ledger.iter().filter(|it| it.takes_slot()).for_each(|it| keepers.take(&it.need));
-        Some(keepers)
+/// The slots and processors of some keepers, including the lent ones.
+#[derive(Clone, Copy, Default)]
+struct Load {
+    slots: u32,
+    cpus: u64,
+}
+
+/// The part of a resource that must stay free when a keeper starts.
+#[derive(Clone, Copy)]
+enum Margin {
+    /// It borrows from other depths, and leaves room for a child of its own size. The amount of the waiting parents bounds
+    /// that, so that a small parent costs its large children no place.
+    Child,
+    /// It borrows from overdue peers, which may need it although it is not their child.
+    Half,
+    /// It would borrow from other peers, so it cannot start beside them.
+    All,
+}
+
+impl<'a> Keepers<'a> {
+    pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &Ledger) -> Self {
+        let mut keepers = Self { offer, all: Load::default(), by_depth: BTreeMap::new() };
+        if offer.keeper_room.is_some() {
+            ledger.iter().filter(|it| it.takes_slot()).for_each(|it| keepers.take(&it.need));
+        }
+        keepers
     }
 
     /// Counts one more attempt.
     pub(in crate::master) fn take(&mut self, need: &Need) {
-        if need.resources.has_kept() && need.depth != Depth::MAX {
-            self.by_depth.entry(need.depth).or_default().push(need.resources.cpus);
+        if self.offer.keeper_room.is_some() && need.resources.has_kept() {
+            for load in [&mut self.all, self.by_depth.entry(need.depth).or_default()] {
+                load.slots += 1;
+                load.cpus = load.cpus.saturating_add(need.resources.cpus);
+            }
         }
     }
 
-    /// Returns true unless the task is a keeper that would borrow from those of its depth.
-    pub(super) fn has_room(&self, need: &Need) -> bool {
-        let Some(peers) = self.by_depth.get(&need.depth).filter(|_| need.resources.has_kept()) else { return true };
-        // A refused task makes no earmark. So it counts like the smallest peer, or else a stream of these would starve it.
-        let cpus = peers.iter().copied().filter(|&cpus| cpus > 0).fold(need.resources.cpus, u64::min);
-        let left = peers.iter().copied().fold(self.room.cpus, u64::saturating_sub);
-        peers.len() < self.room.slots as usize && cpus <= left
+    /// Returns a need with the amounts that must be free for its start. No margin reaches beyond the offer.
+    pub(in crate::master) fn with_margin<'n>(&self, need: &'n Need) -> Cow<'n, Need> {
+        let Some(margin) = self.margin(need) else { return Cow::Borrowed(need) };
+        let mut wider = need.clone();
+        for (name, held) in self.offer.held_by_parents.kept().filter(|(name, _)| need.resources.get(name) > 0) {
+            let (asked, offered) = (need.resources.get(name), self.offer.resources.get(name));
+            let amount = match margin {
+                Margin::Child => asked.min(held),
+                Margin::Half => offered.div_ceil(2),
+                Margin::All => offered,
+            };
+            wider.resources.set(name, asked + amount.min(offered.saturating_sub(asked)));
+        }
+        Cow::Owned(wider)
+    }
+
+    fn margin(&self, need: &Need) -> Option<Margin> {
+        let room = self.offer.keeper_room.filter(|_| need.depth != Depth::MAX && !is_on(Bug::LendsToKeepers))?;
+        let own = Load { slots: room.slots, cpus: self.offer.resources.cpus };
+        let open = Load { slots: room.open_slots, cpus: room.open_cpus };
+        let peers = self.by_depth.get(&need.depth).copied().unwrap_or_default();
+        if self.all.leaves(need, own) || (peers.slots == 0 && need.depth > room.deepest) {
+            None
+        } else if peers.leaves(need, own) || need.depth.as_parent() > room.deepest {
+            Some(Margin::Child)
+        } else if peers.leaves(need, open) {
+            Some(Margin::Half)
+        } else {
+            Some(Margin::All)
+        }
+    }
+}
+
+impl Load {
+    /// Returns true if this load leaves a slot and the processors for a task.
+    fn leaves(self, need: &Need, bound: Self) -> bool {
+        self.slots < bound.slots && need.resources.cpus <= bound.cpus.saturating_sub(self.cpus)
     }
 }

@@ -78,7 +78,7 @@ impl Candidates<'_> {
         standing.closed.check(need)?;
         if !need.resources.is_empty() {
             worker.check_resources(&need.resources)?;
-            Unfit::DEPTH.unless(worker.keepers.as_ref().is_none_or(|keepers| keepers.has_room(need)))?;
+            Unfit::DEPTH.unless(worker.free.covers(&worker.keepers.with_margin(need).resources))?;
             worker.spare.check(task, ground.now)?;
         }
         let (blame, _) = task.blame.check(worker)?;

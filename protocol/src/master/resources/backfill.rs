@@ -6,7 +6,8 @@
 //!
 //! # Invariants
 //!
-//! * The kept amounts only grow. Otherwise, a task that borrows a collected GPU would release the processors.
+//! * The kept amounts shrink only with the margin of a keeper (M14). Otherwise, a task that borrows a collected GPU would
+//!   release the processors.
 
 use crate::master::ledger::{Holding, Ledger, Stage};
 use crate::mutants::{Bug, is_on};
@@ -51,8 +52,8 @@ impl Earmark {
         let free = outlook.free(&outlook.used, &ahead);
         let is_in_sight = free.covers_devices(asked) && outlook.first_with(asked, &ahead).is_some();
         let collected = if is_in_sight { asked.clone() } else { collected_from(&free, asked) };
-        if collected.covers(&self.kept) {
-            self.kept = collected;
+        for (name, amount) in asked.iter() {
+            self.kept.set(name, self.kept.get(name).max(collected.get(name)).min(amount));
         }
         self.is_behind_parents = outlook.offer.needs_parents_to_end(asked);
         self.is_complete = !self.is_behind_parents && free.covers(asked);

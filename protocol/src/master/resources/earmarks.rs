@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use super::backfill::{Earmark, Outlook};
 use crate::master::candidates::Ground;
+use crate::master::filter::Keepers;
 use crate::master::machine::Master;
 use crate::master::offer_index::Group;
 use crate::mutants::{Bug, is_on};
@@ -100,11 +101,12 @@ impl Earmarks {
     }
 
     /// Follows a change of a worker.
-    pub(in crate::master) fn update(&mut self, node: NodeId, outlook: &Outlook<'_>) {
+    pub(in crate::master) fn update(&mut self, node: NodeId, outlook: &Outlook<'_>, keepers: &Keepers<'_>) {
         let Some(earmarks) = self.by_worker.get_mut(&node) else { return };
         for index in 0..earmarks.len() {
             let (earlier, rest) = earmarks.split_at_mut(index);
-            rest[0].update(&self.by_task[&rest[0].task].task.need.resources, earlier, outlook);
+            let wanted = keepers.with_margin(&self.by_task[&rest[0].task].task.need);
+            rest[0].update(&wanted.resources, earlier, outlook);
         }
     }
 
@@ -162,7 +164,10 @@ impl Ground<'_> {
     }
 
     fn is_behind_parents(&self, node: NodeId, need: &Need) -> bool {
-        self.workers.offers().offer(node).is_some_and(|offer| offer.needs_parents_to_end(&need.resources))
+        self.workers.offers().offer(node).is_some_and(|offer| {
+            let wanted = Keepers::new(offer, &self.workers[&node].ledger).with_margin(need);
+            offer.needs_parents_to_end(&wanted.resources)
+        })
     }
 
     /// Returns new earmarks for the tasks that have given their permits back because of waiting parents.

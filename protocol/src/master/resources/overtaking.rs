@@ -70,14 +70,15 @@ impl<'a> Overtaking<'a> {
             return false;
         }
         let offer = ground.workers.offers().offer(node).expect("the worker was picked");
-        let binds = |larger| next.wish.need.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
+        let binds = |larger: &Resources| next.wish.need.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
         for passed in self.passed.iter().filter(|passed| !passed.yields_to(next)) {
             let (id, priority, need) = (passed.task, passed.priority, passed.wish.need);
             let worker = candidates.meet(node);
+            let wanted = worker.keepers.with_margin(need);
             if offer.resources.covers(&need.resources)
-                && worker.spare.is_contested(&worker.free, (id, need), next.wish.need)
+                && worker.spare.is_contested(&worker.free, (id, wanted.as_ref()), next.wish.need)
                 && ground.can_collect(node, need)
-                && binds(&need.resources)
+                && binds(&wanted.resources)
                 && candidates.jobs.has(need.job)
                 && !self.served.contains(&id)
                 && ground.workers.earmarks().may_add(id, node, ground.now)
@@ -85,7 +86,7 @@ impl<'a> Overtaking<'a> {
                 && let Some(larger) = Applicant::new(passed.wish, Some(node), candidates)
                 && larger.blame.may_collect(candidates.meet(node))
             {
-                let kept = candidates.earmark(node, (id, need));
+                let kept = candidates.earmark(node, (id, wanted.as_ref()));
                 self.served.insert(id);
                 self.earmarks.push((node, WaitingTask { id, priority, need: need.clone() }, kept));
                 return true;

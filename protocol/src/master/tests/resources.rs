@@ -116,20 +116,38 @@ fn a_task_that_has_waited_for_a_month_is_not_overtaken_and_starts() {
 #[test]
 fn the_loan_of_a_parent_with_memory_goes_to_its_child_and_not_to_the_next_parent() {
     for (slots, cpus) in [(8, 3), (1, 0)] {
-        let mut bench = with_offers(&[], &[]);
-        let own = WorkerOffer { slots, ..offering(&[("cpus", 4), ("memory", 2)]) };
-        bench.hello_offering(B, own.clone().into(), &[]);
-        let mut task = asking(("memory", 1), 0);
-        task.options.resources.cpus = cpus;
-        bench.operate(Operation::submit(vec![task.clone(); 2]));
-        bench.settle();
-        let (held_by_parents, keeper_room) = (task.options.resources.clone(), Some(KeeperRoom { slots, cpus: 4 }));
-        bench.hello_offering(B, WorkerOffer { slots: slots + 1, held_by_parents, keeper_room, ..own }.into(), &[]);
-        bench.settle();
-        task.options.parent = Some(Parent { task: TaskId(1), fence: bench.grant(TaskId(1)).1.fence });
-        bench.operate(Operation::submit(vec![task]));
-        bench.settle();
-        assert_eq!([2, 3].map(|id| bench.worker(TaskId(id))), [None, Some(B)], "{slots} slots");
+        let mut bench = with_waiting_keeper(slots, (cpus, 1), 0);
+        let tasks = [None, Some(KEEPER)].map(|parent| bench.ask_as_keeper((cpus, 1), parent));
+        assert_eq!(tasks.map(|task| bench.is_granted(task)), [false, true], "{slots} slots");
+    }
+}
+
+#[test]
+fn a_large_parent_borrows_nothing_from_a_small_one_and_only_children_overtake_it() {
+    let mut bench = with_waiting_keeper(8, (1, 2), 0);
+    let [large, small] = [(4, 14), (1, 2)].map(|size| bench.ask_as_keeper(size, None));
+    let child = bench.ask_as_keeper((1, 2), Some(KEEPER));
+    assert_eq!([large, small, child].map(|task| bench.is_granted(task)), [false, false, true]);
+    bench.complete(child);
+    bench.complete(KEEPER);
+    assert!(bench.is_granted(large));
+}
+
+#[test]
+fn the_loan_of_an_overdue_keeper_leaves_half_of_the_memory() {
+    for (memory, starts) in [(6, true), (7, false)] {
+        let mut bench = with_waiting_keeper(8, (4, 2), 4);
+        let next = bench.ask_as_keeper((4, memory), None);
+        assert_eq!(bench.is_granted(next), starts, "{memory} bytes");
+    }
+}
+
+#[test]
+fn a_further_child_leaves_no_more_memory_than_the_parents_hold_and_only_if_it_borrows() {
+    for (parent, memory, starts) in [((4, 2), 6, true), ((4, 2), 7, false), ((0, 2), 7, true)] {
+        let mut bench = with_waiting_keeper(8, parent, 0);
+        let children = [(); 2].map(|()| bench.ask_as_keeper((2, memory), Some(KEEPER)));
+        assert_eq!(children.map(|task| bench.is_granted(task)), [true, starts], "{memory} bytes below {parent:?}");
     }
 }
 
@@ -208,6 +226,19 @@ pub(super) fn behind_a_large_member() -> (Bench, TaskId) {
     (bench, next)
 }
 
+/// Returns a master whose worker has 4 processors and 16 bytes. [`KEEPER`] waits there with these amounts.
+fn with_waiting_keeper(slots: u32, (cpus, memory): (u64, u64), overdue_cpus: u64) -> Bench {
+    let mut bench = with_offers(&[], &[]);
+    let own = WorkerOffer { slots, ..offering(&[("cpus", 4), ("memory", 16)]) };
+    bench.hello_offering(B, own.clone().into(), &[]);
+    bench.ask_as_keeper((cpus, memory), None);
+    let held_by_parents = Resources::from_iter([("cpus", cpus), ("memory", memory)]);
+    let keeper_room = Some(KeeperRoom { deepest: Depth::TOP, slots, open_slots: slots, open_cpus: 4 + overdue_cpus });
+    bench.hello_offering(B, WorkerOffer { slots: slots + 1, held_by_parents, keeper_room, ..own }.into(), &[]);
+    bench.settle();
+    bench
+}
+
 /// Returns a master whose two workers have one of four processors free.
 fn nearly_full() -> Bench {
     let mut bench = with_offers(&[("cpus", 4)], &[("cpus", 4)]);
@@ -251,7 +282,18 @@ impl Bench {
     }
 
     pub(super) fn ask(&mut self, asked: (&str, u64), priority: i32) -> TaskId {
-        let Answer::Submitted(submitted) = self.operate(Operation::submit(vec![asking(asked, priority)])) else {
+        self.submit_definition(asking(asked, priority))
+    }
+
+    fn ask_as_keeper(&mut self, (cpus, memory): (u64, u64), parent: Option<TaskId>) -> TaskId {
+        let mut task = asking(("memory", memory), 0);
+        task.options.resources.cpus = cpus;
+        task.options.parent = parent.map(|task| Parent { task, fence: self.grant(task).1.fence });
+        self.submit_definition(task)
+    }
+
+    pub(super) fn submit_definition(&mut self, task: TaskDefinition) -> TaskId {
+        let Answer::Submitted(submitted) = self.operate(Operation::submit(vec![task])) else {
             panic!("it was refused")
         };
         self.settle();
@@ -268,3 +310,5 @@ impl Bench {
         self.is_granted(task).then(|| self.grant(task).0)
     }
 }
+
+const KEEPER: TaskId = TaskId(1);

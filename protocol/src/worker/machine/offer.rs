@@ -119,13 +119,18 @@ impl Worker {
         if self.held_by_parents.is_empty() && self.keeper_room.is_none() {
             return;
         }
-        let waiting = Vec::from_iter(self.allocations.keepers().filter(|it| self.attempts.loans.bars_keepers(it.0)));
-        let idle = waiting.first().filter(|_| !self.attempts.has_busy_child());
-        self.attempts.loans.age_keeper(now, idle.map(|&(fence, _)| fence));
-        let room = (!waiting.is_empty()).then(|| KeeperRoom {
-            slots: self.slots_with(self.lent.saturating_sub(waiting.len() as u32)),
-            cpus: waiting.iter().map(|&(_, cpus)| cpus).fold(self.cpus_with_lent(), u64::saturating_sub),
+        let (loans, running) = (&self.attempts.loans, self.attempts.running());
+        let lenders = || self.allocations.keepers().filter(|it| loans.is_lent(it.0));
+        let (bounded, open): (Vec<_>, Vec<_>) = lenders().partition(|it| loans.bars_keepers(it.0));
+        let deepest = lenders().filter(|it| loans.is_parent(it.0)).map(|it| running[&it.0].depth).max();
+        let room = deepest.map(|deepest| KeeperRoom {
+            deepest,
+            slots: self.slots_with(0),
+            open_slots: self.slots_with(open.len() as u32),
+            open_cpus: open.iter().map(|&(_, cpus)| cpus).fold(self.config.offer.resources.cpus, u64::saturating_add),
         });
+        let idle = bounded.first().filter(|_| !self.attempts.has_busy_child());
+        self.attempts.loans.age_keeper(now, idle.map(|&(fence, _)| fence));
         if std::mem::replace(&mut self.keeper_room, room) != room {
             self.announce_offer(now + HELLO_PAUSE * self.lent);
         }

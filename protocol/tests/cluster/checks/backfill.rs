@@ -23,7 +23,7 @@ impl LatestStarts {
             return Ok(());
         }
         let earmarks = || waits.iter().flat_map(|wait| wait.earmarked.iter().map(move |&node| (wait.task, node)));
-        // An earmark may end where a keeper waits (M14).
+        // An earmark may collect a margin where a keeper waits (M14).
         self.0.retain(|&(_, node), _| view.nodes.iter().all(|it| it.node != node || it.offer.keeper_room.is_none()));
         for (task, node) in earmarks() {
             let start = latest_start(&asked[&task], node, view);

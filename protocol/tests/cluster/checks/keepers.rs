@@ -1,13 +1,13 @@
-//! The law of keepers: tasks of one depth that keep resources while they wait borrow nothing from each other (M14).
+//! The law of keepers: tasks of the top depth with memory borrow processors from each other only if these are overdue (M14).
 
 use std::collections::BTreeMap;
 
-use protocol::state::{ClusterChange, Depth, MasterView, Need, NodeSession, Resources, State};
+use protocol::state::{ClusterChange, Depth, MasterView, Need, NodeSession, Options, Resources, State};
 use protocol::{Epoch, SessionId};
 
 use crate::checks::check::Verdict;
 
-/// The most processors that each session has offered to the keepers of a depth. A grant may rest on an earlier offer.
+/// The most processors that each session has offered to these tasks. A grant may rest on an earlier offer.
 #[derive(Default)]
 pub struct KeeperBounds(BTreeMap<SessionId, u64>);
 
@@ -16,17 +16,17 @@ impl KeeperBounds {
     pub fn follow(&mut self, change: &ClusterChange, state: &State) -> Verdict {
         if let ClusterChange::NodeOpened(opened) = change {
             let (most, offer) = (self.0.entry(opened.session).or_default(), &opened.offer);
-            *most =
-                offer.keeper_room.map_or(offer.resources.cpus + offer.held_by_parents.cpus, |it| it.cpus).max(*most);
+            let room = offer.keeper_room.filter(|_| offer.held_by_parents.memory > 0);
+            *most = room.map_or(offer.resources.cpus + offer.held_by_parents.cpus, |it| it.open_cpus).max(*most);
         }
+        let counts = |it: &Options| it.depth == Depth::TOP && it.resources.cpus > 0 && it.resources.memory > 0;
         if let ClusterChange::Assigned(granted) = change
-            && let options = granted.options.unpack()
-            && let Some(grant) =
-                granted.assigned.filter(|_| options.resources.cpus > 0 && is_keeper(&options.resources))
-            && let Some(&most) = self.0.get(&grant.session).filter(|_| options.depth != Depth::MAX)
+            && let Some(grant) = granted.assigned.filter(|_| counts(&granted.options.unpack()))
+            && let Some(&most) = self.0.get(&grant.session)
         {
-            let used: u64 = processors(grant.session, options.depth, &state.master_view(Epoch(0))).iter().sum();
-            if used >= most + options.resources.cpus {
+            let all = keepers(grant.session, &state.master_view(Epoch(0)));
+            let used: u64 = all.into_iter().filter(counts).map(|it| it.resources.cpus).sum();
+            if used > most {
                 return Err(format!("M14 the keepers of one depth have {used} of {most} processors at {}", grant.node));
             }
         }
@@ -34,19 +34,20 @@ impl KeeperBounds {
     }
 }
 
-/// Returns true if a task could start only with a loan of the keepers of its depth.
-pub fn would_borrow(need: &Need, worker: &NodeSession, view: &MasterView) -> bool {
+/// Returns true if a task is a keeper that needs a loan, and is not the first below all waiting keepers.
+pub fn may_have_margin(need: &Need, worker: &NodeSession, view: &MasterView) -> bool {
     worker.offer.keeper_room.filter(|_| is_keeper(&need.resources)).is_some_and(|room| {
-        let peers = processors(worker.session, need.depth, view);
-        peers.len() >= room.slots as usize || peers.iter().sum::<u64>() + need.resources.cpus > room.cpus
+        let all = keepers(worker.session, view);
+        let cpus: u64 = all.iter().map(|it| it.resources.cpus).sum();
+        let borrows = all.len() >= room.slots as usize || cpus + need.resources.cpus > worker.offer.resources.cpus;
+        borrows && (need.depth <= room.deepest || all.iter().any(|it| it.depth == need.depth))
     })
 }
 
-/// Returns the processors of each keeper of one depth at a worker.
-fn processors(session: SessionId, depth: Depth, view: &MasterView) -> Vec<u64> {
+/// Returns the options of each keeper at a worker.
+fn keepers(session: SessionId, view: &MasterView) -> Vec<Options> {
     let own = view.tasks.iter().filter(|task| task.assigned.is_some_and(|it| it.session == session));
-    let peers = own.map(|task| task.options.unpack()).filter(|it| it.depth == depth && is_keeper(&it.resources));
-    peers.map(|it| it.resources.cpus).collect()
+    own.map(|task| task.options.unpack()).filter(|it| is_keeper(&it.resources)).collect()
 }
 
 fn is_keeper(asked: &Resources) -> bool {

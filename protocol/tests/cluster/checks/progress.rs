@@ -15,7 +15,6 @@ use protocol::state::{ActorId, Depth, MasterView, Need, NodeSession, SetPurpose}
 use protocol::{ClaimId, Epoch, Fence, NodeId, Revision, TaskId};
 
 use crate::checks::extra_slots::has_extra_slot;
-use crate::checks::keepers::would_borrow;
 use crate::checks::resources::has_spare;
 use crate::host::KINDS;
 use crate::options::{MS, SECOND};
@@ -152,7 +151,7 @@ fn could_run(need: &Need, view: &MasterView, workers: &[LiveWorker]) -> bool {
     let has_room = |session: &&NodeSession| {
         let worker = workers.iter().find(|it| it.id == session.node);
         let with_slot = worker.filter(|it| it.has_room(need.depth, view) || has_extra_slot(need, session, view));
-        with_slot.is_some_and(|it| has_spare(need, it, &session.offer, view)) && !would_borrow(need, session, view)
+        with_slot.is_some_and(|it| has_spare(need, it, session, view))
     };
     let pauses = view.waiting.pauses();
     let is_drained = |session: &NodeSession| {

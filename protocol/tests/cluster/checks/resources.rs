@@ -1,10 +1,11 @@
 //! The laws of resources: for the grants in the log (M1), for the handlers that run (M2), and for progress (M4, M5).
 
-use protocol::state::{ClusterChange, Depth, MasterView, Need, Query, Resources, State, WorkerOffer};
+use protocol::state::{ClusterChange, Depth, MasterView, Need, NodeSession, Query, Resources, State};
 use protocol::worker::{Allocation, Run};
 use protocol::{Epoch, Fence, SessionId};
 
 use crate::checks::check::Verdict;
+use crate::checks::keepers::may_have_margin;
 use crate::checks::progress::{LiveWorker, ready_tasks};
 
 /// An attempt whose handler has not returned.
@@ -55,10 +56,11 @@ impl Holder {
 }
 
 /// Returns true if a worker has the resources for a task, and no reason to keep them for another one.
-pub fn has_spare(need: &Need, worker: &LiveWorker, offer: &WorkerOffer, view: &MasterView) -> bool {
+pub fn has_spare(need: &Need, worker: &LiveWorker, session: &NodeSession, view: &MasterView) -> bool {
     if need.resources.is_empty() {
         return true;
     }
+    let offer = &session.offer;
     let (mut free, mut attainable) = (offer.resources.clone(), offer.resources.clone());
     let held_by = |fence: &Fence| {
         let live = view.tasks.iter().find(|task| task.assigned.is_some_and(|grant| grant.fence == *fence));
@@ -78,13 +80,14 @@ pub fn has_spare(need: &Need, worker: &LiveWorker, offer: &WorkerOffer, view: &M
     };
     let mut collected = free.clone();
     worker.attempts.iter().filter(|fence| !is_endless(fence)).filter_map(held_by).for_each(|held| collected += &held);
+    let fits = |need: &Need| free.covers(&need.resources) && !may_have_margin(need, session, view);
     let may_keep = |other: Need| {
         other.is_met_by(offer)
             && (attainable.covers(&other.resources) || need.depth == Depth::TOP)
-            && !free.covers(&other.resources)
+            && !fits(&other)
             && (collected.covers(&devices(&other)) || !devices(need).is_empty())
     };
-    free.covers(&need.resources) && !ready_with_resources(view).any(may_keep)
+    fits(need) && !ready_with_resources(view).any(may_keep)
 }
 
 /// Returns the needs of the ready tasks that ask for resources.

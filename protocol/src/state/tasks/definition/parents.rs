@@ -37,20 +37,29 @@ pub struct Nesting {
     pub min_depth: Depth,
 }
 
-/// The room of each depth for tasks that would keep resources while they wait. It leaves out the loans of such tasks (M14).
+/// The room of a worker for keepers, which are tasks that would keep resources while they wait (M14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeeperRoom {
-    /// The number of attempts.
+    /// The greatest depth of a keeper that waits for tasks.
+    pub deepest: Depth,
+    /// The slots of the worker, without lent ones.
     pub slots: u32,
-    /// The number of processors.
-    pub cpus: u64,
+    /// Its slots, with those that keepers lend to any task.
+    pub open_slots: u32,
+    /// Its processors, with those that keepers lend to any task.
+    pub open_cpus: u64,
 }
 
 impl Resources {
-    /// Returns true if a waiting parent keeps some of these amounts, as it does all but processors.
+    /// Returns the amounts that a waiting parent keeps: all but the processors.
+    pub(crate) fn kept(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.iter().filter(|&(name, _)| name != "cpus")
+    }
+
+    /// Returns true if a waiting parent keeps some of these amounts.
     pub(crate) fn has_kept(&self) -> bool {
-        self.iter().any(|(name, amount)| name != "cpus" && amount > 0)
+        self.kept().next().is_some()
     }
 }
 
