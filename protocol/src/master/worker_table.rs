@@ -35,8 +35,8 @@ pub(super) struct WorkerTable {
     /// The outside workers, by the nodes that speak for them.
     routes: BTreeSet<(NodeId, NodeId)>,
     renewals: BTreeSet<(Renewal, NodeId)>,
-    /// The nodes whose extra slot is free. `None` until there is a hook.
-    extra_slots: Option<BTreeSet<NodeId>>,
+    /// The nodes whose extra slot is free, with their spare resources and no standing. `None` until there is a hook.
+    extra_slots: Option<OfferIndex>,
     reserved: usize,
     /// True if `offers` has the spare resources.
     indexes_resources: bool,
@@ -124,7 +124,7 @@ impl WorkerTable {
     /// Indexes the free extra slots from here on. The first call visits all workers.
     pub(super) fn index_extra_slots(&mut self) {
         if self.extra_slots.is_none() {
-            self.extra_slots = Some(BTreeSet::new());
+            self.extra_slots = Some(OfferIndex::default());
             self.changed.extend(self.workers.keys());
         }
     }
@@ -205,8 +205,8 @@ impl WorkerTable {
     }
 
     /// Returns the nodes whose extra slot was free at the last refresh.
-    pub(super) fn with_extra_slot(&self) -> impl ExactSizeIterator<Item = NodeId> {
-        self.extra_slots.as_ref().map(BTreeSet::iter).unwrap_or_default().copied()
+    pub(super) fn with_extra_slot(&self) -> Option<&OfferIndex> {
+        self.extra_slots.as_ref()
     }
 
     /// Returns the outside workers that work through a node.
@@ -227,6 +227,7 @@ impl WorkerTable {
         while let Some(node) = self.changed.pop_first() {
             self.index_keys(node);
             self.index_offer(node);
+            self.index_extra_slot(node);
             if let Some(sums) = &mut self.tenant_sums
                 && let Some(worker) = self.workers.get_mut(&node)
             {
@@ -245,9 +246,6 @@ impl WorkerTable {
         rekey(&mut self.deadlines, node, old.deadline, new.deadline);
         rekey(&mut self.routes, node, old.via, new.via);
         rekey(&mut self.renewals, node, old.renewal, new.renewal);
-        if let Some(extra_slots) = &mut self.extra_slots {
-            set_member(extra_slots, node, self.workers.get(&node).is_some_and(WorkerState::has_extra_slot));
-        }
         self.reserved = self.reserved - old.reserved + new.reserved;
     }
 
@@ -279,6 +277,16 @@ impl WorkerTable {
         });
         self.offers.set(node, listed);
         set_member(&mut self.collected, node, has_collected);
+    }
+
+    fn index_extra_slot(&mut self, node: NodeId) {
+        let Some(index) = &mut self.extra_slots else { return };
+        let listed = self.workers.get(&node).filter(|worker| worker.has_extra_slot()).and_then(|worker| {
+            let offer = self.offers.offer(node)?;
+            let spare = self.earmarks.spare(node, offer.free_beside(worker.ledger.resources()));
+            Some((offer, Listing { standing: None, spare: Some(spare) }))
+        });
+        index.set(node, listed);
     }
 }
 

@@ -27,8 +27,12 @@ pub(in crate::master) enum HookSlot {
 }
 
 impl HookSlot {
-    fn of(need: &Need) -> Self {
-        if need.kind == EXEC && need.resources.is_empty() { Self::Extra } else { Self::Next }
+    /// Returns true if such a hook may use this slot. One with resources also competes for them before other tasks.
+    fn suits(self, need: &Need) -> bool {
+        match self {
+            Self::Next => need.kind != EXEC || !need.resources.is_empty(),
+            Self::Extra => need.kind == EXEC,
+        }
     }
 }
 
@@ -37,8 +41,7 @@ pub(in crate::master) fn place(ground: Ground<'_>, slot: HookSlot, limit: usize)
     let mut candidates = Candidates::new(ground);
     isolate(ground, &mut candidates, 0);
     candidates.may_prefetch = ground.live_tasks.isolated().next().is_none();
-    let mut queues =
-        Vec::from_iter(ground.live_tasks.ready_hooks().filter(|(wish, _)| HookSlot::of(wish.need) == slot));
+    let mut queues = Vec::from_iter(ground.live_tasks.ready_hooks().filter(|(wish, _)| slot.suits(wish.need)));
     queues.sort_by_cached_key(|(_, tasks)| tasks.ranks().next());
     let (mut placements, mut served) = (Vec::new(), BTreeSet::new());
     for (wish, tasks) in queues {
@@ -64,17 +67,20 @@ fn find_next_slot<'a>(wish: Wish<'a>, task: TaskId, candidates: &mut Candidates<
 }
 
 fn find_extra_slot<'a>(wish: Wish<'a>, served: &BTreeSet<NodeId>, candidates: &mut Candidates<'a>) -> Option<NodeId> {
-    let workers = candidates.ground().workers;
-    let (group, task) = (workers.offers().narrowest(wish.need)?, Applicant::new(wish, None, candidates)?);
+    let (need, index) = (wish.need, candidates.ground().workers.with_extra_slot()?);
+    let task = Applicant::new(wish, None, candidates)?;
     let admits = |&node: &NodeId| {
-        if served.contains(&node) || !workers[&node].has_extra_slot() || !candidates.fits(node, wish.need) {
+        if served.contains(&node) || !candidates.fits(node, need) {
             return false;
         }
         candidates.open_extra_slot(node);
         candidates.admit(&task, node).is_ok()
     };
-    let mut free = workers.with_extra_slot();
-    if free.len() < group.size() { free.find(admits) } else { group.workers().find(admits) }
+    if need.resources.is_empty() {
+        index.narrowest(need)?.workers().find(admits)
+    } else {
+        index.with_spare(need)?.find(admits)
+    }
 }
 
 impl WorkerState {

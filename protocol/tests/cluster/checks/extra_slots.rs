@@ -6,7 +6,7 @@ use protocol::state::{Depth, MasterView, Need, NodeSession};
 /// Returns true if a worker must take this task even though its slots are taken.
 pub fn has_extra_slot(need: &Need, worker: &NodeSession, view: &MasterView) -> bool {
     let mut own = view.tasks.iter().filter(|task| task.assigned.is_some_and(|it| it.session == worker.session));
-    let is_command = need.depth == Depth::HOOK && need.kind == EXEC && need.resources.is_empty();
+    let is_command = need.depth == Depth::HOOK && need.kind == EXEC;
     is_command
         && worker.outside.is_none()
         && worker.offer.slots > 0

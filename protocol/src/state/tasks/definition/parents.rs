@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * A recorded parent is an attempt that this cluster has granted. Any other one is left out, and refuses no task.
-//! * Only the state sets a depth. No child has that of a hook, so a client gains no precedence by a false parent.
+//! * Only the state sets a depth. No parent gives that of a hook, so a client gains no precedence by a false parent.
 
 use serde::{Deserialize, Serialize};
 

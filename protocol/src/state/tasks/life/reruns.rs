@@ -11,7 +11,7 @@ use crate::state::tasks::Tasks;
 use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::records::record::Record;
 use crate::state::{
-    Options, RefusalCode, Refused, Resumed, Step, TaskChanges, TaskDefinition, TaskPlan, TaskSpec, TaskStage,
+    Depth, Options, RefusalCode, Refused, Resumed, Step, TaskChanges, TaskDefinition, TaskPlan, TaskSpec, TaskStage,
     replay_key,
 };
 use crate::types::TaskId;
@@ -84,7 +84,8 @@ impl Tasks {
         self.run_again(dead, TaskDefinition { spec, plan: plan.cloned().unwrap_or_default(), options }, step)
     }
 
-    /// Records the task that repeats an ended one. It takes over the steps, the place in the job, and the doubt.
+    /// Records the task that repeats an ended one. It takes over the steps, the place in the job, the doubt, and the
+    /// depth of a hook.
     pub(in crate::state::tasks) fn run_again(
         &mut self,
         old: TaskId,
@@ -100,6 +101,9 @@ impl Tasks {
         let (doubt, is_member) = (self.doubt_of_replay(old), options.job.is_some());
         let options = self.inherit_steps(old, self.records.last_id().next(), options);
         let id = self.create(&spec, Some(&plan), options.into(), step);
+        if self.records[&old].record().options.depth() == Depth::HOOK {
+            self.deepen(id, Depth::HOOK, step);
+        }
         self.link(old, id);
         if is_member {
             self.jobs.replace_task(old, id);
