@@ -15,22 +15,25 @@
 //! * There are at most [`QUEUES_MAX`] demands that differ only in the setbacks of their tasks, so a placement never
 //!   visits all tasks.
 
+mod demand;
+mod search;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use self::demand::{Care, rank};
+pub(super) use self::demand::{Demand, Rank, SETTLED, TIMEOUT, Wish, is_suspect, trial};
 use super::faults::Faults;
 use super::jobs::{JobRoom, MembersInFlight};
-use super::order::ReadyTasks;
 use super::resources::WaitingTask;
 use super::shortcuts::Shortcut;
-use crate::mutants::{Bug, is_on};
-use crate::state::bounds::MAX_DEATHS;
-use crate::state::{Assigned, Depth, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, Site, WaitingTasks, WorkerOffer};
+use crate::state::{Assigned, Depth, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 use crate::version::Version;
-use bytes::Bytes;
 
 /// All tasks that have not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -89,19 +92,6 @@ pub(super) enum Stage {
     Granted(Assigned, DispatchState),
 }
 
-/// The effect of a task's setbacks on the choice of its worker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Care {
-    /// No effect: there are no setbacks, or too many different ones.
-    Nothing,
-    /// Until this time, the task waits for a worker that it does not avoid.
-    Choosy(ClusterTime),
-    /// Until this time, a suspect waits for any worker on which nothing else begins.
-    Alone(ClusterTime),
-    /// The task prefers a worker that it does not avoid, but does not wait for it.
-    Hasty,
-}
-
 /// The worker's knowledge of a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum DispatchState {
@@ -118,49 +108,6 @@ pub(super) enum DispatchState {
     /// The worker has reported the result, and the log has judged it.
     Judged,
 }
-
-/// The needs of a task, and the sites that it avoids.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Demand {
-    /// True for a suspect that waits for a worker on which nothing else begins. It is the first field, so that these
-    /// demands come last.
-    pub(super) is_isolated: bool,
-    need: Need,
-    /// Sites at which the task has failed, and workers that were lost while it ran there.
-    avoids: Vec<Site>,
-    /// True if the task waits for a worker that it does not avoid.
-    is_choosy: bool,
-}
-
-/// A demand that is only looked at.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Wish<'a> {
-    pub(super) need: &'a Need,
-    /// The [time limit](Need::time_limit) of the task that asks. Those of one demand can differ.
-    pub(super) time_limit: Option<Duration>,
-    pub(super) avoids: &'a [Site],
-    pub(super) is_choosy: bool,
-    pub(super) is_isolated: bool,
-}
-
-impl<'a> Wish<'a> {
-    /// Returns the wish of a task without setbacks.
-    pub(super) fn plain(need: &'a Need) -> Self {
-        Self { need, time_limit: None, avoids: &[], is_choosy: false, is_isolated: false }
-    }
-
-    /// Returns true if both have the same job and the same choice of workers. Their needs are [alike](Need::is_like).
-    pub(super) fn has_choice_of(&self, other: Wish<'_>, faults: &Faults) -> bool {
-        self.need.job == other.need.job
-            && (self.avoids, self.is_choosy, self.is_isolated) == (other.avoids, other.is_choosy, other.is_isolated)
-            && faults.blamed(self.need) == faults.blamed(other.need)
-    }
-}
-
-/// The order of the ready tasks with one demand: highest priority first, then oldest first. Isolated tasks are ordered
-/// by the time in milliseconds that they ran before their worker died. A task that kills its worker mostly does so
-/// soon.
-pub(super) type Rank = (Reverse<i32>, u64, TaskId);
 
 impl LiveTasks {
     /// Takes the tasks without an attempt from the state after the last entry. The changes by that entry follow.
@@ -477,90 +424,6 @@ impl LiveTasks {
         }
     }
 
-    /// Returns the ready tasks by demand. Isolated ones and those of paused kinds are not included, and neither are
-    /// most of those that no worker with one of these offers can run. If there are very many tenants, some of them are
-    /// included, from `tenant` on.
-    pub(super) fn ready<'a>(
-        &'a self,
-        offers: &[&'a WorkerOffer],
-        tenant: &str,
-    ) -> impl Iterator<Item = (Wish<'a>, ReadyTasks<'a>)> + use<'a> {
-        let offers = offers.iter().copied();
-        let fresh = self
-            .fresh
-            .for_workers(offers.clone(), tenant)
-            .into_iter()
-            .map(|(need, queue)| (Wish::plain(need), ReadyTasks::Fresh(queue, &self.taken)));
-        let others = self.ready_again(offers, tenant).into_iter();
-        fresh.chain(others.map(|(demand, ranks)| (demand.wish(), ReadyTasks::Returned(ranks))))
-    }
-
-    /// Returns true if a hook may be ready.
-    pub(super) fn has_hooks(&self) -> bool {
-        self.fresh.has_hooks() || !self.hooks.is_empty()
-    }
-
-    /// Returns the ready hooks like [`LiveTasks::ready`], for a limited number of demands.
-    pub(super) fn ready_hooks(&self) -> impl Iterator<Item = (Wish<'_>, ReadyTasks<'_>)> {
-        let fresh = self.fresh.hooks().map(|(need, queue)| (Wish::plain(need), ReadyTasks::Fresh(queue, &self.taken)));
-        let others = self.hooks.iter().map(|demand| (demand.wish(), ReadyTasks::Returned(&self.ready[demand])));
-        let visited = fresh.take(Need::VISITED_MAX).chain(others.take(Need::VISITED_MAX));
-        visited.filter(|(wish, _)| !wish.is_isolated && !self.pauses().is_paused(&wish.need.kind))
-    }
-
-    /// Returns a need for each beginning that [`LiveTasks::ready`] finds only with an offer.
-    pub(super) fn searched_needs(&self) -> impl Iterator<Item = &Need> {
-        let seek = move |need: Need| {
-            let begin = Demand { is_isolated: false, need, avoids: Vec::new(), is_choosy: false };
-            self.ready.range(begin..).next().filter(|(demand, _)| !demand.is_isolated).map(|(demand, _)| &demand.need)
-        };
-        self.fresh.searched_needs().chain(Need::searched(self.ready.len(), seek))
-    }
-
-    /// Returns the ready tasks that have had an attempt, like [`LiveTasks::ready`].
-    fn ready_again<'a>(
-        &'a self,
-        offers: impl Iterator<Item = &'a WorkerOffer>,
-        tenant: &str,
-    ) -> Vec<(&'a Demand, &'a BTreeSet<Rank>)> {
-        if self.ready.len() <= Need::VISITED_MAX {
-            let others = self.ready.iter().take_while(|(demand, _)| !demand.is_isolated);
-            return others.filter(|(demand, _)| !self.is_paused(demand)).collect();
-        }
-        let beginnings = Need::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses().is_paused(kind));
-        let demands = move |need: Need| {
-            let begin = Demand { is_isolated: false, need, avoids: Vec::new(), is_choosy: false };
-            let others = self.ready.range(begin..).take_while(|(demand, _)| !demand.is_isolated);
-            others.map(|entry| (&entry.0.need, entry)).filter(move |(need, _)| self.fresh.may_start(need))
-        };
-        beginnings.flat_map(|beginning| Need::visit(beginning, tenant, demands)).collect()
-    }
-
-    /// Returns the ready suspects that wait for a worker on which nothing else begins, by demand.
-    pub(super) fn isolated(&self) -> impl Iterator<Item = (&Demand, &BTreeSet<Rank>)> {
-        let isolated = self.ready.iter().rev().take_while(|(demand, _)| demand.is_isolated);
-        isolated.filter(move |(demand, _)| !self.is_paused(demand))
-    }
-
-    fn is_paused(&self, demand: &Demand) -> bool {
-        self.pauses().is_paused(&demand.need.kind)
-    }
-
-    /// Returns true if any task is ready and was not placed.
-    pub(super) fn has_any_ready(&self) -> bool {
-        !self.ready.is_empty() || self.fresh.len() > self.taken.len()
-    }
-
-    /// Returns true if tasks with this need are ready and were not placed. Their remaining retries do not matter.
-    pub(super) fn has_ready(&self, need: &Need) -> bool {
-        [false, true].into_iter().any(|is_last_try| {
-            let need = Need { is_last_try, ..need.clone() };
-            let fresh = self.fresh.queue(&need).map(|queue| ReadyTasks::Fresh(queue, &self.taken));
-            let is_fresh = fresh.is_some_and(|tasks| tasks.ranks().next().is_some());
-            is_fresh || self.ready.contains_key(&Demand { is_isolated: false, need, avoids: vec![], is_choosy: false })
-        })
-    }
-
     fn move_to(&mut self, id: TaskId, stage: Stage) {
         self.unqueue(id);
         if let Some(item) = self.items.get_mut(&id) {
@@ -592,146 +455,8 @@ impl LiveTasks {
     }
 }
 
-impl Care {
-    /// Returns the care for a task that has been ready since `since`.
-    fn of(setbacks: Option<&Setbacks>, since: ClusterTime, now: ClusterTime) -> Self {
-        let Some(setbacks) = setbacks else { return Self::Nothing };
-        let span = TIMEOUT + trial(Some(setbacks));
-        if is_suspect(setbacks) {
-            return match since + span {
-                until if now < until => Self::Choosy(until),
-                until if now < until + span => Self::Alone(until + span),
-                _ => Self::Hasty,
-            };
-        }
-        // A single death of a worker says little, and the restarted node has room. So such a task does not wait for
-        // another worker. Nor does one that has had its wait, and has failed twice at one site.
-        let has_returned = setbacks.failures as usize > setbacks.failed_on.len();
-        let until = if setbacks.failed_on.is_empty() || has_returned { since } else { since + TIMEOUT };
-        if now < until { Self::Choosy(until) } else { Self::Hasty }
-    }
-}
-
-impl Care {
-    fn is_patient(self) -> bool {
-        matches!(self, Self::Choosy(_) | Self::Alone(_))
-    }
-}
-
-/// Returns true if so many workers have died under a task that one more could be its end. It may be the cause, or have run beside the cause.
-pub(super) fn is_suspect(setbacks: &Setbacks) -> bool {
-    setbacks.deaths + 1 >= MAX_DEATHS && !is_on(Bug::SuspectsRunTogether)
-}
-
-/// The time after which an attempt is hardly the cause if its worker dies: it has run for longer than the attempts before it.
-pub(super) fn trial(setbacks: Option<&Setbacks>) -> Duration {
-    SETTLED + setbacks.map_or(Duration::ZERO, |setbacks| 2 * setbacks.longest)
-}
-
-fn rank(task: &LiveTask, care: Care) -> Rank {
-    let isolated = task.setbacks.as_ref().filter(|setbacks| care.is_patient() && is_suspect(setbacks));
-    let ran_ms = isolated.map_or(0, |setbacks| u64::try_from(setbacks.longest.as_millis()).unwrap_or(u64::MAX));
-    (Reverse(task.spec.priority), ran_ms, task.id)
-}
-
-impl Demand {
-    fn of(task: &LiveTask, care: Care) -> Self {
-        let (setbacks, spec) = (task.setbacks.as_deref(), &task.spec);
-        let known = setbacks.filter(|_| care != Care::Nothing);
-        let sites =
-            |it: &Setbacks| it.lost_on.iter().map(|&worker| worker.into()).chain(it.failed_on.clone()).collect();
-        let mut avoids: Vec<Site> = known.map_or_else(Vec::new, sites);
-        avoids.sort_unstable();
-        avoids.dedup();
-        let is_last_try = setbacks.map_or(0, |setbacks| setbacks.failures) >= spec.retries;
-        Self {
-            is_isolated: care.is_patient() && known.is_some_and(is_suspect),
-            need: Need { is_last_try, ..Need::of(spec).with_options(&task.options) },
-            avoids,
-            is_choosy: matches!(care, Care::Choosy(_)),
-        }
-    }
-
-    /// Returns the same demand without a copy.
-    pub(super) fn wish(&self) -> Wish<'_> {
-        let Self { is_isolated, need, avoids, is_choosy } = self;
-        Wish { need, time_limit: None, avoids, is_choosy: *is_choosy, is_isolated: *is_isolated }
-    }
-}
-
-/// The time that a task waits for a worker on which it has not failed, or which it has for itself, while another one
-/// has room.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The time after which an attempt that never lost a worker is hardly the cause of its worker's death.
-pub(super) const SETTLED: Duration = Duration::from_secs(1);
-
 /// The number of tasks that a new master reads at a time. It takes a few milliseconds.
 pub(super) const READ_MAX: usize = 1_000;
 
 /// The number of demands from which on the setbacks of further tasks are ignored.
 const QUEUES_MAX: usize = 256;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::state::TaskSpec;
-
-    #[test]
-    fn among_many_tasks_to_retry_those_that_a_worker_can_run_are_found() {
-        let mut live_tasks = LiveTasks::default();
-        let mut add = |id: u64, zone: &str| {
-            let needs = [("zone".to_owned(), zone.to_owned())].into();
-            let spec = Arc::new(TaskSpec { needs, ..TaskSpec::new("a", "") });
-            let not_before = ClusterTime(1);
-            let task = LiveTask {
-                id: TaskId(id),
-                spec,
-                options: Default::default(),
-                attempts: 1,
-                not_before,
-                assigned: None,
-                setbacks: None,
-            };
-            live_tasks.insert(task, not_before);
-        };
-        (1..1_000).for_each(|id| add(id, &format!("far{id}")));
-        add(1_000, "near");
-        let labels = [("zone".to_owned(), "near".to_owned())].into();
-        let offer = WorkerOffer {
-            label: "n1".into(),
-            slots: 1,
-            kinds: ["a".to_owned()].into(),
-            labels,
-            ..WorkerOffer::default()
-        };
-        let ready = live_tasks.ready(&[&offer], "").flat_map(|(_, tasks)| tasks.ranks());
-        assert_eq!(ready.map(|(.., task)| task).collect::<Vec<_>>(), [TaskId(1_000)]);
-    }
-
-    #[test]
-    fn tasks_with_one_need_are_all_found_wherever_they_have_failed() {
-        let (mut live_tasks, now) = (LiveTasks::default(), ClusterTime(1_000_000));
-        for id in 1..=200 {
-            let spec = Arc::new(TaskSpec::new("a", ""));
-            let setbacks =
-                Some(Box::new(Setbacks { failures: 1, failed_on: vec![NodeId(id).into()], ..Setbacks::default() }));
-            let not_before = ClusterTime(1);
-            live_tasks.insert(
-                LiveTask {
-                    id: TaskId(id),
-                    spec,
-                    options: Default::default(),
-                    attempts: 1,
-                    not_before,
-                    assigned: None,
-                    setbacks,
-                },
-                now,
-            );
-        }
-        let offer = WorkerOffer { slots: 1, kinds: ["a".to_owned()].into(), ..WorkerOffer::default() };
-        let ready = live_tasks.ready(&[&offer], "").flat_map(|(_, tasks)| tasks.ranks());
-        assert_eq!(ready.count(), 200);
-    }
-}
