@@ -7,12 +7,7 @@
 //! first in the lines of all its limits and each has room. The first of all tasks in line is first in each of its
 //! lines. So there is no deadlock, and no task is overtaken for ever.
 //!
-//! Of the tasks with the same key ([`TaskLimits::one_per`]), one runs at a time. Only the first of them stands in the
-//! lines of the limits, and none while one of them runs. So a busy key holds no other tasks up.
-//!
-//! A task may reserve its key for the tasks of a [`Rank`] and above: a closing task for undo tasks (W11), and the run of
-//! a schedule for itself (W13). Higher ranks come first, so a task that a reservation keeps out blocks none that it admits.
-//!
+//! This file moves tasks between their stages. A waiting task passes `keys`, `lanes` and `gates` to reach the `lines`.
 //! `recall` takes permits back from tasks that still wait for a worker. `gates` keeps them from members of a full job.
 //! From version 9 on, `standby` and `lanes` let others pass a task that finds no worker, and `several` one that waits for
 //! another limit.
@@ -25,130 +20,45 @@
 //! * The starts of one window, and the permits for starts that have not happened, are together at most the rate. So it
 //!   is not exceeded if many tasks wait for a worker that comes later. Only a lower limit makes an exception.
 
+mod account;
 mod gates;
+mod keys;
 mod lanes;
+mod limited_task;
+mod lines;
 mod needs;
 mod obstacles;
 mod recall;
 mod several;
 mod standby;
 mod turns;
+mod views;
 
 use std::cmp::Reverse;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use serde::{Deserialize, Serialize};
 
+use self::account::Account;
+pub(in crate::state) use self::account::Window;
 use self::gates::Gates;
-use self::lanes::{FirstTry, Lanes};
+use self::lanes::Lanes;
+use self::limited_task::Place;
+pub(in crate::state::tasks) use self::limited_task::Rank;
+pub(in crate::state) use self::limited_task::{LimitedTask, Stage};
 use self::needs::Needs;
 use self::recall::Recalls;
 pub(in crate::state::tasks) use self::standby::Contests;
 use self::standby::Standby;
 pub(in crate::state) use self::turns::PermitSeat;
 use self::turns::{Position, Turns};
-use super::{Limit, LimitView, LimitWait, TaskLimits, weight};
+use super::Limit;
 use crate::mutants::{Bug, is_on};
-use crate::state::TaskSpec;
-use crate::state::bounds::{LIMIT_BYTES, page_len};
-use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::bounds::LIMIT_BYTES;
+use crate::state::digest::Sum;
 use crate::state::image::Item;
-use crate::state::tasks::life::waiting::Need;
-use crate::types::{ClusterTime, JobId, TaskId};
+use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
-
-/// A task that names limits.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::state) struct LimitedTask {
-    pub(in crate::state::tasks) names: Vec<Arc<str>>,
-    pub(in crate::state::tasks) one_per: Option<Arc<str>>,
-    priority: i32,
-    pub(in crate::state::tasks) stage: Stage,
-    /// Stored beside this record in a snapshot image.
-    #[serde(skip)]
-    pub(in crate::state::tasks) seat: Option<PermitSeat>,
-    /// The kind, the labels and the resources of the task, from its record.
-    #[serde(skip)]
-    need: Arc<Need>,
-    /// The tenant of the task, from its record.
-    #[serde(skip)]
-    tenant: Arc<str>,
-    /// The job of the task, from its record. A task that has only a key needs no gate, and has none here.
-    #[serde(skip)]
-    job: Option<JobId>,
-    /// From its record, while the task waits for its first attempt.
-    #[serde(skip)]
-    first_try: Option<FirstTry>,
-    /// Its rank, from its record, its steps and its ancestors.
-    #[serde(skip)]
-    pub(in crate::state::tasks) rank: Rank,
-}
-
-/// The precedence of a task among those with its key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::state::tasks) enum Rank {
-    /// Any other task, and each one that is dead or has no key.
-    #[default]
-    Plain,
-    /// The run of a schedule that has reached a step, or a descendant of it. It reserves the key of that schedule.
-    Begun,
-    /// An undo task, or a descendant of one.
-    Undoing,
-}
-
-/// The place of a task among those with its key: by rank, then by priority, then by age.
-type Place = (Reverse<(Rank, i32)>, TaskId);
-
-/// The stage of a task that names limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::state) enum Stage {
-    /// Its plan or a doubt holds it back, it sleeps, or it is about to line up for the first time.
-    Planned,
-    /// It lines up for its next attempt at this time.
-    Later(ClusterTime),
-    /// It waits for its permits.
-    InLine,
-    /// It has its permits, and waits for a worker.
-    Admitted,
-    /// A worker has it, or its attempt is stopping.
-    Running,
-    /// It is dead, closing, or an ended member of a job. Its limits are kept for a replay, its undo tasks or a retry.
-    Dead,
-    /// It would have its permits, but its need is blocked. It is in no line.
-    Paused,
-    /// It would have its permits, but its job has no room. It is only in the line of its key.
-    Parked,
-    /// It has had its turn, and waits for a worker without its permits. It has its key.
-    Standby,
-    /// It waits for its permits, but only in the line of its limit with this number.
-    Behind(u8),
-    /// It is back in all its lines.
-    Collecting,
-}
-
-/// The starts that count for a rate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct Window {
-    end: ClusterTime,
-    starts: u32,
-}
-
-/// One limit, or a name that tasks use for one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Account {
-    limit: Option<Limit>,
-    window: Option<Window>,
-    /// Tasks that name it and have not ended.
-    named: u64,
-    /// Those of them that have a permit.
-    taken: u64,
-    /// Those of these that wait for a worker.
-    queued: u64,
-    /// The lanes with a task on standby. A task without a lane counts as one.
-    closed_lanes: i32,
-}
 
 /// All limits, and the tasks that name them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -182,131 +92,6 @@ pub(in crate::state::tasks) struct Permits {
     /// Size of everything else, in bytes.
     others: u64,
     digest: Sum,
-}
-
-impl LimitedTask {
-    pub(in crate::state::tasks) fn new(limits: &TaskLimits, priority: i32) -> Self {
-        let names = limits.names.iter().map(|name| name.as_str().into()).collect();
-        let (one_per, stage) = (limits.one_per.as_deref().map(Into::into), Stage::Planned);
-        Self {
-            names,
-            one_per,
-            priority,
-            stage,
-            seat: None,
-            need: Arc::default(),
-            tenant: Arc::default(),
-            job: None,
-            first_try: None,
-            rank: Rank::Plain,
-        }
-    }
-
-    /// Takes the facts that the record of the task has.
-    pub(in crate::state::tasks) fn describe(&mut self, need: Need, spec: &TaskSpec, is_fresh: bool) {
-        let time_limit = need.time_limit(spec);
-        let Need { kind, labels, resources, tenant, job, depth, is_last_try, .. } = need;
-        self.first_try = is_fresh.then_some(FirstTry { depth, is_last_try, time_limit });
-        self.job = job.filter(|_| !self.names.is_empty());
-        self.need = Arc::new(Need { kind, labels, resources, ..Need::default() });
-        if !tenant.is_empty() {
-            self.tenant = tenant.into();
-        }
-    }
-
-    fn digest(&self, id: TaskId) -> u64 {
-        let seat = self.seat.map_or(0, |seat| fingerprint(Tag::Seat, &(id, seat)));
-        fingerprint(Tag::LimitedTask, &(id, self)).wrapping_add(seat)
-    }
-
-    /// Returns its place among the tasks with its key.
-    fn place(&self, id: TaskId) -> Place {
-        (Reverse((self.rank, self.priority)), id)
-    }
-
-    /// Returns the limits in whose lines it stands. There are none if its stage is invalid.
-    pub(in crate::state::tasks) fn lines(&self) -> &[Arc<str>] {
-        match self.stage {
-            Stage::Behind(number) => self.names.get(usize::from(number)).map_or(&[], std::slice::from_ref),
-            _ => &self.names,
-        }
-    }
-
-    fn weight(&self) -> u64 {
-        weight(self.names.iter().map(|name| name.len()), self.one_per.as_deref())
-    }
-}
-
-impl Stage {
-    /// Returns true if the task has a seat, and waits for its permits.
-    fn is_waiting(self) -> bool {
-        matches!(self, Self::InLine | Self::Parked | Self::Behind(_) | Self::Collecting)
-    }
-
-    fn may_have_claim(self) -> bool {
-        matches!(self, Self::InLine | Self::Behind(_) | Self::Collecting | Self::Admitted)
-    }
-}
-
-impl Account {
-    /// Returns true if one more task may take a permit.
-    fn has_room(&self) -> bool {
-        let at_once = self.limit.and_then(|limit| limit.at_once);
-        let taken = if is_on(Bug::CountsRunningOnly) { self.taken - self.queued } else { self.taken };
-        at_once.is_none_or(|most| taken < u64::from(most)) && !self.is_used_up()
-    }
-
-    fn is_used_up(&self) -> bool {
-        let rate = self.limit.and_then(|limit| limit.rate);
-        rate.is_some_and(|rate| self.queued + self.starts() >= u64::from(rate.starts))
-    }
-
-    fn starts(&self) -> u64 {
-        self.window.map_or(0, |window| window.starts.into())
-    }
-
-    /// Returns the time at which the window must end, because tasks may wait for that.
-    fn renewal(&self) -> Option<ClusterTime> {
-        self.window.filter(|_| self.is_used_up() && !is_on(Bug::WindowNeverEnds)).map(|window| window.end)
-    }
-
-    fn start(&mut self, now: ClusterTime) {
-        self.queued -= 1;
-        let Some(rate) = self.limit.and_then(|limit| limit.rate) else { return };
-        match &mut self.window {
-            Some(window) if now < window.end => window.starts = window.starts.saturating_add(1),
-            window => *window = Some(Window { end: now + rate.per, starts: 1 }),
-        }
-    }
-
-    fn set(&mut self, limit: Option<Limit>) {
-        let per = |limit: Option<Limit>| limit.and_then(|limit| limit.rate).map(|rate| rate.per);
-        if per(limit) != per(self.limit) {
-            self.window = None;
-        }
-        self.limit = limit;
-    }
-
-    /// Returns the hash of the limit. It is zero if the limit is not set.
-    fn digest(&self, name: &str) -> u64 {
-        self.limit.map_or(0, |limit| fingerprint(Tag::Limit, &(name, limit, self.window)))
-    }
-
-    fn view(&self, name: &str, now: ClusterTime, version: Version) -> LimitView {
-        // From version 9 on, other tasks can get the permit of an admitted one. So only its grant uses it.
-        let queued = if version < Version::V9 { self.queued } else { 0 };
-        let taken = self.taken - self.queued + queued;
-        let window = self.window.filter(|window| now < window.end);
-        let started = self.limit.and_then(|limit| limit.rate).map_or(0, |_| queued);
-        LimitView {
-            name: name.to_owned(),
-            limit: self.limit,
-            taken,
-            started: started + window.map_or(0, |window| u64::from(window.starts)),
-            renewed: window.map(|window| window.end),
-            waiting: self.named.saturating_sub(taken),
-        }
-    }
 }
 
 impl Permits {
@@ -474,29 +259,6 @@ impl Permits {
         }
     }
 
-    /// Begins or ends the reservation of the key of a closing task, if it has one.
-    pub(in crate::state::tasks) fn reserve_key(&mut self, id: TaskId, is_reserved: bool) {
-        self.reserve(id, Rank::Undoing, is_reserved && !is_on(Bug::ClosesWithoutKey));
-    }
-
-    /// Returns the key of a task of the lowest rank.
-    pub(in crate::state::tasks) fn plain_key(&self, id: TaskId) -> Option<&str> {
-        self.tasks.get(&id).filter(|task| task.rank == Rank::Plain)?.one_per.as_deref()
-    }
-
-    /// Lets a running task reserve its key until its end. It is in no line, so its place may change.
-    pub(in crate::state::tasks) fn keep_key(&mut self, id: TaskId) {
-        self.edit(id, |task| task.rank = Rank::Begun);
-        self.reserve(id, Rank::Begun, true);
-    }
-
-    fn reserve(&mut self, id: TaskId, rank: Rank, is_reserved: bool) {
-        if let Some(key) = self.tasks.get(&id).and_then(|task| task.one_per.clone()) {
-            let entry = (key.clone(), Reverse(rank), id);
-            self.change_key(&key, |permits| recall::set(&mut permits.reserved, &entry, is_reserved));
-        }
-    }
-
     /// Removes a task that has ended.
     pub(in crate::state::tasks) fn forget(&mut self, id: TaskId) {
         if let Some(task) = self.tasks.remove(&id) {
@@ -524,38 +286,6 @@ impl Permits {
     /// Returns the limit with this name, if it is set.
     pub(in crate::state::tasks) fn limit(&self, name: &str) -> Option<Limit> {
         self.accounts.get(name).and_then(|account| account.limit)
-    }
-
-    /// Returns the limit with this name, if it is set or tasks name it.
-    pub(in crate::state::tasks) fn view(&self, name: &str, now: ClusterTime) -> Option<LimitView> {
-        self.accounts.get(name).map(|account| account.view(name, now, self.version))
-    }
-
-    /// Returns a page of limits after this name, in the order of their names.
-    pub(in crate::state::tasks) fn page(&self, after: Option<&str>, limit: u32, now: ClusterTime) -> Vec<LimitView> {
-        let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let accounts = self.accounts.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
-        accounts.take(page_len(limit)).map(|(name, account)| account.view(name, now, self.version)).collect()
-    }
-
-    /// Returns the limits of a task that has ended or not.
-    pub(in crate::state::tasks) fn named_by(&self, id: TaskId) -> TaskLimits {
-        self.tasks.get(&id).map_or_else(TaskLimits::default, |task| TaskLimits {
-            names: task.names.iter().map(|name| String::from(&**name)).collect(),
-            one_per: task.one_per.as_deref().map(str::to_owned),
-        })
-    }
-
-    /// Returns the limits for which a task waits in line. One in a closed lane waits for a worker instead.
-    pub(in crate::state::tasks) fn wait_of(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
-        let task = self.tasks.get(&id).filter(|task| task.stage.is_waiting())?;
-        let running = task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserver(task)));
-        let is_closed = task.lane(task.position(id)).is_some_and(|lane| self.lanes.is_closed(&lane));
-        (running.is_some() || !is_closed).then(|| LimitWait {
-            limits: task.names.iter().filter_map(|name| self.view(name, now)).collect(),
-            one_per: task.one_per.as_deref().map(str::to_owned),
-            running,
-        })
     }
 
     /// Returns everything as records of a snapshot image. They come after the plans of the tasks.
@@ -629,18 +359,6 @@ impl Permits {
         }
     }
 
-    /// Takes the key of a task, or gives it back.
-    fn set_busy(&mut self, id: TaskId, task: &LimitedTask, is_busy: bool) {
-        let Some(key) = &task.one_per else { return };
-        self.change_key(key, |permits| {
-            if is_busy {
-                permits.busy.insert(key.clone(), id);
-            } else {
-                permits.busy.remove(key);
-            }
-        });
-    }
-
     /// Takes the permits of a task that is admitted or runs.
     fn take(&mut self, id: TaskId, task: &LimitedTask) {
         self.set_busy(id, task, true);
@@ -673,57 +391,6 @@ impl Permits {
         }
     }
 
-    /// Changes the tasks of a key, and lets the right one stand in the lines of its limits.
-    fn change_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Self)) {
-        let before = self.candidate(key);
-        change(self);
-        let after = self.candidate(key);
-        if before != after {
-            before.into_iter().for_each(|place| self.set_waiting(place, false));
-            after.into_iter().for_each(|place| self.set_waiting(place, true));
-        }
-        self.compare_key(key);
-    }
-
-    /// Returns the task that may run next for a key, if none runs.
-    fn candidate(&self, key: &Arc<str>) -> Option<Position> {
-        if self.busy.contains_key(key) && !is_on(Bug::SharesKeys) {
-            return None;
-        }
-        let (_, id) = first_of_key(&self.keyed, key)?;
-        self.tasks.get(&id).filter(|task| self.reserver(task).is_none()).map(|task| task.position(id))
-    }
-
-    /// Returns a task whose reservation keeps this one from its key.
-    fn reserver(&self, task: &LimitedTask) -> Option<TaskId> {
-        let key = task.one_per.as_ref()?;
-        let (found, Reverse(rank), id) = self.reserved.get_next(&(key.clone(), Reverse(Rank::Undoing), TaskId(0)))?;
-        (found == key && task.rank < *rank).then_some(*id)
-    }
-
-    fn join_lines(&mut self, place: Position) {
-        let Some(task) = self.tasks.get(&place.task).filter(|task| task.stage != Stage::Parked).cloned() else {
-            return;
-        };
-        for name in task.lines() {
-            let passed = first(&self.lines, name).filter(|next| place < *next);
-            self.lines.insert((name.clone(), place));
-            passed.into_iter().for_each(|next| self.review(next));
-            self.compare_line(name);
-        }
-        self.review(place);
-    }
-
-    fn leave_lines(&mut self, place: Position) {
-        self.ready.remove(&place);
-        self.stalled.remove(&place);
-        let Some(task) = self.tasks.get(&place.task).cloned() else { return };
-        for name in &task.names {
-            self.lines.remove(&(name.clone(), place));
-        }
-        task.names.iter().for_each(|name| self.review_first(name));
-    }
-
     /// Changes a limit or its counts, and then finds out if the first task in its line is ready.
     fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Account)) {
         let known = self.accounts.remove_with_key(name);
@@ -742,42 +409,4 @@ impl Permits {
         }
         self.review_first(&name);
     }
-
-    fn review_first(&mut self, name: &Arc<str>) {
-        if let Some(place) = first(&self.lines, name) {
-            self.review(place);
-        }
-        self.compare_line(name);
-    }
-
-    /// Finds out if a task in the lines of its limits may take its permits.
-    fn review(&mut self, place: Position) {
-        let Some(task) = self.tasks.get(&place.task) else { return };
-        let free = task.names.iter().filter(|name| self.is_free_for(name, place)).count();
-        let is_ready = free == task.names.len();
-        recall::set(&mut self.ready, &place, is_ready);
-        recall::set(&mut self.stalled, &place, free > 0 && !is_ready && task.stage != Stage::Collecting);
-    }
-
-    fn is_free_for(&self, name: &Arc<str>, place: Position) -> bool {
-        first(&self.lines, name) == Some(place) && self.accounts.get(name).is_none_or(Account::has_room)
-    }
-}
-
-/// Returns the tasks of one limit in an index, in the order of its line.
-fn line(index: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>) -> impl DoubleEndedIterator<Item = Position> {
-    let all = (name.clone(), Position::before(i32::MAX))..=(name.clone(), Position::after(i32::MIN));
-    index.range(all).map(|(_, place)| *place)
-}
-
-/// Returns the first task in one of the lines.
-fn first<L: Clone + Ord>(lines: &OrdSet<(L, Position)>, line: &L) -> Option<Position> {
-    let begin = (line.clone(), Position::before(i32::MAX));
-    lines.get_next(&begin).filter(|(found, _)| found == line).map(|(_, position)| *position)
-}
-
-/// Returns the first of the tasks in line with a key.
-fn first_of_key(keyed: &OrdSet<(Arc<str>, Place)>, key: &Arc<str>) -> Option<Place> {
-    let begin = (key.clone(), (Reverse((Rank::Undoing, i32::MAX)), TaskId(0)));
-    keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, place)| *place)
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::lines::first;
 use super::recall::set;
 use super::turns::Position;
 use super::{LimitedTask, Permits, Stage};
@@ -80,11 +81,11 @@ impl Gates {
     }
 
     fn first_parked(&self, job: JobId) -> Option<Position> {
-        super::first(&self.parked, &job)
+        first(&self.parked, &job)
     }
 
     fn first_of(&self, group: &Group) -> Option<Position> {
-        super::first(&self.groups, group)
+        first(&self.groups, group)
     }
 }
 

@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use imbl::OrdSet;
 
+use super::lines::{first, line};
 use super::recall::set;
 use super::turns::Position;
-use super::{LimitedTask, Permits, first, line};
+use super::{LimitedTask, Permits};
 use crate::state::{Depth, Need};
 use crate::types::{JobId, TaskId};
 

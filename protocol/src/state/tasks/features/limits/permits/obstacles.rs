@@ -1,6 +1,8 @@
 //! The rule of the lines as edges of a wait-for graph, for `deadlocks`.
 
-use super::{Permits, Rank, first, first_of_key};
+use super::keys::first_of_key;
+use super::lines::first;
+use super::{Permits, Rank};
 use crate::state::tasks::views::survey::deadlocks::Vertex;
 use crate::types::TaskId;
 

@@ -19,9 +19,11 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 
+use super::keys::first_of_key;
+use super::lines::first;
 use super::needs::Needs;
 use super::turns::Position;
-use super::{Account, LimitedTask, Permits, Stage, first, first_of_key};
+use super::{Account, LimitedTask, Permits, Stage};
 use crate::state::{Need, WorkerOffer};
 use crate::types::{NodeId, TaskId};
 

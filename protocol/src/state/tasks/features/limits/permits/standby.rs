@@ -17,9 +17,10 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::lines::{first, line};
 use super::recall::set;
 use super::turns::Position;
-use super::{Account, LimitedTask, Permits, Stage, first, line};
+use super::{Account, LimitedTask, Permits, Stage};
 use crate::mutants::{Bug, is_on};
 use crate::state::digest::{Tag, fingerprint};
 use crate::types::TaskId;
