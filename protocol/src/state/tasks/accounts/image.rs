@@ -81,7 +81,7 @@ impl Tasks {
             Item::Limit(name, limit, window) => self.restore_limit(&name, limit, window),
             Item::LimitedTask(task, limited) => self.restore_limited(task, limited, None),
             Item::SeatedTask(task, limited, seat) => self.restore_limited(task, limited, Some(seat)),
-            Item::PermitClaim(task) => self.permits.claim(task),
+            Item::PermitClaim(task) => self.permits.restore_claim(task),
             Item::Acknowledged(task) => self.add_acknowledged(task),
             Item::Pin(follower, task) => self.pin(follower, task),
             Item::SpentKey(task, key, end) => self.add_spent_key(task, key, end),

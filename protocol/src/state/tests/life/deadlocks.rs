@@ -76,13 +76,15 @@ fn a_wait_ends_when_it_is_given_up_and_with_its_attempt() {
 #[test]
 fn a_child_is_stuck_only_behind_a_task_that_collects_the_permit_of_its_parent() {
     let mut world = limited();
-    let [(holder, fence), _] = [(); 2].map(|()| world.begin(under(&["two"])));
+    let [(holder, fence), other] = [(); 2].map(|()| world.begin(under(&["two"])));
     world.submit_with(task(), under(&["one", "two"]));
     let parent = world.begin(under(&["one"]));
     world.wait_for_child(parent, under(&["two"]));
     assert_eq!(world.causes(), []);
     world.finish(holder, fence, done(""));
-    assert_eq!(world.causes(), [DeadlockCause::Limit("one".into())]);
+    assert_eq!(world.causes(), [], "the child gets the second permit");
+    world.wait_for(other, Some(parent.0));
+    assert!(matches!(world.causes()[..], [DeadlockCause::Limit(_), ..]));
 }
 
 #[test]

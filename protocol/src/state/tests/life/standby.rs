@@ -105,6 +105,76 @@ fn a_task_that_waits_for_one_limit_is_passed_at_another_until_its_turn() {
 }
 
 #[test]
+fn a_limit_keeps_one_permit_however_many_tasks_wait_for_another() {
+    let mut world = limited();
+    world.offer(1, &["a", "b"]);
+    let holders = [(); 2].map(|()| world.begin(under(&["two"])));
+    let [oldest, _] = ["a", "b"].map(|kind| world.submit_under(kind, &["one", "two"]));
+    let (long, fence) = world.begin(under(&["one"]));
+    let [scarce, other] = ["b", "a"].map(|kind| world.submit_under(kind, &["two"]));
+    for (task, fence) in holders {
+        world.finish(task, fence, done(""));
+    }
+    assert_eq!((world.queued(), world.contested()), (vec![scarce], vec![scarce]));
+    world.pass_over(scarce);
+    world.assign(other, 1);
+    assert!(matches!(world.assign_raw(scarce, 1, world.worker), Answer::Refused(_)));
+    world.reload();
+    world.finish(long, fence, done(""));
+    assert_eq!(world.queued(), [oldest]);
+    world.pass_over(oldest);
+    assert!(world.state.is_on_standby(oldest), "it has missed no worker");
+}
+
+#[test]
+fn a_window_ends_although_its_last_start_is_kept() {
+    let mut world = limited();
+    world.set_rate("rate", 2);
+    for _ in 0..2 {
+        world.begin(under(&["rate"]));
+    }
+    world.submit_under("a", &["one", "rate"]);
+    world.begin(under(&["one"]));
+    for task in [(); 2].map(|()| world.submit_under("a", &["rate"])) {
+        world.pass(Duration::from_secs(2));
+        assert_eq!(world.queued(), [task]);
+        world.assign(task, 1);
+    }
+}
+
+#[test]
+fn any_number_of_tasks_are_passed_and_few_refusals_bring_them_back() {
+    let mut world = limited();
+    let tasks = Vec::from_iter((0..100).map(|tenant| {
+        let mut spec = task();
+        spec.set_tenant(&format!("t{tenant}"));
+        world.submit_with(spec, under(&["one"]))
+    }));
+    let last = world.submit_under("a", &["one"]);
+    for &task in &tasks {
+        assert_eq!(world.contested(), [task]);
+        world.pass_over(task);
+    }
+    world.assign(last, 1);
+    for refused in [0, 1, 65] {
+        world.assign_raw(tasks[refused], 1, world.worker);
+    }
+    assert!(!tasks.iter().any(|task| world.state.is_queued(*task)));
+}
+
+#[test]
+fn a_task_that_has_missed_a_worker_does_not_wait_for_its_lane() {
+    let mut world = limited();
+    world.offer(1, &["a", "b"]);
+    let scarce = [(); 2].map(|()| world.submit_under("b", &["two"]));
+    scarce.into_iter().for_each(|task| world.pass_over(task));
+    let [(other, fence), _] = [(); 2].map(|()| world.begin(under(&["two"])));
+    world.assign_raw(scarce[0], 1, world.worker);
+    world.finish(other, fence, done(""));
+    assert_eq!(world.queued(), scarce);
+}
+
+#[test]
 fn a_used_up_rate_holds_up_no_other_limit() {
     let mut world = limited();
     world.set_rate("rate", 1);

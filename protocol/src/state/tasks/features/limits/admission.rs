@@ -85,13 +85,13 @@ impl Tasks {
 
     /// Takes the permits for the grant of a task on standby. If they are in use, the task lines up for the next ones.
     pub(in crate::state::tasks) fn end_standby(&mut self, id: TaskId, step: &mut Step<'_>) -> Result<(), Refused> {
-        let recalled = self.permits.end_standby(id);
-        for &task in recalled.as_deref().unwrap_or(&[id]) {
+        let lined_up = self.permits.end_standby(id);
+        for &task in &lined_up {
             self.settle(task);
             // The master may have a grant in flight. It must not pause the task because of that refusal.
             step.changes.push(ClusterChange::HeldBack(task));
         }
-        recalled.map(drop).ok_or(Refused::Conflict { current: Revision(0) })
+        if lined_up.contains(&id) { Err(Refused::Conflict { current: Revision(0) }) } else { Ok(()) }
     }
 
     /// Holds a new task back until it has the permits that it needs. Its plan was added before.

@@ -10,7 +10,7 @@
 //! This file moves tasks between their stages. A waiting task passes `keys`, `lanes` and `gates` to reach the `lines`.
 //! `recall` takes permits back from tasks that still wait for a worker. `gates` keeps them from members of a full job.
 //! From version 9 on, `standby` and `lanes` let others pass a task that finds no worker, and `several` one that waits for
-//! another limit.
+//! another limit. `claims` keeps both from starving.
 //!
 //! # Invariants
 //!
@@ -21,6 +21,7 @@
 //!   is not exceeded if many tasks wait for a worker that comes later. Only a lower limit makes an exception.
 
 mod account;
+mod claims;
 mod gates;
 mod keys;
 mod lanes;
@@ -41,6 +42,7 @@ use imbl::{OrdMap, OrdSet};
 
 use self::account::Account;
 pub(in crate::state) use self::account::Window;
+use self::claims::Claims;
 use self::gates::Gates;
 use self::lanes::Lanes;
 use self::limited_task::Place;
@@ -79,13 +81,14 @@ pub(in crate::state::tasks) struct Permits {
     stalled: OrdSet<Position>,
     /// The tasks that wait for the time of their next attempt.
     later: OrdSet<(ClusterTime, TaskId)>,
-    /// The limits whose rate is used up, by the end of the window.
+    /// The limits whose rate may hold tasks back, by the end of the window.
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
     needs: Needs,
     recalls: Recalls,
     gates: Gates,
     lanes: Lanes,
     standby: Standby,
+    claims: Claims,
     version: Version,
     /// Size of the tasks that have not ended, in bytes.
     backlog: u64,
@@ -98,6 +101,8 @@ impl Permits {
     /// Adopts the rules of a cluster version.
     pub(in crate::state::tasks) fn begin_version(&mut self, version: Version) {
         self.version = version;
+        let renewals = self.accounts.iter().filter_map(|(name, it)| Some((it.renewal(version)?, name.clone())));
+        self.used_up = renewals.collect();
         if version >= Version::V4 {
             self.follow_offers();
         }
@@ -175,7 +180,7 @@ impl Permits {
     fn line_up(&mut self, id: TaskId) -> bool {
         let Some((before, task)) = self.set_stage(id, Stage::InLine) else { return false };
         self.leave(id, &task, before);
-        let seat = self.next_seat(&task, before);
+        let seat = self.next_seat(id, &task, before);
         let task = if seat == task.seat { task } else { self.edit(id, |task| task.seat = seat).unwrap_or(task) };
         self.stand(id, &task);
         true
@@ -211,10 +216,14 @@ impl Permits {
 
     /// Gives the next task its permits, and returns it.
     pub(in crate::state::tasks) fn admit_next(&mut self) -> Option<TaskId> {
-        let id = self.ready.get_min()?.task;
+        let place @ Position { task: id, .. } = *self.ready.get_min()?;
         let (_, task) = self.set_stage(id, Stage::Admitted)?;
         self.take(id, &task);
         self.step_out(id, &task);
+        // A task that has only collected its permits has missed no worker yet.
+        if !place.is_foremost() {
+            self.set_claim(id, false);
+        }
         self.age(id, &task);
         Some(id)
     }
@@ -295,7 +304,7 @@ impl Permits {
             Some(seat) => Item::SeatedTask(id, Arc::unwrap_or_clone(task), seat),
             None => Item::LimitedTask(id, Arc::unwrap_or_clone(task)),
         });
-        let claims = self.standby.claimants().into_iter().map(Item::PermitClaim);
+        let claims = self.claimants().into_iter().map(Item::PermitClaim);
         self.accounts.into_iter().filter_map(limit).chain(tasks).chain(claims)
     }
 
@@ -396,12 +405,12 @@ impl Permits {
         let known = self.accounts.remove_with_key(name);
         let (name, mut account) = known.unwrap_or_else(|| (name.clone(), Account::default()));
         self.digest.remove(account.digest(&name));
-        if let Some(end) = account.renewal() {
+        if let Some(end) = account.renewal(self.version) {
             self.used_up.remove(&(end, name.clone()));
         }
         change(&mut account);
         self.digest.add(account.digest(&name));
-        if let Some(end) = account.renewal() {
+        if let Some(end) = account.renewal(self.version) {
             self.used_up.insert((end, name.clone()));
         }
         if account != Account::default() {

@@ -58,6 +58,8 @@ pub(in crate::state) struct Deadlocks {
 pub(in crate::state::tasks) enum Vertex<'a> {
     Task(TaskId),
     Limit(&'a str),
+    /// A limit that keeps one permit for this task, as the tasks behind that one see it.
+    Claimed(&'a str, TaskId),
     Key(&'a str),
     Job(JobId),
 }
@@ -118,15 +120,18 @@ impl Tasks {
             if !seen.insert(vertex) {
                 continue;
             }
-            let mut held_by = |most: Option<u32>| {
-                (holders.remove(&vertex).unwrap_or_default(), most.map_or(usize::MAX, |most| most as usize))
+            let held_by = |held: Vertex<'a>, claimant: Option<TaskId>, most: Option<u32>| {
+                let all = holders.get(&held).into_iter().flatten().copied().chain(claimant.map(Vertex::Task));
+                (Vec::from_iter(all), most.map_or(usize::MAX, |most| most as usize))
             };
+            let at_once = |name: &str| self.permits.limit(name).and_then(|limit| limit.at_once);
             // The vertex is stuck if `needed` of the others are.
             let (to, needed) = match vertex {
                 Vertex::Task(task) => (self.obstacles(task), 1),
                 Vertex::Key(key) => (self.permits.turn_of_key(key).map(Vertex::Task).into_iter().collect(), 1),
-                Vertex::Limit(name) => held_by(self.permits.limit(name).and_then(|limit| limit.at_once)),
-                Vertex::Job(job) => held_by(self.jobs.max_running(job)),
+                Vertex::Limit(name) => held_by(vertex, None, at_once(name)),
+                Vertex::Claimed(name, task) => held_by(Vertex::Limit(name), Some(task), at_once(name)),
+                Vertex::Job(job) => held_by(vertex, None, self.jobs.max_running(job)),
             };
             if let Some(spare) = to.len().checked_sub(needed) {
                 followed += to.len();
@@ -152,7 +157,7 @@ impl Tasks {
     fn deadlock_of(&self, cycle: &[Vertex<'_>], prefix: &str) -> Option<Deadlock> {
         let cause = cycle.iter().find_map(|vertex| match *vertex {
             Vertex::Task(_) => None,
-            Vertex::Limit(name) => Some(DeadlockCause::Limit(name.into())),
+            Vertex::Limit(name) | Vertex::Claimed(name, _) => Some(DeadlockCause::Limit(name.into())),
             Vertex::Key(key) => Some(DeadlockCause::OnePer(key.into())),
             Vertex::Job(job) => Some(DeadlockCause::Job(self.jobs.name(job).into())),
         });

@@ -19,8 +19,6 @@ pub(super) struct Account {
     pub(super) taken: u64,
     /// Those of these that wait for a worker.
     pub(super) queued: u64,
-    /// The lanes with a task on standby. A task without a lane counts as one.
-    pub(super) closed_lanes: i32,
 }
 
 /// The starts that count for a rate.
@@ -33,14 +31,22 @@ pub(in crate::state) struct Window {
 impl Account {
     /// Returns true if one more task may take a permit.
     pub(super) fn has_room(&self) -> bool {
+        self.has_room_for(1)
+    }
+
+    pub(super) fn has_room_for(&self, tasks: u64) -> bool {
         let at_once = self.limit.and_then(|limit| limit.at_once);
         let taken = if is_on(Bug::CountsRunningOnly) { self.taken - self.queued } else { self.taken };
-        at_once.is_none_or(|most| taken < u64::from(most)) && !self.is_used_up()
+        at_once.is_none_or(|most| taken + tasks <= u64::from(most)) && self.has_starts_for(tasks)
     }
 
     pub(super) fn is_used_up(&self) -> bool {
+        !self.has_starts_for(1)
+    }
+
+    fn has_starts_for(&self, tasks: u64) -> bool {
         let rate = self.limit.and_then(|limit| limit.rate);
-        rate.is_some_and(|rate| self.queued + self.starts() >= u64::from(rate.starts))
+        rate.is_none_or(|rate| self.queued + self.starts() + tasks <= u64::from(rate.starts))
     }
 
     fn starts(&self) -> u64 {
@@ -48,8 +54,10 @@ impl Account {
     }
 
     /// Returns the time at which the window must end, because tasks may wait for that.
-    pub(super) fn renewal(&self) -> Option<ClusterTime> {
-        self.window.filter(|_| self.is_used_up() && !is_on(Bug::WindowNeverEnds)).map(|window| window.end)
+    pub(super) fn renewal(&self, version: Version) -> Option<ClusterTime> {
+        // From version 9 on, the last start may be kept for a collector.
+        let is_awaited = !self.has_starts_for(if version < Version::V9 { 1 } else { 2 });
+        self.window.filter(|_| is_awaited && !is_on(Bug::WindowNeverEnds)).map(|window| window.end)
     }
 
     pub(super) fn start(&mut self, now: ClusterTime) {

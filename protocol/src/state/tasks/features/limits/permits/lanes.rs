@@ -51,10 +51,10 @@ pub(super) struct FirstTry {
 }
 
 impl LimitedTask {
-    /// Returns its lane. A task has none after an attempt, because it may avoid workers, nor after it has moved up.
+    /// Returns its lane. A task has none after an attempt, because it may avoid workers, nor in a foremost seat.
     pub(super) fn lane(&self, place: Position) -> Option<Arc<Lane>> {
         let Self { job, priority, .. } = *self;
-        let first_try = self.first_try.filter(|_| !self.names.is_empty() && place.priority.0 == priority)?;
+        let first_try = self.first_try.filter(|_| !self.names.is_empty() && !place.is_foremost())?;
         let (names, need, tenant) = (self.names.clone(), self.need.clone(), self.tenant.clone());
         Some(Arc::new(Lane { names, job, priority, first_try, need, tenant }))
     }
@@ -98,12 +98,10 @@ impl Permits {
         self.change_lane(&lane, |lanes| set(&mut lanes.waiting, &entry, is_waiting));
     }
 
-    /// Records whether a task is on standby. Returns true if that closes or opens its lane, or if it has none.
-    pub(super) fn close_lane(&mut self, place: Position, is_on_standby: bool) -> bool {
-        let Some(lane) = self.lane_of(place) else { return true };
-        let was_closed = self.lanes.is_closed(&lane);
+    /// Records whether a task is on standby.
+    pub(super) fn close_lane(&mut self, place: Position, is_on_standby: bool) {
+        let Some(lane) = self.lane_of(place) else { return };
         self.change_lane(&lane, |lanes| set(&mut lanes.on_standby, &(lane.clone(), place), is_on_standby));
-        was_closed != self.lanes.is_closed(&lane)
     }
 
     pub(super) fn lane_of(&self, place: Position) -> Option<Arc<Lane>> {

@@ -1,11 +1,14 @@
 //! The lines of the limits, and the tasks at their fronts that may take their permits.
+//!
+//! The **front** of a line is its first task. If that one is a **collector** (`several`), one permit is kept for it, and the
+//! second task is at the front, too.
 
 use std::sync::Arc;
 
 use imbl::OrdSet;
 
 use super::turns::Position;
-use super::{Account, Permits, Stage, recall};
+use super::{Permits, Stage, recall};
 
 impl Permits {
     pub(super) fn join_lines(&mut self, place: Position) {
@@ -13,9 +16,9 @@ impl Permits {
             return;
         };
         for name in task.lines() {
-            let passed = first(&self.lines, name).filter(|next| place < *next);
+            let passed = self.front(name).into_iter().flatten().filter(|next| place < *next);
             self.lines.insert((name.clone(), place));
-            passed.into_iter().for_each(|next| self.review(next));
+            passed.for_each(|next| self.review(next));
             self.compare_line(name);
         }
         self.review(place);
@@ -32,7 +35,7 @@ impl Permits {
     }
 
     pub(super) fn review_first(&mut self, name: &Arc<str>) {
-        if let Some(place) = first(&self.lines, name) {
+        for place in self.front(name).into_iter().flatten() {
             self.review(place);
         }
         self.compare_line(name);
@@ -43,12 +46,33 @@ impl Permits {
         let Some(task) = self.tasks.get(&place.task) else { return };
         let free = task.names.iter().filter(|name| self.is_free_for(name, place)).count();
         let is_ready = free == task.names.len();
+        let may_stay = task.stage == Stage::Collecting && self.has_claim(place.task, task);
         recall::set(&mut self.ready, &place, is_ready);
-        recall::set(&mut self.stalled, &place, free > 0 && !is_ready && task.stage != Stage::Collecting);
+        recall::set(&mut self.stalled, &place, free > 0 && !is_ready && !may_stay);
     }
 
     pub(super) fn is_free_for(&self, name: &Arc<str>, place: Position) -> bool {
-        first(&self.lines, name) == Some(place) && self.accounts.get(name).is_none_or(Account::has_room)
+        let ahead = self.front(name).iter().position(|it| *it == Some(place));
+        ahead.is_some_and(|ahead| self.accounts.get(name).is_none_or(|it| it.has_room_for(ahead as u64 + 1)))
+    }
+
+    /// Returns true if a limit has a free permit that is not kept.
+    pub(super) fn has_spare(&self, name: &Arc<str>) -> bool {
+        self.accounts.get(name).is_none_or(|account| account.has_room_for(self.kept(name) + 1))
+    }
+
+    /// Returns the number of permits that a limit keeps for a collector.
+    pub(super) fn kept(&self, name: &Arc<str>) -> u64 {
+        first(&self.lines, name).is_some_and(|head| self.is_collector(head)).into()
+    }
+
+    pub(super) fn is_collector(&self, place: Position) -> bool {
+        self.tasks.get(&place.task).is_some_and(|task| task.stage == Stage::Collecting)
+    }
+
+    fn front(&self, name: &Arc<str>) -> [Option<Position>; 2] {
+        let head = first(&self.lines, name);
+        [head, head.filter(|head| self.is_collector(*head)).and_then(|_| line(&self.lines, name).nth(1))]
     }
 }
 

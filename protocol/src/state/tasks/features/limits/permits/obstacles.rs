@@ -5,15 +5,21 @@ use super::lines::first;
 use super::{Permits, Rank};
 use crate::state::tasks::views::survey::deadlocks::Vertex;
 use crate::types::TaskId;
+use crate::version::Version;
 
 impl Permits {
     /// Returns the things that may keep a task in line: its key, its limits, and the first tasks of their lines.
     pub(in crate::state::tasks) fn obstacles(&self, id: TaskId) -> Vec<Vertex<'_>> {
         let Some(task) = self.tasks.get(&id).filter(|task| task.stage.is_waiting()) else { return Vec::new() };
         let key = task.one_per.as_deref().filter(|key| self.turn_of_key(key) != Some(id));
-        let heads =
-            task.names.iter().filter_map(|name| first(&self.lines, name)).filter(|head| self.stays_first(*head));
-        let ahead = heads.filter(|head| *head < task.position(id)).map(|head| Vertex::Task(head.task));
+        let ahead = task.names.iter().filter_map(|name| {
+            let head = first(&self.lines, name).filter(|head| *head < task.position(id))?;
+            if self.version < Version::V9 {
+                return Some(Vertex::Task(head.task));
+            }
+            let stays = self.is_collector(head) && self.claims.get(name) == Some(&head.task);
+            stays.then_some(Vertex::Claimed(name, head.task))
+        });
         key.map(Vertex::Key).into_iter().chain(self.names_of(id).map(Vertex::Limit)).chain(ahead).collect()
     }
 

@@ -31,7 +31,7 @@ use crate::types::{NodeId, TaskId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Recalls {
     /// The tasks that are admitted or on standby, by need.
-    by_need: OrdSet<(Arc<Need>, TaskId)>,
+    pub(super) by_need: OrdSet<(Arc<Need>, TaskId)>,
     /// The admitted tasks, by limit, in the order of the lines.
     pub(super) by_limit: OrdSet<(Arc<str>, Position)>,
     /// The tasks that are in no line because their need was blocked, by need.

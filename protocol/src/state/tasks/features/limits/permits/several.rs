@@ -1,15 +1,15 @@
 //! Tasks with several limits: one that waits for a limit does not hold up the lines of its others (M15).
 //!
 //! A task that is first in a line with room, and yet not ready, stays **behind** one limit that it lacks, and leaves its
-//! other lines. When its turn comes there, it **collects**: it returns to its places, and stays until it is admitted.
-//! Otherwise, its limits might never have room at the same time.
+//! other lines. When its turn comes there, it **collects**: it returns to its places. If it still lacks a permit, it
+//! stays only with the `claims` of its limits. These keep one permit each for it, and give the rest to later tasks.
 //!
 //! A window can last a day. So a task waits for a rate first, and collects only from there while one is used up.
 //!
 //! # Invariants
 //!
-//! * `stalled` contains exactly the tasks that are first in a line with room, and are neither ready nor collecting.
-//! * A task that is behind a rate collects next. So it changes its lines at most three times before it is ready.
+//! * `stalled` contains exactly the tasks for which some but not all limits are free, except collectors with a claim.
+//! * A task goes behind a limit that is not free for it. So it rests until that limit or an earlier task changes.
 
 use super::turns::Position;
 use super::{Permits, Stage};
@@ -20,14 +20,12 @@ impl Permits {
         self.stalled.get_min().copied().filter(|_| self.version >= Version::V9)
     }
 
-    /// Returns true if the first task of a line stays there until it is admitted.
-    pub(super) fn stays_first(&self, head: Position) -> bool {
-        self.version < Version::V9 || self.tasks[&head.task].stage == Stage::Collecting
-    }
-
-    /// Lets the first stalled task leave lines or return to them. Returns false if there is none.
+    /// Lets the first stalled task leave lines, return to them or claim them. Returns false if there is none.
     pub(in crate::state::tasks) fn move_stalled(&mut self) -> bool {
         let Some(place) = self.next_stalled() else { return false };
+        if self.is_collector(place) && self.claim(place.task) {
+            return true;
+        }
         let task = &self.tasks[&place.task];
         let used_up = task.names.iter().position(|name| self.accounts[name].is_used_up());
         let has_rate = |number: u8| self.limit(&task.names[usize::from(number)]).is_some_and(|it| it.rate.is_some());

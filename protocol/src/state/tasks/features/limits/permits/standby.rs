@@ -1,28 +1,26 @@
 //! Standby: an admitted task that finds no worker leaves its permits to other tasks (M15).
 //!
-//! 1. A limit is **contested** if it is full, and its admitted and waiting tasks are not all of one lane.
+//! 1. A limit is **contested** if it has no spare permit, and its admitted and waiting tasks are not all of one lane.
 //! 2. The master passes over the admitted tasks of such a limit for which it has no worker. They are then on **standby**:
 //!    they keep their key, their place in the master's queue and their earmarks, but no permit.
 //! 3. The grant of such a task takes free permits, or those of admitted tasks, whose turn came later.
-//! 4. If there are none, the log refuses the grant. The task goes to the front of its lines with a **claim**: it is not
-//!    passed over again. Otherwise, a worker and a permit might never be free at the same time.
+//! 4. If there are none, the log refuses the grant. The task goes to the front of its lines. If it gets their `claims`,
+//!    it is not passed over again.
 //!
 //! # Invariants
 //!
-//! * A limit has at most one claim. An older task takes it from a younger one, so each task gets it in the end.
-//! * A task with a claim stands in line or is admitted.
 //! * Every index follows from the tasks, the limits and the claims.
 
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 
+use super::claims::Claims;
 use super::lines::{first, line};
 use super::recall::set;
 use super::turns::Position;
 use super::{Account, LimitedTask, Permits, Stage};
 use crate::mutants::{Bug, is_on};
-use crate::state::digest::{Tag, fingerprint};
 use crate::types::TaskId;
 use crate::version::Version;
 
@@ -31,11 +29,7 @@ use crate::version::Version;
 pub(super) struct Standby {
     pub(super) by_limit: OrdSet<(Arc<str>, Position)>,
     contested: OrdSet<Arc<str>>,
-    claims: Claims,
 }
-
-/// The task that has the claim of each limit. It has that of all its limits.
-type Claims = OrdMap<Arc<str>, TaskId>;
 
 /// The master's view of the contested limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -52,16 +46,10 @@ impl Contests {
     }
 }
 
-impl Standby {
-    pub(super) fn claimants(&self) -> OrdSet<TaskId> {
-        self.claims.values().copied().collect()
-    }
-}
-
 impl Permits {
     /// Returns a cheap copy of the contested limits, if there are any.
     pub(in crate::state::tasks) fn contests(&self) -> Option<Arc<Contests>> {
-        let Standby { contested, claims, .. } = &self.standby;
+        let (contested, claims) = (&self.standby.contested, &self.claims);
         (!contested.is_empty() && self.version >= Version::V9).then(|| {
             let admitted = self.recalls.by_limit.clone();
             Arc::new(Contests { limits: contested.clone(), admitted, claims: claims.clone() })
@@ -79,17 +67,18 @@ impl Permits {
         }
     }
 
-    /// Admits a task on standby that has found a worker, and returns the tasks that lose their permits to it. Returns
-    /// `None` if it lines up instead.
-    pub(in crate::state::tasks) fn end_standby(&mut self, id: TaskId) -> Option<Vec<TaskId>> {
+    /// Admits a task on standby that has found a worker. Returns the tasks that line up again: those that lose their
+    /// permits to it, or else the task itself and some like it.
+    pub(in crate::state::tasks) fn end_standby(&mut self, id: TaskId) -> Vec<TaskId> {
         let task = self.tasks[&id].clone();
         let place = task.position(id);
-        let is_available = |name| self.accounts[name].has_room() || self.yielder(name, place).is_some();
-        let may_start = task.names.iter().all(is_available) && !self.is_behind_claim(&task, place);
+        let may_start = task.names.iter().all(|name| self.has_spare(name) || self.yielder(name, place).is_some());
         if !may_start && !is_on(Bug::StandbyNeedsNoPermit) {
-            self.line_up(id);
-            self.claim(id);
-            return None;
+            let refused = if self.claim(id) { vec![id] } else { self.with_successors(id, &task) };
+            for &id in &refused {
+                self.line_up(id);
+            }
+            return refused;
         }
         let mut recalled = Vec::new();
         for name in &task.names {
@@ -99,51 +88,31 @@ impl Permits {
             }
         }
         self.move_to(id, Stage::Admitted);
-        Some(recalled)
+        recalled
     }
 
-    /// Gives a task the claims of its limits, unless an older task has one of them. Returns true if it gets them.
-    pub(in crate::state::tasks) fn claim(&mut self, id: TaskId) -> bool {
-        let Some(task) = self.tasks.get(&id).filter(|task| task.stage.may_have_claim()) else { return false };
-        let others: Vec<TaskId> = task.names.iter().filter_map(|name| self.standby.claims.get(name)).copied().collect();
-        let is_oldest = !task.names.is_empty() && others.iter().all(|other| id < *other);
-        if is_oldest {
-            others.into_iter().for_each(|other| self.set_claim(other, false));
-            self.set_claim(id, true);
-        }
-        is_oldest
-    }
-
-    pub(super) fn set_claim(&mut self, id: TaskId, has_claim: bool) {
-        let Some(task) = self.tasks.get(&id).filter(|it| self.has_claim(id, it) != has_claim).cloned() else { return };
-        for name in &task.names {
-            let hash = fingerprint(Tag::PermitClaim, &(name, id));
-            if has_claim {
-                self.standby.claims.insert(name.clone(), id);
-                self.digest.add(hash);
-            } else {
-                self.standby.claims.remove(name);
-                self.digest.remove(hash);
-            }
-            self.review_contest(name);
-        }
+    /// Returns a task on standby, and younger ones that would get the same worker next. Each would cost a refused grant.
+    fn with_successors(&self, id: TaskId, task: &LimitedTask) -> Vec<TaskId> {
+        let is_alike =
+            |it: &LimitedTask| it.stage == Stage::Standby && (&it.names, it.priority) == (&task.names, task.priority);
+        let same_need = self.recalls.by_need.range((task.need.clone(), id)..=(task.need.clone(), TaskId(u64::MAX)));
+        same_need.take(REFUSED_MAX).map(|(_, id)| *id).filter(|id| is_alike(&self.tasks[id])).collect()
     }
 
     /// Adds a task to the indexes of the tasks on standby, or removes it.
     pub(super) fn set_standby(&mut self, id: TaskId, task: &LimitedTask, is_on_standby: bool) {
         let place = task.position(id);
         self.set_busy(id, task, is_on_standby);
-        let lanes = i32::from(self.close_lane(place, is_on_standby));
+        self.close_lane(place, is_on_standby);
         for name in &task.names {
             set(&mut self.standby.by_limit, &(name.clone(), place), is_on_standby);
-            self.change(name, |account| account.closed_lanes += if is_on_standby { lanes } else { -lanes });
         }
     }
 
     /// Finds out if a limit is contested.
     pub(super) fn review_contest(&mut self, name: &Arc<str>) {
-        let may_be = |account: &Account| account.queued > 0 && !account.has_room() && account.closed_lanes < CLOSED_MAX;
-        let is_contested = self.accounts.get(name).is_some_and(may_be) && self.has_rivals(name);
+        let has_admitted = self.accounts.get(name).is_some_and(|account| account.queued > 0);
+        let is_contested = has_admitted && !self.has_spare(name) && self.has_rivals(name);
         set(&mut self.standby.contested, name, is_contested);
     }
 
@@ -158,24 +127,14 @@ impl Permits {
 
     /// Returns the admitted task that must give its permit of a full limit to a task on standby, if that is enough.
     fn yielder(&self, name: &Arc<str>, standby: Position) -> Option<TaskId> {
-        let account = self.accounts.get(name).filter(|account| !account.has_room())?;
+        let account = self.accounts.get(name).filter(|_| !self.has_spare(name))?;
         let last = self.unclaimed(name).next_back().filter(|last| last.priority.0 <= standby.priority.0)?;
-        Account { taken: account.taken - 1, queued: account.queued - 1, ..*account }.has_room().then_some(last.task)
-    }
-
-    /// Returns true if a task of the same lane has a claim. It would keep its permits while this one has its worker.
-    fn is_behind_claim(&self, task: &LimitedTask, place: Position) -> bool {
-        let claimant = task.names.first().and_then(|name| self.standby.claims.get(name));
-        let lane = claimant.and_then(|id| self.lane_of(self.tasks[id].position(*id)));
-        lane.is_some() && lane == task.lane(place)
-    }
-
-    fn has_claim(&self, id: TaskId, task: &LimitedTask) -> bool {
-        task.names.first().is_some_and(|name| self.standby.claims.get(name) == Some(&id))
+        let without_it = Account { taken: account.taken - 1, queued: account.queued - 1, ..*account };
+        without_it.has_room_for(self.kept(name) + 1).then_some(last.task)
     }
 
     fn unclaimed(&self, name: &Arc<str>) -> impl DoubleEndedIterator<Item = Position> {
-        without_claim(&self.recalls.by_limit, &self.standby.claims, name)
+        without_claim(&self.recalls.by_limit, &self.claims, name)
     }
 }
 
@@ -189,6 +148,5 @@ fn without_claim(
     line(admitted, name).filter(move |place| Some(place.task) != claimant)
 }
 
-/// The number of closed lanes from which on a limit is not contested. Each of them can cost a refused grant when a
-/// worker becomes free.
-const CLOSED_MAX: i32 = 64;
+/// The number of tasks that one refused grant sends back to the lines, at most.
+const REFUSED_MAX: usize = 64;

@@ -21,6 +21,7 @@ use super::{LimitedTask, Permits, Stage};
 use crate::state::bounds::{AGED_EVERY, PRIORITIES_MAX};
 use crate::state::digest::{Tag, fingerprint};
 use crate::types::TaskId;
+use crate::version::Version;
 
 /// The priority and the turn of a task in line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -59,6 +60,11 @@ impl Position {
     pub(super) fn after(priority: i32) -> Self {
         Self { priority: Reverse(priority), turn: u64::MAX, task: TaskId(u64::MAX) }
     }
+
+    /// Returns true if it comes before all turns, like that of a task that has moved up or missed a worker.
+    pub(super) fn is_foremost(self) -> bool {
+        self.turn == 0
+    }
 }
 
 impl LimitedTask {
@@ -71,11 +77,16 @@ impl LimitedTask {
 impl Permits {
     /// Returns the seat of a task that lines up. `before` is its stage until then. A task that has had its turn already
     /// goes to the front.
-    pub(super) fn next_seat(&self, task: &LimitedTask, before: Stage) -> Option<PermitSeat> {
+    pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, before: Stage) -> Option<PermitSeat> {
         task.seat?;
         let priority = task.priority;
+        if self.has_claim(id, task) {
+            return Some(PermitSeat::first(priority));
+        }
+        // From version 9 on, no task gets a foremost seat or its turn from one.
+        let begin = Position { turn: u64::from(self.version >= Version::V9), ..Position::before(priority) };
         // The tasks on standby stand for their lanes, which are in no line.
-        let fronts_in = |index| task.names.iter().filter_map(move |name| first_with(index, name, priority));
+        let fronts_in = |index| task.names.iter().filter_map(move |name| first_from(index, name, begin));
         let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
         let lasts = task.names.iter().filter_map(|name| {
             let end = (name.clone(), task.tenant.clone(), Position::after(priority));
@@ -83,7 +94,9 @@ impl Permits {
             Some(*last).filter(|last| limit == name && *tenant == task.tenant && last.priority.0 == priority)
         });
         let turn = match before {
-            Stage::Later(_) | Stage::Admitted | Stage::Standby => fronts.map(|front| front.turn).min().unwrap_or(0),
+            Stage::Later(_) | Stage::Admitted | Stage::Standby => {
+                fronts.map(|front| front.turn).min().unwrap_or(begin.turn)
+            }
             _ => fronts.chain(lasts).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
         };
         Some(PermitSeat { priority, turn })
@@ -125,12 +138,12 @@ impl Permits {
         };
         let priorities =
             std::iter::successors(before(Position::after(i32::MIN)), move |&lower| before(Position::before(lower)));
-        priorities.take(PRIORITIES_MAX).filter_map(move |lower| first_with(&self.lines, name, lower))
+        priorities.take(PRIORITIES_MAX).filter_map(move |lower| first_from(&self.lines, name, Position::before(lower)))
     }
 }
 
-/// Returns the first task with this priority in a line.
-fn first_with(lines: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>, priority: i32) -> Option<Position> {
-    let (line, first) = lines.get_next(&(name.clone(), Position::before(priority)))?;
-    Some(*first).filter(|first| line == name && first.priority.0 == priority)
+/// Returns the first task of a line from this position on, if it has the same priority.
+fn first_from(lines: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>, begin: Position) -> Option<Position> {
+    let (line, first) = lines.get_next(&(name.clone(), begin))?;
+    Some(*first).filter(|first| line == name && first.priority == begin.priority)
 }
