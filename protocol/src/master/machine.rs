@@ -319,7 +319,11 @@ impl Master {
 
     fn on_change(&mut self, now: Nanos, change: ClusterChange, effects: &mut Effects) {
         match change {
-            ClusterChange::Submitted(_) | ClusterChange::Due(_) | ClusterChange::Job(_) => self.has_news = true,
+            ClusterChange::Submitted(_) | ClusterChange::Job(_) => self.has_news = true,
+            ClusterChange::Due(task) => {
+                self.workers.set_lacks_permits(task, false);
+                self.has_news = true;
+            }
             ClusterChange::Assigned(task) => {
                 self.on_assigned(*task, effects);
                 self.has_news |= self.had_no_room;
@@ -333,11 +337,13 @@ impl Master {
             }
             ClusterChange::HeldBack(task) => {
                 // A grant may be in flight, and the log will refuse it.
+                self.earmark_for_claim(task);
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
                 self.has_news = true;
             }
             ClusterChange::Readmitted(mut task) => {
+                self.workers.set_lacks_permits(task.id, false);
                 let time = self.clock.time(now);
                 // A suspect waits for a worker where nothing else begins, however long it has waited for its permits.
                 if task.setbacks.as_deref().is_some_and(is_suspect) {

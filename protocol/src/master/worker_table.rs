@@ -150,6 +150,12 @@ impl WorkerTable {
         self.earmarks.insert(node, task, kept, self.now);
     }
 
+    /// Records whether the task of an earmark waits for the permits that it has claimed.
+    pub(super) fn set_lacks_permits(&mut self, task: TaskId, lacks_permits: bool) {
+        self.changed.extend(self.earmarks.workers_of(task));
+        self.earmarks.set_lacks_permits(task, lacks_permits);
+    }
+
     /// Ends the earmark of a task at one worker.
     pub(super) fn end_earmark(&mut self, node: NodeId, task: TaskId) {
         self.changed.insert(node);

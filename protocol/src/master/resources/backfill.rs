@@ -24,7 +24,10 @@ pub(in crate::master) struct Earmark {
     pub(in crate::master) latest_start: Option<ClusterTime>,
     /// The amounts that other tasks may hold beyond that time.
     surplus: Resources,
-    pub(super) is_behind_parents: bool,
+    /// True while the task waits for the permits that it has claimed.
+    pub(super) lacks_permits: bool,
+    /// True if the task may wait for parents, whose children must pass it.
+    pub(super) is_weak: bool,
     /// True if all that the task asks for is free.
     pub(super) is_complete: bool,
 }
@@ -48,15 +51,15 @@ impl Earmark {
 
     /// Follows a change of the worker. The `earlier` earmarks are served first.
     pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], outlook: &Outlook<'_>) {
-        let ahead: Resources = earlier.iter().filter(|it| !it.is_behind_parents).map(|it| &it.kept).sum();
+        let ahead: Resources = earlier.iter().filter(|it| !it.is_weak).map(|it| &it.kept).sum();
         let free = outlook.free(&outlook.used, &ahead);
         let is_in_sight = free.covers_devices(asked) && outlook.first_with(asked, &ahead).is_some();
         let collected = if is_in_sight { asked.clone() } else { collected_from(&free, asked) };
         for (name, amount) in asked.iter() {
             self.kept.set(name, self.kept.get(name).max(collected.get(name)).min(amount));
         }
-        self.is_behind_parents = outlook.offer.needs_parents_to_end(asked);
-        self.is_complete = !self.is_behind_parents && free.covers(asked);
+        self.is_weak = self.lacks_permits || outlook.offer.needs_parents_to_end(asked);
+        self.is_complete = !self.is_weak && free.covers(asked);
         let (time, free_then) = outlook.first_with(&self.kept, &ahead).unzip();
         self.latest_start = time;
         // Lent processors are free already, so the end of their lender would count them twice.
@@ -66,7 +69,7 @@ impl Earmark {
 
     /// Returns true if tasks of this depth must respect it.
     pub(in crate::master) fn binds(&self, depth: Depth) -> bool {
-        !self.is_behind_parents || depth == Depth::TOP
+        !self.is_weak || depth == Depth::TOP
     }
 
     /// Returns true if such an attempt may start.
@@ -83,7 +86,7 @@ impl Earmark {
 
     /// Reduces free amounts to those that a task without a time limit may get at some depth.
     pub(in crate::master) fn withhold(&self, free: &mut Resources) {
-        for (name, _) in self.kept.iter().filter(|_| !self.is_behind_parents) {
+        for (name, _) in self.kept.iter().filter(|_| !self.is_weak) {
             free.set(name, free.get(name).min(self.surplus.get(name)));
         }
     }

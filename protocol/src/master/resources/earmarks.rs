@@ -3,8 +3,8 @@
 //! A task collects its resources in one order: devices, then memory, then processors. It keeps those that it has, and
 //! the free part of the first that it lacks. So a task that waits for a GPU keeps no processor idle (M4).
 //!
-//! An earmark is **behind parents** if waiting parents hold what it lacks. Their children must run, so it then holds up
-//! only tasks of the top depth, such as further parents (M5).
+//! An earmark is **behind parents** if waiting parents hold what it lacks. Their children must run, so it is **weak**, like
+//! one that waits for `permits`: it holds up only tasks of the top depth, such as further parents (M5).
 //!
 //! A task under a limit gives its permits back while it is behind parents at every worker, because their children may
 //! need them. It is then in no queue, so the review earmarks a worker for it.
@@ -68,6 +68,18 @@ impl Earmarks {
         self.by_job.extend(task.need.job.map(|job| (job, task.id)));
     }
 
+    /// Records whether a task waits for the permits that it has claimed.
+    pub(in crate::master) fn set_lacks_permits(&mut self, task: TaskId, lacks_permits: bool) {
+        for node in self.by_task.get(&task).into_iter().flat_map(|earmarker| &earmarker.nodes) {
+            let own = self.by_worker.get_mut(node).into_iter().flatten().filter(|it| it.task == task);
+            own.for_each(|earmark| earmark.lacks_permits = lacks_permits);
+        }
+    }
+
+    fn lacks_permits(&self, task: TaskId) -> bool {
+        self.workers_of(task).iter().flat_map(|&node| self.at(node)).any(|it| it.task == task && it.lacks_permits)
+    }
+
     /// Ends the earmark of a task at one worker.
     pub(in crate::master) fn remove_at(&mut self, node: NodeId, task: TaskId) {
         if let Some(earmarker) = self.by_task.get_mut(&task) {
@@ -121,11 +133,11 @@ impl Earmarks {
         self.at(node).find(|earmark| earmark.is_complete).map(|earmark| self.task_of(earmark))
     }
 
-    /// Returns the earmarks that hold at this time. A parent may need any task, so one behind parents is suspended in
+    /// Returns the earmarks that hold at this time. A parent may need any task, so a weak one is suspended in
     /// every second period.
     pub(in crate::master) fn in_force(&self, node: NodeId, now: ClusterTime) -> impl Iterator<Item = &Earmark> {
         let period = move |task| period(now.since(self.by_task[&task].since));
-        self.at(node).filter(move |it| !it.is_behind_parents || period(it.task).is_multiple_of(2))
+        self.at(node).filter(move |it| !it.is_weak || period(it.task).is_multiple_of(2))
     }
 
     pub(in crate::master) fn task_of(&self, earmark: &Earmark) -> &WaitingTask {
@@ -192,7 +204,13 @@ impl Master {
     /// Ends the earmarks whose tasks could not use them, and makes those that no placement makes.
     pub(in crate::master) fn review_earmarks(&mut self, now: ClusterTime) {
         let (ground, jobs) = (self.ground(now), self.live_tasks.job_room());
-        let may_start = |task: &WaitingTask| ground.live_tasks.may_earmark(task) && jobs.has(task.need.job);
+        let is_claimant = |WaitingTask { id, need, .. }: &WaitingTask| {
+            ground.live_tasks.fresh().priority_of_claimant(*id).is_some()
+                && ground.workers.earmarks().lacks_permits(*id)
+                && !ground.live_tasks.pauses().is_paused(&need.kind)
+        };
+        let may_start =
+            |task: &WaitingTask| (ground.live_tasks.may_earmark(task) || is_claimant(task)) && jobs.has(task.need.job);
         let (mut ended, mut useless) = (Vec::new(), Vec::new());
         for Earmarker { task, nodes, .. } in ground.workers.earmarks().by_task.values() {
             if may_start(task) {

@@ -1,10 +1,12 @@
-//! The master's part in limits: it reports the tasks without a worker whose permits others could use (M15).
+//! The master's part in limits (M15). It reports the tasks without a worker whose permits others could use, and keeps
+//! the resources that such a task finds while the others have the permits.
 
 use std::collections::BTreeSet;
 
+use super::earmarks::WaitingTask;
 use crate::master::machine::Master;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Command, MasterCommand};
+use crate::state::{Command, MasterCommand, Resources};
 use crate::types::TaskId;
 
 /// The tasks that the master passes over.
@@ -32,6 +34,20 @@ impl Master {
         let left = contested.filter(|task| self.live_tasks.reserved_for(*task).is_none()).take(IN_FLIGHT_MAX).collect();
         let known = std::mem::replace(proposed, left);
         commands.extend(proposed.difference(&known).map(|&task| Command::Master(MasterCommand::PassOver { task })));
+    }
+
+    /// Turns a refused grant into an earmark, if its task gets the next permits. They would be idle otherwise, until
+    /// such resources are free again. No slot is kept, because that could stop all other work of a small worker.
+    pub(in crate::master) fn earmark_for_claim(&mut self, id: TaskId) {
+        if let Some(priority) = self.live_tasks.fresh().priority_of_claimant(id)
+            && let Some(node) = self.live_tasks.reserved_for(id)
+            && let Some(worker) = self.workers.get(&node)
+        {
+            let need = worker.ledger.iter().find(|it| it.task == Some(id)).map(|it| it.need.clone());
+            let Some(need) = need.filter(|need| !need.resources.is_empty()) else { return };
+            self.workers.earmark(node, WaitingTask { id, priority, need }, Resources::default());
+            self.workers.set_lacks_permits(id, true);
+        }
     }
 }
 

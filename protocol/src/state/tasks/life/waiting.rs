@@ -449,6 +449,12 @@ impl WaitingTasks {
         self.contests.as_deref().map(Contests::tasks)
     }
 
+    /// Returns the priority of a task that has claimed the next permits that attempts return.
+    pub(crate) fn priority_of_claimant(&self, id: TaskId) -> Option<i32> {
+        let (contests, task) = (self.contests.as_ref()?, self.slot_bound.limited.get(&id)?);
+        contests.is_next(id, &task.names).then_some(task.priority)
+    }
+
     /// Returns true if the grant of a task counts as its start, so that it needs a free slot.
     pub(crate) fn is_slot_bound(&self, task: TaskId) -> bool {
         self.slot_bound.contains(task)

@@ -17,7 +17,7 @@ use crate::types::{ClusterTime, JobId, TaskId};
 pub(in crate::state) struct LimitedTask {
     pub(in crate::state::tasks) names: Vec<Arc<str>>,
     pub(in crate::state::tasks) one_per: Option<Arc<str>>,
-    pub(super) priority: i32,
+    pub(in crate::state::tasks) priority: i32,
     pub(in crate::state::tasks) stage: Stage,
     /// Stored beside this record in a snapshot image.
     #[serde(skip)]

@@ -5,7 +5,7 @@
 //!    they keep their key, their place in the master's queue and their earmarks, but no permit.
 //! 3. The grant of such a task takes free permits, or those of admitted tasks, whose turn came later.
 //! 4. If there are none, the log refuses the grant. The task goes to the front of its lines. If it gets their `claims`,
-//!    it is not passed over again.
+//!    it is not passed over again. The master keeps the resources for it, so that it can use its next permits at once.
 //!
 //! # Invariants
 //!
@@ -21,7 +21,7 @@ use super::recall::set;
 use super::turns::Position;
 use super::{Account, LimitedTask, Permits, Stage};
 use crate::mutants::{Bug, is_on};
-use crate::types::TaskId;
+use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 
 /// The tasks on standby, and the facts that decide about further ones.
@@ -31,12 +31,14 @@ pub(super) struct Standby {
     contested: OrdSet<Arc<str>>,
 }
 
-/// The master's view of the contested limits.
+/// The master's view of the contested and the claimed limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::state::tasks) struct Contests {
     limits: OrdSet<Arc<str>>,
     admitted: OrdSet<(Arc<str>, Position)>,
     claims: Claims,
+    lines: OrdSet<(Arc<str>, Position)>,
+    used_up: OrdSet<(ClusterTime, Arc<str>)>,
 }
 
 impl Contests {
@@ -44,15 +46,22 @@ impl Contests {
     pub(in crate::state::tasks) fn tasks(&self) -> impl Iterator<Item = TaskId> {
         self.limits.iter().flat_map(|name| without_claim(&self.admitted, &self.claims, name)).map(|place| place.task)
     }
+
+    /// Returns true if a task has a claim, is first in a line, and waits for no rate. A window can last a day.
+    pub(in crate::state::tasks) fn is_next(&self, id: TaskId, names: &[Arc<str>]) -> bool {
+        let leads = |name: &Arc<str>| first(&self.lines, name).is_some_and(|head| head.task == id);
+        names.iter().any(|name| self.claims.get(name) == Some(&id) && leads(name))
+            && !self.used_up.iter().any(|(_, name)| names.contains(name))
+    }
 }
 
 impl Permits {
-    /// Returns a cheap copy of the contested limits, if there are any.
+    /// Returns a cheap copy of the contested and the claimed limits, if there are any.
     pub(in crate::state::tasks) fn contests(&self) -> Option<Arc<Contests>> {
         let (contested, claims) = (&self.standby.contested, &self.claims);
-        (!contested.is_empty() && self.version >= Version::V9).then(|| {
-            let admitted = self.recalls.by_limit.clone();
-            Arc::new(Contests { limits: contested.clone(), admitted, claims: claims.clone() })
+        (!(contested.is_empty() && claims.is_empty()) && self.version >= Version::V9).then(|| {
+            let (admitted, lines, used_up) = (self.recalls.by_limit.clone(), self.lines.clone(), self.used_up.clone());
+            Arc::new(Contests { limits: contested.clone(), admitted, claims: claims.clone(), lines, used_up })
         })
     }
 
