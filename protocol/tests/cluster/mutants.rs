@@ -83,12 +83,9 @@ fn every_deliberate_bug_that_starves_a_task_is_found() {
     }
 }
 
-const WITHOUT_A_WORKER: &str = include_str!("scripts/resources/m15_a_task_without_a_worker_holds_no_permit.txt");
-
 /// Bugs that only keep a task waiting, each with the start that it delays and the script that has it.
 const STARVING: &[(Bug, &str, &str)] = &[
     (Bug::KeepsNoPlaceInJob, "t2#1 starts", include_str!("scripts/resources/m3_a_large_member_keeps_its_place.txt")),
-    (Bug::WaitsWithPermits, "copy#1 starts", WITHOUT_A_WORKER),
     (
         Bug::KeepsPermitsBehindParents,
         "child#1 starts",
@@ -127,7 +124,12 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
     (Bug::PinsNothing, "D30", include_str!("scripts/cluster/d30_a_result_stays_for_its_follower.txt")),
     (Bug::HookNeedsRoom, "N1", include_str!("scripts/hooks/n2_a_hook_needs_no_room.txt")),
     (Bug::HookStartsHook, "N1", include_str!("scripts/hooks/n3_a_failed_hook_starts_no_hook.txt")),
-    (Bug::StandbyNeedsNoPermit, "D13", WITHOUT_A_WORKER),
+    (
+        Bug::StandbyNeedsNoPermit,
+        "D13",
+        include_str!("scripts/resources/m15_a_task_without_a_worker_holds_no_permit.txt"),
+    ),
+    (Bug::WaitsWithPermits, "IdlePermit", include_str!("scripts/resources/m15_no_permit_is_idle.txt")),
     (Bug::EvidenceFreesPermits, "D14", include_str!("scripts/tasks/d14_a_key_waits_for_the_session.txt")),
     (
         Bug::LeaseOutlivesSession,

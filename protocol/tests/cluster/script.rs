@@ -491,7 +491,8 @@ impl Stage {
         let now = self.world.hosts[0].usual_date(self.world.time);
         let date = |word| words.named.get(word).map(|text| When::At(UnixTime(now.0 + span(text) / MS)));
         let text = |word| words.named.get(word).map(|text| (*text).to_owned());
-        let limits = TaskLimits { names: text("limit").into_iter().collect(), one_per: text("one-per") };
+        let limits = words.named.get("limit").into_iter().flat_map(|names| names.split(','));
+        let limits = TaskLimits { names: limits.map(str::to_owned).collect(), one_per: text("one-per") };
         let after = words.named.get("after").map(|name| self.named(name)).into_iter().collect();
         let keep = words.named.get("keep").map(|text| Duration::from_nanos(span(text)));
         let plan = TaskPlan { start: date("start"), deadline: date("deadline"), after, limits, ..TaskPlan::default() };

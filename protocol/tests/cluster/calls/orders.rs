@@ -39,6 +39,10 @@ pub struct Orders {
     permits: BTreeMap<TaskId, bool>,
     /// The tasks that were passed over. Their grants take the permits.
     on_standby: BTreeSet<TaskId>,
+    /// The tasks that were sent from there back to their lines, and have not started since.
+    refused: BTreeSet<TaskId>,
+    /// The number of grants under limits.
+    pub starts: u64,
     kinds: BTreeMap<String, KindPause>,
     workers: BTreeSet<NodeId>,
 }
@@ -152,8 +156,13 @@ impl Orders {
         }
     }
 
+    /// Returns true if a task may have missed a start, so that its limits keep a permit for it.
+    pub fn may_claim(&self, id: TaskId, limits: &TaskLimits) -> bool {
+        limits.names.len() > 1 || self.refused.contains(&id)
+    }
+
     /// Returns true if a limit allows one more permit. `taken` tasks have one, and `queued` of them have not started.
-    fn has_room(&self, name: &str, taken: usize, queued: usize, now: ClusterTime) -> bool {
+    pub fn has_room(&self, name: &str, taken: usize, queued: usize, now: ClusterTime) -> bool {
         let Some(limit) = self.limits.get(name) else { return true };
         let starts = self.windows.get(name).filter(|(end, _)| now < *end).map_or(0, |(_, starts)| *starts);
         limit.at_once.is_none_or(|most| taken < most as usize)
@@ -214,6 +223,9 @@ impl Oracle {
                 ClusterChange::Due(id) if self.state.is_on_standby(*id) => {}
                 ClusterChange::Due(id) => self.take_permits(*id)?,
                 ClusterChange::Readmitted(task) => self.take_permits(task.id)?,
+                ClusterChange::HeldBack(id) if self.orders.on_standby.contains(id) => {
+                    self.orders.refused.insert(*id);
+                }
                 ClusterChange::Assigned(task) => self.starts_as_ordered(task)?,
                 &ClusterChange::Pending { attempt: Attempt { task, .. }, .. } | &ClusterChange::Ended { task, .. }
                     if !self.stopping.contains_key(&task) =>
@@ -280,6 +292,8 @@ impl Oracle {
         if self.orders.permits.insert(id, true).is_none() {
             return Err(format!("D13 {id} got an attempt without its permits"));
         }
+        self.orders.refused.remove(&id);
+        self.orders.starts += 1;
         let now = self.state.time();
         names.iter().for_each(|name| self.orders.count_start(name, now));
         Ok(())
@@ -292,7 +306,7 @@ impl Oracle {
     }
 
     /// Returns the limits that a task names, if it names some.
-    fn limits_of(&self, id: TaskId) -> Option<&TaskLimits> {
+    pub fn limits_of(&self, id: TaskId) -> Option<&TaskLimits> {
         let plan = self.tasks.get(id.0 as usize - 1)?.plan.as_ref()?;
         Some(&plan.limits).filter(|limits| !limits.is_empty())
     }

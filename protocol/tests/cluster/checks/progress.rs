@@ -30,6 +30,8 @@ pub enum Stall {
     Task(TaskId),
     /// A task is ready, and the master has no true reason why it waits (M6).
     Unexplained(TaskId),
+    /// A task could run, and waits for permits that no attempt uses (M15). A start under a limit is progress.
+    IdlePermit { task: TaskId, starts: u64 },
     /// An attempt is granted to a live worker that does not run it.
     Attempt(TaskId, Fence),
     /// A claim could be granted, or its owner does not know of the grant.
@@ -104,6 +106,9 @@ impl World {
         let view = oracle.state.master_view(Epoch(0));
         let mut stalls = stalls_of_workers(&workers, &view);
         stalls.extend(self.unexplained(&workers, &view).into_iter().map(Stall::Unexplained));
+        let held = oracle.behind_idle_permits(&view).into_iter();
+        let runnable = held.filter(|(_, need)| could_run(need, &view, &workers) && !has_suspect(&view));
+        stalls.extend(runnable.map(|(task, _)| Stall::IdlePermit { task, starts: oracle.orders.starts }));
         let awaited = served(self).into_iter().flat_map(|at| self.hosts[at].guards.awaited());
         let untold = awaited.filter(|&claim| oracle.rights.grant(claim).flatten().is_some());
         stalls.extend(oracle.rights.grantable(&oracle.state).chain(untold).map(Stall::Claim));
