@@ -39,7 +39,7 @@ impl Oracle {
             self.orders.has_room(name, self.attempts_under(name) + kept, kept, view.time)
         };
         let free = limited.iter().filter(|(_, it)| it.one_per.is_none() && it.names.iter().all(is_idle));
-        let held = |PendingTask { task, holds }| {
+        let held = |PendingTask { task, holds, .. }| {
             let need = Need::of(&task.spec).with_options(&task.options);
             // A ready member may have the last place of the job (J13).
             let has_place = need.job.is_none() || ready_tasks(view).all(|(_, other)| other.job != need.job);

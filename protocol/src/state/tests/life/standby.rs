@@ -147,7 +147,7 @@ fn any_number_of_tasks_are_passed_and_few_refusals_bring_them_back() {
     let mut world = limited();
     let tasks = Vec::from_iter((0..100).map(|tenant| {
         let mut spec = task();
-        spec.set_tenant(&format!("t{tenant}"));
+        spec.set_tenant(format!("t{tenant}"));
         world.submit_with(spec, under(&["one"]))
     }));
     let last = world.submit_under("a", &["one"]);
