@@ -81,7 +81,7 @@ impl Permits {
     pub(in crate::state::tasks) fn end_standby(&mut self, id: TaskId) -> Vec<TaskId> {
         let task = self.tasks[&id].clone();
         let place = task.position(id);
-        let may_start = task.names.iter().all(|name| self.has_spare(name) || self.yielder(name, place).is_some());
+        let may_start = task.names.iter().all(|name| self.is_available(name, place));
         if !may_start && !is_on(Bug::StandbyNeedsNoPermit) {
             let refused = if self.claim(id) { vec![id] } else { self.with_successors(id, &task) };
             for &id in &refused {
@@ -134,12 +134,17 @@ impl Permits {
         lane.is_none() || others.any(|other| self.lane_of(other) != lane)
     }
 
-    /// Returns the admitted task that must give its permit of a full limit to a task on standby, if that is enough.
+    /// Returns true if a limit has a permit for a task on standby, at least after a recall.
+    fn is_available(&self, name: &Arc<str>, standby: Position) -> bool {
+        let (account, freed) = (self.accounts[name], u64::from(self.yielder(name, standby).is_some()));
+        let rest = Account { taken: account.taken - freed, queued: account.queued - freed, ..account };
+        rest.has_room_for(self.kept(name) + 1)
+    }
+
+    /// Returns the admitted task that must give its permit to a task on standby, if the limit has no spare one.
     fn yielder(&self, name: &Arc<str>, standby: Position) -> Option<TaskId> {
-        let account = self.accounts.get(name).filter(|_| !self.has_spare(name))?;
-        let last = self.unclaimed(name).next_back().filter(|last| last.priority.0 <= standby.priority.0)?;
-        let without_it = Account { taken: account.taken - 1, queued: account.queued - 1, ..*account };
-        without_it.has_room_for(self.kept(name) + 1).then_some(last.task)
+        let last = self.unclaimed(name).next_back()?;
+        (last.priority.0 <= standby.priority.0 && !self.has_spare(name)).then_some(last.task)
     }
 
     fn unclaimed(&self, name: &Arc<str>) -> impl DoubleEndedIterator<Item = Position> {
