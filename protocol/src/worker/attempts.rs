@@ -119,12 +119,6 @@ impl Attempts {
         }
     }
 
-    /// Returns true if an attempt below a waiting parent runs, and does not wait itself.
-    pub(super) fn has_busy_child(&self) -> bool {
-        let Some(top) = self.loans.top_parent() else { return false };
-        self.running.iter().any(|(&fence, running)| running.depth > top && !self.loans.is_lent(fence))
-    }
-
     /// Records that all attempts up to this fence may have started, although nothing else is known of them.
     pub(super) fn forget_through(&mut self, fence: Fence) {
         self.forgotten = self.forgotten.max(fence);

@@ -3,7 +3,7 @@
 //! A parent lends its slot only to other depths (D40). But it may need any task, for example one that writes a key. So
 //! if a slot stays idle, one parent after the other is **overdue**, and lends to any task until its attempt ends (D41).
 //!
-//! Among keepers, which keep memory or devices while they wait, that takes far longer, and the master bounds it (M14).
+//! Among keepers, which keep memory or devices while they wait, that risks a deadlock. So it takes a long [`Stall`] (M14).
 //!
 //! # Invariants
 //!
@@ -33,10 +33,17 @@ pub(super) struct Loans {
     since: Option<Nanos>,
     /// The time since which a slot is idle beside a bounded loan, and no deeper attempt has started.
     idle_since: Option<Nanos>,
-    /// The keepers up to this fence lend to other keepers, too.
-    overdue_keepers: Fence,
-    /// The time since which a later keeper waits, and no child is busy.
-    keepers_idle_since: Option<Nanos>,
+    pub(super) stall: Stall,
+}
+
+/// The time for which keepers have waited since one started or ended. Their work between two waits does not count.
+/// It needs no deadline, because each renewal is a step of the worker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Stall {
+    keepers: Vec<Fence>,
+    waited: Duration,
+    /// The time of the last step, if a keeper waited then.
+    last_step: Option<Nanos>,
 }
 
 impl Loans {
@@ -72,25 +79,9 @@ impl Loans {
         }
     }
 
-    /// Makes a keeper overdue if its time has come. `idle` is the oldest one with a bounded loan, unless a child is busy.
-    /// It needs no deadline, because each renewal is a step of the worker.
-    pub(super) fn age_keeper(&mut self, now: Nanos, idle: Option<Fence>) {
-        let since = self.keepers_idle_since.take().unwrap_or(now);
-        match idle {
-            Some(oldest) if since + KEEPER_PAUSE <= now => self.overdue_keepers = oldest,
-            Some(_) => self.keepers_idle_since = Some(since),
-            None => {}
-        }
-    }
-
     /// Returns true if this attempt has ever waited for tasks.
     pub(super) fn is_parent(&self, fence: Fence) -> bool {
         self.known.contains_key(&fence)
-    }
-
-    /// Returns true if other keepers of its depth must not use a loan of this keeper.
-    pub(super) fn bars_keepers(&self, fence: Fence) -> bool {
-        fence > self.overdue_keepers && self.is_parent(fence)
     }
 
     /// Starts or stops the two clocks.
@@ -128,6 +119,25 @@ impl Loans {
     }
 }
 
+impl Stall {
+    /// Follows a step of the worker. `is_waiting` is true if one of its running keepers waits for tasks.
+    pub(super) fn follow(&mut self, now: Nanos, keepers: Vec<Fence>, is_waiting: bool) {
+        let passed = now.since(self.last_step.unwrap_or(now));
+        let waited = if keepers == self.keepers { self.waited + passed } else { Duration::ZERO };
+        *self = Self { keepers, waited, last_step: is_waiting.then_some(now) };
+    }
+
+    /// Returns the number of keepers, if they have waited so long that a further child needs no margin.
+    pub(super) fn count(&self) -> Option<u32> {
+        (self.waited >= KEEPER_PAUSE).then_some(self.keepers.len() as u32)
+    }
+
+    /// Returns true if they have waited so long that no task needs a margin.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.waited >= KEEPER_PAUSE * 2
+    }
+}
+
 fn set_member<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
     if is_member {
         set.insert(item);
@@ -146,8 +156,8 @@ pub const LENT_MAX: u32 = 16_384;
 /// The time for which a slot is idle before the first parent is overdue. Each further one takes so much longer.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The time without a busy child after which one more keeper is overdue.
-const KEEPER_PAUSE: Duration = Duration::from_secs(600);
+/// The time after which waiting keepers are stalled.
+const KEEPER_PAUSE: Duration = Duration::from_secs(300);
 
 /// The number of pauses after which a parent is overdue although deeper tasks keep using the idle slot.
 const BUSY_PAUSES: u32 = 60;
@@ -176,14 +186,15 @@ mod tests {
     }
 
     #[test]
-    fn a_keeper_is_overdue_ten_minutes_after_the_last_busy_child() {
-        let (mut loans, keeper) = (Loans::default(), Fence(1));
-        loans.set(keeper, Depth::TOP, Loan::ToChildren);
-        let overdue = (0..60).find(|&minute| {
-            loans.age_keeper(Nanos(0) + Duration::from_secs(60 * minute), (minute != 4).then_some(keeper));
-            !loans.bars_keepers(keeper)
+    fn a_stall_begins_again_with_other_keepers_and_pauses_between_waits() {
+        let mut stall = Stall::default();
+        let overdue = (0..60_u64).find(|&minute| {
+            let keepers = vec![Fence(1), Fence(if minute < 4 { 2 } else { 3 })];
+            stall.follow(Nanos(0) + Duration::from_secs(60 * minute), keepers, !(6..26).contains(&minute));
+            assert_eq!(stall.count(), (minute >= 29).then_some(2));
+            stall.is_overdue()
         });
-        assert_eq!(overdue, Some(15));
+        assert_eq!(overdue, Some(34));
     }
 
     #[test]

@@ -8,6 +8,8 @@
 //!
 //! * The first keeper below all waiting ones has no margin, so margins never hold up all children.
 //! * An earmark collects the margin, too. So smaller keepers starve no larger one.
+//! * A margin only delays a task, which the others may need. If the keepers are **stalled**, one more starts without it.
+//!   Children get that chance first, because a further parent could take their memory for ever.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -21,6 +23,8 @@ pub(in crate::master) struct Keepers<'a> {
     offer: &'a WorkerOffer,
     all: Load,
     by_depth: BTreeMap<Depth, Load>,
+    /// True if the worker has reported a stall, and no keeper has started or ended since.
+    is_stalled: bool,
 }
 
 /// The slots and processors of some keepers, including the lent ones.
@@ -36,17 +40,16 @@ enum Margin {
     /// It borrows from other depths, and leaves room for a child of its own size. The amount of the waiting parents bounds
     /// that, so that a small parent costs its large children no place.
     Child,
-    /// It borrows from overdue peers, which may need it although it is not their child.
-    Half,
-    /// It would borrow from other peers, so it cannot start beside them.
+    /// It would borrow from its peers, so it cannot start beside them.
     All,
 }
 
 impl<'a> Keepers<'a> {
     pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &Ledger) -> Self {
-        let mut keepers = Self { offer, all: Load::default(), by_depth: BTreeMap::new() };
-        if offer.keeper_room.is_some() {
+        let mut keepers = Self { offer, all: Load::default(), by_depth: BTreeMap::new(), is_stalled: false };
+        if let Some(room) = offer.keeper_room {
             ledger.iter().filter(|it| it.takes_slot()).for_each(|it| keepers.take(&it.need));
+            keepers.is_stalled = room.stalled == Some(keepers.all.slots);
         }
         keepers
     }
@@ -54,6 +57,7 @@ impl<'a> Keepers<'a> {
     /// Counts one more attempt.
     pub(in crate::master) fn take(&mut self, need: &Need) {
         if self.offer.keeper_room.is_some() && need.resources.has_kept() {
+            self.is_stalled = false;
             for load in [&mut self.all, self.by_depth.entry(need.depth).or_default()] {
                 load.slots += 1;
                 load.cpus = load.cpus.saturating_add(need.resources.cpus);
@@ -69,7 +73,6 @@ impl<'a> Keepers<'a> {
             let (asked, offered) = (need.resources.get(name), self.offer.resources.get(name));
             let amount = match margin {
                 Margin::Child => asked.min(held),
-                Margin::Half => offered.div_ceil(2),
                 Margin::All => offered,
             };
             wider.resources.set(name, asked + amount.min(offered.saturating_sub(asked)));
@@ -79,15 +82,14 @@ impl<'a> Keepers<'a> {
 
     fn margin(&self, need: &Need) -> Option<Margin> {
         let room = self.offer.keeper_room.filter(|_| need.depth != Depth::MAX && !is_on(Bug::LendsToKeepers))?;
-        let own = Load { slots: room.slots, cpus: self.offer.resources.cpus };
-        let open = Load { slots: room.open_slots, cpus: room.open_cpus };
+        let own = Load { slots: room.slots, cpus: room.cpus };
         let peers = self.by_depth.get(&need.depth).copied().unwrap_or_default();
         if self.all.leaves(need, own) || (peers.slots == 0 && need.depth > room.deepest) {
             None
         } else if peers.leaves(need, own) || need.depth.as_parent() > room.deepest {
-            Some(Margin::Child)
-        } else if peers.leaves(need, open) {
-            Some(Margin::Half)
+            (!self.is_stalled).then_some(Margin::Child)
+        } else if self.is_stalled && room.is_overdue {
+            None
         } else {
             Some(Margin::All)
         }

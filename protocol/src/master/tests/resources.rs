@@ -116,7 +116,7 @@ fn a_task_that_has_waited_for_a_month_is_not_overtaken_and_starts() {
 #[test]
 fn the_loan_of_a_parent_with_memory_goes_to_its_child_and_not_to_the_next_parent() {
     for (slots, cpus) in [(8, 3), (1, 0)] {
-        let mut bench = with_waiting_keeper(slots, (cpus, 1), 0);
+        let mut bench = with_waiting_keeper(slots, (cpus, 1));
         let tasks = [None, Some(KEEPER)].map(|parent| bench.ask_as_keeper((cpus, 1), parent));
         assert_eq!(tasks.map(|task| bench.is_granted(task)), [false, true], "{slots} slots");
     }
@@ -124,7 +124,7 @@ fn the_loan_of_a_parent_with_memory_goes_to_its_child_and_not_to_the_next_parent
 
 #[test]
 fn a_large_parent_borrows_nothing_from_a_small_one_and_only_children_overtake_it() {
-    let mut bench = with_waiting_keeper(8, (1, 2), 0);
+    let mut bench = with_waiting_keeper(8, (1, 2));
     let [large, small] = [(4, 14), (1, 2)].map(|size| bench.ask_as_keeper(size, None));
     let child = bench.ask_as_keeper((1, 2), Some(KEEPER));
     assert_eq!([large, small, child].map(|task| bench.is_granted(task)), [false, false, true]);
@@ -134,18 +134,28 @@ fn a_large_parent_borrows_nothing_from_a_small_one_and_only_children_overtake_it
 }
 
 #[test]
-fn the_loan_of_an_overdue_keeper_leaves_half_of_the_memory() {
-    for (memory, starts) in [(6, true), (7, false)] {
-        let mut bench = with_waiting_keeper(8, (4, 2), 4);
-        let next = bench.ask_as_keeper((4, memory), None);
-        assert_eq!(bench.is_granted(next), starts, "{memory} bytes");
+fn a_long_stall_opens_one_further_parent() {
+    let mut bench = with_waiting_keeper(8, (4, 2));
+    let parents = [(2, 12), (2, 2)].map(|size| bench.ask_as_keeper(size, None));
+    for is_overdue in [false, true] {
+        bench.offer_loan((4, 2), KeeperRoom { stalled: Some(1), is_overdue, ..ROOM });
+        assert_eq!(parents.map(|task| bench.is_granted(task)), [is_overdue, false]);
     }
+}
+
+#[test]
+fn the_end_of_a_long_child_opens_no_further_parent() {
+    let mut bench = with_waiting_keeper(8, (4, 2));
+    let [parent, first, second] = [None, Some(KEEPER), Some(KEEPER)].map(|it| bench.ask_as_keeper((4, 14), it));
+    bench.offer_loan((4, 2), KeeperRoom { stalled: Some(2), is_overdue: true, ..ROOM });
+    bench.complete(first);
+    assert_eq!([parent, second].map(|task| bench.is_granted(task)), [false, true]);
 }
 
 #[test]
 fn a_further_child_leaves_no_more_memory_than_the_parents_hold_and_only_if_it_borrows() {
     for (parent, memory, starts) in [((4, 2), 6, true), ((4, 2), 7, false), ((0, 2), 7, true)] {
-        let mut bench = with_waiting_keeper(8, parent, 0);
+        let mut bench = with_waiting_keeper(8, parent);
         let children = [(); 2].map(|()| bench.ask_as_keeper((2, memory), Some(KEEPER)));
         assert_eq!(children.map(|task| bench.is_granted(task)), [true, starts], "{memory} bytes below {parent:?}");
     }
@@ -227,15 +237,10 @@ pub(super) fn behind_a_large_member() -> (Bench, TaskId) {
 }
 
 /// Returns a master whose worker has 4 processors and 16 bytes. [`KEEPER`] waits there with these amounts.
-fn with_waiting_keeper(slots: u32, (cpus, memory): (u64, u64), overdue_cpus: u64) -> Bench {
-    let mut bench = with_offers(&[], &[]);
-    let own = WorkerOffer { slots, ..offering(&[("cpus", 4), ("memory", 16)]) };
-    bench.hello_offering(B, own.clone().into(), &[]);
-    bench.ask_as_keeper((cpus, memory), None);
-    let held_by_parents = Resources::from_iter([("cpus", cpus), ("memory", memory)]);
-    let keeper_room = Some(KeeperRoom { deepest: Depth::TOP, slots, open_slots: slots, open_cpus: 4 + overdue_cpus });
-    bench.hello_offering(B, WorkerOffer { slots: slots + 1, held_by_parents, keeper_room, ..own }.into(), &[]);
-    bench.settle();
+fn with_waiting_keeper(slots: u32, held: (u64, u64)) -> Bench {
+    let mut bench = with_offers(&[("cpus", 4), ("memory", 16)], &[]);
+    bench.ask_as_keeper(held, None);
+    bench.offer_loan(held, KeeperRoom { slots, ..ROOM });
     bench
 }
 
@@ -269,6 +274,14 @@ pub(super) fn asking(asked: (&str, u64), priority: i32) -> TaskDefinition {
 impl Bench {
     fn hello_with(&mut self, node: NodeId, offered: &[(&str, u64)]) {
         self.hello_offering(node, offering(offered).into(), &[]);
+        self.settle();
+    }
+
+    fn offer_loan(&mut self, (cpus, memory): (u64, u64), room: KeeperRoom) {
+        let own = offering(&[("cpus", 4), ("memory", 16)]);
+        let held_by_parents = Resources::from_iter([("cpus", cpus), ("memory", memory)]);
+        let offer = WorkerOffer { slots: room.slots + 1, held_by_parents, keeper_room: Some(room), ..own };
+        self.hello_offering(B, offer.into(), &[]);
         self.settle();
     }
 
@@ -312,3 +325,4 @@ impl Bench {
 }
 
 const KEEPER: TaskId = TaskId(1);
+const ROOM: KeeperRoom = KeeperRoom { deepest: Depth::TOP, slots: 8, cpus: 4, stalled: None, is_overdue: false };

@@ -120,17 +120,18 @@ impl Worker {
             return;
         }
         let (loans, running) = (&self.attempts.loans, self.attempts.running());
-        let lenders = || self.allocations.keepers().filter(|it| loans.is_lent(it.0));
-        let (bounded, open): (Vec<_>, Vec<_>) = lenders().partition(|it| loans.bars_keepers(it.0));
-        let deepest = lenders().filter(|it| loans.is_parent(it.0)).map(|it| running[&it.0].depth).max();
+        let keepers = Vec::from_iter(self.allocations.keepers().map(|it| it.0).filter(|it| running.contains_key(it)));
+        let lenders = self.allocations.keepers().filter(|it| loans.is_lent(it.0));
+        let (parents, others): (Vec<_>, Vec<_>) = lenders.partition(|it| loans.is_parent(it.0));
+        let deepest = parents.iter().map(|it| running[&it.0].depth).max();
+        self.attempts.loans.stall.follow(now, keepers, deepest.is_some());
         let room = deepest.map(|deepest| KeeperRoom {
             deepest,
-            slots: self.slots_with(0),
-            open_slots: self.slots_with(open.len() as u32),
-            open_cpus: open.iter().map(|&(_, cpus)| cpus).fold(self.config.offer.resources.cpus, u64::saturating_add),
+            slots: self.slots_with(others.len() as u32),
+            cpus: others.iter().map(|&(_, cpus)| cpus).fold(self.config.offer.resources.cpus, u64::saturating_add),
+            stalled: self.attempts.loans.stall.count(),
+            is_overdue: self.attempts.loans.stall.is_overdue(),
         });
-        let idle = bounded.first().filter(|_| !self.attempts.has_busy_child());
-        self.attempts.loans.age_keeper(now, idle.map(|&(fence, _)| fence));
         if std::mem::replace(&mut self.keeper_room, room) != room {
             self.announce_offer(now + HELLO_PAUSE * self.lent);
         }
@@ -140,7 +141,7 @@ impl Worker {
     pub(super) fn find_allocation(&self, options: &PackedOptions, gpus: GpuSet) -> Option<Allocation> {
         let Some(asked) = options.resources() else { return Some(Allocation::default()) };
         let mut capacity = self.config.offer.resources.clone();
-        capacity.cpus = self.cpus_with_lent();
+        capacity.cpus = capacity.cpus.saturating_add(self.held_by_parents.cpus);
         self.allocations.find(asked, gpus, capacity, &self.config.gpu_ids)
     }
 
@@ -166,11 +167,6 @@ impl Worker {
             return Some(Depth::TOP);
         }
         self.attempts.loans.top_parent().filter(|_| !self.is_stopping()).map(Depth::below)
-    }
-
-    /// Returns the processors of this worker, with those that waiting parents lend.
-    fn cpus_with_lent(&self) -> u64 {
-        self.config.offer.resources.cpus.saturating_add(self.held_by_parents.cpus)
     }
 
     /// Returns true unless the node or the program is ending.

@@ -16,8 +16,8 @@ impl KeeperBounds {
     pub fn follow(&mut self, change: &ClusterChange, state: &State) -> Verdict {
         if let ClusterChange::NodeOpened(opened) = change {
             let (most, offer) = (self.0.entry(opened.session).or_default(), &opened.offer);
-            let room = offer.keeper_room.filter(|_| offer.held_by_parents.memory > 0);
-            *most = room.map_or(offer.resources.cpus + offer.held_by_parents.cpus, |it| it.open_cpus).max(*most);
+            let room = offer.keeper_room.filter(|it| !it.is_overdue && offer.held_by_parents.memory > 0);
+            *most = room.map_or(offer.resources.cpus + offer.held_by_parents.cpus, |it| it.cpus).max(*most);
         }
         let counts = |it: &Options| it.depth == Depth::TOP && it.resources.cpus > 0 && it.resources.memory > 0;
         if let ClusterChange::Assigned(granted) = change
@@ -39,7 +39,7 @@ pub fn may_have_margin(need: &Need, worker: &NodeSession, view: &MasterView) -> 
     worker.offer.keeper_room.filter(|_| is_keeper(&need.resources)).is_some_and(|room| {
         let all = keepers(worker.session, view);
         let cpus: u64 = all.iter().map(|it| it.resources.cpus).sum();
-        let borrows = all.len() >= room.slots as usize || cpus + need.resources.cpus > worker.offer.resources.cpus;
+        let borrows = all.len() >= room.slots as usize || cpus + need.resources.cpus > room.cpus;
         borrows && (need.depth <= room.deepest || all.iter().any(|it| it.depth == need.depth))
     })
 }

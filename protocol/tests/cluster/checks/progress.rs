@@ -28,6 +28,8 @@ pub enum Stall {
     Offer { worker: NodeId, slots: usize, recorded: Option<usize> },
     /// A task is ready, and a worker that it may use has a free slot.
     Task(TaskId),
+    /// At most the margin of a keeper holds up a task, and these attempts stay the same (M14).
+    Margin(TaskId, Vec<Fence>),
     /// A task is ready, and the master has no true reason why it waits (M6).
     Unexplained(TaskId),
     /// A task could run, and waits for permits that no attempt uses (M15). A start under a limit is progress.
@@ -40,6 +42,13 @@ pub enum Stall {
     Shard(SetPurpose, Option<Fence>),
     /// An actor has messages, and no turn since this revision.
     Mailbox(ActorId, Revision),
+}
+
+impl Stall {
+    /// Returns the longest time for which it may last.
+    fn limit(&self) -> u64 {
+        if matches!(self, Self::Margin(..)) { MARGIN_MAX } else { STALL_MAX }
+    }
 }
 
 /// The present stalls, each with the time at which it was first seen.
@@ -82,17 +91,18 @@ impl World {
         let earlier = std::mem::take(&mut self.stalls);
         for stall in self.find_stalls() {
             let since = earlier.get(&stall).copied().unwrap_or(self.time);
-            if self.time - since > STALL_MAX {
-                self.judge(Err(format!("I13 no progress for {} s: {stall:?}", STALL_MAX / SECOND)));
+            if self.time - since > stall.limit() {
+                self.judge(Err(format!("I13 no progress for {} s: {stall:?}", stall.limit() / SECOND)));
             }
             self.stalls.insert(stall, since);
         }
     }
 
-    /// Runs until a check finds no stall.
+    /// Runs until a check finds no stall that must end soon.
     pub fn run_while_stalled(&mut self) -> Result<(), String> {
         self.run_until(self.time + INTERVAL)?;
-        let is_free = self.run_while(self.time + 4 * STALL_MAX, |world| world.stalls.is_empty())?;
+        let is_free =
+            self.run_while(self.time + 4 * STALL_MAX, |world| world.stalls.keys().all(|it| it.limit() > STALL_MAX))?;
         if is_free { Ok(()) } else { Err(format!("I13 one stall follows another: {:?}", self.stalls)) }
     }
 
@@ -109,6 +119,7 @@ impl World {
         let held = oracle.behind_idle_permits(&view).into_iter();
         let runnable = held.filter(|(_, need)| could_run(need, &view, &workers) && !has_suspect(&view));
         stalls.extend(runnable.map(|(task, _)| Stall::IdlePermit { task, starts: oracle.orders.starts }));
+        stalls.extend(stalls_of_margins(&workers, view));
         let awaited = served(self).into_iter().flat_map(|at| self.hosts[at].guards.awaited());
         let untold = awaited.filter(|&claim| oracle.rights.grant(claim).flatten().is_some());
         stalls.extend(oracle.rights.grantable(&oracle.state).chain(untold).map(Stall::Claim));
@@ -141,6 +152,16 @@ fn stalls_of_workers(workers: &[LiveWorker], view: &MasterView) -> Vec<Stall> {
         stalls.extend(runnable.map(|(task, _)| Stall::Task(task)));
     }
     stalls
+}
+
+fn stalls_of_margins(workers: &[LiveWorker], mut view: MasterView) -> Vec<Stall> {
+    if view.nodes.iter().all(|it| it.offer.keeper_room.is_none()) || has_suspect(&view) {
+        return Vec::new();
+    }
+    view.nodes.iter_mut().for_each(|it| it.offer.keeper_room = None);
+    let attempts = Vec::from_iter(workers.iter().flat_map(|it| &it.attempts).copied());
+    let runnable = ready_tasks(&view).filter(|(_, need)| could_run(need, &view, workers));
+    runnable.map(|(task, _)| Stall::Margin(task, attempts.clone())).collect()
 }
 
 /// Returns the first task of each queue, and the tasks whose next attempt is due.
@@ -182,6 +203,9 @@ const INTERVAL: u64 = 250 * MS;
 
 /// The longest time for which a stall may last. It leaves time for the session of a lost process to expire.
 const STALL_MAX: u64 = 5 * SECOND;
+
+/// That time for a margin: ten minutes by the clock of a worker, which may be slow.
+const MARGIN_MAX: u64 = 615 * SECOND;
 
 /// The number of parents at one worker that become overdue well within that time.
 const SOON_OVERDUE: usize = 2;

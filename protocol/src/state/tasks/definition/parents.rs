@@ -43,12 +43,14 @@ pub struct Nesting {
 pub struct KeeperRoom {
     /// The greatest depth of a keeper that waits for tasks.
     pub deepest: Depth,
-    /// The slots of the worker, without lent ones.
+    /// The slots of the worker, with those that keepers lend to any task.
     pub slots: u32,
-    /// Its slots, with those that keepers lend to any task.
-    pub open_slots: u32,
     /// Its processors, with those that keepers lend to any task.
-    pub open_cpus: u64,
+    pub cpus: u64,
+    /// The number of keepers, if none has started or ended for long. The master may know of a change before the next offer.
+    pub stalled: Option<u32>,
+    /// True if the stall has lasted so long that keepers lend to their own depth, too.
+    pub is_overdue: bool,
 }
 
 impl Resources {
