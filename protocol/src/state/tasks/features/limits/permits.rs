@@ -299,12 +299,12 @@ impl Permits {
 
     /// Returns everything as records of a snapshot image. They come after the plans of the tasks.
     pub(in crate::state::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        let claims = self.claimants().into_iter().map(Item::PermitClaim);
         let limit = |(name, account): (Arc<str>, Account)| Some(Item::Limit(name, account.limit?, account.window));
         let tasks = self.tasks.into_iter().map(|(id, task)| match task.seat {
             Some(seat) => Item::SeatedTask(id, Arc::unwrap_or_clone(task), seat),
             None => Item::LimitedTask(id, Arc::unwrap_or_clone(task)),
         });
-        let claims = self.claimants().into_iter().map(Item::PermitClaim);
         self.accounts.into_iter().filter_map(limit).chain(tasks).chain(claims)
     }
 
