@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::handshakes::{Handshakes, Turn};
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
-use super::{Shared, credentials, output, stored, stream};
+use super::{Shared, credentials, files, output, stored, stream};
 use crate::links::counts::Dropped;
 use crate::links::{Refusal, Role};
 
@@ -109,6 +109,7 @@ async fn exchange(
     if peeked == first.len() {
         match first {
             credentials::MAGIC => return credentials::serve(shared, stream, from).await.map(|()| None),
+            files::MAGIC => return files::accept(shared, stream).await.map(|()| None),
             output::MAGIC => return output::accept(shared, stream).await.map(|()| None),
             stored::MAGIC => return stored::accept(shared, stream).await.map(|()| None),
             _ if redirect(shared, &mut stream, from, first).await? => return Ok(None),

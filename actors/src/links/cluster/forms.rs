@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::credentials::{Question, Reply};
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
-use super::{OutputPart, OutputQuestion, StoredAnswer, StoredQuestion, cookie, gateway_name};
+use super::{FileAnswer, FileQuestion, OutputPart, OutputQuestion, StoredAnswer, StoredQuestion, cookie, gateway_name};
 use crate::links::envelope::Envelope;
 
 #[tokio::test]
@@ -26,6 +26,8 @@ async fn forms_never_change() {
     forms.check::<OutputPart>("OutputPart");
     forms.check::<StoredQuestion>("StoredQuestion");
     forms.check::<StoredAnswer>("StoredAnswer");
+    forms.check::<FileQuestion>("FileQuestion");
+    forms.check::<FileAnswer>("FileAnswer");
     forms.add("frame of a decision", &frame(&Decision::Leave).await);
     forms.add("cookie", cookie("photos", Some("secret")).as_bytes());
     forms.add("proof", &hello::proof("cookie", NodeId(1), 2).to_be_bytes());

@@ -145,13 +145,19 @@ pub(super) fn proof(cookie: &str, node: NodeId, link: u64) -> u64 {
 
 /// Writes one message of the hello.
 pub(super) async fn write<T: Serialize>(stream: &mut HelloStream, word: &T) -> io::Result<()> {
+    let frame = frame(word)?;
+    stream.write_all(&frame).await
+}
+
+/// Returns the bytes that one message of the hello has on a stream.
+pub(super) fn frame<T: Serialize>(word: &T) -> io::Result<Vec<u8>> {
     let body = wire::encode(word, MAX_HELLO).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
     let length = u16::try_from(body.len()).expect("a hello is shorter than 64 KiB");
     let mut frame = Vec::with_capacity(body.len() + 6);
     frame.extend_from_slice(&MAGIC);
     frame.extend_from_slice(&length.to_be_bytes());
     frame.extend_from_slice(&body);
-    stream.write_all(&frame).await
+    Ok(frame)
 }
 
 /// Reads one message of the hello.

@@ -102,22 +102,41 @@ impl HelloStream {
 
     /// Writes a message of at most `limit` bytes, after its length.
     pub(super) async fn write_long(&mut self, message: &(impl Serialize + Sync), limit: usize) -> io::Result<()> {
-        let body = wire::encode(message, limit).map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
-        let length = u32::try_from(body.len()).expect("all limits are lower");
-        self.write_all(&[&length.to_be_bytes()[..], &body].concat()).await
+        let frame = long_frame(message, limit)?;
+        self.write_all(&frame).await
     }
 
     /// Reads a message that [`HelloStream::write_long`] has written.
     pub(super) async fn read_long<T: DeserializeOwned>(&mut self, limit: usize) -> io::Result<T> {
+        let length = self.read_length(limit).await?;
+        self.read_body(length).await
+    }
+
+    /// Reads only the length of such a message.
+    pub(super) async fn read_length(&mut self, limit: usize) -> io::Result<usize> {
         let mut length = [0; 4];
         self.read_exact(&mut length).await?;
         let length = u32::from_be_bytes(length) as usize;
         if length > limit {
-            return Err(io::Error::new(ErrorKind::InvalidData, "the reply is too long"));
+            return Err(io::Error::new(ErrorKind::InvalidData, "the message is too long"));
         }
+        Ok(length)
+    }
+
+    /// Reads the message after its length.
+    pub(super) async fn read_body<T: DeserializeOwned>(&mut self, length: usize) -> io::Result<T> {
         let mut body = vec![0; length];
         self.read_exact(&mut body).await?;
-        wire::decode(&body, limit).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+        wire::decode(&body, length).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+    }
+
+    /// Discards so many bytes.
+    pub(super) async fn skip(&mut self, length: usize) -> io::Result<()> {
+        let mut buffer = vec![0; READ_BUFFER];
+        for done in (0..length).step_by(READ_BUFFER) {
+            self.read_exact(&mut buffer[..READ_BUFFER.min(length - done)]).await?;
+        }
+        Ok(())
     }
 
     /// Returns the public key that the other side has proved to have, if it is that of a worker.
@@ -151,6 +170,13 @@ impl HelloStream {
             }
         }
     }
+}
+
+/// Returns the bytes that [`HelloStream::write_long`] writes.
+pub(super) fn long_frame(message: &impl Serialize, limit: usize) -> io::Result<Vec<u8>> {
+    let body = wire::encode(message, limit).map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+    let length = u32::try_from(body.len()).expect("all limits are lower");
+    Ok([&length.to_be_bytes()[..], &body].concat())
 }
 
 fn halves(

@@ -30,6 +30,10 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::copies::find_original;
 pub use self::credentials::{CredentialsError, CredentialsRequest, ask_for_credentials};
+pub use self::file_messages::{
+    Backlog, Chore, FileAnswer, FileId, FileKind, FileQuestion, FileRef, Held, Intent, PUT_MAX,
+};
+pub use self::files::Caller;
 pub use self::gate::JoinGate;
 use self::hello::Hello;
 use self::hello_stream::{HelloStream, LinkStream};
@@ -48,6 +52,8 @@ mod copies;
 mod credentials;
 mod dial;
 mod evidence;
+mod file_messages;
+mod files;
 #[cfg(test)]
 mod forms;
 mod gate;
@@ -56,6 +62,7 @@ mod hello;
 mod hello_stream;
 mod link_monitor;
 mod output;
+mod pool;
 mod session;
 mod stored;
 mod stream;
@@ -125,6 +132,7 @@ struct Shared {
     gate: OnceLock<JoinGate>,
     output: output::Exchange,
     stored: stored::Exchange,
+    files: files::Exchange,
     /// The callers that were logged because they got no link, with the reason.
     turned_away: Mutex<Warnings>,
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
@@ -197,6 +205,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         gate: OnceLock::new(),
         output: output::Exchange::default(),
         stored: stored::Exchange::default(),
+        files: files::Exchange::default(),
         turned_away: Mutex::default(),
         targets: Mutex::default(),
         admission: tokio::sync::Mutex::new(()),

@@ -54,6 +54,7 @@ pub struct OutputPart {
 }
 
 /// The exchange of output with other nodes.
+#[derive(Clone)]
 pub struct Output(pub(super) Arc<Shared>);
 
 /// The state of the exchange in one process.
@@ -130,22 +131,27 @@ pub(super) async fn within<T>(limit: Duration, ask: impl Future<Output = io::Res
     answer.map_err(|error| hello::refusal(&error).map_or_else(|| error.to_string(), |why| why.to_string()))
 }
 
-/// Exchanges hellos with a caller. Returns its stream if it belongs to the cluster and has one of these roles.
-pub(super) async fn greet(shared: &Shared, mut stream: TcpStream, readers: &[Role]) -> io::Result<Option<HelloStream>> {
+/// Exchanges hellos with a caller. Returns its stream and hello if it belongs to the cluster and has one of these roles.
+pub(super) async fn greet(
+    shared: &Shared,
+    mut stream: TcpStream,
+    readers: &[Role],
+) -> io::Result<Option<(HelloStream, Hello)>> {
     stream.read_exact(&mut [0; MAGIC.len()]).await?;
     let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
     let (theirs, ours): (Hello, _) = (hello::read(&mut stream).await?, shared.hello());
     let stranger =
         (!readers.contains(&theirs.role)).then(|| Refusal::Untrusted { why: "only members read output".into() });
-    let refusal = stream.contradicts(&theirs).or(stranger).or_else(|| ours.refusal(&theirs, &shared.cookie));
+    let untrusted = stream.contradicts(&theirs).or(stranger).or_else(|| shared.refuse_role(&theirs));
+    let refusal = untrusted.or_else(|| ours.refusal(&theirs, &shared.cookie));
     let is_accepted = refusal.is_none();
     hello::write(&mut stream, &Answer { hello: ours, refusal }).await?;
-    Ok(is_accepted.then_some(stream))
+    Ok(is_accepted.then_some((stream, theirs)))
 }
 
 /// Reads the question of another node. The answer gets a task of its own, because it may take longer than a hello.
 pub(super) async fn accept(shared: &Shared, stream: TcpStream) -> io::Result<()> {
-    let Some(mut stream) = greet(shared, stream, &[Role::Node]).await? else { return Ok(()) };
+    let Some((mut stream, _)) = greet(shared, stream, &[Role::Node]).await? else { return Ok(()) };
     let question: OutputQuestion = hello::read(&mut stream).await?;
     let (Some(source), Some(place)) = (shared.output.source.get(), shared.output.place()) else { return Ok(()) };
     let part = source(OutputQuestion { wait: question.wait.min(WAIT_MAX), ..question });

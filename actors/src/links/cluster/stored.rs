@@ -1,18 +1,14 @@
 //! Stored outputs of commands, from the node that has their files to a member or a client.
 //!
-//! A connection begins like one for [`output`], but serves many questions, one after the other. A job may have
-//! 100,000 small outputs, and a handshake for each would take longer than its command.
+//! A connection begins like one for [`output`], and stays in the [`Pool`] of its caller.
 //!
 //! # Invariants
 //!
 //! * Members may ask any node, and clients any member. A worker that has joined with a token gets no answer.
-//! * A connection lasts at most [`LIFETIME`], so it does not outlive the credentials of its caller for long.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use bytes::Bytes;
@@ -22,7 +18,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::hello_stream::HelloStream;
-use super::output::{self, Output, PART_MAX, TIMEOUT};
+use super::output::{self, Output, PART_MAX};
+use super::pool::{LIFETIME, Pool};
 use super::{Shared, hello};
 use crate::links::Role;
 
@@ -68,8 +65,7 @@ pub enum StoredAnswer {
 #[derive(Default)]
 pub(super) struct Exchange {
     source: OnceLock<Source>,
-    /// The connections that wait for their next question, oldest first.
-    idle: Mutex<VecDeque<(NodeId, HelloStream)>>,
+    pool: Pool,
 }
 
 type Source = Arc<dyn Fn(NodeId, StoredQuestion) -> Pin<Box<dyn Future<Output = StoredAnswer> + Send>> + Send + Sync>;
@@ -91,51 +87,12 @@ impl Output {
     /// The reason why there is no answer, in words.
     pub async fn ask_stored(
         &self,
-        (node, addr): (NodeId, SocketAddr),
+        to: (NodeId, SocketAddr),
         holder: NodeId,
         question: StoredQuestion,
     ) -> Result<StoredAnswer, String> {
-        let exchange = &self.0.stored;
-        let ask = async {
-            // The other node may have closed an idle connection.
-            if let Some(stream) = exchange.take_idle(node)
-                && let Ok(answer) = exchange.ask(node, stream, (holder, question)).await
-            {
-                return Ok(answer);
-            }
-            let stream = self.connect(MAGIC, node, addr).await?;
-            exchange.ask(node, stream, (holder, question)).await
-        };
-        output::within(TIMEOUT, ask).await
-    }
-}
-
-impl Exchange {
-    /// Asks one question, and keeps the connection for the next one.
-    async fn ask(
-        &self,
-        node: NodeId,
-        mut stream: HelloStream,
-        asked: (NodeId, StoredQuestion),
-    ) -> io::Result<StoredAnswer> {
-        hello::write(&mut stream, &asked).await?;
-        let answer = stream.read_long(PART_MAX).await?;
-        let mut idle = self.idle();
-        if idle.len() == IDLE_MAX {
-            idle.pop_front();
-        }
-        idle.push_back((node, stream));
-        Ok(answer)
-    }
-
-    fn take_idle(&self, node: NodeId) -> Option<HelloStream> {
-        let mut idle = self.idle();
-        let newest = idle.iter().rposition(|(peer, _)| *peer == node)?;
-        idle.remove(newest).map(|(_, stream)| stream)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, VecDeque<(NodeId, HelloStream)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        let frame = hello::frame(&(holder, question)).map_err(|error| error.to_string())?;
+        self.0.stored.pool.ask(self, MAGIC, to, &frame).await
     }
 }
 
@@ -143,7 +100,7 @@ impl Exchange {
 pub(super) async fn accept(shared: &Shared, stream: TcpStream) -> io::Result<()> {
     let is_member = shared.table.identity.role == Role::Node;
     let readers: &[Role] = if is_member { &[Role::Node, Role::Client] } else { &[Role::Node] };
-    let Some(stream) = output::greet(shared, stream, readers).await? else { return Ok(()) };
+    let Some((stream, _)) = output::greet(shared, stream, readers).await? else { return Ok(()) };
     let (Some(source), Some(place)) = (shared.stored.source.get().cloned(), shared.output.place()) else {
         return Ok(());
     };
@@ -174,9 +131,3 @@ impl fmt::Display for Stream {
 
 /// The first bytes of a connection for stored outputs.
 pub(super) const MAGIC: [u8; 4] = *b"TENS";
-
-/// Maximum number of idle connections of one process.
-const IDLE_MAX: usize = 64;
-
-/// Time after which a node closes a connection.
-const LIFETIME: Duration = Duration::from_secs(30);

@@ -267,6 +267,55 @@ async fn only_members_read_the_output_of_the_node_that_they_expect() {
     assert!(read(&start(identity(5), None).await, 1).await.is_err());
 }
 
+/// Returns the longest question that sends a file, and one that reads it.
+fn put_and_read() -> (FileQuestion, FileQuestion) {
+    let id = FileId::parse("t1-1.stdout").unwrap();
+    let (file, part) = (FileRef { id, bytes: 1 << 20, sha256: [0; 32] }, vec![7; PUT_MAX].into());
+    let put = FileQuestion::Put { file, age: Duration::ZERO, intent: Intent::Pair, offset: 0, part };
+    (put, FileQuestion::Read { file: id, offset: 0 })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_exchange_files_and_an_admitted_worker_only_sends_them() {
+    let (_folder, _, keys) = photos();
+    let (a, _inbox) = secure(1, &keys).await;
+    let list = WorkerList { admitted: vec![NodeId(3)].into(), ..WorkerList::default() };
+    let (_list, workers) = watch::channel(Some(Arc::new(list)));
+    a.open_gate(JoinGate { workers, requests: tokio::sync::mpsc::channel(1).0 });
+    a.output().unwrap().serve_files(|_, _| std::future::ready(FileAnswer::Taken));
+    let ask = async |node: u64, role: Role, question: &FileQuestion| {
+        let identity = Identity { role, ..identity(node) };
+        let (links, _inbox) = start(identity.clone(), Some(encryption(keys.clone(), &identity))).await;
+        links.output().unwrap().ask_files((NodeId(1), a.address()), question).await
+    };
+    let (put, read) = put_and_read();
+    assert_eq!(ask(2, Role::Node, &read).await, Ok(FileAnswer::Taken));
+    assert_eq!(ask(3, Role::Worker, &put).await, Ok(FileAnswer::Taken));
+    assert!(matches!(ask(3, Role::Worker, &read).await, Ok(FileAnswer::Refused(_))));
+    assert_eq!(ask(4, Role::Worker, &put).await, Err(Refusal::UnknownWorker.to_string()));
+    assert_eq!(ask(5, Role::Client, &read).await.unwrap_err(), "only members read output");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_too_many_parts_in_memory_is_busy_and_still_answers_readers() {
+    let (a, b) = (start(identity(1), None).await, start(identity(2), None).await);
+    let (held, mut count) = watch::channel(0_usize);
+    a.0.output().unwrap().serve_files(move |_, question| {
+        let is_put = matches!(question, FileQuestion::Put { .. });
+        held.send_modify(|held| *held += usize::from(is_put));
+        async move { if is_put { std::future::pending().await } else { FileAnswer::NoFile } }
+    });
+    let (output, to, (put, read)) = (b.0.output().unwrap(), (NodeId(1), a.0.address()), put_and_read());
+    for sent in 1..=files::BODIES_MAX {
+        tokio::select! {
+            answer = output.ask_files(to, &put) => panic!("{answer:?}"),
+            _ = count.wait_for(|held| *held == sent) => {}
+        }
+    }
+    assert_eq!(output.ask_files(to, &put).await, Ok(FileAnswer::Busy));
+    assert_eq!(output.ask_files(to, &read).await, Ok(FileAnswer::NoFile));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_a_stream_ends_its_handshake() {
     let (_folder, _, keys) = photos();
