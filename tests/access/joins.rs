@@ -1,11 +1,9 @@
 //! Tests of workers that join with a token, without the secret of the cluster.
 
-use std::fs::File;
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::path::Path;
 
 use api::types::{NewTask, TaskState};
 use nix::sys::signal::Signal;
@@ -13,29 +11,7 @@ use security::Secret;
 
 use crate::access::secrets;
 use crate::command_line::{ask, err, out};
-use crate::support::{Clients, Running, TIMEOUT, TestCluster, command, shell, tenure};
-
-/// A machine that does not have the secret.
-struct Machine {
-    folder: PathBuf,
-}
-
-impl Machine {
-    /// Starts its node with these flags, in addition to those that it always has.
-    fn start(&self, flags: &[&str]) -> Running {
-        let data = format!("--data={}", self.folder.join("data").display());
-        let always = ["node", "--cluster=test", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", "--allow-exec", &data];
-        let more = ["--profile=wan", "--label=name=w1", "--label=place=edge"];
-        let log = File::options().append(true).create(true).open(self.log()).expect("the folder is there");
-        let mut node = command(&[&always[..], &more, flags].concat(), &self.folder);
-        let node = node.env_remove("TENURE_SECRET_FILE").stdout(Stdio::null()).stderr(log).spawn();
-        Running(node.expect("the binary is there"))
-    }
-
-    fn log(&self) -> PathBuf {
-        self.folder.join("log")
-    }
-}
+use crate::support::{Clients, Machine, Running, TIMEOUT, TestCluster, command, shell, tenure};
 
 fn text(path: &Path) -> String {
     std::fs::read_to_string(path).expect("it is there")
@@ -49,7 +25,7 @@ fn run_there(cluster: &TestCluster) {
     cluster.until("a member reads its output", || out(&ask(cluster, &["task", "logs", &task])) == "there");
 }
 
-/// Reads an output that stays on the worker. A member fetches it over TLS.
+/// Reads an output in a file, which reaches a member over TLS.
 fn read_large_output(cluster: &TestCluster) {
     let printed = ask(cluster, &["submit", "exec", "--needs=place=edge", "--wait", "--", "seq", "300000"]);
     assert_eq!((printed.status.code(), printed.stdout.len()), (Some(0), 1_988_895), "{}", err(&printed));

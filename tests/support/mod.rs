@@ -6,6 +6,7 @@ mod files;
 mod first_release;
 mod ledger;
 mod lockers;
+mod machine;
 #[path = "../../node/src/http/tests/views/metric_labels.rs"]
 mod metric_labels;
 pub mod sockets;
@@ -36,6 +37,7 @@ pub use files::{Terminal, write_script};
 pub use first_release::FirstRelease;
 pub use ledger::Ledger;
 pub use lockers::Lockers;
+pub use machine::Machine;
 pub use protocol::coverage::{is_long, sized, skipped};
 pub use submitters::Submitters;
 pub use turn::Turn;
