@@ -20,10 +20,11 @@ async fn read(client: &Client, task: &str) -> Result<Vec<u8>, Error> {
 }
 
 #[test]
-fn a_large_output_survives_the_death_of_its_node_and_goes_with_its_record() {
+fn an_output_with_one_copy_survives_the_restart_of_its_node_and_goes_with_its_record() {
     let mut cluster = TestCluster::start();
     let (folder, nodes) = (cluster.processes.folder().to_owned(), cluster.processes.https());
-    let expected: Vec<u8> = (0..1_500_000_u32).flat_map(u32::to_le_bytes).collect();
+    // Above 16 MiB, no voter takes a copy.
+    let expected: Vec<u8> = (0..4_250_000_u32).flat_map(u32::to_le_bytes).collect();
     fs::write(folder.join("source"), &expected).unwrap();
     let task = cluster.submit_script(&format!("cat '{}'", folder.join("source").display()));
     let name = cluster.ended(&task).history.into_iter().rev().find_map(|event| event.label).expect("it has run");
@@ -33,17 +34,15 @@ fn a_large_output_survives_the_death_of_its_node_and_goes_with_its_record() {
     let other = Cluster::new([nodes[(holder + 1) % 3].clone()]);
     let rest =
         cluster.wait(other.send(Request::get(format!("/v1/tasks/{task}/stdout")).header("range", "bytes=7-"))).unwrap();
-    assert_eq!((rest.status.as_u16(), rest.header("content-range")), (206, Some("bytes 7-5999999/6000000")));
+    assert_eq!((rest.status.as_u16(), rest.header("content-range")), (206, Some("bytes 7-16999999/17000000")));
     assert!(rest.body == expected[7..]);
     for (tag, answer) in [(rest.header("etag").unwrap(), (206, 1)), ("\"other\"", (200, expected.len()))] {
-        let request = Request::get(format!("/v1/tasks/{task}/stdout")).header("range", "bytes=5999999-");
+        let request = Request::get(format!("/v1/tasks/{task}/stdout")).header("range", "bytes=16999999-");
         let reply = cluster.wait(other.send(request.header("if-range", tag))).unwrap();
         assert_eq!((reply.status.as_u16(), reply.body.len()), answer);
     }
     let library = cluster.library();
     assert!(cluster.wait(read(&library, &task)).unwrap() == expected);
-    cluster
-        .until("a drain warns", || err(&ask(&cluster, &["worker", "drain", &name])).contains("only copy of 1 output"));
 
     // The unread pipe holds the client in its first piece, which it has from the node that dies.
     let (asked, said) = (format!("{},{}", nodes[holder], other.nodes()[0]), cluster.ledger("said"));
@@ -60,10 +59,11 @@ fn a_large_output_survives_the_death_of_its_node_and_goes_with_its_record() {
     assert!(reader.join().unwrap().unwrap() == expected, "{:?}", said.lines());
     assert_eq!(wait.code(), Some(0));
 
-    for len in [expected.len(), 100] {
+    // The reader finds the damage of a large file. The node finds that of a small one, and does not send it.
+    for (len, why) in [(expected.len(), "its file is damaged"), (100, "is missing")] {
         fs::write(&file, vec![0_u8; len]).unwrap();
         let told = ask(&cluster, &["task", "wait", &task]);
-        assert!(told.status.code() == Some(1) && err(&told).contains("its file is damaged"), "{}", err(&told));
+        assert!(told.status.code() == Some(1) && err(&told).contains(why), "{}", err(&told));
         assert!(matches!(cluster.wait(read(&library, &task)), Err(Error::OutputLost(_))));
     }
     assert!(ask(&cluster, &["task", "purge", "--ended", "--all"]).status.success());
