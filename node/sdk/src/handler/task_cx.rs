@@ -491,5 +491,5 @@ impl TaskCxInternals for TaskCx {
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(200);
 
 /// The number of children of a step whose commands have results as large as those of single tasks. So a small step
-/// seldom depends on the files of a node, and a large one does not fill the cluster.
+/// seldom depends on files, which a parent of release 0.8.0 does not load, and a large one does not fill the cluster.
 const ROOMY_CHILDREN: u64 = 16;
