@@ -126,6 +126,8 @@ const REQUESTS: &[(May, &str)] = &[
     (READ, "GET /v1/jobs/$pframes/tasks?ended&wait=1ms"),
     (READ, "GET /v1/jobs/$pframes/failures"),
     (READ, "GET /v1/jobs/$pframes/usage"),
+    (READ, "GET /v1/jobs/$pframes/outputs"),
+    (WRITE, r#"POST /v1/jobs/$pframes/deliver {"tasks": ["t999"]}"#),
     (WRITE, "PUT /v1/jobs/$pnew"),
     (WRITE, r#"PUT /v1/jobs/@pnew {"settings": {"on_failure": {"kind": "$pjob"}}}"#),
     (WRITE, r#"POST /v1/jobs/$pframes/settings {"set": {"max_running": 1}}"#),

@@ -195,6 +195,28 @@ pub struct JobUsage {
     pub exceeded_limit: Option<u64>,
 }
 
+/// The outputs of a job that are too large for their results. Stdout and stderr are a file each.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JobOutputs {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The number of files that the examined tasks name.
+    pub files: u64,
+    /// The number of those that a client has saved. They count neither for `one_copy` nor for `missing`.
+    pub delivered: u64,
+    /// The number of those that only one node has.
+    pub one_copy: u64,
+    /// The number of those that neither the store nor a node that answers has.
+    pub missing: u64,
+    /// The number of examined tasks, from the first one on.
+    pub examined: u64,
+    /// True if two seconds were not enough to examine all ended tasks.
+    pub is_sample: bool,
+}
+
 /// The distribution of one measure over the commands of a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -56,6 +56,12 @@ endpoints! {
 
     /// Read the amounts that a job asks for, and the processor time and the peak memory of its ended commands.
     USAGE: Endpoint<Name, (), JobUsage> = GET "/v1/jobs/{name}/usage", "getJobUsage";
+
+    /// Count the outputs of a job that are stored in files, and those with one copy or none.
+    OUTPUTS: Endpoint<Name, (), JobOutputs> = GET "/v1/jobs/{name}/outputs", "getJobOutputs";
+
+    /// Declare that the outputs of tasks are saved elsewhere, so that their files may give way. Needs cluster version 9.
+    DELIVER: Endpoint<Name, Body<DeliverJobTasks>, Job> = POST "/v1/jobs/{name}/deliver", "deliverJobTasks", repeatable;
 }
 
 rows!(Jobs<Job> in jobs, next |page, _| page.next.as_deref());

@@ -150,6 +150,19 @@ pub struct RetryJob {
     pub changes: Option<ChangedOptions>,
 }
 
+/// Tasks of a job whose outputs a client has saved durably.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DeliverJobTasks {
+    /// The request is refused if the job has another id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// The ids of the tasks, at most 1000. Those that have not ended, or are not in the job, are ignored.
+    pub tasks: Vec<String>,
+}
+
 /// The cancellation of a job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -120,6 +120,9 @@ pub struct Task {
     /// `options`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_detached: bool,
+    /// True if a client has saved its output, whose files may therefore give way. Only among the tasks of a job.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_delivered: bool,
     /// The schedule that has submitted the task. Shown with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,

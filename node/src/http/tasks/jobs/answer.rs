@@ -54,6 +54,7 @@ pub(super) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar
         line_text,
         line_text_encoding,
         warning: view.warning,
+        is_delivered: view.is_delivered,
         ..task_answer::task(&view.task, own)
     };
     if let Some(output) = view.cancelled_output {

@@ -2,6 +2,7 @@
 
 mod answer;
 mod members;
+mod outputs;
 mod upload;
 mod usage;
 
@@ -37,6 +38,8 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(jobs::CANCEL, cancel);
     routes.add(jobs::FAILURES, members::failures);
     routes.add(jobs::USAGE, usage::show);
+    routes.add(jobs::OUTPUTS, outputs::count);
+    routes.add(jobs::DELIVER, outputs::deliver);
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Jobs> {

@@ -1,5 +1,7 @@
 //! Jobs as people read them: the list, the description of one, and its progress in a line.
 
+use std::time::Duration;
+
 use api::client::Cluster;
 use api::compat::is_unknown_path;
 use api::diagnostic::Diagnostic;
@@ -8,8 +10,8 @@ use api::tasks::jobs::{self, JobTasksQuery};
 use api::tasks::task;
 use api::text::{counted, quoted, truncated};
 use api::types::{
-    ExplainedTask, Job, JobDistribution, JobFailureGroup, JobFailures, JobState, JobTasks, JobUsage, PageQuery, Task,
-    TaskState,
+    ExplainedTask, Job, JobDistribution, JobFailureGroup, JobFailures, JobOutputs, JobState, JobTasks, JobUsage,
+    PageQuery, Task, TaskState,
 };
 use protocol::state::Resources;
 use serde_json::json;
@@ -40,18 +42,23 @@ pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
         Err(error) if is_unknown_path(&error) => JobUsage::default(),
         usage => usage?,
     };
+    let outputs: Option<JobOutputs> = match cluster.poll(jobs::OUTPUTS.at(name), COUNT_WAIT).await {
+        Err(error) if is_unknown_path(&error) => None,
+        outputs => Some(outputs?),
+    };
     let waiter = if job.waiting > 0 { waiting_task(&job, &cluster).await } else { None };
     match output.format() {
         Format::Json | Format::Jsonl => {
             if let Some(fields) = job.json.as_object_mut() {
                 fields.insert("failures".into(), json!(failures.groups));
                 fields.insert("usage".into(), json!(usage));
+                fields.insert("outputs".into(), json!(outputs));
                 fields.insert("waiting_task".into(), json!(waiter));
             }
             output.json(job);
         }
         Format::Name => output.line(name),
-        Format::Table | Format::Wide => describe(&job, waiter.as_ref(), &usage, &failures, output),
+        Format::Table | Format::Wide => describe(&job, waiter.as_ref(), outputs.as_ref(), &usage, &failures, output),
     }
     Ok(())
 }
@@ -171,13 +178,21 @@ pub(super) fn settings(job: &Job) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-fn describe(job: &Job, waiter: Option<&ExplainedTask>, usage: &JobUsage, failures: &JobFailures, output: &Output) {
+fn describe(
+    job: &Job,
+    waiter: Option<&ExplainedTask>,
+    outputs: Option<&JobOutputs>,
+    usage: &JobUsage,
+    failures: &JobFailures,
+    output: &Output,
+) {
     print(job, output);
     let facts = [
         ("command", Some(job.description.clone()).filter(|text| !text.is_empty())),
         ("owner", job.owner.as_ref().map(|task| format!("{task}; the tasks are the children of one of its steps"))),
         ("settings", Some(settings(job))),
         ("asks for", asked(job, usage)),
+        ("outputs", outputs.and_then(endangered)),
         ("created", job.created_at.clone()),
         ("stopped", job.message.clone()),
         ("ended", job.ended_at.clone()),
@@ -208,6 +223,17 @@ fn asked(job: &Job, usage: &JobUsage) -> Option<String> {
     let amounts: Resources = usage.largest_asked.iter().map(|(name, amount)| (name, *amount)).collect();
     let sample = (usage.examined < job.total).then(|| format!(", in a sample of {}", counted(usage.examined, "task")));
     (!amounts.is_empty()).then(|| format!("up to {amounts} per task{}", sample.unwrap_or_default()))
+}
+
+/// Returns the numbers of outputs with one copy or none, if there are any.
+fn endangered(outputs: &JobOutputs) -> Option<String> {
+    let counts = [(outputs.missing, "missing"), (outputs.one_copy, "with one copy")];
+    let parts = Vec::from_iter(
+        counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")),
+    );
+    let sample =
+        if outputs.is_sample { format!(" of the first {}", counted(outputs.examined, "task")) } else { String::new() };
+    (!parts.is_empty()).then(|| format!("{}{sample}: {}", counted(outputs.files, "file"), parts.join(", ")))
 }
 
 fn print_usage(usage: &JobUsage, output: &Output) {
@@ -272,6 +298,9 @@ fn rate(job: &Job) -> Option<String> {
         rate => format!("{:.1}/h", rate * 3600.0),
     })
 }
+
+/// Time that a node takes at most to count the copies of outputs.
+const COUNT_WAIT: Duration = Duration::from_secs(2);
 
 /// Maximum length of a command in the list, in bytes, unless the format is `wide`.
 const COMMAND_MAX: usize = 40;

@@ -1,0 +1,84 @@
+//! The routes for the files with the outputs of a job: their delivery, and the count of their copies.
+
+use std::time::Duration;
+
+use actors::links::cluster::FileRef;
+use api::endpoint::{Body, Name};
+use api::types::{DeliverJobTasks, Job, JobOutputs};
+use axum::http::HeaderMap;
+use protocol::NodeId;
+use protocol::state::{JobAction, MemberFilter, MemberRange, MemberView, TaskState};
+use sdk::handler::exec;
+use sdk::handler::outputs::OutputFiles;
+
+use super::NamedJob;
+use crate::files::Copies;
+use crate::http::HttpState;
+use crate::http::server::body::{self, shapes};
+use crate::http::server::routes::Answer;
+use crate::http::tasks::task::{parsed, task_id};
+
+pub(super) async fn deliver(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    body: Body<DeliverJobTasks>,
+) -> Answer<Job> {
+    let DeliverJobTasks { id, tasks, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)
+        .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}"#))?;
+    let tasks = tasks.iter().map(|id| task_id(id)).collect::<Result<Vec<_>, _>>()?;
+    NamedJob::new(&state, &headers, name, id).change(JobAction::Deliver(tasks)).await
+}
+
+/// Counts the files in the results that the client may see.
+pub(super) async fn count(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<JobOutputs> {
+    let job = NamedJob::new(&state, &headers, name, None);
+    let (view, mut sum) = (job.answer(job.calls.status()).await?, JobOutputs::default());
+    if view.kinds.contains(exec::KIND) {
+        let ended = view.counts.total() - view.counts.unfinished();
+        let counted = tokio::time::timeout(COUNT_TIMEOUT, count_pages(&job, ended, &mut sum)).await;
+        sum.is_sample = counted.ok().transpose()?.is_none();
+    }
+    Ok(sum)
+}
+
+/// Adds whole pages to `sum`, until it has seen so many ended members.
+async fn count_pages(job: &NamedJob, mut ended: u64, sum: &mut JobOutputs) -> Answer<()> {
+    let mut next = Some(1);
+    while let Some(from) = next.filter(|_| ended > 0) {
+        let page =
+            job.answer(job.calls.members(MemberRange::new(from, PAGE, MemberFilter::All), Duration::ZERO)).await?;
+        let (mut delivered, mut needed) = (Vec::new(), Vec::new());
+        for member in &page.members {
+            let files = if member.is_delivered { &mut delivered } else { &mut needed };
+            files.extend(files_of(member));
+            ended = ended.saturating_sub(u64::from(member.task.state.is_final()));
+        }
+        if let Some(files) = job.state.node.files() {
+            for copies in files.copies(&needed).await {
+                sum.one_copy += u64::from(copies == Copies::One);
+                sum.missing += u64::from(copies == Copies::Missing);
+            }
+        }
+        sum.files += (delivered.len() + needed.len()) as u64;
+        sum.delivered += delivered.len() as u64;
+        sum.examined += page.members.len() as u64;
+        next = page.next;
+    }
+    Ok(())
+}
+
+fn files_of(MemberView { task, cancelled_output, .. }: &MemberView) -> Vec<(NodeId, FileRef)> {
+    let result = match &task.state {
+        _ if task.kind != exec::KIND => None,
+        TaskState::Done { output, .. } | TaskState::Failed { output, .. } => Some(output),
+        _ => cancelled_output.as_ref(),
+    };
+    result.map(|result| OutputFiles::parse(result).refs(task.id)).unwrap_or_default()
+}
+
+/// The number of members that are examined together.
+const PAGE: u32 = 500;
+
+/// Time after which the count so far is the answer.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
