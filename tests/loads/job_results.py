@@ -13,7 +13,7 @@ from job_faults import until_done
 from map_job import Workers, readable_files, run
 from options import positive
 
-# A sum is a part of the replicated result. A dump is so large that only the node that has made it has it.
+# A sum is a part of the replicated result. A dump is so large that it is stored in files.
 COMMANDS = {"sums": ["sha256sum"], "dumps": ["od", "-v", "-N1024"]}
 
 

@@ -49,6 +49,7 @@ fn the_commands_for_jobs_do_what_they_say() {
     a_job_names_its_lines_as_a_plain_run_does(cluster);
     missing_outputs_are_named_and_made_again(cluster);
     saved_outputs_are_not_made_again(cluster);
+    lines_behind_a_slow_one_are_saved_and_delivered(cluster);
     a_running_job_is_cancelled_before_it_is_removed(cluster);
     a_refused_job_leaves_nothing(cluster);
 }
@@ -112,7 +113,9 @@ fn missing_outputs_are_named_and_made_again(cluster: &mut TestCluster) {
     let (lines, whole) = ("2000 1 200000", [2_000, 1, 200_000].map(seq).concat());
     expect(run(cluster, "--job=large --detach", "seq $0", lines), 0, "all 3 lines");
     expect(job(cluster, "wait large"), 0, "3 of 3 done");
+    cluster.until("the copies are counted", || out(&job(cluster, "get large")).contains("2 files: 2 with one copy"));
     lose_outputs(cluster);
+    cluster.until("the loss is counted", || out(&job(cluster, "get large")).contains("2 files: 2 missing"));
     assert_eq!(out(&expect(job(cluster, "attach large"), 1, "2 of 3 outputs are missing")), "1");
     expect(job(cluster, "retry large --missing"), 0, "2 tasks will run again");
     assert!(text(&expect(job(cluster, "attach large"), 0, "").stdout) == whole);
@@ -133,7 +136,9 @@ fn saved_outputs_are_not_made_again(cluster: &mut TestCluster) {
     assert_eq!(runs.lines().len(), 3);
 
     fs::write(folder.join("1.out"), seq(1_000).replace('7', "8")).unwrap();
-    expect(run(cluster, &flags, &script, lines), 0, "line 1 runs again");
+    expect(run(cluster, &flags, &script, lines), 1, "it was saved earlier");
+    expect(job(cluster, &format!("retry saved --missing {results}")), 0, "1 task will run again");
+    expect(run(cluster, &flags, &script, lines), 0, "");
     assert!(runs.lines().len() == 4 && read("1.out") == seq(1_000) && read("3.err") == seq(3_000));
 
     for name in ["", "--job=other"] {
@@ -141,6 +146,20 @@ fn saved_outputs_are_not_made_again(cluster: &mut TestCluster) {
         expect(output, 1, "of another job or run: 1.out, 2.out, 3.out, 3.err");
         assert!(read("1.out") == seq(1_000));
     }
+}
+
+fn lines_behind_a_slow_one_are_saved_and_delivered(cluster: &mut TestCluster) {
+    let (gate, folder) = (cluster.ledger("early-gate"), cluster.processes.folder().join("early"));
+    let script = format!("[ $0 != 1000 ] || {}; seq $0", gate.until_open());
+    expect(run(cluster, "--job=early --detach", &script, "1000 2000 3 4000"), 0, "");
+    let mut attached = start(cluster, &["job", "attach", "early", "--results", folder.to_str().unwrap()], "early-out");
+    let delivered = || cluster.wait(cluster.client.fetch(jobs::OUTPUTS.at("early"))).unwrap().delivered;
+    cluster.until("the later lines are saved", || delivered() == 2 && folder.join("3.out").exists());
+    lose_outputs(cluster);
+    gate.open();
+    assert_eq!(attached.code(), Some(0));
+    assert!(fs::read_to_string(folder.join("4.out")).unwrap() == seq(4_000));
+    cluster.until("the slow line is delivered, too", || delivered() == 3);
 }
 
 fn a_running_job_is_cancelled_before_it_is_removed(cluster: &mut TestCluster) {

@@ -17,6 +17,8 @@ pub(super) struct Ended {
     pub(super) output: CommandOutput,
     /// True if the output is the result of another kind than `exec`. It gets a line of its own.
     pub(super) is_value: bool,
+    /// True if `--results` has saved the output of this line of a job, maybe in another folder.
+    pub(super) is_delivered: bool,
     /// The warning of the worker about the result.
     pub(super) warning: Option<String>,
     pub(super) failure: Option<String>,
@@ -38,6 +40,7 @@ impl Ended {
             attempts: history::tries(view),
             output: CommandOutput::of(view),
             is_value: is_done && view.kind != exec::KIND,
+            is_delivered: view.is_delivered,
             warning: view.warning.clone(),
             failure,
             ..Self::default()
@@ -46,7 +49,7 @@ impl Ended {
 
     /// Returns true if a missing output is worth another run.
     pub(super) fn may_be_remade(&self) -> bool {
-        self.failure.is_none() && self.remakes < REMAKES_MAX
+        self.failure.is_none() && !self.is_delivered && self.remakes < REMAKES_MAX
     }
 
     /// Notes the result of a transfer of the output. Returns an error that concerns other lines, too.
@@ -55,6 +58,9 @@ impl Ended {
             Ok(()) => {}
             // A worker that cannot store an output fails the task, and its message gives the reason.
             Err(OutputError::Incomplete(_)) if self.failure.is_some() && self.output.check_whole().is_err() => {}
+            Err(OutputError::Missing(why)) if self.is_delivered => {
+                self.lack = Some(format!("{}; it was saved earlier with --results", why.message));
+            }
             Err(OutputError::Missing(why) | OutputError::Incomplete(why)) => self.lack = Some(why.message),
             Err(OutputError::Other(error)) => return Err(error),
         }

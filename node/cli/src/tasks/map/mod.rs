@@ -114,8 +114,8 @@ const NOTES: &str = "\
 Without --null, lines end with LF, CRLF or CR. Empty lines and byte order marks are skipped. If the command \
 cannot run for a line, that line is reported as failed, and the others continue.
 
-Outputs are printed whole, unchanged and in the order of the lines. A large output stays on its node until it is \
-printed. If that node is gone, the line runs again, except with --at-most-once.
+Outputs are printed whole, unchanged and in the order of the lines. If all copies of a large output are lost \
+before it is printed, the line runs again, except with --at-most-once.
 
 The hook of --on-failure runs for each failed line, and with --job once for the whole job.
 

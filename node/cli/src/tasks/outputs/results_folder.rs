@@ -72,6 +72,13 @@ impl ResultsFolder {
         it.check_whole()
     }
 
+    /// Returns the files of a saved line, unless `N.err` has only the end of a stderr that could not be read.
+    pub(crate) async fn whole_files(&self, line: u64, is_done: bool, it: &CommandOutput) -> Option<Vec<PathBuf>> {
+        let stderr = FileName { line, ending: Ending::Err };
+        let is_whole = it.files.stderr_file.is_none() || self.has(stderr, it).await.unwrap_or(false);
+        is_whole.then(|| names_of(line, is_done, it).into_iter().map(|name| self.path_of(name)).collect())
+    }
+
     /// Moves the content of small saved files into the report, as [`Outputs::load`] does with those of a node.
     pub(crate) fn load(&self, line: u64, is_done: bool, it: &mut CommandOutput) {
         for name in names_of(line, is_done, it) {

@@ -11,7 +11,9 @@ use futures_util::stream::{self, StreamExt as _};
 use protocol::access::HIDDEN;
 use sdk::handler::exec::Waiting;
 
-use super::handle::JobHandle;
+use super::deliveries::Deliveries;
+use super::handle::{JobHandle, WAIT};
+use super::saver::Saver;
 use super::{numbering, retry, view};
 use crate::shell::exit::Exit;
 use crate::shell::signals::unread;
@@ -39,7 +41,7 @@ pub(super) struct Attachment<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum IfMissing {
     Report,
-    /// The line runs again, unless the job was stopped. This is for tasks that may run twice.
+    /// The line runs again, unless it was delivered or the job was stopped. This is for tasks that may run twice.
     Remake,
 }
 
@@ -64,13 +66,16 @@ impl<'a> Attachment<'a> {
     pub(super) async fn run(mut self) -> Result<Exit, Diagnostic> {
         let JobHandle { name, cluster, output, .. } = self.job;
         let (awaited, reported, mut waiting) = (Open::default(), RefCell::new(None), Waiting::begin());
+        let deliveries = Deliveries::new(self.job, self.printer.folder.as_ref());
         let printed = tokio::select! {
-            printed = self.print_all(&awaited, &reported) => printed,
+            printed = self.print_all(&deliveries, &awaited, &reported) => printed,
+            () = deliveries.keep_sending() => unreachable!("it never ends"),
             exit = unread() => return Ok(exit),
             () = progress::follow(cluster.clone(), &awaited, &reported, output) => unreachable!("it never ends"),
             () = progress::name_first(&awaited, &mut waiting) => unreachable!("it never ends"),
         };
         let job = printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
+        deliveries.finish().await;
         self.printer.warn_of_other_files(self.from);
         let exit = self.counts.finish(output);
         view::note_retry(&job, self.job).await;
@@ -84,24 +89,43 @@ impl<'a> Attachment<'a> {
 
     /// Prints page after page, and returns the job. Keeps the task that it waits for in `awaited`, and shows the progress
     /// that it has `reported`.
-    async fn print_all(&mut self, awaited: &Open, reported: &RefCell<Option<String>>) -> Result<Job, Diagnostic> {
+    async fn print_all(
+        &mut self,
+        deliveries: &Deliveries<'_>,
+        awaited: &Open,
+        reported: &RefCell<Option<String>>,
+    ) -> Result<Job, Diagnostic> {
         let mut line = ProgressLine::default();
         let (job, from) = (self.job, self.from);
+        let (mut saver, wait) =
+            if self.printer.folder.is_some() { (Some(Saver::new()), Saver::WAIT) } else { (None, WAIT) };
         self.next.number = job.answer(|| numbering::first_from(job, from)).await?;
         loop {
-            let page = self.job.ended_tasks(self.next.number).await?;
-            let is_printed = self.print_page(&page).await?;
+            let page = self.job.ended_tasks(self.next.number, wait).await?;
+            let is_printed = self.print_page(&page, deliveries).await?;
             if is_printed && page.next.is_none() {
                 return Ok(page.job);
             }
             *awaited.lock() = page.job.first_unfinished.iter().cloned().collect();
             let first = reported.borrow().as_ref().map(|first| format!("; {first}")).unwrap_or_default();
             line.show(&(view::progress(&page.job) + &first), &self.job.output);
+            if let Some(saver) = saver.as_mut().filter(|_| page.tasks.is_empty()) {
+                saver.save_from(self.next.number, job, &page.job, |task| self.save_early(task, deliveries)).await?;
+            }
         }
     }
 
+    /// Saves a line before its turn. A fault of only this line shows again in its turn, and is handled then.
+    async fn save_early(&self, task: types::Task, deliveries: &Deliveries<'_>) -> Result<(), Diagnostic> {
+        if numbering::line_of(&task).number < self.from || check_visible(&task).is_err() {
+            return Ok(());
+        }
+        let (mut ended, fetched) = fetch(&task, self.printer, deliveries).await;
+        ended.note(fetched)
+    }
+
     /// Prints the lines of a page. Returns false if it has stopped at one that runs again.
-    async fn print_page(&mut self, page: &JobTasks) -> Result<bool, Diagnostic> {
+    async fn print_page(&mut self, page: &JobTasks, deliveries: &Deliveries<'_>) -> Result<bool, Diagnostic> {
         let (job, printer) = (self.job, self.printer);
         let may_remake = self.if_missing == IfMissing::Remake && page.job.message.is_none();
         // A job that was still being uploaded may have got lines before the first wanted one.
@@ -109,7 +133,7 @@ impl<'a> Attachment<'a> {
         self.next.number += unwanted as u64;
         let tasks = &page.tasks[unwanted..];
         tasks.iter().try_for_each(check_visible)?;
-        let mut lines = stream::iter(tasks).map(|task| fetch(task, printer)).buffered(FETCHES_MAX);
+        let mut lines = stream::iter(tasks).map(|task| fetch(task, printer, deliveries)).buffered(FETCHES_MAX);
         for task in tasks {
             let (mut ended, fetched) = lines.next().await.expect("one for each task");
             let number = self.next.number;
@@ -120,7 +144,7 @@ impl<'a> Attachment<'a> {
             } else if let Some(why) = self.print(&mut ended, fetched, may_remake).await? {
                 printer.note_remake(&ended, &why);
                 // A node takes many outputs with it, and their lines shall run side by side.
-                let later = tasks.iter().filter(|task| task.number > Some(number));
+                let later = tasks.iter().filter(|task| task.number > Some(number) && !task.is_delivered);
                 let mut missing = retry::missing(later, &printer.outputs, printer.folder.as_ref()).await?;
                 missing.push(task);
                 job.answer(|| job.retry(retry::naming(&missing, RetryJob::default()))).await?;
@@ -159,9 +183,12 @@ impl<'a> Attachment<'a> {
     }
 }
 
-async fn fetch(task: &types::Task, printer: &Printer) -> (Ended, Result<(), OutputError>) {
+async fn fetch(task: &types::Task, printer: &Printer, deliveries: &Deliveries<'_>) -> (Ended, Result<(), OutputError>) {
     let mut ended = Ended::new(Task { line: numbering::line_of(task), id: task.id.clone() }, task);
     let fetched = if is_unstarted(task) { Ok(()) } else { printer.fetch(&mut ended).await };
+    if fetched.is_ok() {
+        deliveries.add(task).await;
+    }
     (ended, fetched)
 }
 

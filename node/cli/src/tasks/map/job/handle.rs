@@ -60,10 +60,10 @@ impl JobHandle {
         }
     }
 
-    /// Returns a page of the tasks from a number on, up to the first that has not ended. Waits a moment for one.
-    pub(super) async fn ended_tasks(&self, from: u64) -> Result<JobTasks, Diagnostic> {
-        let query = JobTasksQuery { ended: true, wait: Some(WAIT), ..self.query(from, PAGE) };
-        self.answer(|| self.cluster.poll(jobs::TASKS.request(&self.name, &query), WAIT)).await
+    /// Returns a page of the tasks from a number on, up to the first that has not ended. Waits for one.
+    pub(super) async fn ended_tasks(&self, from: u64, wait: Duration) -> Result<JobTasks, Diagnostic> {
+        let query = JobTasksQuery { ended: true, wait: Some(wait), ..self.query(from, PAGE) };
+        self.answer(|| self.cluster.poll(jobs::TASKS.request(&self.name, &query), wait)).await
     }
 
     /// Returns the tasks from a number on, in any state. It does not wait for the cluster.
@@ -119,4 +119,4 @@ pub(super) const PAGE: u32 = 1_000;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time that a request waits at a node. The progress is no older than this.
-const WAIT: Duration = Duration::from_secs(2);
+pub(super) const WAIT: Duration = Duration::from_secs(2);

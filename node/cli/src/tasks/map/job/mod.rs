@@ -7,9 +7,11 @@
 //! * An input, a command or an option that differs from the job's is refused before anything changes.
 
 mod attach;
+mod deliveries;
 mod handle;
 mod numbering;
 mod retry;
+mod saver;
 mod settings;
 mod spool;
 mod upload;

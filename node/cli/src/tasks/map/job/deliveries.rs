@@ -1,0 +1,102 @@
+//! The deliveries of a job: the cluster learns which outputs `--results` has saved, and lets their files give way.
+//!
+//! # Invariants
+//!
+//! * A task is delivered only when all its files are whole and durable in the folder.
+//! * A refused delivery is no error. An observer may not deliver, and an old cluster cannot. The files then stay.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::fs::File;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api::tasks::jobs;
+use api::types::{DeliverJobTasks, Task, TaskState};
+use futures_util::stream::{self, StreamExt as _};
+
+use super::handle::{JobHandle, TIMEOUT};
+use super::numbering;
+use crate::tasks::outputs::{CommandOutput, ResultsFolder};
+
+/// The saved tasks that the cluster must still be told of.
+pub(super) struct Deliveries<'a> {
+    job: &'a JobHandle,
+    folder: Option<&'a ResultsFolder>,
+    unsent: RefCell<VecDeque<Saved>>,
+}
+
+#[derive(Clone)]
+struct Saved {
+    task: String,
+    files: Vec<PathBuf>,
+}
+
+impl<'a> Deliveries<'a> {
+    pub(super) fn new(job: &'a JobHandle, folder: Option<&'a ResultsFolder>) -> Self {
+        Self { job, folder, unsent: RefCell::default() }
+    }
+
+    /// Notes that the output of a task was fetched. It counts only with a folder, and if nodes have files of it.
+    pub(super) async fn add(&self, task: &Task) {
+        let Some(folder) = self.folder.filter(|_| !task.is_delivered) else { return };
+        let (line, output) = (numbering::line_of(task).number, CommandOutput::of(task));
+        if output.has_files()
+            && let Some(files) = folder.whole_files(line, task.state == TaskState::Done, &output).await
+            && self.unsent.borrow().len() < UNSENT_MAX
+        {
+            self.unsent.borrow_mut().push_back(Saved { task: task.id.clone(), files });
+        }
+    }
+
+    /// Sends the deliveries in batches. Never returns.
+    pub(super) async fn keep_sending(&self) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            self.send().await;
+        }
+    }
+
+    /// Sends the last deliveries, as far as that is possible within a few seconds.
+    pub(super) async fn finish(&self) {
+        let _ = tokio::time::timeout(TIMEOUT, self.send()).await;
+    }
+
+    /// Sends batches while the cluster answers. Cancellation safe.
+    async fn send(&self) {
+        let Some(folder) = self.folder else { return };
+        let batches = self.unsent.borrow().len().div_ceil(BATCH_MAX);
+        for _ in 0..batches {
+            let batch = Vec::from_iter(self.unsent.borrow().iter().take(BATCH_MAX).cloned());
+            let (count, mut request) = (batch.len(), DeliverJobTasks::default());
+            let synced =
+                stream::iter(batch).map(|Saved { task, files }| async move { sync(files).await.then_some(task) });
+            request.tasks = synced.buffered(SYNCS_MAX).filter_map(std::future::ready).collect().await;
+            request.id = Some(self.job.id);
+            if sync(vec![folder.path.clone()]).await
+                && let Err(error) = self.job.cluster.call(jobs::DELIVER, &self.job.name, &request).await
+                && error.code.is_retryable()
+            {
+                return;
+            }
+            self.unsent.borrow_mut().drain(..count);
+        }
+    }
+}
+
+/// Makes files or folders durable. Returns false if that fails.
+async fn sync(paths: Vec<PathBuf>) -> bool {
+    let all = move || paths.iter().all(|path| File::open(path).and_then(|file| file.sync_all()).is_ok());
+    tokio::task::spawn_blocking(all).await.unwrap_or(false)
+}
+
+/// Pause in which deliveries are gathered. Each request is an entry of the log.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+const BATCH_MAX: usize = 500;
+
+/// Maximum number of files that are synced at a time. A file system commits them together.
+const SYNCS_MAX: usize = 16;
+
+/// Maximum number of waiting deliveries. The files of further tasks stay with their job.
+const UNSENT_MAX: usize = 100_000;

@@ -1,0 +1,94 @@
+//! The search for lines that have ended behind a slow one, so that `--results` saves them before their turn.
+//!
+//! The counts of the job say how many such lines exist, so the search reads no further than the last of them. It takes
+//! each line that it has passed or seen for ended. If one is not, as after a retry, a line may wait for its turn.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use api::types::{Job, Task};
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+
+use super::handle::JobHandle;
+use crate::tasks::map::printer::FETCHES_MAX;
+
+/// The state of the search.
+pub(super) struct Saver {
+    /// The ranges of the tasks that were not seen to have ended: the first number of each, by its last one.
+    unseen: BTreeMap<u64, u64>,
+}
+
+impl Saver {
+    /// Time for which a reader waits for its next line before it looks behind that.
+    pub(super) const WAIT: Duration = Duration::from_millis(500);
+
+    pub(super) fn new() -> Self {
+        Self { unseen: BTreeMap::from([(u64::MAX, 1)]) }
+    }
+
+    /// Calls `save` for the ended tasks from a number on, except for those of earlier calls.
+    pub(super) async fn save_from<F>(
+        &mut self,
+        mut from: u64,
+        handle: &JobHandle,
+        job: &Job,
+        save: impl Fn(Task) -> F,
+    ) -> Result<(), Diagnostic>
+    where
+        F: Future<Output = Result<(), Diagnostic>>,
+    {
+        self.unseen = self.unseen.split_off(&from);
+        let mut wanted = self.count_unseen(from, job.total).saturating_sub(job.waiting + job.running);
+        while wanted > 0
+            && let Some((first, _)) = self.range_from(from)
+        {
+            let mut page = handle.answer(|| handle.tasks(first.max(from), PAGE)).await?;
+            page.tasks.retain(|task| task.is_final && task.number.is_some_and(|number| self.see(number)));
+            wanted = wanted.saturating_sub(page.tasks.len() as u64);
+            stream::iter(page.tasks).map(&save).buffer_unordered(FETCHES_MAX).try_collect::<()>().await?;
+            let Some(next) = page.next else { break };
+            from = next;
+        }
+        Ok(())
+    }
+
+    /// Notes that a task has ended. Returns false if that was known.
+    fn see(&mut self, number: u64) -> bool {
+        let Some((first, last)) = self.range_from(number).filter(|(first, _)| *first <= number) else { return false };
+        self.unseen.remove(&last);
+        self.unseen.extend((first < number).then(|| (number - 1, first)));
+        self.unseen.extend((number < last).then(|| (last, number + 1)));
+        true
+    }
+
+    /// Returns the first unseen range that does not end before a number.
+    fn range_from(&self, number: u64) -> Option<(u64, u64)> {
+        self.unseen.range(number..).next().map(|(&last, &first)| (first, last))
+    }
+
+    fn count_unseen(&self, from: u64, to: u64) -> u64 {
+        self.unseen.iter().map(|(&last, &first)| (last.min(to) + 1).saturating_sub(first.max(from))).sum()
+    }
+}
+
+/// Number of tasks in a request. Most of them may be known or unfinished.
+const PAGE: u32 = 200;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_is_seen_once_in_any_order_and_leaves_no_range() {
+        for step in 1..11_u64 {
+            let mut saver = Saver::new();
+            for seen in 1..11_u64 {
+                let number = seen * step % 11;
+                assert_eq!([saver.see(number), saver.see(number)], [true, false]);
+                assert_eq!(saver.count_unseen(1, 10), 10 - seen);
+            }
+            assert_eq!((saver.unseen.len(), saver.count_unseen(12, 20)), (1, 9));
+        }
+    }
+}
