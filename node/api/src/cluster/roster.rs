@@ -19,8 +19,11 @@ endpoints! {
     /// Request that a node has no vote.
     DEMOTE: Endpoint<Name, (), RosterStatus> = POST "/v1/nodes/{node}/demote", "demoteNode", repeatable;
 
-    /// Remove a node from the cluster.
-    REMOVE: Endpoint<Name, (), RosterStatus> = POST "/v1/nodes/{node}/remove", "removeNode", repeatable;
+    /// Let a node give its outputs, failed logs and history to the other voters or the store.
+    HAND_OVER: Endpoint<Name, HandOverQuery, HandOver> = POST "/v1/nodes/{node}/hand-over", "handOverFiles", repeatable;
+
+    /// Remove a node from the cluster, unless it has files that it cannot hand over within three seconds.
+    REMOVE: Endpoint<Name, RemoveNodeQuery, RosterStatus> = POST "/v1/nodes/{node}/remove", "removeNode", repeatable;
 
     /// Transfer the leadership.
     TRANSFER: Endpoint<(), Body<TransferTarget>, Transferred> = POST "/v1/master/transfer", "transferMaster" {
@@ -29,6 +32,48 @@ endpoints! {
 
     /// Create the cluster without some addresses of the join list.
     FOUND: Endpoint<(), Body<Without>, Founded> = POST "/v1/found", "foundCluster", repeatable;
+}
+
+query! {
+    /// The query of [`HAND_OVER`].
+    HandOverQuery {
+        /// The `round` of an earlier answer, to read its progress. Without it, a new hand-over begins.
+        round: Option<u32>,
+    }
+}
+
+query! {
+    /// The query of [`REMOVE`].
+    RemoveNodeQuery {
+        /// Removes the node at once, even if files are lost with it.
+        force: bool,
+        /// The `round` of a hand-over that has just ended. Without it, a new one begins.
+        round: Option<u32>,
+    }
+}
+
+/// The progress of a node that hands its files over.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HandOver {
+    /// The name and version of this document.
+    pub schema: Schema,
+    /// The id of the node.
+    pub node: String,
+    /// The name of the node.
+    pub label: String,
+    /// The id of this hand-over.
+    pub round: u32,
+    /// The number of files that remain. If the node does not answer, the outputs with one copy that it reported last.
+    pub files: u64,
+    /// Their size, as far as it is known.
+    pub bytes: u64,
+    /// True until the node has tried all files.
+    pub is_working: bool,
+    /// The reason why something remains.
+    pub obstacle: Option<String>,
 }
 
 /// The answer of `GET /v1/roster` and of a change of the voters.

@@ -26,7 +26,7 @@ endpoints! {
 
     group "administration";
 
-    /// Give a node no attempts, even after its restart.
+    /// Give a node no attempts, even after its restart. If it runs none, it begins to hand its files over.
     DRAIN_NODE: Endpoint<Name, DrainQuery, DrainedNode> = POST "/v1/nodes/{node}/drain", "drainNode", repeatable;
 
     /// Give a node attempts again.
@@ -101,7 +101,7 @@ pub struct DrainedNode {
     pub is_drained: bool,
     /// The number of tasks that are still assigned to the worker.
     pub running: u32,
-    /// The number of outputs of commands that only this node has. Present after a drain, if the node has told it.
+    /// The number of files that the node has yet to hand over. Present after a drain, if the node has told it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stored_outputs: Option<u64>,
     /// An explanation if several nodes have the given name.

@@ -2,6 +2,7 @@
 
 pub mod events;
 pub mod fleet;
+pub(crate) mod hand_over;
 pub mod members;
 pub mod node_facts;
 mod problems;

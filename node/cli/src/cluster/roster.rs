@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use api::cluster::{roster, status};
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Endpoint, Name};
 use api::parse::duration_text;
-use api::types::{RosterStatus, Seat, TransferTarget, WaitsFor, Without};
+use api::types::{RemoveNodeQuery, Seat, TransferTarget, WaitsFor, Without};
 use serde::Serialize;
 
-use crate::cluster::members;
+use crate::cluster::{hand_over, members};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, or_dash};
@@ -40,7 +39,16 @@ pub enum NodeVerb {
     /// Take the vote from a node; it stays in the cluster, and no other node takes its place
     Demote(Whom),
     /// Remove a node from the cluster; it stops, and another node gets its vote if there is one
-    Remove(Whom),
+    ///
+    /// The node first hands its outputs over. If that fails, or if it is down and has the only copy of an output, it is
+    /// not removed.
+    Remove {
+        #[command(flatten)]
+        whom: Whom,
+        /// Remove it at once, even if outputs are lost with it
+        #[arg(long)]
+        force: bool,
+    },
     /// Create the cluster although some addresses of the join list will not answer
     Found {
         /// The addresses that will not answer, as written in the join list. Use this only for nodes that will never
@@ -90,22 +98,37 @@ fn print_master(answer: impl Serialize, master: &str, label: &str, epoch: u64, f
 pub async fn node(verb: NodeVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         NodeVerb::Ls(args) => members::run(args, frame).await,
-        NodeVerb::Promote(Whom { node }) => change(roster::PROMOTE, &node, frame).await,
-        NodeVerb::Demote(Whom { node }) => change(roster::DEMOTE, &node, frame).await,
-        NodeVerb::Remove(Whom { node }) => change(roster::REMOVE, &node, frame).await,
+        NodeVerb::Promote(Whom { node }) => change(Change::Promote, &node, frame).await,
+        NodeVerb::Demote(Whom { node }) => change(Change::Demote, &node, frame).await,
+        NodeVerb::Remove { whom, force } => change(Change::Remove { force }, &whom.node, frame).await,
         NodeVerb::Found { without } => found(without, frame).await,
     }
 }
 
-async fn change(endpoint: Endpoint<Name, (), RosterStatus>, node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+#[derive(Clone, Copy)]
+enum Change {
+    Promote,
+    Demote,
+    Remove { force: bool },
+}
+
+async fn change(change: Change, node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
-    let mut roster = cluster.fetch(endpoint.document().at(node)).await?;
+    let mut roster = match change {
+        Change::Promote => cluster.fetch(roster::PROMOTE.document().at(node)).await?,
+        Change::Demote => cluster.fetch(roster::DEMOTE.document().at(node)).await?,
+        Change::Remove { force } => {
+            let handed = if force { None } else { hand_over::wait(node, Instant::now(), frame).await? };
+            let query = RemoveNodeQuery { force, round: handed.map(|handed| handed.round) };
+            cluster.poll(roster::REMOVE.document().request(node, &query), hand_over::ANSWER_WAIT).await?
+        }
+    };
     let number = roster.node.clone().unwrap_or_default();
     if let Some(Some(note)) = &roster.note {
         frame.output.note(note);
     }
-    let wants_vote = endpoint.route.path == roster::PROMOTE.route.path;
-    let must_leave = endpoint.route.path == roster::REMOVE.route.path;
+    let wants_vote = matches!(change, Change::Promote);
+    let must_leave = matches!(change, Change::Remove { .. });
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(TIMEOUT);
     let mut told = String::new();

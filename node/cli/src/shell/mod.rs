@@ -9,6 +9,7 @@ pub mod live_screen;
 pub mod output;
 pub mod parent;
 pub mod printable;
+pub(crate) mod progress_line;
 pub mod retry;
 pub mod signals;
 pub(crate) mod times;

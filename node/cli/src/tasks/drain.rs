@@ -5,14 +5,16 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use api::parse::duration_text;
 use api::tasks::kinds;
+use api::text::counted;
 use api::types::{Document, DrainQuery, DrainedNode};
 
+use crate::cluster::hand_over;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::shell::retry::PAUSE;
 
-/// Drains the worker of a node, and waits until it runs no more tasks.
+/// Drains the worker of a node, and waits until it runs no more tasks and has handed its files over.
 pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, begin) = (frame.cluster()?, Instant::now());
     let mut known: Option<Document<DrainedNode>> = None;
@@ -21,10 +23,10 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
         // The first request does not wait, so that the user learns how many tasks run.
         let wait = if known.is_some() { left } else { Duration::ZERO };
         let request = kinds::DRAIN_NODE.document().request(node, &DrainQuery { wait: Some(wait) });
-        match cluster.poll(request, wait).await {
+        match cluster.poll(request, wait + hand_over::ANSWER_WAIT).await {
             Ok(drained) => {
                 if drained.running == 0 {
-                    return Ok(show(&drained, frame));
+                    return finish(drained, begin, frame).await;
                 }
                 if known.is_none() {
                     drained.note.iter().for_each(|note| frame.output.note(note));
@@ -53,6 +55,20 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
     }
 }
 
+/// Waits for the files of a node that runs no tasks. Those that remain get a warning, because a restart keeps them.
+async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let Some(stored) = node.stored_outputs else { return Ok(show(&node, frame)) };
+    let (left, why) = match hand_over::wait(&node.node, begin, frame).await? {
+        Some(state) => (state.files, state.obstacle.unwrap_or_else(|| "it needs more time".to_owned())),
+        None => (stored, "the asked node runs an earlier release".to_owned()),
+    };
+    if left > 0 {
+        frame.output.warning(&format!("{} has not handed over {}: {why}", node.label, counted(left, "file")));
+    }
+    node.json["stored_outputs"] = left.into();
+    Ok(show(&node, frame))
+}
+
 /// Gives the worker of a node tasks again.
 pub(crate) async fn undrain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(show(&frame.cluster()?.fetch(kinds::UNDRAIN_NODE.document().at(node)).await?, frame))
@@ -65,11 +81,6 @@ fn show(node: &Document<DrainedNode>, frame: &Frame) -> Exit {
         Format::Name => output.line(&node.node),
         Format::Table | Format::Wide if node.is_drained => output.line(format!("{}  drained", node.label)),
         Format::Table | Format::Wide => output.line(format!("{}  gets tasks", node.label)),
-    }
-    if let Some(count @ 1..) = node.stored_outputs {
-        let outputs = if count == 1 { "1 output".to_owned() } else { format!("{count} outputs") };
-        output
-            .warning(&format!("{} has the only copy of {outputs}, which cannot be read while it is down", node.label));
     }
     Exit::OK
 }

@@ -37,9 +37,9 @@ pub enum Verb {
     Exec(ExecArgs),
     /// Give a node or an outside worker no new tasks, and wait until those that it runs have ended
     ///
-    /// A node stays drained when it restarts, and so do the outside workers there.
+    /// A node then hands its outputs over. It stays drained when it restarts, and so do the outside workers there.
     ///
-    /// Without --timeout, this waits as long as the tasks take.
+    /// Without --timeout, this waits as long as that takes.
     Drain(Whom),
     /// Give a drained node or outside worker tasks again
     Undrain(Whom),

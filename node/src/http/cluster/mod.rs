@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod events;
+pub(crate) mod hand_over;
 pub(crate) mod masters;
 pub(crate) mod quota;
 pub(crate) mod roster;
@@ -14,6 +15,7 @@ pub(super) fn routes(routes: &mut Routes) {
     masters::routes(routes);
     events::routes(routes);
     roster::routes(routes);
+    hand_over::routes(routes);
     quota::routes(routes);
     backup::routes(routes);
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use api::cluster::roster;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
-use api::types::{Founded, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without, short};
+use api::types::{Founded, RemoveNodeQuery, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without, short};
 use axum::http::HeaderMap;
 use protocol::access::NodeRequest;
 use protocol::founding::Wait;
@@ -35,15 +35,9 @@ use crate::http::tasks::task;
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(roster::GET, show);
-    routes.add(roster::PROMOTE, |state, headers, node, ()| {
-        change(state, headers, node, "promote", Aim::Living, RosterChange::Promote)
-    });
-    routes.add(roster::DEMOTE, |state, headers, node, ()| {
-        change(state, headers, node, "demote", Aim::Vote, RosterChange::Demote)
-    });
-    routes.add(roster::REMOVE, |state, headers, node, ()| {
-        change(state, headers, node, "remove", Aim::Place, RosterChange::Remove)
-    });
+    routes.add(roster::PROMOTE, promote);
+    routes.add(roster::DEMOTE, demote);
+    routes.add(roster::REMOVE, remove);
     routes.add(roster::TRANSFER, transfer);
     routes.add(roster::FOUND, found);
     routes.refuse_verbs("/v1/nodes/{node}/{verb}", |_, verb| {
@@ -56,24 +50,37 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Ro
     Ok(roster_status(&view, &state.voters(&headers).await?, &state.node.members()))
 }
 
+async fn promote(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Answer<RosterStatus> {
+    let found = state.find(&node, Aim::Living, &headers).await?;
+    state.check_may_vote(found.node, &headers).await?;
+    record(state, headers, found, "promote", RosterChange::Promote).await
+}
+
+async fn demote(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Answer<RosterStatus> {
+    let found = state.find(&node, Aim::Vote, &headers).await?;
+    record(state, headers, found, "demote", RosterChange::Demote).await
+}
+
+async fn remove(state: HttpState, headers: HeaderMap, node: Name, query: RemoveNodeQuery) -> Answer<RosterStatus> {
+    let found = state.find(&node, Aim::Place, &headers).await?;
+    // The refusal that `force` cannot lift comes first.
+    let roster = state.check_change(RosterChange::Remove(found.node), &headers).await?;
+    if !query.force && !roster.removed.contains(&found.node) {
+        state.check_handed_over(found.node, query.round).await?;
+    }
+    record(state, headers, found, "remove", RosterChange::Remove).await
+}
+
 /// Records the change that `verb` asks for.
-async fn change(
+async fn record(
     state: HttpState,
     headers: HeaderMap,
-    node: Name,
+    Found { node, note }: Found,
     verb: &str,
-    aim: Aim,
     change: fn(NodeId) -> RosterChange,
 ) -> Answer<RosterStatus> {
-    let Found { node, note } = state.find(&node, aim, &headers).await?;
     let change = change(node);
-    if matches!(change, RosterChange::Promote(_)) {
-        state.check_may_vote(node, &headers).await?;
-    }
-    if check(&state.roster(&headers).await?, change, &state.node.members()).is_err() {
-        // A voter may have been busy for a moment. The second query asks all voters once more.
-        check(&state.roster(&headers).await?, change, &state.node.members())?;
-    }
+    state.check_change(change, &headers).await?;
     <()>::try_from(state.answer(state.client(&headers).write(Operation::Roster(change))).await?)
         .map_err(Error::from)?;
     let by = admission::client_name();
@@ -135,6 +142,17 @@ async fn found(state: HttpState, _: HeaderMap, (): (), body: Body<Without>) -> A
 impl HttpState {
     async fn roster(&self, headers: &HeaderMap) -> Result<RosterView, Diagnostic> {
         Ok(self.answer(self.client(headers).read(Query::Roster)).await?.try_into().map_err(Error::from)?)
+    }
+
+    /// Returns the roster, or an error if the change is an obvious mistake.
+    async fn check_change(&self, change: RosterChange, headers: &HeaderMap) -> Result<Roster, Diagnostic> {
+        let mut view = self.roster(headers).await?;
+        if check(&view, change, &self.node.members()).is_err() {
+            // A voter may have been busy for a moment. The second query asks all voters once more.
+            view = self.roster(headers).await?;
+            check(&view, change, &self.node.members())?;
+        }
+        Ok(view.roster)
     }
 
     /// Returns the sessions of the voters, or none if the cluster is too old for that query.

@@ -34,9 +34,13 @@ async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQue
         // A stopping node answers at once, so that the client can continue at another node.
         () = state.stopping.cancelled() => state.answer(client.drain_worker(found.node, Duration::ZERO)).await?,
     };
-    let count =
-        tokio::time::timeout(COUNT_TIMEOUT, client.backend().ask_stored(found.node, StoredQuestion::Count)).await;
-    let stored_outputs = if let Ok(StoredAnswer::Count(count)) = count { Some(count) } else { None };
+    let stored_outputs = if running == 0 {
+        state.ask_to_hand_over(found.node, rand::random()).await.ok().map(|backlog| backlog.files)
+    } else {
+        let count =
+            tokio::time::timeout(COUNT_TIMEOUT, client.backend().ask_stored(found.node, StoredQuestion::Count)).await;
+        if let Ok(StoredAnswer::Count(count)) = count { Some(count) } else { None }
+    };
     Ok(DrainedNode { stored_outputs, ..answer(found, label, true, running) })
 }
 

@@ -212,6 +212,7 @@ const REQUESTS: &[(May, &str)] = &[
     (May::None, "POST /v1/nodes/n3/promote"),
     (May::None, "POST /v1/nodes/n3/demote"),
     (May::None, "POST /v1/nodes/n3/remove"),
+    (May::None, "POST /v1/nodes/n3/hand-over"),
     (May::None, "POST /v1/nodes/n3/drain"),
     (May::None, "POST /v1/nodes/n3/undrain"),
     (May::None, "POST /v1/master/transfer"),

@@ -1,12 +1,11 @@
 //! The progress of a run, and its summary.
 
-use std::time::{Duration, Instant};
-
 use api::diagnostic::Diagnostic;
 
 use super::ended::Ended;
 use crate::shell::exit::Exit;
 use crate::shell::output::Output;
+use crate::shell::progress_line::ProgressLine;
 
 /// Numbers about the lines that have ended.
 #[derive(Debug, Default)]
@@ -89,32 +88,3 @@ impl Counts {
         if self.failed + self.unstarted + self.lacking == 0 { Exit::OK } else { Exit::FAILED }
     }
 }
-
-/// The line with the progress. Without a terminal, it is a note from time to time.
-#[derive(Debug)]
-pub(super) struct ProgressLine {
-    begin: Instant,
-    /// The time of the last note.
-    noted: Instant,
-}
-
-impl Default for ProgressLine {
-    fn default() -> Self {
-        Self { begin: Instant::now(), noted: Instant::now() }
-    }
-}
-
-impl ProgressLine {
-    pub(super) fn show(&mut self, text: &str, output: &Output) {
-        if self.begin.elapsed() >= QUIET && !output.status(text) && self.noted.elapsed() >= NOTES_EVERY {
-            self.noted = Instant::now();
-            output.note(text);
-        }
-    }
-}
-
-/// A run that ends before this time does not show its progress.
-const QUIET: Duration = Duration::from_secs(2);
-
-/// Pause between two notes about the progress, where a line cannot be replaced.
-const NOTES_EVERY: Duration = Duration::from_secs(10);

@@ -13,8 +13,8 @@ use sdk::handler::exec::Waiting;
 use super::view;
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
+use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::reconnecting;
-use crate::tasks::map::counts::ProgressLine;
 
 /// A job in a cluster that has answered.
 pub(super) struct JobHandle {

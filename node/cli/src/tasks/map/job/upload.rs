@@ -20,7 +20,7 @@ use super::handle::{JobHandle, PAGE, TIMEOUT, first_answer};
 use super::settings;
 use super::spool::Spool;
 use crate::shell::frame::Frame;
-use crate::tasks::map::counts::ProgressLine;
+use crate::shell::progress_line::ProgressLine;
 use crate::tasks::map::input::{Input, Item};
 use crate::tasks::map::settings::{BACKOFF_MS, RETRIES};
 use crate::tasks::map::work::BATCH_BYTES;

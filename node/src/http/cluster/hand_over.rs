@@ -1,0 +1,79 @@
+//! The route `/v1/nodes/{node}/hand-over`, and the check that the removal of a node loses no files.
+
+use std::time::{Duration, Instant};
+
+use actors::links::cluster::{Backlog, Chore};
+use api::cluster::roster::{self, HandOver, HandOverQuery};
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Name;
+use api::text::counted;
+use axum::http::HeaderMap;
+use protocol::NodeId;
+use protocol::state::{Operation, RosterChange};
+
+use super::roster::Aim;
+use crate::cluster::node_access::Presence;
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(roster::HAND_OVER, hand_over);
+}
+
+async fn hand_over(state: HttpState, headers: HeaderMap, node: Name, query: HandOverQuery) -> Answer<HandOver> {
+    let node = state.find(&node, Aim::Place, &headers).await?.node;
+    let round = query.round.unwrap_or_else(rand::random);
+    let (backlog, mut answer) = (state.backlog(node, round).await?, HandOver::default());
+    (answer.node, answer.label, answer.round) = (node.to_string(), state.node.name_of(node), round);
+    Backlog { files: answer.files, bytes: answer.bytes, is_working: answer.is_working, obstacle: answer.obstacle } =
+        backlog;
+    Ok(answer)
+}
+
+impl HttpState {
+    /// Lets a node hand its files over for a moment, and returns an error if any remain.
+    pub(super) async fn check_handed_over(&self, node: NodeId, round: Option<u32>) -> Answer<()> {
+        let (round, begin) = (round.unwrap_or_else(rand::random), Instant::now());
+        let mut backlog = self.backlog(node, round).await?;
+        while backlog.is_working && begin.elapsed() < WAIT {
+            backlog = self.backlog(node, round).await?;
+        }
+        let (name, files) = (self.node.name_of(node), counted(backlog.files, "file"));
+        let (message, remedy) = match backlog {
+            Backlog { is_working: true, .. } => (
+                format!("{name} is still handing over {files}"),
+                format!("repeat the command, or the request with `?round={round}`"),
+            ),
+            Backlog { files: 0, .. } => return Ok(()),
+            _ => (
+                format!("{name} cannot hand over {files}"),
+                "remove the cause, or the jobs with these outputs".to_owned(),
+            ),
+        };
+        let hint = format!("{remedy}; `tenure node remove --force` accepts the loss");
+        Err(backlog.obstacle.into_iter().fold(Diagnostic::new(Code::Conflict, message).hint(hint), Diagnostic::cause))
+    }
+
+    /// Begins or polls a hand-over at a node, which waits a second for its end. The caller checks the permission.
+    pub(crate) async fn ask_to_hand_over(&self, node: NodeId, round: u32) -> Result<Backlog, String> {
+        let files = self.node.files().ok_or("the asked node exchanges no files")?;
+        let answer = tokio::time::timeout(WAIT, files.tend(node, Chore::HandOver, round.into())).await;
+        answer.unwrap_or_else(|_| Err(format!("{} does not answer", self.node.name_of(node))))
+    }
+
+    /// Does the same for a client that may remove the node. The last alarm of a node stands for a missing answer.
+    async fn backlog(&self, node: NodeId, round: u32) -> Answer<Backlog> {
+        admission::allow_write(&Operation::Roster(RosterChange::Remove(node)))?;
+        Ok(self.ask_to_hand_over(node, round).await.unwrap_or_else(|why| {
+            // The files of an ephemeral node end with its process.
+            let is_alive = self.node.members().iter().any(|it| it.node == node && it.presence == Presence::Alive);
+            let has_files = is_alive || !self.node.ephemeral().contains(&node);
+            let files = self.node.last_alarms(node).sole_outputs.filter(|_| has_files).map_or(0, u64::from);
+            Backlog { files, obstacle: Some(why), ..Backlog::default() }
+        }))
+    }
+}
+
+/// Time for which a request waits for a hand-over, or for one answer of its node.
+const WAIT: Duration = Duration::from_secs(3);
