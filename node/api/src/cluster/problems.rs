@@ -122,5 +122,9 @@ words! {
         ActorStuck = "actor-stuck",
         /// The start of a singleton fails or hangs. The subject is the singleton.
         SingletonDown = "singleton-down",
+        /// A node has the only copy of outputs, although it is not the only node. The subject is the node.
+        OneCopy = "one-copy",
+        /// A node cannot use its store for outputs. The subject is the node.
+        Store = "store",
     }
 }

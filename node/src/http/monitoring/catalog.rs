@@ -118,6 +118,7 @@ const TASKS: &[Metric] = &[
     gauge("tenure_limit_permits_max", "Tasks that a limit allows at once. Absent if it has only a rate.")
         .by(&["limit"]),
     gauge("tenure_limit_waiting_tasks", "Tasks that name a limit and have no permit of it.").by(&["limit"]),
+    gauge("tenure_sole_outputs", "Outputs of commands that are still needed, and that only this node has."),
 ];
 
 const QUOTA: &[Metric] = &[

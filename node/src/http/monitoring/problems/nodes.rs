@@ -1,4 +1,4 @@
-//! Checks of the nodes: the master, the voters, disks and certificates.
+//! Checks of the nodes: the master, the voters, disks, certificates and outputs.
 
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use sdk::error::Error;
 use super::report::{Report, critical_if, warning};
 use crate::cluster::alarms::Alarms;
 use crate::cluster::node_access::{Member, NodeAccess, Presence, name_of};
+use crate::files::store::StoreFault;
 use crate::http::cluster::masters;
 
 pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &Report) {
@@ -79,10 +80,13 @@ fn voters_down(voters: &[NodeId], members: &[Member], alarms: &[(String, Alarms)
 }
 
 pub(super) fn alarms(node: &dyn NodeAccess, report: &Report) {
+    let has_others = node.members().iter().skip(1).any(|member| member.presence != Presence::Left);
     for (name, alarms) in node.alarms() {
         let found = [
             alarms.disk_percent.map(|percent| disk(&name, percent)),
             alarms.certificate_days.map(|days| certificate(&name, days)),
+            alarms.sole_outputs.filter(|_| has_others).map(|count| one_copy(&name, count)),
+            alarms.store.map(|fault| store(&name, fault)),
         ];
         found.into_iter().flatten().for_each(|problem| report.add(problem));
     }
@@ -102,6 +106,27 @@ fn certificate(name: &str, days: u8) -> ClusterProblem {
     let message = format!("the certificate of {} {end}", name.escape_debug());
     let hint = "renew it, or that of its authority if that ends first; then send the node SIGHUP";
     critical_if(days <= 1, warning(ProblemCode::Certificate, name, message, hint))
+}
+
+fn one_copy(name: &str, count: u32) -> ClusterProblem {
+    let message = format!("{} has the only copy of {}", name.escape_debug(), counted(count, "output"));
+    let hint = "a copy needs another voter with room, and above 16 MiB `tenure node --store`; \
+                `tenure job attach --results` saves outputs";
+    warning(ProblemCode::OneCopy, name, message, hint)
+}
+
+fn store(name: &str, fault: StoreFault) -> ClusterProblem {
+    let (state, hint) = match fault {
+        StoreFault::Away => ("cannot be reached", "check the mount or the endpoint; the node's log has the error"),
+        StoreFault::Full => ("is full", "give it more room, or remove jobs with `tenure job rm`"),
+        StoreFault::Denied => {
+            ("refuses access", "check the folder's permissions, or the keys of `tenure node --store-config`")
+        }
+        StoreFault::Unshared => {
+            ("is not seen by another voter", "give all voters the same `tenure node --store`, and check their mounts")
+        }
+    };
+    warning(ProblemCode::Store, name, format!("the store of {} {state}", name.escape_debug()), hint)
 }
 
 /// The time for which a change of the master counts.

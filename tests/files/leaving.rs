@@ -1,0 +1,58 @@
+//! Tests of nodes that are drained or removed while they have the only copy of an output.
+
+use api::types::ProblemCode;
+
+use crate::command_line::{ask, err, out};
+use crate::support::TestCluster;
+
+#[test]
+fn a_drained_or_removed_node_hands_over_an_output_of_any_size() {
+    for [noun, verb] in [["worker", "drain"], ["node", "remove"]] {
+        let mut cluster = TestCluster::start();
+        let (task, holder) = sole_output(&cluster);
+        let left = ask(&cluster, &[noun, verb, cluster.processes.label(holder)]);
+        assert!(left.status.success() && !err(&left).contains("warning"), "{}", err(&left));
+        cluster.processes.kill(holder);
+        cluster.master_after(0);
+        let read = ask(&cluster, &["task", "wait", &task]);
+        assert_eq!((read.status.code(), read.stdout.len()), (Some(0), LARGE), "{}", err(&read));
+    }
+}
+
+#[test]
+fn a_dead_node_with_the_only_copy_is_removed_only_by_force() {
+    let mut cluster = TestCluster::start();
+    let (_, holder) = sole_output(&cluster);
+    cluster.processes.kill(holder);
+    cluster.master_after(0);
+    let name = cluster.processes.label(holder);
+    let refused = ask(&cluster, &["node", "remove", name]);
+    assert!(refused.status.code() == Some(6) && err(&refused).contains("hand over 1 file"), "{}", err(&refused));
+    let forced = ask(&cluster, &["node", "remove", name, "--force"]);
+    assert!(forced.status.success(), "{}", err(&forced));
+}
+
+#[test]
+fn the_only_node_is_drained_with_a_warning() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    cluster.ended(&cluster.submit_script("head -c 1000000 /dev/zero"));
+    let drained = ask(&cluster, &["worker", "drain", "n1", "-o", "jsonl"]);
+    assert!(drained.status.success() && err(&drained).contains("has not handed over 1 file"), "{}", err(&drained));
+    assert!(out(&drained).contains(r#""stored_outputs":1"#), "{}", out(&drained));
+    assert!(cluster.problems(&ProblemCode::OneCopy).is_empty());
+}
+
+/// Runs a command whose output gets no copy, and waits until all nodes say so. Returns the task and its node.
+fn sole_output(cluster: &TestCluster) -> (String, usize) {
+    let task = cluster.submit_script(&format!("head -c {LARGE} /dev/zero"));
+    let name = cluster.ended(&task).history.into_iter().rev().find_map(|event| event.label).expect("it has run");
+    let problem = format!("{name} has the only copy of 1 output");
+    for index in 0..3 {
+        let problems = || cluster.wait(cluster.processes.get::<serde_json::Value>(index, "/v1/problems"));
+        cluster.until("it is a problem", || problems().is_some_and(|all| all.to_string().contains(&problem)));
+    }
+    (task, (0..3).find(|index| cluster.processes.label(*index) == name).unwrap())
+}
+
+/// The size of the smallest output that gets no copy without a store.
+const LARGE: usize = (16 << 20) + 1;
