@@ -1,13 +1,13 @@
 //! Spare files: the files of tasks in the data folder, which give way to the log when the disk gets short.
 //!
-//! These are the kept output of attempts, and the files into which running commands report. They give way three times:
+//! They go in the order of their [`Worth`], and the occasion decides how far:
 //!
-//! 1. While a node runs, it removes old output when there is a [`Shortage`], and then stores no new output.
-//! 2. Before the log is opened, the same happens to the files of an earlier process.
-//! 3. If a write of the log finds the disk full nevertheless, all spare files go, and the write is repeated. This covers
-//!    a disk that fills suddenly, and a quota, which the number of free bytes does not show.
+//! 1. A writer of such files calls [`make_room`], and writes nothing if that fails.
+//! 2. Before the log is opened, and while the node runs, a [`Shortage`] costs files up to the history.
+//! 3. If a write of the log finds the disk full nevertheless, any file may go, and the write is repeated. This covers a
+//!    disk that fills suddenly, and a quota, which the number of free bytes does not show.
 //!
-//! The task history gives way only if that is not enough.
+//! The files into which running commands report are trimmed first.
 //!
 //! # Invariants
 //!
@@ -15,7 +15,7 @@
 //! * A report loses only bytes that the node would not use.
 //! * Other files in the folder of a command lose their content only after its file [`INTACT`] is removed.
 
-pub mod stored;
+mod worth;
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -23,10 +23,9 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
-use protocol::sorting::OrderBy as _;
 use rustix::fs::statvfs;
-
-use crate::task_history::is_segment;
+use worth::Urgency;
+pub use worth::Worth;
 
 /// The amount by which the free space of a disk is below the reserve for the log.
 ///
@@ -54,28 +53,45 @@ impl Shortage {
         }
     }
 
-    /// Returns the part of this shortage that the removal of output can end: none if the output has a disk of its own.
-    #[must_use]
-    pub fn for_output(self, data: &Path) -> Self {
-        if self.exists() && is_output_elsewhere(data) { Self::default() } else { self }
-    }
-
     /// Returns true if anything is missing.
     #[must_use]
     pub fn exists(self) -> bool {
         self != Self::default()
     }
 
-    /// Removes a file of output, and subtracts its space.
-    pub fn remove(&mut self, path: &Path) {
-        let Ok(about) = fs::symlink_metadata(path) else { return };
-        // A removed file would keep its space while its writer has it open.
-        let _ = open(path).and_then(|file| file.set_len(0));
-        if fs::remove_file(path).is_ok() {
-            self.bytes = self.bytes.saturating_sub(about.blocks() * BLOCK);
-            self.files = self.files.saturating_sub(1);
+    /// Removes files up to this worth until nothing is missing. Returns true if that has succeeded.
+    fn end(mut self, data: &Path, up_to: Worth) -> bool {
+        for worth in up_to.and_less() {
+            worth.give_way(data, &mut self, Urgency::Short);
         }
+        !self.exists()
     }
+}
+
+/// Removes files up to this worth, the least and oldest first, until `adding` bytes fit beside the log's reserve.
+/// Returns true if they do.
+pub fn make_room(data: &Path, adding: u64, up_to: Worth) -> bool {
+    Shortage::of(data, adding).end(data, up_to)
+}
+
+/// Returns the bytes that outputs leave free beside the log's reserve, for the history and for the growth of the log.
+#[must_use]
+pub fn headroom(data: &Path) -> u64 {
+    HEADROOM.min(disk_size(data).unwrap_or(0) / 10)
+}
+
+/// Returns true if the node has stored outputs, and their room is smaller than the [`headroom`]. That room never reaches
+/// zero, because a refused output is removed.
+#[must_use]
+pub fn is_short(data: &Path) -> bool {
+    let has_outputs = [Worth::Output, Worth::Copy].iter().any(|worth| data.join(worth.folder()).exists());
+    has_outputs && Shortage::of(data, 2 * headroom(data)).exists()
+}
+
+/// Returns the size of the disk of a folder in bytes, if it is known.
+#[must_use]
+pub fn disk_size(data: &Path) -> Option<u64> {
+    statvfs(data).ok().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize)).filter(|size| *size > 0)
 }
 
 /// Frees the space of all but the last [`REPORT_MAX`] bytes of each report of a running command. The files keep their
@@ -123,77 +139,40 @@ fn trim(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the reports of an earlier process, and as much of its output as the reserve needs. The caller has locked the
+/// Removes the reports of an earlier process, and as many other files as the reserve needs. The caller has locked the
 /// folder.
 pub(super) fn clear(data: &Path) {
     for path in reports(data) {
         let _ = fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path));
     }
-    remove_output(data, Shortage::of(data, 0));
+    make_room(data, 0, Worth::History);
 }
 
-/// Runs a write that may be repeated. If the disk is full, gives up all spare files and tries again.
+/// Runs a write that may be repeated. If the disk is full, gives up files of the least worth and tries again.
+/// At last even outputs go: otherwise the node would stop, and none of them could be read.
 ///
 /// It must not be an fsync: after a failed one, the kernel may have dropped the pages.
 pub(super) fn with_room(data: &Path, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    for retry in 0..RETRIES {
-        match write() {
-            Err(error) if is_full(&error) => {
-                remove_output(data, Shortage { bytes: u64::MAX, files: 0 });
-                trim_reports(data);
-                remove_history(data, HISTORY_STEP * retry as u64);
-            }
+    for retry in 0..RETRIES_MAX {
+        let error = match write() {
+            Err(error) if is_full(&error) => error,
             result => return result,
+        };
+        trim_reports(data);
+        let up_to = if retry < RETRIES { Worth::History } else { Worth::Output };
+        let has_removed = up_to.and_less().any(|worth| {
+            let bytes = if worth <= Worth::Log { MARGIN } else { STEP * retry as u64 };
+            worth.give_way(data, &mut Shortage { bytes, files: 0 }, Urgency::Full)
+        });
+        if !has_removed && retry >= RETRIES {
+            return Err(error);
         }
     }
-    stored::give_way(data, write)
+    write()
 }
 
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
-/// Removes output, the oldest first, until the shortage has ended or no output is left.
-fn remove_output(data: &Path, shortage: Shortage) {
-    let mut shortage = shortage.for_output(data);
-    if !shortage.exists() {
-        return;
-    }
-    let folder = data.join(OUTPUT);
-    let mut files: Vec<_> = named(&folder, is_output).collect();
-    if !files.is_empty() {
-        tracing::warn!("the disk is short of space, so output of tasks is removed from {}", folder.display());
-    }
-    files.order_by_key(|path| fs::symlink_metadata(path).and_then(|about| about.modified()).ok());
-    for path in files {
-        if shortage.exists() {
-            shortage.remove(&path);
-        }
-    }
-}
-
-/// Removes files of the task history with this many bytes. The runs of schedules go last.
-fn remove_history(data: &Path, bytes: u64) {
-    let mut shortage = Shortage { bytes, files: 0 };
-    let mut files: Vec<_> = named(&data.join(HISTORY), is_segment).collect();
-    files.sort();
-    for path in files {
-        if shortage.exists() {
-            tracing::warn!("the disk is full, so {} is removed from the task history", path.display());
-            shortage.remove(&path);
-        }
-    }
-}
-
-/// Returns true for a name such as `t42-1-0`.
-fn is_output(name: &str) -> bool {
-    let is_number = |part: &str| part.parse::<u64>().is_ok();
-    name.strip_prefix('t').is_some_and(|rest| rest.split('-').map(is_number).eq([true; 3]))
-}
-
-fn is_output_elsewhere(data: &Path) -> bool {
-    let device = |path: &Path| fs::metadata(path).map(|about| about.dev());
-    matches!((device(data), device(&data.join(OUTPUT))), (Ok(own), Ok(other)) if own != other)
 }
 
 fn reports(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
@@ -220,8 +199,8 @@ pub const OUTPUT: &str = "task-logs";
 /// The folder in the data folder with the task history.
 pub const HISTORY: &str = "history";
 
-/// The bytes of history that each further retry of a write removes more than the one before. The first removes none.
-const HISTORY_STEP: u64 = 4 << 20;
+/// The beginning of the name of a copy or a failed log that is not whole yet.
+pub const DRAFT_PREFIX: &str = "draft-";
 
 /// The folder in the data folder that has one folder for each running command.
 pub const REPORTS: &str = "effects";
@@ -248,14 +227,23 @@ pub const REPORT_MAX: u64 = 2 << 20;
 /// The bytes that stay free in addition to the size of the log, but at most a quarter of the disk.
 const MARGIN: u64 = 64 << 20;
 
+/// The greatest [`headroom`], in bytes. It is at most a tenth of the disk.
+const HEADROOM: u64 = 1 << 30;
+
 /// The inodes that stay free, but at most a quarter of all.
 const MARGIN_FILES: u64 = 1024;
 
 /// The unit in which the system counts the space of a file, in bytes.
 const BLOCK: u64 = 512;
 
-/// Number of times that a write is repeated. A command may take the freed space before the log does.
+/// Number of times that a write is repeated before needed outputs go. A command may take freed space before the log does.
 const RETRIES: usize = 8;
+
+/// Maximum number of repetitions while files give way.
+const RETRIES_MAX: usize = 256;
+
+/// The bytes of valuable files that each further retry removes more than the one before. The first removes none.
+const STEP: u64 = 4 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -286,7 +274,7 @@ mod tests {
     #[test]
     fn the_oldest_output_goes_until_the_shortage_has_ended() {
         let data = with_output(&["notes", "t9-1-0", "t1-1-0", "t5-1-0"]);
-        remove_output(data.path(), Shortage { bytes: 1, files: 2 });
+        assert!(Shortage { bytes: 1, files: 2 }.end(data.path(), Worth::Log));
         assert_eq!(left(&data.path().join(OUTPUT)), ["notes", "t5-1-0"]);
     }
 
@@ -299,19 +287,42 @@ mod tests {
         assert!(left(&data.path().join(OUTPUT)).is_empty());
     }
 
-    #[test]
-    fn the_history_gives_way_after_the_output_and_its_scheduled_runs_last() {
-        let data = with_output(&["t1-1-0"]);
-        let (folder, names) = (data.path().join(HISTORY), ["common-0", "scheduled-0", "unknown"]);
-        fs::create_dir(&folder).unwrap();
-        for name in names {
-            File::create(folder.join(name)).and_then(|file| platform::system().allocate(&file, HISTORY_STEP)).unwrap();
+    /// Returns a data folder with these files, and their paths.
+    fn with_files(names: &str) -> (tempfile::TempDir, Vec<PathBuf>) {
+        let data = tempfile::tempdir().unwrap();
+        let paths = Vec::from_iter(names.split_whitespace().map(|name| data.path().join(name)));
+        for path in paths.iter().rev() {
+            fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(path, "text")).unwrap();
         }
-        let obstacles = [data.path().join(OUTPUT).join("t1-1-0"), folder.join(names[0]), folder.join(names[1])];
-        for (removed, obstacle) in obstacles.iter().enumerate() {
+        (data, paths)
+    }
+
+    fn existing(paths: &[PathBuf]) -> Vec<PathBuf> {
+        paths.iter().filter(|path| path.exists()).cloned().collect()
+    }
+
+    #[test]
+    fn a_shortage_costs_files_in_the_order_of_their_worth_but_no_open_segment() {
+        let (data, paths) = with_files(
+            "spare-outputs/t1-1.stdout task-logs/t1-1-0 failed-logs/t1-1.log history/common-1 history/scheduled-0
+             history/common-2 history/dead-0 history/scheduled-2 copies/t2-1.stdout outputs/t3-1.stdout",
+        );
+        for step in 1..=6_usize {
+            assert_eq!(Shortage { bytes: 0, files: 1 }.end(data.path(), Worth::History), step <= 5);
+            assert_eq!(existing(&paths), &paths[step.min(5)..]);
+        }
+    }
+
+    #[test]
+    fn a_write_that_finds_the_disk_full_costs_no_greater_worth_than_it_needs() {
+        let (data, paths) = with_files(
+            "spare-outputs/t1-1.stdout task-logs/t1-1-0 failed-logs/t1-1.log history/common-0 copies/t2-1.stdout
+             outputs/t3-1.stdout outputs/notes",
+        );
+        for (index, obstacle) in paths[..6].iter().enumerate() {
             let write = || if obstacle.exists() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
             with_room(data.path(), write).unwrap();
-            assert_eq!(left(&folder), &names[removed..]);
+            assert_eq!(existing(&paths), &paths[index + 1..]);
         }
     }
 

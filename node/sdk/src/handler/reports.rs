@@ -2,7 +2,7 @@
 //!
 //! | report | place | lifetime |
 //! |---|---|---|
-//! | log | the node that runs the attempt (`task_logs`) | until newer output needs the room |
+//! | log | the node that runs the attempt (`task_logs`) | as long as the history, unless newer output needs the room |
 //! | progress | the replicated state | until the attempt ends |
 //! | checkpoint | the replicated state | until the task is done, or its record is removed |
 //!

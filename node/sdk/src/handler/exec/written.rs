@@ -141,7 +141,7 @@ mod tests {
             let script = format!("head -c {out} /dev/zero; head -c {err} /dev/zero >&2");
             let result = handler.run(&cx, shell(&script).payload()).await.unwrap();
             assert!(result.len() <= MEMBER_RESULT_MAX, "{script}: {}", result.len());
-            assert_eq!(store.files().map(|(_, path)| std::fs::remove_file(path)).filter(Result::is_ok).count(), count);
+            assert_eq!(store.list().map(|file| std::fs::remove_file(file.path)).filter(Result::is_ok).count(), count);
             let (report, files) = (Report::parse(&result).unwrap(), OutputFiles::parse(&result));
             for (file, inline, len) in
                 [(files.stdout_file, report.stdout, out), (files.stderr_file, report.stderr, err)]

@@ -6,19 +6,27 @@
 //! # Invariants
 //!
 //! * A result names a file only after the file is whole and durable.
+//! * A copy gets its name only after its length and hash were checked.
 //! * No file is written into the space that the log and the history need.
 
+mod bounds;
+mod inbox;
+mod shelves;
 mod spool;
 mod store;
 mod temporary;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use actors::links::cluster::{FileId, FileRef};
 pub use actors::links::cluster::{StoredAnswer, StoredQuestion, Stream};
-use protocol::NodeId;
-use protocol::text::hex;
+use protocol::text::{from_hex, hex};
+use protocol::{Attempt, NodeId, TaskId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+pub use shelves::{LocalFile, Shelf};
 pub(crate) use spool::Spool;
-pub use store::OutputStore;
+pub use store::{OutputStore, log_part};
 
 /// The fields of a command's result that name its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +42,7 @@ pub struct OutputFiles {
 /// A file with one whole stream of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputFile {
-    /// The id of the node that has it.
+    /// The id of the node that has written it.
     pub node: String,
     /// The number of the attempt that has written it.
     pub attempt: u32,
@@ -59,6 +67,17 @@ impl OutputFiles {
             Stream::Stderr => self.stderr_file.as_ref(),
         }
     }
+
+    /// Returns the valid files of this result of a task, each with the node that has written it.
+    #[must_use]
+    pub fn refs(&self, task: TaskId) -> Vec<(NodeId, FileRef)> {
+        let named = [Stream::Stdout, Stream::Stderr].into_iter().filter_map(|stream| {
+            let file = self.of(stream)?;
+            let id = FileId { attempt: Attempt { task, number: file.attempt }, kind: stream.into() };
+            Some((file.holder()?, FileRef { id, bytes: file.bytes, sha256: from_hex(&file.sha256)?.try_into().ok()? }))
+        });
+        named.collect()
+    }
 }
 
 impl OutputFile {
@@ -68,9 +87,20 @@ impl OutputFile {
         hex(&read.clone().finalize()) == self.sha256
     }
 
-    /// Returns the node that has the file, if its id is valid.
+    /// Returns the node that has written the file, if its id is valid.
     #[must_use]
     pub fn holder(&self) -> Option<NodeId> {
         u64::from_str_radix(&self.node, 16).ok().map(NodeId)
     }
 }
+
+/// Locks a value of this module. None of them is inconsistent after a panic.
+fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+    value.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Maximum length of a file, in bytes.
+const FILE_MAX: u64 = 4 << 30;
+
+#[cfg(test)]
+mod tests;

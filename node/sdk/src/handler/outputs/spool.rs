@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::sync::Arc;
 
+use actors::links::cluster::FileId;
 use protocol::text::hex;
 use protocol::{Attempt, NodeId};
 use sha2::{Digest as _, Sha256};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::{OutputFile, OutputStore, Stream};
+use super::{FILE_MAX, OutputFile, OutputStore, Stream};
 use crate::handler::task_error::TaskError;
 
 /// A stream that may need a file. The first write creates the file, and an error removes it.
@@ -70,21 +71,26 @@ impl Spool {
 }
 
 impl Draft {
+    fn id(&self) -> FileId {
+        FileId { attempt: self.attempt, kind: self.stream.into() }
+    }
+
     fn append(&mut self, bytes: &[u8], is_last: bool) -> io::Result<()> {
-        let before = self.bytes;
+        let (id, before) = (self.id(), self.bytes);
         self.bytes += bytes.len() as u64;
         if self.bytes > FILE_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         let file = match &mut self.file {
             Some(file) => file,
-            none => none.insert(self.store.create(self.attempt, self.stream)?),
+            none => none.insert(self.store.create(id)?),
         };
         self.store.make_room(self.stream, bytes.len() as u64)?;
         file.write_all(bytes)?;
         self.hash.update(bytes);
         if is_last {
-            self.store.persist(file)?;
+            // This also fails if the file was removed meanwhile.
+            self.store.sync(&[id])?;
         } else if before / SYNC_EVERY < self.bytes / SYNC_EVERY {
             file.sync_data()?;
             platform::system().drop_cache(file);
@@ -95,7 +101,7 @@ impl Draft {
     /// Removes the file, and returns the failure of the attempt.
     fn discard(&self, error: &io::Error) -> TaskError {
         let stream = self.stream;
-        self.store.remove(self.attempt, stream);
+        let _ = self.store.delete(self.id());
         match error.kind() {
             _ if self.bytes > FILE_MAX => TaskError::fatal(format!(
                 "{stream} exceeds the limit of {} GiB; let the command write to a file",
@@ -109,9 +115,6 @@ impl Draft {
         }
     }
 }
-
-/// Maximum length of a file, in bytes.
-const FILE_MAX: u64 = 4 << 30;
 
 /// Number of bytes after which a file is synced. If much waited in memory, a commit of the log could wait for it.
 const SYNC_EVERY: u64 = 8 << 20;
@@ -130,9 +133,9 @@ mod tests {
         spool.settle().await;
         let Spool::Idle(draft) = &mut spool else { panic!("the write has failed") };
         draft.bytes = FILE_MAX;
-        assert_eq!(store.files().count(), 1);
+        assert_eq!(store.list().count(), 1);
         let error = spool.finish(vec![0]).await.unwrap_err();
         assert!(!error.is_retryable() && error.message().contains("limit of 4 GiB"), "{error:?}");
-        assert_eq!(store.files().count(), 0);
+        assert_eq!(store.list().count(), 0);
     }
 }

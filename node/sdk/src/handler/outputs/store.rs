@@ -1,28 +1,32 @@
-//! The folder with the stored outputs of a node. The names of the files are its only index, so it takes no memory.
+//! The files of a node: its outputs, the copies of other nodes' outputs, and the logs of failed attempts.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::time::{Duration, Instant, SystemTime};
 
-use actors::store::spare::stored::{self, FOLDER};
-use api::parse;
-use protocol::{Attempt, TaskId};
+use actors::links::cluster::{FileId, FileKind, FileRef, Intent};
+use actors::store::spare::{self, Worth};
+use bytes::Bytes;
+use protocol::{Attempt, NodeId};
+use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
-use super::temporary::TemporaryFolder;
-use super::{StoredAnswer, StoredQuestion, Stream};
+use super::bounds::{CopyBound, LogBound};
+use super::inbox::{Inbox, invalid};
+use super::shelves::{LocalFile, Shelf, Shelves};
+use super::{FILE_MAX, Stream, locked};
+use crate::handler::task_logs::Part;
 
-/// The stored outputs of a node. The methods wait for the disk.
+/// The files of a node. The methods wait for the disk. Any file may vanish at any time, because the disk may get short.
 #[derive(Debug)]
 pub struct OutputStore {
-    data: Option<PathBuf>,
-    /// The substitute for a data folder. It is created with the first file.
-    temporary: OnceLock<TemporaryFolder>,
-    /// Set when this process has made the name of the folder durable.
-    is_durable: OnceLock<()>,
+    inbox: Mutex<Inbox>,
+    shelves: Shelves,
+    copies: Mutex<CopyBound>,
+    logs: Mutex<LogBound>,
     shortage: Notify,
 }
 
@@ -30,25 +34,102 @@ impl OutputStore {
     /// Returns the store of a node with this data folder, or of an ephemeral one. Touches no file.
     #[must_use]
     pub fn new(data: Option<PathBuf>) -> Self {
-        Self { data, temporary: OnceLock::new(), is_durable: OnceLock::new(), shortage: Notify::new() }
+        let (inbox, shelves) = (Mutex::new(Inbox::new()), Shelves::new(data));
+        Self { inbox, shelves, copies: Mutex::default(), logs: Mutex::default(), shortage: Notify::new() }
     }
 
-    /// Answers a question about the files.
-    pub fn answer(&self, question: StoredQuestion) -> StoredAnswer {
-        match question {
-            StoredQuestion::Count => StoredAnswer::Count(self.files().count() as u64),
-            StoredQuestion::Part { attempt, stream, offset } => match self.read(attempt, stream, offset) {
-                Ok(part) => StoredAnswer::Part(part.into()),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => StoredAnswer::NoFile,
-                Err(error) => StoredAnswer::Unavailable(format!("its node cannot read the file: {error}")),
-            },
+    /// Lists the files. Removes the remains of broken transfers, which no caller could find.
+    pub fn list(&self) -> impl Iterator<Item = LocalFile> + Send + use<> {
+        self.shelves.clear_old_drafts();
+        if let Ok(mut inbox) = self.inbox.try_lock() {
+            inbox.expire();
         }
+        Shelf::ALL.map(|shelf| self.shelves.list(shelf)).into_iter().flatten()
     }
 
-    /// Lists the files, each with its task.
-    pub fn files(&self) -> impl Iterator<Item = (TaskId, PathBuf)> + Send + use<> {
-        let entries = self.root().and_then(|root| fs::read_dir(root.join(FOLDER))).into_iter().flatten().flatten();
-        entries.filter_map(|entry| Some((task_of(entry.file_name().to_str()?)?, entry.path())))
+    /// Returns a file, if this node has it.
+    pub fn find(&self, id: FileId) -> Option<LocalFile> {
+        self.shelves.find(id)
+    }
+
+    /// Returns at most `max` bytes from this position on, and none at the end of the file.
+    pub fn read(&self, id: FileId, offset: u64, max: usize) -> io::Result<Bytes> {
+        let (_, file) = self.shelves.open(id)?;
+        let mut part = vec![0; file.metadata()?.len().saturating_sub(offset).min(max as u64) as usize];
+        file.read_exact_at(&mut part, offset)?;
+        Ok(part.into())
+    }
+
+    /// Reads a whole file, and returns its SHA-256.
+    pub fn hash(&self, id: FileId) -> io::Result<[u8; 32]> {
+        let ((_, mut file), mut hash, mut buffer) = (self.shelves.open(id)?, Sha256::new(), vec![0; 64 << 10]);
+        while let len @ 1.. = file.read(&mut buffer)? {
+            hash.update(&buffer[..len]);
+        }
+        Ok(hash.finalize().into())
+    }
+
+    /// Moves an output to another shelf. It keeps its age.
+    pub fn shelve(&self, id: FileId, shelf: Shelf) -> io::Result<()> {
+        let file = self.find(id).ok_or(io::ErrorKind::NotFound)?;
+        fs::rename(file.path, self.shelves.create(shelf)?.join(id.to_string()))
+    }
+
+    /// Removes a file, if it exists.
+    pub fn delete(&self, id: FileId) -> io::Result<()> {
+        Shelf::all_for(id).iter().try_for_each(|&shelf| match self.shelves.path(shelf, id).and_then(fs::remove_file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        })
+    }
+
+    /// Makes files and their names durable. Fails if one is missing.
+    pub fn sync(&self, ids: &[FileId]) -> io::Result<()> {
+        let mut used = Vec::new();
+        for &id in ids {
+            let (shelf, file) = self.shelves.open(id)?;
+            if self.shelves.is_lasting() {
+                file.sync_data()?;
+                used.push(shelf);
+            }
+        }
+        Shelf::ALL.into_iter().filter(|shelf| used.contains(shelf)).try_for_each(|shelf| self.shelves.sync(shelf))
+    }
+
+    /// Stores the end of a failed attempt's log, without a sync. [`log_part`] decodes the file.
+    pub fn keep_log(&self, attempt: Attempt, tail: &Part) -> io::Result<FileRef> {
+        let content = [&tail.offset.to_le_bytes()[..], &tail.bytes[..]].concat();
+        let id = FileId { attempt, kind: FileKind::Log };
+        let file = FileRef { id, bytes: content.len() as u64, sha256: Sha256::digest(&content).into() };
+        let mut draft = self.shelves.draft(Shelf::FailedLogs)?;
+        self.check_room(file, 0, Intent::Pair)?;
+        self.admit(file, Duration::ZERO, Intent::Pair)?;
+        draft.write_all(&content)?;
+        draft.persist(self.shelves.path(Shelf::FailedLogs, id)?)?;
+        Ok(file)
+    }
+
+    /// Stores a part of another node's file. Returns true if the file is whole, and for [`Intent::Leave`] also durable.
+    /// A repeated part is ignored, and the offset zero starts over. No file is overwritten.
+    ///
+    /// # Errors
+    ///
+    /// `WouldBlock` if the sender shall repeat the part later, `StorageFull` if the file has no room, and `InvalidData`
+    /// if the parts are not those of `file`, or if this node has other content under its name.
+    pub fn receive(
+        &self,
+        from: NodeId,
+        file: FileRef,
+        age: Duration,
+        intent: Intent,
+        offset: u64,
+        part: &[u8],
+    ) -> io::Result<bool> {
+        let is_whole = self.has(file)? || self.write_part(from, file, age, intent, offset, part)?;
+        if is_whole && intent == Intent::Leave {
+            self.sync(&[file.id])?;
+        }
+        Ok(is_whole)
     }
 
     /// Waits until a writer lacks room.
@@ -56,28 +137,21 @@ impl OutputStore {
         self.shortage.notified().await;
     }
 
-    /// Creates an empty file. Removes those of the last attempts, because no result can name them any more.
-    pub(super) fn create(&self, attempt: Attempt, stream: Stream) -> io::Result<File> {
-        if self.root().is_err() {
-            // Another thread may have been faster.
-            let _ = self.temporary.set(TemporaryFolder::new_in(&std::env::temp_dir())?);
+    /// Creates an empty output. Removes those of the last attempts, because no result can name them any more.
+    pub(super) fn create(&self, id: FileId) -> io::Result<File> {
+        for number in (1..id.attempt.number).rev().take(EARLIER_MAX) {
+            // If this fails, the file goes with the record of its task.
+            let _ = self.delete(FileId { attempt: Attempt { number, ..id.attempt }, ..id });
         }
-        // The data folder itself must exist. If it was removed, the node stops.
-        match fs::create_dir(self.root()?.join(FOLDER)) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            _ => {}
-        }
-        for number in (1..attempt.number).rev().take(EARLIER_MAX) {
-            self.remove(Attempt { number, ..attempt }, stream);
-        }
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(self.path(attempt, stream)?)
+        let path = self.shelves.create(Shelf::Own)?.join(id.to_string());
+        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
     }
 
-    /// Returns an error unless the disk has room for so many more bytes. Stdout, whose loss fails the attempt, first
-    /// waits for other files to give way.
+    /// Returns an error unless the disk has room for so many more bytes of an own output. Stdout, whose loss fails the
+    /// attempt, first waits for other outputs to become spare.
     pub(super) fn make_room(&self, stream: Stream, adding: u64) -> io::Result<()> {
-        let begin = Instant::now();
-        while !stored::make_room(self.root()?, adding) {
+        let (begin, root) = (Instant::now(), self.shelves.root()?);
+        while !spare::make_room(&root, adding + spare::headroom(&root), Worth::Log) {
             self.shortage.notify_one();
             if stream == Stream::Stderr || begin.elapsed() >= ROOM_TIMEOUT {
                 return Err(io::ErrorKind::StorageFull.into());
@@ -87,49 +161,89 @@ impl OutputStore {
         Ok(())
     }
 
-    /// Makes a file and its name durable.
-    pub(super) fn persist(&self, file: &File) -> io::Result<()> {
-        let Some(data) = &self.data else { return Ok(()) };
-        file.sync_data()?;
-        File::open(data.join(FOLDER))?.sync_all()?;
-        if self.is_durable.get().is_none() {
-            File::open(data)?.sync_all()?;
-            let _ = self.is_durable.set(());
+    /// Returns true if this node has the file, and an error if it has another one of that name.
+    fn has(&self, file: FileRef) -> io::Result<bool> {
+        match self.find(file.id) {
+            None => Ok(false),
+            Some(found) if found.bytes == file.bytes && self.hash(file.id)? == file.sha256 => Ok(true),
+            Some(_) => Err(invalid(file.id, "exists with other content")),
+        }
+    }
+
+    fn write_part(
+        &self,
+        from: NodeId,
+        file: FileRef,
+        age: Duration,
+        intent: Intent,
+        offset: u64,
+        part: &[u8],
+    ) -> io::Result<bool> {
+        if file.bytes > FILE_MAX {
+            return Err(invalid(file.id, "is longer than any output"));
+        }
+        let shelf = if file.id.kind == FileKind::Log { Shelf::FailedLogs } else { Shelf::Copies };
+        let (asked, mut inbox) = (Instant::now(), locked(&self.inbox));
+        inbox.await_turn(asked)?;
+        let draft = (offset == 0).then(|| self.shelves.draft(shelf)).transpose()?;
+        self.check_room(file, offset, intent).inspect_err(|_| inbox.abort(from, file.id))?;
+        if let Some(draft) = draft {
+            self.admit(file, age, intent)?;
+            inbox.begin(from, file.id, draft)?;
+        }
+        let Some(draft) = inbox.append(from, file, offset, part)? else { return Ok(false) };
+        draft.as_file().set_modified(SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH))?;
+        match draft.persist_noclobber(self.shelves.path(shelf, file.id)?).map_err(io::Error::from) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.has(file),
+            named => named.map(|_| true),
+        }
+    }
+
+    /// Returns an error unless the disk has room for a copy or a failed log, from this position on.
+    fn check_room(&self, file: FileRef, offset: u64, intent: Intent) -> io::Result<()> {
+        let root = self.shelves.root()?;
+        let (headroom, up_to) = match (file.id.kind, intent) {
+            (FileKind::Log, _) => (0, Worth::Log),
+            // The last copy of an output has the rights of an original.
+            (_, Intent::Leave) => (spare::headroom(&root), Worth::Log),
+            _ => (2 * spare::headroom(&root), Worth::SpareOutput),
+        };
+        full_unless(spare::make_room(&root, file.bytes.saturating_sub(offset) + headroom, up_to))
+    }
+
+    /// Counts a new copy or failed log for the bound of its shelf. No bound refuses a node that leaves.
+    fn admit(&self, file: FileRef, age: Duration, intent: Intent) -> io::Result<()> {
+        let size = spare::disk_size(&self.shelves.root()?).unwrap_or(u64::MAX);
+        if file.id.kind == FileKind::Log {
+            let mut logs = locked(&self.logs);
+            full_unless(intent == Intent::Leave || !logs.is_too_old(age))?;
+            logs.add(&self.shelves, file.bytes, FAILED_LOGS_MAX.min(size / 10));
+        } else {
+            let mut copies = locked(&self.copies);
+            full_unless(intent == Intent::Leave || copies.admits(&self.shelves, file.bytes, size / 4))?;
+            copies.add(file.bytes);
         }
         Ok(())
     }
-
-    /// Removes a file. If that fails, it goes with the record of its task.
-    pub(super) fn remove(&self, attempt: Attempt, stream: Stream) {
-        let _ = self.path(attempt, stream).and_then(fs::remove_file);
-    }
-
-    fn read(&self, attempt: Attempt, stream: Stream, offset: u64) -> io::Result<Vec<u8>> {
-        let mut file = File::open(self.path(attempt, stream)?)?;
-        let mut part = vec![0; file.metadata()?.len().saturating_sub(offset).min(PART_MAX) as usize];
-        file.seek(SeekFrom::Start(offset))?;
-        file.read_exact(&mut part)?;
-        Ok(part)
-    }
-
-    fn path(&self, attempt: Attempt, stream: Stream) -> io::Result<PathBuf> {
-        Ok(self.root()?.join(FOLDER).join(format!("{}-{}.{stream}", attempt.task, attempt.number)))
-    }
-
-    fn root(&self) -> io::Result<&Path> {
-        let root = self.data.as_deref().or_else(|| self.temporary.get().map(TemporaryFolder::path));
-        root.ok_or_else(|| io::ErrorKind::NotFound.into())
-    }
 }
 
-/// Returns the task of a file with a name such as `t42-1.stdout`.
-fn task_of(name: &str) -> Option<TaskId> {
-    let (task, number) = name.strip_suffix(".stdout").or_else(|| name.strip_suffix(".stderr"))?.split_once('-')?;
-    number.parse::<u32>().ok().and(parse::task(task).ok())
+/// Returns the log in a file of [`OutputStore::keep_log`] from this position on, or `None` if the file is invalid.
+///
+/// The file has the position of its first byte in the log (8 bytes, little-endian), and then the rest of the log.
+#[must_use]
+pub fn log_part(file: Bytes, offset: u64) -> Option<Part> {
+    let (start, text) = file.split_first_chunk::<8>()?;
+    let start = u64::from_le_bytes(*start);
+    let (offset, end) = (offset.max(start), start.checked_add(text.len() as u64)?);
+    Some(Part { offset, bytes: file.slice(file.len() - end.saturating_sub(offset) as usize..), is_last: true })
 }
 
-/// Maximum number of bytes that are read at a time.
-const PART_MAX: u64 = 512 << 10;
+fn full_unless(has_room: bool) -> io::Result<()> {
+    if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
+}
+
+/// Maximum space of the failed logs in bytes, but at most a tenth of the disk: they do not give way to outputs.
+const FAILED_LOGS_MAX: u64 = 1 << 30;
 
 /// Time for which a writer waits for room.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -139,24 +253,3 @@ const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Number of earlier attempts whose files a new one removes.
 const EARLIER_MAX: usize = 16;
-
-#[cfg(test)]
-mod tests {
-    use std::io::Write as _;
-
-    use super::*;
-
-    #[test]
-    fn a_new_process_finds_the_file_of_the_last_attempt_and_no_foreign_one() {
-        let data = tempfile::tempdir().unwrap();
-        let open = || OutputStore::new(Some(data.path().to_owned()));
-        let attempts = [1, 2].map(|number| Attempt { task: TaskId(7), number });
-        for attempt in attempts {
-            open().create(attempt, Stream::Stdout).unwrap().write_all(b"text").unwrap();
-        }
-        fs::write(data.path().join(FOLDER).join("t8-copy.stdout"), "").unwrap();
-        let read = |attempt| open().answer(StoredQuestion::Part { attempt, stream: Stream::Stdout, offset: 1 });
-        assert_eq!(attempts.map(read), [StoredAnswer::NoFile, StoredAnswer::Part("ext".into())]);
-        assert_eq!(open().files().map(|(task, _)| task).collect::<Vec<_>>(), [TaskId(7)]);
-    }
-}

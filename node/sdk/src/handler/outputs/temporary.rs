@@ -1,58 +1,105 @@
-//! The folder for the stored outputs of a node without a data folder.
+//! The folder for the files of a node without a data folder.
+//!
+//! Machines may share the parent folder, and their locks may be local. So the name has the machine and the process.
 
 use std::fs::{self, DirEntry, File, Permissions};
-use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
+use std::{env, io};
 
-use actors::store::spare::stored::FOLDER;
+use nix::errno::Errno;
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
+use protocol::text::hex;
+use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-/// A folder that is removed when this is dropped. If its process is killed, the next such folder replaces it.
+/// A folder that is removed when this is dropped. If its process is killed, the machine's next such folder replaces it.
 #[derive(Debug)]
 pub(super) struct TemporaryFolder {
     folder: TempDir,
+    owner: u32,
     _lock: File,
 }
 
 impl TemporaryFolder {
-    pub(super) fn new_in(parent: &Path) -> io::Result<Self> {
-        for entry in fs::read_dir(parent).into_iter().flatten().flatten().filter(is_abandoned) {
+    /// Creates a folder in `TMPDIR`. The default is `/var/tmp`, because `/tmp` is often in memory.
+    pub(super) fn new() -> io::Result<Self> {
+        let folder = match env::var_os("TMPDIR").filter(|parent| !parent.is_empty()) {
+            Some(parent) => Self::new_in(Path::new(&parent))?,
+            None => Self::new_in(Path::new("/var/tmp")).or_else(|_| Self::new_in(Path::new("/tmp")))?,
+        };
+        let path = folder.path().canonicalize()?;
+        if matches!(platform::system().file_system(&path).as_deref(), Some("tmpfs" | "ramfs")) {
+            tracing::warn!("the outputs of tasks in {} take memory; set TMPDIR to a folder on a disk", path.display());
+        }
+        Ok(folder)
+    }
+
+    fn new_in(parent: &Path) -> io::Result<Self> {
+        let prefix = machine_prefix();
+        for entry in fs::read_dir(parent).into_iter().flatten().flatten().filter(|entry| is_abandoned(entry, &prefix)) {
             let _ = fs::remove_dir_all(entry.path());
         }
+        let prefix = format!("{prefix}{}-", Pid::this());
         let folder =
-            tempfile::Builder::new().prefix(PREFIX).permissions(Permissions::from_mode(0o700)).tempdir_in(parent)?;
+            tempfile::Builder::new().prefix(&prefix).permissions(Permissions::from_mode(0o700)).tempdir_in(parent)?;
         let lock = File::open(folder.path())?;
         lock.lock()?;
-        Ok(Self { folder, _lock: lock })
+        Ok(Self { folder, owner: lock.metadata()?.uid(), _lock: lock })
     }
 
     pub(super) fn path(&self) -> &Path {
         self.folder.path()
     }
+
+    /// Returns true if a cleaner has removed the folder. Another user may have taken its name since.
+    pub(super) fn is_removed(&self) -> bool {
+        match fs::symlink_metadata(self.path()) {
+            Ok(about) => about.uid() != self.owner,
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
+    }
 }
 
-/// Returns true for a folder of this user whose process has ended. A process locks its folder before it fills it.
-fn is_abandoned(entry: &DirEntry) -> bool {
-    entry.file_name().to_string_lossy().starts_with(PREFIX)
+/// Returns the beginning of the names of this machine's folders.
+fn machine_prefix() -> String {
+    let mut hash = Sha256::new_with_prefix(platform::host_name().unwrap_or_default());
+    hash.update(fs::read("/etc/machine-id").unwrap_or_default());
+    format!("tenure-outputs-{}-", &hex(&hash.finalize())[..16])
+}
+
+/// Returns true for a folder of this machine and user whose process has ended. A process locks its folder before it
+/// fills it.
+fn is_abandoned(entry: &DirEntry, prefix: &str) -> bool {
+    let name = entry.file_name();
+    let pid = name.to_str().and_then(|name| name.strip_prefix(prefix)?.split_once('-')?.0.parse().ok());
+    // In a container, a restarted node gets the same id.
+    pid.map(Pid::from_raw).is_some_and(|pid| pid == Pid::this() || kill(pid, None) == Err(Errno::ESRCH))
         && entry.metadata().is_ok_and(|about| about.is_dir() && about.uid() == rustix::process::geteuid().as_raw())
-        && entry.path().join(FOLDER).exists()
+        && fs::read_dir(entry.path()).is_ok_and(|mut entries| entries.next().is_some())
         && File::open(entry.path()).is_ok_and(|folder| folder.try_lock().is_ok())
 }
-
-const PREFIX: &str = "tenure-ephemeral-outputs-";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_the_folder_of_an_ended_process_is_replaced() {
+    fn only_the_folder_of_an_ended_process_of_this_machine_is_replaced() {
         let parent = tempfile::tempdir().unwrap();
-        let live = TemporaryFolder::new_in(parent.path()).unwrap();
-        let folders = [live.path().to_owned(), parent.path().join("other"), parent.path().join(format!("{PREFIX}a"))];
-        folders.iter().for_each(|folder| fs::create_dir_all(folder.join(FOLDER)).unwrap());
+        let locked = TemporaryFolder::new_in(parent.path()).unwrap();
+        let (own, ended) = (machine_prefix(), Pid::from_raw(i32::MAX));
+        let named = |prefix: &str, pid: Pid| parent.path().join(format!("{prefix}{pid}-a"));
+        let folders = [
+            locked.path().to_owned(),
+            named("tenure-outputs-0123456789abcdef-", ended),
+            named(&own, Pid::parent()),
+            named(&own, ended),
+            named(&own, Pid::this()),
+        ];
+        folders.iter().for_each(|folder| fs::create_dir_all(folder.join("outputs")).unwrap());
         TemporaryFolder::new_in(parent.path()).unwrap();
-        assert_eq!(folders.map(|folder| folder.exists()), [true, true, false]);
+        assert_eq!(folders.map(|folder| folder.exists()), [true, true, true, false, false]);
     }
 }

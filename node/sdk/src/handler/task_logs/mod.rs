@@ -10,13 +10,13 @@
 //!   not be stored is replaced by a line with its length.
 //! * Output that waits for the disk is limited to `WAITING_MAX` for the whole node.
 //! * When an attempt is reported to have ended, all of its output can be read.
-//! * Output gives way to the log ([`spare`]), also while no attempt writes.
-//! * Unless the disk is short of space, the data folder is read or changed only after the node has locked it, because only
-//!   attempts write, and only the HTTP server reads.
+//! * The files of tasks give way to the log ([`spare`]), also while no attempt writes.
+//! * Unless the disk is short of space, the data folder is read or changed only after the node has locked it, because the
+//!   table is opened at its first use.
 
 mod table;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,9 +25,9 @@ use std::time::{Duration, Instant};
 
 use actors::Fatal;
 pub use actors::links::cluster::OutputPart as Part;
-use actors::store::spare::{self, Shortage};
+use actors::store::spare::{self, Shortage, Worth};
 use bytes::Bytes;
-use protocol::Attempt;
+use protocol::{Attempt, TaskId};
 pub use table::Limits;
 use table::{Found, Table};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -66,6 +66,7 @@ struct Source {
 struct State {
     /// The number of parts that wait for the disk.
     waiting: usize,
+    has_output: bool,
     is_closed: bool,
 }
 
@@ -127,6 +128,32 @@ impl TaskLogs {
             }
         }
     }
+
+    /// Returns the end of an attempt's output, at most 256 KiB. Waits up to a second for output that is not stored yet.
+    pub async fn tail(&self, attempt: Attempt) -> Option<Part> {
+        let state = self.store.running().get(&attempt).map(|source| source.state.subscribe());
+        if let Some(mut state) = state {
+            let stored = async { state.wait_for(|state| state.waiting == 0).await.is_ok() };
+            let _ = tokio::time::timeout(TAIL_TIMEOUT, stored).await;
+        }
+        let store = Arc::clone(&self.store);
+        let found = tokio::task::spawn_blocking(move || store.table().tail(attempt, PART_MAX)).await.ok()??;
+        Some(Part { offset: found.offset, bytes: found.bytes, is_last: true })
+    }
+
+    /// Returns the tasks that do not run here, and whose last output is at least this old. Waits for the disk.
+    #[must_use]
+    pub fn tasks(&self, older_than: Duration) -> Vec<TaskId> {
+        let mut tasks = self.store.table().tasks(older_than);
+        let running: HashSet<TaskId> = self.store.running().keys().map(|attempt| attempt.task).collect();
+        tasks.retain(|task| !running.contains(task));
+        tasks
+    }
+
+    /// Removes the output of these tasks. Waits for the disk.
+    pub fn remove(&self, tasks: &[TaskId]) {
+        tasks.iter().for_each(|&task| self.store.table().remove_task(task));
+    }
 }
 
 impl Store {
@@ -144,17 +171,8 @@ impl Store {
             }
             if looked.elapsed() >= LOOK {
                 looked = Instant::now();
-                self.give_way(data);
+                give_way(data);
             }
-        }
-    }
-
-    /// Frees space if the log or another program has taken so much that the disk is short.
-    fn give_way(&self, data: &Path) {
-        if Shortage::of(data, 0).exists() {
-            spare::trim_reports(data);
-            // An error means that no output is left.
-            let _ = self.table().make_room(0);
         }
     }
 
@@ -236,6 +254,12 @@ impl AttemptLog {
         bytes.chunks(CHUNK_MAX).for_each(|chunk| source.send(logs, chunk, logs.room(chunk)));
     }
 
+    /// Returns true if the attempt has written any output.
+    #[must_use]
+    pub fn has_output(&self) -> bool {
+        self.0.as_ref().is_some_and(|(_, source)| source.state.borrow().has_output)
+    }
+
     /// Begins the output at this position, because another node has what came before. Call it before any output.
     pub fn begin_at(&self, position: u64) {
         if let Some((_, source)) = &self.0 {
@@ -285,12 +309,21 @@ impl Source {
         };
         let is_open = self.state.send_if_modified(|state| {
             state.waiting += usize::from(!state.is_closed);
+            state.has_output |= !state.is_closed;
             !state.is_closed
         });
         if is_open {
             // The thread ends only after the last sender.
             let _ = logs.orders.send(Order { source: Arc::clone(self), bytes: chunk.to_vec().into(), _room: room });
         }
+    }
+}
+
+/// Frees space if the log or another program has taken so much that the disk is short.
+fn give_way(data: &Path) {
+    if Shortage::of(data, 0).exists() {
+        spare::trim_reports(data);
+        spare::make_room(data, 0, Worth::History);
     }
 }
 
@@ -317,10 +350,11 @@ const LOOK: Duration = Duration::from_millis(500);
 /// Time for which a command waits until the disk takes its output.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Time for which the end of the output is awaited.
+const TAIL_TIMEOUT: Duration = Duration::from_secs(1);
+
 #[cfg(test)]
 mod tests {
-    use protocol::TaskId;
-
     use super::*;
 
     const ATTEMPT: Attempt = Attempt { task: TaskId(42), number: 1 };
@@ -379,6 +413,24 @@ mod tests {
         log.close();
         let read = rest(&logs, 0).await;
         assert!(read == text, "{} of {} bytes", read.len(), text.len());
+    }
+
+    #[tokio::test]
+    async fn the_output_of_an_ended_attempt_is_listed_by_age_and_removed() {
+        let logs = logs();
+        let log = logs.begin(ATTEMPT);
+        assert!(!log.has_output());
+        log.write(b"why").await;
+        assert_eq!(logs.read(ATTEMPT, 0, LONG).await.bytes, "why");
+        assert!(log.has_output() && logs.tasks(Duration::ZERO).is_empty());
+        assert_eq!(logs.tail(ATTEMPT).await, Some(part(0, "why", true)));
+        log.close();
+        while !logs.store.running().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!((logs.tasks(Duration::ZERO), logs.tasks(LONG)), (vec![ATTEMPT.task], vec![]));
+        logs.remove(&[ATTEMPT.task]);
+        assert_eq!(logs.tail(ATTEMPT).await, None);
     }
 
     #[tokio::test]

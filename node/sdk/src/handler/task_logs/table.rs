@@ -1,25 +1,26 @@
 //! The stored output of the attempts of a node, within its limits.
 //!
 //! The output of an attempt is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a
-//! limit is exceeded, or the disk is short of space, the oldest piece is removed as a whole.
+//! limit is exceeded, the oldest piece is removed as a whole. On a short disk, files vanish without notice to the table.
 //!
 //! # Invariants
 //!
 //! * A position counts all bytes that the attempt has written, also those that were removed or could not be stored.
 //! * An attempt without output takes no room.
-//! * No output is written into the space that is reserved for the log ([`Shortage`]).
+//! * No output is written into the space that is reserved for the log ([`spare`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
-use actors::store::spare::Shortage;
+use actors::store::spare::{self, Worth};
 use api::parse;
 use bytes::Bytes;
-use protocol::Attempt;
 use protocol::sorting::OrderBy as _;
+use protocol::{Attempt, TaskId};
 
 /// The limits for stored output, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,8 +68,6 @@ pub(super) struct Table {
     open: Option<(Attempt, File)>,
     /// Number of bytes in that file that may wait in memory.
     unflushed: u64,
-    /// True if the operator was told that the disk is short of space.
-    has_warned: bool,
 }
 
 /// A part of the output of an attempt.
@@ -76,6 +75,7 @@ struct Piece {
     start: u64,
     len: u64,
     age: u64,
+    written: SystemTime,
     /// The content, if it is kept in memory.
     bytes: Vec<u8>,
 }
@@ -97,10 +97,9 @@ impl Table {
         let mut found: Vec<_> = folder.as_deref().map(files).unwrap_or_default();
         found.sort();
         let (pieces, ages) = Default::default();
-        let mut table =
-            Self { folder, limits, pieces, ages, next_age: 0, total: 0, open: None, unflushed: 0, has_warned: false };
-        for (_, attempt, start, len) in found {
-            table.push(attempt, start, len);
+        let mut table = Self { folder, limits, pieces, ages, next_age: 0, total: 0, open: None, unflushed: 0 };
+        for (written, attempt, start, len) in found {
+            table.push(attempt, start, len, written);
         }
         for pieces in table.pieces.values_mut() {
             pieces.make_contiguous().order_by_key(|piece| piece.start);
@@ -111,7 +110,9 @@ impl Table {
     /// Stores output that begins at position `at`.
     pub(super) fn append(&mut self, attempt: Attempt, at: u64, bytes: &[u8]) -> io::Result<()> {
         self.make_room(bytes.len() as u64)?;
-        let fits = |last: &Piece| last.len < self.limits.piece() && last.start + last.len == at;
+        let exists =
+            |last: &Piece| self.folder.as_ref().is_none_or(|folder| path(folder, attempt, last.start).exists());
+        let fits = |last: &Piece| last.len < self.limits.piece() && last.start + last.len == at && exists(last);
         if !self.pieces.get(&attempt).and_then(VecDeque::back).is_some_and(fits) {
             self.begin(attempt, at)?;
         }
@@ -135,30 +136,54 @@ impl Table {
             last.bytes.extend_from_slice(bytes);
         }
         last.len += bytes.len() as u64;
+        last.written = SystemTime::now();
         self.total += bytes.len() as u64;
         self.shrink(attempt);
         Ok(())
     }
 
-    /// Removes the oldest pieces until the disk has room for the log and for `adding` more bytes. Returns an error if
-    /// it has none even without any output.
-    pub(super) fn make_room(&mut self, adding: u64) -> io::Result<()> {
+    /// Returns an error unless the disk has room for `adding` more bytes, after older output has given way.
+    fn make_room(&self, adding: u64) -> io::Result<()> {
         let Some(data) = self.folder.as_deref().and_then(Path::parent) else { return Ok(()) };
-        let shortage = Shortage::of(data, adding).for_output(data);
-        if shortage.exists() && !std::mem::replace(&mut self.has_warned, true) {
-            tracing::warn!("the disk of {} is short of space, so this node keeps less output of tasks", data.display());
-        }
-        self.give_up(shortage)
+        let has_room = spare::make_room(data, adding, Worth::Log) || Worth::Log.is_elsewhere(data);
+        if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
-    fn give_up(&mut self, mut shortage: Shortage) -> io::Result<()> {
-        while shortage.exists() {
-            let &age = self.ages.keys().next().ok_or(io::ErrorKind::StorageFull)?;
-            if let Some(path) = self.forget(age) {
-                shortage.remove(&path);
+    /// Returns the tasks whose last output is at least this old, in order.
+    pub(super) fn tasks(&self, older_than: Duration) -> Vec<TaskId> {
+        let now = SystemTime::now();
+        let is_old = |piece: &Piece| now.duration_since(piece.written).unwrap_or_default() >= older_than;
+        let mut tasks = Vec::from_iter(self.pieces.keys().map(|attempt| attempt.task));
+        tasks.dedup();
+        tasks.retain(|&task| self.pieces_of(task).all(is_old));
+        tasks
+    }
+
+    /// Removes the output of all attempts of a task.
+    pub(super) fn remove_task(&mut self, task: TaskId) {
+        let ages = Vec::from_iter(self.pieces_of(task).map(|piece| piece.age));
+        ages.into_iter().for_each(|age| self.remove(age));
+    }
+
+    fn pieces_of(&self, task: TaskId) -> impl Iterator<Item = &Piece> {
+        let attempts = Attempt { task, number: 0 }..=Attempt { task, number: u32::MAX };
+        self.pieces.range(attempts).flat_map(|(_, pieces)| pieces)
+    }
+
+    /// Returns the last output of an attempt that has no gap, if there is any. At most `max` bytes.
+    pub(super) fn tail(&self, attempt: Attempt, max: usize) -> Option<Found> {
+        let pieces = self.pieces.get(&attempt)?;
+        let mut offset = pieces.back().map(|last| last.start + last.len)?;
+        let (first, mut bytes) = (offset.saturating_sub(max as u64), Vec::<u8>::new());
+        for piece in pieces.iter().rev() {
+            if piece.start + piece.len != offset {
+                break;
             }
+            let begin = first.max(piece.start);
+            let Some(earlier) = self.content(attempt, piece, begin - piece.start, offset - begin) else { break };
+            (offset, bytes) = (begin, [&earlier[..], &bytes[..]].concat());
         }
-        Ok(())
+        (!bytes.is_empty()).then(|| Found { offset, bytes: bytes.into(), is_end: true })
     }
 
     /// Returns output from this position on, or from the next one that is stored. At most `max` bytes.
@@ -203,16 +228,16 @@ impl Table {
             let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
             (self.open, self.unflushed) = (Some((attempt, file)), 0);
         }
-        self.push(attempt, start, 0);
+        self.push(attempt, start, 0, SystemTime::now());
         Ok(())
     }
 
-    fn push(&mut self, attempt: Attempt, start: u64, len: u64) {
+    fn push(&mut self, attempt: Attempt, start: u64, len: u64, written: SystemTime) {
         let age = self.next_age;
         self.next_age += 1;
         self.total += len;
         self.ages.insert(age, attempt);
-        self.pieces.entry(attempt).or_default().push_back(Piece { start, len, age, bytes: Vec::new() });
+        self.pieces.entry(attempt).or_default().push_back(Piece { start, len, age, written, bytes: Vec::new() });
     }
 
     /// Returns the number of stored bytes of an attempt.
@@ -282,12 +307,12 @@ fn write(
 }
 
 /// Returns the files of a folder, each with its time, attempt, start and length. A missing folder has none.
-fn files(folder: &Path) -> Vec<(Option<std::time::SystemTime>, Attempt, u64, u64)> {
+fn files(folder: &Path) -> Vec<(SystemTime, Attempt, u64, u64)> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let known = entries.filter_map(|entry| {
         let (attempt, start) = parsed(entry.file_name().to_str()?)?;
         let about = entry.metadata().ok().filter(fs::Metadata::is_file)?;
-        Some((about.modified().ok(), attempt, start, about.len()))
+        Some((about.modified().ok()?, attempt, start, about.len()))
     });
     known.collect()
 }
@@ -313,8 +338,6 @@ const FLUSH_EVERY: u64 = 4 << 20;
 
 #[cfg(test)]
 mod tests {
-    use protocol::TaskId;
-
     use super::*;
 
     fn attempt(task: u64) -> Attempt {
@@ -377,16 +400,24 @@ mod tests {
     }
 
     #[test]
-    fn a_shortage_costs_the_oldest_output_and_at_last_the_new_one() {
+    fn output_goes_on_in_a_new_file_if_its_file_has_given_way() {
         let folder = tempfile::tempdir().unwrap();
         let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
-        (1..=3).for_each(|task| table.append(attempt(task), 0, b"text").unwrap());
-        let mut shortage = Shortage::default();
-        shortage.files = 2;
-        table.give_up(shortage).unwrap();
-        assert_eq!([1, 2, 3].map(|task| all(&table, attempt(task), 0).1.len()), [0, 0, 4]);
-        assert_eq!(table.give_up(shortage).unwrap_err().kind(), io::ErrorKind::StorageFull);
-        assert!(table.open.is_none() && fs::read_dir(folder.path()).unwrap().count() == 0);
+        table.append(attempt(1), 0, b"old").unwrap();
+        fs::remove_file(path(folder.path(), attempt(1), 0)).unwrap();
+        table.append(attempt(1), 3, b"new").unwrap();
+        assert_eq!(all(&table, attempt(1), 0), (3, b"new".to_vec()));
+    }
+
+    #[test]
+    fn the_tail_joins_pieces_back_to_the_last_gap() {
+        let mut table = Table::open(None, Limits { attempt: 16, node: 16 });
+        [(0, b"ab"), (4, b"cd"), (6, b"ef")]
+            .into_iter()
+            .for_each(|(at, text)| table.append(attempt(1), at, text).unwrap());
+        for (max, offset, text) in [(1, 7, "f"), (2, 6, "ef"), (3, 5, "def"), (9, 4, "cdef")] {
+            assert_eq!(table.tail(attempt(1), max), Some(Found { offset, bytes: text.into(), is_end: true }));
+        }
     }
 
     #[test]
@@ -423,7 +454,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
         let count = PIECES_MAX as u64;
-        (0..count).for_each(|start| table.push(attempt(1), start, 1));
+        (0..count).for_each(|start| table.push(attempt(1), start, 1, SystemTime::now()));
         assert_eq!(table.read(attempt(1), 0, 10), Found { offset: count, bytes: Bytes::new(), is_end: true });
     }
 }

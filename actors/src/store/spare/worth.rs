@@ -1,0 +1,157 @@
+//! The order in which the files of tasks give way on a short disk (O6 in `docs/internals/rules.md`).
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
+use protocol::sorting::OrderBy as _;
+
+use super::{BLOCK, DRAFT_PREFIX, HISTORY, OUTPUT, Shortage, named, open};
+use crate::links::cluster::FileId;
+use crate::task_history::is_segment;
+
+/// The worth of a file, the least first. The files of each worth have a folder of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Worth {
+    /// An output that its client has received, or that the store has.
+    SpareOutput,
+    /// A piece of the log of an attempt.
+    Log,
+    /// The end of the log of a failed attempt.
+    FailedLog,
+    /// A segment of the task history.
+    History,
+    /// An output of another node.
+    Copy,
+    /// An output of this node.
+    Output,
+}
+
+/// The reason for a removal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// The free space is below a reserve.
+    Short,
+    /// A write of the log has failed.
+    Full,
+}
+
+/// A file that may be removed.
+struct Candidate {
+    path: PathBuf,
+    written: SystemTime,
+    space: u64,
+}
+
+impl Worth {
+    /// Returns the name of the folder in the data folder.
+    #[must_use]
+    pub fn folder(self) -> &'static str {
+        match self {
+            Self::SpareOutput => "spare-outputs",
+            Self::Log => OUTPUT,
+            Self::FailedLog => "failed-logs",
+            Self::History => HISTORY,
+            Self::Copy => "copies",
+            Self::Output => "outputs",
+        }
+    }
+
+    /// Returns true if the folder has a disk of its own, so that its files take no space from the log.
+    #[must_use]
+    pub fn is_elsewhere(self, data: &Path) -> bool {
+        let device = |path: &Path| fs::metadata(path).map(|about| about.dev());
+        matches!((device(data), device(&data.join(self.folder()))), (Ok(own), Ok(other)) if own != other)
+    }
+
+    /// Returns all worths up to this one, the least first.
+    pub(super) fn and_less(self) -> impl Iterator<Item = Self> {
+        let all = [Self::SpareOutput, Self::Log, Self::FailedLog, Self::History, Self::Copy, Self::Output];
+        all.into_iter().filter(move |worth| *worth <= self)
+    }
+
+    /// Removes files of this worth until the shortage has ended. Returns true if it has removed any.
+    pub(super) fn give_way(self, data: &Path, shortage: &mut Shortage, urgency: Urgency) -> bool {
+        if !shortage.exists() || self.is_elsewhere(data) {
+            return false;
+        }
+        let folder = data.join(self.folder());
+        let files = self.candidates(&folder, urgency);
+        let (least, mut count) = (if self < Self::History { files.len() / BATCH_SHARE } else { 0 }, 0);
+        for file in files {
+            if (shortage.exists() || count < least) && file.remove() {
+                shortage.bytes = shortage.bytes.saturating_sub(file.space);
+                shortage.files = shortage.files.saturating_sub(1);
+                count += 1;
+            }
+        }
+        if count > 0 {
+            self.report(&folder, count);
+        }
+        count > 0
+    }
+
+    /// Returns the files in the order of their removal.
+    fn candidates(self, folder: &Path, urgency: Urgency) -> Vec<Candidate> {
+        let paths = match self {
+            Self::Log => named(folder, is_piece),
+            Self::History => named(folder, is_segment),
+            _ => named(folder, |name| FileId::parse(name).is_some() || name.starts_with(DRAFT_PREFIX)),
+        };
+        let mut files: Vec<_> = paths.filter_map(Candidate::at).collect();
+        if self != Self::History {
+            files.order_by_key(|file| file.written);
+            return files;
+        }
+        files.order_by(|left, right| left.path.cmp(&right.path));
+        if urgency == Urgency::Short {
+            // The newest segment of a series tells a restart how far the series has come.
+            let is_closed = Vec::from_iter(files.windows(2).map(|pair| pair[0].series() == pair[1].series()));
+            let mut is_closed = is_closed.into_iter();
+            files.retain(|_| is_closed.next() == Some(true));
+        }
+        files
+    }
+
+    fn report(self, folder: &Path, count: usize) {
+        // On a small disk, logs give way all the time.
+        static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+        if self > Self::Log || (self == Self::Log && !HAS_WARNED.swap(true, Ordering::Relaxed)) {
+            tracing::warn!(count, "the disk is short of space, so files are removed from {}", folder.display());
+        }
+    }
+}
+
+impl Candidate {
+    fn at(path: PathBuf) -> Option<Self> {
+        let about = fs::symlink_metadata(&path).ok()?;
+        Some(Self { path, written: about.modified().ok()?, space: about.blocks() * BLOCK })
+    }
+
+    /// Returns the path of a segment without its number.
+    fn series(&self) -> String {
+        self.path.to_string_lossy().trim_end_matches(char::is_numeric).to_owned()
+    }
+
+    /// Returns true if the file is removed, also by another thread that has met the same shortage.
+    fn remove(&self) -> bool {
+        let file = open(&self.path);
+        if fs::remove_file(&self.path).is_err() {
+            return !self.path.exists();
+        }
+        // A removed file would keep its space while its writer has it open.
+        let _ = file.and_then(|file| file.set_len(0));
+        true
+    }
+}
+
+/// Returns true for a name such as `t42-1-0`.
+fn is_piece(name: &str) -> bool {
+    let is_number = |part: &str| part.parse::<u64>().is_ok();
+    name.strip_prefix('t').is_some_and(|rest| rest.split('-').map(is_number).eq([true; 3]))
+}
+
+/// A folder of little worth loses at least one in so many files at a time. So a short disk is not listed for each write.
+const BATCH_SHARE: usize = 16;

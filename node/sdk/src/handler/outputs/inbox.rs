@@ -1,0 +1,130 @@
+//! The files that other nodes are sending, and the pace at which they are written.
+//!
+//! The log shares the disk, and its commits wait behind all data that the kernel is writing. So little data waits in
+//! memory, and the disk is left to the log at least half of the time.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::time::{Duration, Instant};
+
+use actors::links::cluster::{FileId, FileRef};
+use protocol::NodeId;
+use sha2::{Digest as _, Sha256};
+use tempfile::NamedTempFile;
+
+use super::bounds::space_of;
+
+/// The transfers to this node. Its lock admits one writer at a time.
+#[derive(Debug)]
+pub(super) struct Inbox {
+    transfers: HashMap<(NodeId, FileId), Transfer>,
+    /// The bytes since the last sync.
+    unsynced: u64,
+    /// The end of the pause after that sync.
+    resumes: Instant,
+}
+
+/// A file that is not whole yet.
+#[derive(Debug)]
+struct Transfer {
+    draft: NamedTempFile,
+    bytes: u64,
+    hash: Sha256,
+    written: Instant,
+}
+
+impl Inbox {
+    pub(super) fn new() -> Self {
+        Self { transfers: HashMap::new(), unsynced: 0, resumes: Instant::now() }
+    }
+
+    /// Waits for the end of the pause. Fails if the sender, which has asked at this time, would wait too long.
+    pub(super) fn await_turn(&self, asked: Instant) -> io::Result<()> {
+        let pause = self.resumes.saturating_duration_since(Instant::now());
+        if asked.elapsed() + pause > WAIT_MAX {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        std::thread::sleep(pause);
+        Ok(())
+    }
+
+    /// Drops the transfers whose senders have given up.
+    pub(super) fn expire(&mut self) {
+        self.transfers.retain(|_, transfer| transfer.written.elapsed() < IDLE_MAX);
+    }
+
+    /// Drops a transfer, if it exists.
+    pub(super) fn abort(&mut self, from: NodeId, id: FileId) {
+        self.transfers.remove(&(from, id));
+    }
+
+    /// Begins a transfer into an empty file.
+    pub(super) fn begin(&mut self, from: NodeId, id: FileId, draft: NamedTempFile) -> io::Result<()> {
+        self.expire();
+        if self.transfers.len() >= TRANSFERS_MAX {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        self.transfers.insert((from, id), Transfer { draft, bytes: 0, hash: Sha256::new(), written: Instant::now() });
+        Ok(())
+    }
+
+    /// Writes a part unless it is repeated. Returns the draft once it is whole. An error ends the transfer.
+    pub(super) fn append(
+        &mut self,
+        from: NodeId,
+        file: FileRef,
+        offset: u64,
+        part: &[u8],
+    ) -> io::Result<Option<NamedTempFile>> {
+        let transfer = self.transfers.remove(&(from, file.id)).filter(|transfer| offset <= transfer.bytes);
+        let mut transfer = transfer.ok_or_else(|| invalid(file.id, "lacks an earlier part"))?;
+        if offset == transfer.bytes {
+            transfer.draft.write_all(part)?;
+            transfer.hash.update(part);
+            (transfer.bytes, transfer.written) = (offset + part.len() as u64, Instant::now());
+            self.pace(transfer.draft.as_file(), part.len() as u64)?;
+        }
+        if transfer.bytes < file.bytes {
+            self.transfers.insert((from, file.id), transfer);
+            return Ok(None);
+        }
+        if transfer.bytes > file.bytes || <[u8; 32]>::from(transfer.hash.finalize()) != file.sha256 {
+            return Err(invalid(file.id, "does not match its length and hash"));
+        }
+        Ok(Some(transfer.draft))
+    }
+
+    /// Sends new bytes to the disk. The sync of one file also waits behind the bytes of the others.
+    fn pace(&mut self, file: &File, bytes: u64) -> io::Result<()> {
+        platform::system().drop_cache(file);
+        self.unsynced += space_of(bytes);
+        if self.unsynced >= SYNC_EVERY {
+            let begin = Instant::now();
+            file.sync_data()?;
+            self.unsynced = 0;
+            self.resumes = (begin + begin.elapsed() * 2).max(self.resumes + SYNC_INTERVAL);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the error for a file that cannot be taken as it was sent.
+pub(super) fn invalid(id: FileId, why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{id} {why}"))
+}
+
+/// Maximum number of unfinished transfers.
+const TRANSFERS_MAX: usize = 256;
+
+/// The time without a part after which a transfer is dropped.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// The time for which a part waits for its turn. It is well below the sender's time limit.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Number of bytes between two syncs.
+const SYNC_EVERY: u64 = 4 << 20;
+
+/// The least time for those bytes, which allows 32 MiB/s.
+const SYNC_INTERVAL: Duration = Duration::from_millis(125);

@@ -1,0 +1,171 @@
+//! The folders with the outputs and failed logs of a node. The names of the files are their only index.
+
+use std::fs::{self, DirEntry, File};
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Mutex, Once};
+use std::time::Duration;
+
+use actors::links::cluster::{FileId, FileKind};
+use actors::store::spare::{DRAFT_PREFIX, Worth};
+use tempfile::NamedTempFile;
+
+use super::locked;
+use super::temporary::TemporaryFolder;
+
+/// A folder with files of tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shelf {
+    /// The outputs of this node.
+    Own,
+    /// The outputs of other nodes.
+    Copies,
+    /// The outputs that may give way.
+    Spare,
+    /// The ends of the logs of failed attempts, of any node.
+    FailedLogs,
+}
+
+/// A file on the disk of this node.
+#[derive(Clone, Debug)]
+pub struct LocalFile {
+    /// Its name.
+    pub id: FileId,
+    /// Its folder.
+    pub shelf: Shelf,
+    /// Its length.
+    pub bytes: u64,
+    /// The time since its original was written.
+    pub age: Duration,
+    /// Its path.
+    pub path: PathBuf,
+}
+
+/// All shelves of a node. Each is created with its first file.
+#[derive(Debug)]
+pub(super) struct Shelves {
+    data: Option<PathBuf>,
+    /// The substitute for a data folder.
+    temporary: Mutex<Option<TemporaryFolder>>,
+    /// The shelves whose own names this process has made durable.
+    durable: Mutex<Vec<Shelf>>,
+    cleared: Once,
+}
+
+impl Shelves {
+    pub(super) fn new(data: Option<PathBuf>) -> Self {
+        Self { data, temporary: Mutex::default(), durable: Mutex::default(), cleared: Once::new() }
+    }
+
+    /// Returns the folder that has the shelves.
+    pub(super) fn root(&self) -> io::Result<PathBuf> {
+        let temporary = || locked(&self.temporary).as_ref().map(|folder| folder.path().to_owned());
+        self.data.clone().or_else(temporary).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    pub(super) fn path(&self, shelf: Shelf, id: FileId) -> io::Result<PathBuf> {
+        Ok(self.folder(shelf)?.join(id.to_string()))
+    }
+
+    pub(super) fn list(&self, shelf: Shelf) -> impl Iterator<Item = LocalFile> + Send + use<> {
+        self.entries(shelf).filter_map(move |entry| {
+            let id = FileId::parse(entry.file_name().to_str()?).filter(|id| Shelf::all_for(*id).contains(&shelf))?;
+            LocalFile::at(entry.path(), shelf, id)
+        })
+    }
+
+    pub(super) fn find(&self, id: FileId) -> Option<LocalFile> {
+        Shelf::all_for(id).iter().find_map(|&shelf| LocalFile::at(self.path(shelf, id).ok()?, shelf, id))
+    }
+
+    /// Opens a file for reading, on any shelf.
+    pub(super) fn open(&self, id: FileId) -> io::Result<(Shelf, File)> {
+        for &shelf in Shelf::all_for(id) {
+            match File::open(self.path(shelf, id)?) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                opened => return Ok((shelf, opened?)),
+            }
+        }
+        Err(io::ErrorKind::NotFound.into())
+    }
+
+    /// Creates a shelf unless it exists, and returns its folder.
+    pub(super) fn create(&self, shelf: Shelf) -> io::Result<PathBuf> {
+        // A data folder is not created again. If it was removed, the node stops.
+        if self.data.is_none() {
+            let mut temporary = locked(&self.temporary);
+            if temporary.as_ref().is_none_or(TemporaryFolder::is_removed) {
+                *temporary = Some(TemporaryFolder::new()?);
+            }
+        }
+        let folder = self.folder(shelf)?;
+        match fs::create_dir(&folder) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+            _ => Ok(folder),
+        }
+    }
+
+    /// Creates a file that is not listed, and that is removed unless it gets a name.
+    pub(super) fn draft(&self, shelf: Shelf) -> io::Result<NamedTempFile> {
+        self.clear_old_drafts();
+        NamedTempFile::with_prefix_in(DRAFT_PREFIX, self.create(shelf)?)
+    }
+
+    /// Removes the drafts of earlier processes.
+    pub(super) fn clear_old_drafts(&self) {
+        self.cleared.call_once(|| {
+            let entries = self.entries(Shelf::Copies).chain(self.entries(Shelf::FailedLogs));
+            for draft in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(DRAFT_PREFIX)) {
+                let _ = fs::remove_file(draft.path());
+            }
+        });
+    }
+
+    /// Returns true if the files outlast the process, so that a sync is of use.
+    pub(super) fn is_lasting(&self) -> bool {
+        self.data.is_some()
+    }
+
+    /// Makes the names on a shelf durable.
+    pub(super) fn sync(&self, shelf: Shelf) -> io::Result<()> {
+        File::open(self.folder(shelf)?)?.sync_all()?;
+        if !locked(&self.durable).contains(&shelf) {
+            File::open(self.root()?)?.sync_all()?;
+            locked(&self.durable).push(shelf);
+        }
+        Ok(())
+    }
+
+    fn entries(&self, shelf: Shelf) -> impl Iterator<Item = DirEntry> + Send + use<> {
+        self.folder(shelf).and_then(fs::read_dir).into_iter().flatten().flatten()
+    }
+
+    fn folder(&self, shelf: Shelf) -> io::Result<PathBuf> {
+        Ok(self.root()?.join(shelf.worth().folder()))
+    }
+}
+
+impl Shelf {
+    pub(super) const ALL: [Self; 4] = [Self::Own, Self::Copies, Self::Spare, Self::FailedLogs];
+
+    /// Returns the shelves on which a file can be. A search in this order also finds one that becomes spare meanwhile.
+    pub(super) fn all_for(id: FileId) -> &'static [Self] {
+        if id.kind == FileKind::Log { &[Self::FailedLogs] } else { &[Self::Own, Self::Copies, Self::Spare] }
+    }
+
+    fn worth(self) -> Worth {
+        match self {
+            Self::Own => Worth::Output,
+            Self::Copies => Worth::Copy,
+            Self::Spare => Worth::SpareOutput,
+            Self::FailedLogs => Worth::FailedLog,
+        }
+    }
+}
+
+impl LocalFile {
+    fn at(path: PathBuf, shelf: Shelf, id: FileId) -> Option<Self> {
+        let about = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
+        Some(Self { id, shelf, bytes: about.len(), age: about.modified().ok()?.elapsed().unwrap_or_default(), path })
+    }
+}
