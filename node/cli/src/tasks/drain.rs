@@ -57,15 +57,16 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
 
 /// Waits for the files of a node that runs no tasks. Those that remain get a warning, because a restart keeps them.
 async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let Some(stored) = node.stored_outputs else { return Ok(show(&node, frame)) };
     let (left, why) = match hand_over::wait(&node.node, begin, frame).await? {
         Some(state) => (state.files, state.obstacle.unwrap_or_else(|| "it needs more time".to_owned())),
-        None => (stored, "the asked node runs an earlier release".to_owned()),
+        None => (node.stored_outputs.unwrap_or(0), "the asked node runs an earlier release".to_owned()),
     };
     if left > 0 {
         frame.output.warning(&format!("{} has not handed over {}: {why}", node.label, counted(left, "file")));
     }
-    node.json["stored_outputs"] = left.into();
+    if let Some(stored) = node.json.get_mut("stored_outputs") {
+        *stored = left.into();
+    }
     Ok(show(&node, frame))
 }
 
