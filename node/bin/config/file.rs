@@ -149,8 +149,8 @@ impl Reader<'_> {
             return Ok(words::list(&text).split(delimiter).map(OsString::from).collect());
         }
         // An empty path is a mistake, which the flag reports. It does not mean the folder. `-` is standard input.
-        let Some(folder) = self.path.parent().filter(|_| words::is_path(flag) && !text.is_empty() && text != "-")
-        else {
+        let is_local = !text.is_empty() && text != "-" && !text.contains("://");
+        let Some(folder) = self.path.parent().filter(|_| words::is_path(flag) && is_local) else {
             return Ok(vec![text.into()]);
         };
         let path = paths::meant_in(folder, Path::new(&text)).map_err(|why| {
@@ -245,6 +245,8 @@ mod tests {
             ("insecure = true\nephemeral = false", &["--insecure"]),
             ("data = 'data'", &["--data=/etc/tenure/data"]),
             ("data = '/var/lib/tenure'", &["--data=/var/lib/tenure"]),
+            ("store = 'shared'", &["--store=/etc/tenure/shared"]),
+            ("store = 's3://photos/night'", &["--store=s3://photos/night"]),
             ("join-token = '-'", &["--join-token=-"]),
             ("", &[]),
         ] {

@@ -60,6 +60,7 @@ impl StartArgs {
             ("config", self.config.as_ref()),
             ("secret", self.secret.as_ref()),
             ("join-token", self.join_token.as_ref()),
+            ("store-config", self.store_config.as_ref()),
             ("tls-cert", self.tls_cert.as_ref()),
             ("tls-key", self.tls_key.as_ref()),
             ("tls-ca", self.tls_ca.as_ref()),

@@ -176,7 +176,15 @@ pub(crate) struct StartArgs {
     /// Size of the history of ended tasks; less than 128KiB counts as that, and 0 turns the history off
     #[arg(long, env = "TENURE_HISTORY_SIZE", value_parser = parse::size, default_value = "1GiB", value_name = "SIZE")]
     history_size: u64,
-    /// Time to wait for running tasks when the node is told to stop
+    /// Shared folder, or `s3://BUCKET/PREFIX`, in which the outputs of commands outlive their nodes at any size; the same
+    /// on every voter
+    #[arg(long, env = "TENURE_STORE", value_name = "PLACE")]
+    store: Option<PathBuf>,
+    /// File with the settings of that bucket, as lines of `name = value`: `access_key_id`, `secret_access_key`, `region`,
+    /// `endpoint`
+    #[arg(long, env = "TENURE_STORE_CONFIG", value_name = "FILE")]
+    store_config: Option<PathBuf>,
+    /// Time to wait for running tasks, and for the last copies of outputs, when the node is told to stop
     #[arg(long, env = "TENURE_DRAIN", value_parser = parse::duration, default_value = "30s", value_name = "TIME")]
     drain: Duration,
     /// Format of log lines
@@ -250,7 +258,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     let audit_log = args.audit_log.clone().map(AuditLog::start).transpose()?;
     let (drain, has_secret, data) = (args.drain, args.secret.is_some(), args.data.clone());
     let is_worker = args.join_token.is_some() || (!args.ephemeral && tenure::cluster::joining::is_worker(&args.data));
-    if has_secret || is_worker {
+    if has_secret || is_worker || args.store_config.is_some() {
         forbid_core_files();
     }
     let notifier = Notifier::from_env();
@@ -420,6 +428,12 @@ fn builder(args: StartArgs) -> tenure::Builder {
     }
     if args.allow_exec {
         builder = builder.allow_exec_wrapped();
+    }
+    if let Some(place) = args.store {
+        builder = builder.store(place.to_string_lossy());
+    }
+    if let Some(file) = args.store_config {
+        builder = builder.store_config(file);
     }
     if args.demo_actors {
         builder = builder.actor(lab::actors::Counter).actor(lab::actors::Account);

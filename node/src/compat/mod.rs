@@ -38,6 +38,11 @@ pub(crate) async fn has_actors(client: &Client) -> Result<bool, Error> {
     client.speaks(Version::V6).await
 }
 
+/// Returns true if nodes exchange files. This needs no quorum.
+pub(crate) async fn exchanges_files(client: &Client) -> Result<bool, Error> {
+    client.clone().stale().has_reached(Version::V9).await
+}
+
 /// Returns true if the keys in the state of this node form no tree.
 pub(crate) fn lacks_tree(status: &Status) -> bool {
     status.version < Version::TREE

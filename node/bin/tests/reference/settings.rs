@@ -86,7 +86,7 @@ const SUBJECTS: [(&str, &str); 8] = [
     ("Security", "secret tls- join-token insecure require-token https"),
     ("Cluster", "cluster join voters never-vote zone-label profile replace-after"),
     ("Addresses", "listen advertise http"),
-    ("Tasks and actors", "slots allow-exec drain task-log all-task-logs history history-size demo-actors"),
+    ("Tasks and actors", "slots allow-exec drain task-log all-task-logs history history-size store demo-actors"),
     ("Resources", "cpus memory gpu resource"),
     ("Logs", "log- audit-log"),
     ("ZooKeeper clients", "zookeeper"),

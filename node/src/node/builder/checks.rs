@@ -20,6 +20,7 @@ use security::Keyring;
 
 use super::{Builder, SNAPSHOT_EVERY_MIN, Wrapping};
 use crate::cluster::joining;
+use crate::files::store::Store;
 use crate::http::access::protection;
 use crate::node::Plan;
 use crate::start_errors;
@@ -37,12 +38,13 @@ pub(super) struct Checked {
     keyring: Option<Arc<Keyring>>,
     offer: WorkerOffer,
     gpu_ids: Vec<String>,
+    store: Option<Store>,
 }
 
 impl Builder {
     /// Checks the settings, and binds the ports for clients.
     pub(super) fn plan(mut self) -> Result<Plan, Diagnostic> {
-        let Checked { listen, http, zookeeper, advertise, advertise_http, keyring, offer, gpu_ids, .. } =
+        let Checked { listen, http, zookeeper, advertise, advertise_http, keyring, offer, gpu_ids, store, .. } =
             self.check()?;
         let http = http.map(|address| self.http_settings(address)).transpose()?;
         let hosts = self.hosts();
@@ -73,6 +75,7 @@ impl Builder {
             handlers: self.handlers.by_kind().clone(),
             hosted: self.hosted,
             outputs,
+            store,
             keyring,
             join_token: self.join_token,
             is_insecure: self.is_insecure,
@@ -115,7 +118,8 @@ impl Builder {
         check_distinct(&[("listen", Some(listen)), ("http", http), ("zookeeper", zookeeper)])?;
         let (resources, gpu_ids) = self.offered_resources()?;
         let offer = self.offer(resources)?;
-        Ok(Checked { listen, http, zookeeper, may_leave, advertise, advertise_http, keyring, offer, gpu_ids })
+        let store = self.store.as_deref().map(|place| Store::new(place, self.store_config.as_deref())).transpose()?;
+        Ok(Checked { listen, http, zookeeper, may_leave, advertise, advertise_http, keyring, offer, gpu_ids, store })
     }
 
     fn check_limits(&self) -> Result<(), Diagnostic> {
@@ -153,7 +157,13 @@ impl Builder {
     fn expand_paths(&mut self) -> Result<(), Diagnostic> {
         let folder = if let Storage::Folder(folder) = &mut self.storage { Some(folder) } else { None };
         let tls = self.certificates.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key, &mut tls.authority]);
-        let others = [folder, self.secret.as_mut(), self.join_token.as_mut(), self.http_socket.as_mut()];
+        let others = [
+            folder,
+            self.secret.as_mut(),
+            self.join_token.as_mut(),
+            self.http_socket.as_mut(),
+            self.store_config.as_mut(),
+        ];
         for path in
             others.into_iter().flatten().chain(tls).chain(self.zookeeper.iter_mut().flat_map(ZooKeeperPort::paths))
         {

@@ -41,6 +41,9 @@ impl Builder {
                 format!("the output limit for one attempt ({attempt} bytes) exceeds that for all attempts ({node})");
             doubt(why, "raise the limit for all attempts");
         }
+        if self.store_config.is_some() && !self.store.as_ref().is_some_and(|place| place.starts_with("s3://")) {
+            doubt("--store-config has no effect without a bucket".into(), "name one with --store s3://BUCKET/PREFIX");
+        }
         doubts
     }
 }
@@ -56,6 +59,7 @@ mod tests {
             (plain().data_dir("kept").ephemeral(), "the data folder kept has no effect"),
             (plain().https(), "no HTTP address"),
             (plain().http("127.0.0.1:0").advertise_http("0.0.0.0:80"), "cannot connect"),
+            (plain().store("shared").store_config("keys"), "without a bucket"),
             (plain().voters(4), "4 voters"),
             (plain().task_logs(2 << 30, 1 << 30), "output limit for one attempt"),
         ] {

@@ -85,6 +85,8 @@ pub struct Builder {
     zookeeper: Option<ZooKeeperPort>,
     task_logs: task_logs::Limits,
     history: HistorySettings,
+    store: Option<String>,
+    store_config: Option<PathBuf>,
     is_tracing: bool,
 }
 
@@ -140,6 +142,8 @@ impl Builder {
             zookeeper: None,
             task_logs: task_logs::Limits::default(),
             history: HistorySettings::default(),
+            store: None,
+            store_config: None,
             is_tracing: false,
         }
     }
@@ -439,6 +443,22 @@ impl Builder {
     /// 30 days and 1 GiB. If either is zero, the node keeps none, like an ephemeral node.
     pub fn task_history(mut self, keep: Duration, bytes: u64) -> Self {
         self.history = HistorySettings { keep, bytes, ..self.history };
+        self
+    }
+
+    /// Keeps the outputs of commands in a folder that the machines share, or in the bucket `s3://BUCKET/PREFIX`. Then
+    /// outputs of any size outlive their node. All voters need the same store, and other nodes may go without it.
+    ///
+    /// The node does not create the folder. A bucket needs the feature `s3` and [`Builder::store_config`].
+    pub fn store(mut self, place: impl Into<String>) -> Self {
+        self.store = Some(place.into());
+        self
+    }
+
+    /// Names the file with the settings of the bucket of [`Builder::store`]. It has lines of the form `name = value`,
+    /// for `access_key_id`, `secret_access_key`, `region` and `endpoint`. The node reads it again if the keys are refused.
+    pub fn store_config(mut self, file: impl Into<PathBuf>) -> Self {
+        self.store_config = Some(file.into());
         self
     }
 

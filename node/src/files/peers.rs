@@ -1,0 +1,110 @@
+//! The other nodes, as places for files: their presence, their votes, and the exchange with them.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use actors::links::cluster::{FileAnswer, FileQuestion, Output};
+use api::types::short;
+use protocol::state::{Query, RosterView};
+use protocol::{Incarnation, NodeId};
+use sdk::client::{Client, ClientInternals as _};
+use tokio::time::timeout;
+
+use crate::compat;
+
+/// The access of a node to the others. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Peers {
+    pub(crate) me: NodeId,
+    pub(crate) client: Client,
+    pub(crate) directory: Arc<dyn Directory>,
+    pub(crate) exchange: Option<Output>,
+    known: Arc<Mutex<Option<KnownVoters>>>,
+}
+
+/// The members that gossip knows.
+pub(crate) trait Directory: Send + Sync + 'static {
+    fn peer(&self, node: NodeId) -> Option<Peer>;
+
+    /// Returns all members but this node.
+    fn others(&self) -> Vec<Peer>;
+}
+
+/// Another node.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) name: String,
+    pub(crate) link: SocketAddr,
+    /// True if it is alive, or only suspected.
+    pub(crate) is_up: bool,
+    pub(crate) has_left: bool,
+}
+
+struct KnownVoters {
+    voters: Vec<NodeId>,
+    asked: Instant,
+}
+
+impl Peers {
+    pub(crate) fn new(me: NodeId, client: Client, directory: Arc<dyn Directory>, exchange: Option<Output>) -> Self {
+        Self { me, client, directory, exchange, known: Arc::default() }
+    }
+
+    /// Returns true if the cluster is known to have the exchange of files. From then on, this costs no request.
+    pub(crate) async fn is_open(&self) -> bool {
+        timeout(TIMEOUT, compat::exchanges_files(&self.client)).await == Ok(Ok(true))
+    }
+
+    /// Returns the other voters, up or not. They come from the roster, because a worker chooses its own gossip tags.
+    /// Without an answer, the last list counts.
+    pub(crate) async fn voters(&self) -> Vec<NodeId> {
+        if let Some(known) = self.known().as_mut() {
+            if known.asked.elapsed() < VOTERS_AGE_MAX {
+                return known.voters.clone();
+            }
+            // Only this caller waits for the new list.
+            known.asked = Instant::now();
+        }
+        if let Some(voters) = self.read_voters().await {
+            *self.known() = Some(KnownVoters { voters, asked: Instant::now() });
+        }
+        self.known().as_ref().map(|known| known.voters.clone()).unwrap_or_default()
+    }
+
+    /// Asks a node, unless it is known to be down. An error begins with `node NAME`.
+    pub(crate) async fn ask(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
+        let Some(Peer { name, link, is_up, has_left, .. }) = self.directory.peer(node) else {
+            return Err(format!("node {} is not in the cluster", short(node)));
+        };
+        if has_left {
+            return Err(format!("node {name} has left the cluster"));
+        }
+        let (true, Some(exchange)) = (is_up, &self.exchange) else {
+            return Err(format!("node {name} does not answer"));
+        };
+        if !self.is_open().await {
+            return Err(format!("node {name} exchanges no files until all nodes run this release"));
+        }
+        exchange.ask_files((node, link), question).await.map_err(|why| format!("node {name} does not answer: {why}"))
+    }
+
+    async fn read_voters(&self) -> Option<Vec<NodeId>> {
+        let answer = self.client.clone().timeout(TIMEOUT).read_stale(Query::Roster).await.ok()?;
+        let voters = RosterView::try_from(answer).ok()?.roster.voters;
+        // The roster of a node that has not applied the log yet is empty.
+        (!voters.is_empty()).then(|| voters.into_iter().filter(|voter| *voter != self.me).collect())
+    }
+
+    fn known(&self) -> MutexGuard<'_, Option<KnownVoters>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Time limit for reading the version or the roster.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time after which the voters are read again.
+const VOTERS_AGE_MAX: Duration = Duration::from_secs(1);

@@ -1,0 +1,41 @@
+//! The operations that a folder and a bucket have in common.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+
+use super::source::Source;
+
+/// A place for objects with keys of the form `FOLDER/NAME`. The caller sets the time limits.
+///
+/// The error `NotFound` means that an object is missing. A missing mount or bucket has another kind.
+pub(super) trait Backend: Send + Sync {
+    /// Creates or replaces an object, atomically and durably.
+    fn put(&self, key: String, source: Source) -> Pending<'_, ()>;
+
+    /// Returns the length of an object, in bytes.
+    fn length(&self, key: String) -> Pending<'_, u64>;
+
+    fn read(&self, key: String, range: Range<u64>) -> Pending<'_, Bytes>;
+
+    /// Deletes those of these objects that exist.
+    fn delete(&self, keys: Vec<String>) -> Pending<'_, ()>;
+
+    /// Lists the names in a folder, at most [`PAGE`] at a time.
+    fn list(&self, folder: String) -> BoxStream<'_, io::Result<Vec<String>>>;
+
+    fn folders(&self) -> Pending<'_, Vec<String>>;
+
+    /// Reads the credentials again, if there are any. Waits for the disk.
+    fn reload(&self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+pub(super) type Pending<'a, T> = BoxFuture<'a, io::Result<T>>;
+
+/// Number of names that are listed together.
+pub(super) const PAGE: usize = 500;

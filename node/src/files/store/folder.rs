@@ -1,0 +1,156 @@
+//! A store in a folder that several machines have mounted.
+//!
+//! # Invariants
+//!
+//! * The root is never created. Without its mount, the files would go to the local disk.
+//! * A mount that hangs blocks at most [`THREADS_MAX`] threads.
+//! * Files and folders get the permissions of the root, whatever the umask is. The nodes may run as different users.
+
+use std::fs::{self, DirEntry, File, Permissions, ReadDir};
+use std::io::{self, ErrorKind, Write as _};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+use super::backend::{Backend, PAGE, Pending};
+use super::source::Source;
+
+pub(super) struct Folder {
+    root: PathBuf,
+    threads: Arc<Semaphore>,
+}
+
+impl Folder {
+    pub(super) fn new(root: PathBuf) -> Self {
+        Self { root, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+    }
+
+    /// Calls `work` with the root on another thread, if the root exists.
+    fn run<T: Send + 'static>(&self, work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static) -> Pending<'_, T> {
+        let (root, threads) = (self.root.clone(), Arc::clone(&self.threads));
+        Box::pin(async move {
+            let thread = threads.acquire_owned().await;
+            let done = spawn_blocking(move || -> io::Result<T> {
+                let _thread = thread;
+                if !root.try_exists()? {
+                    return Err(io::Error::other(format!("the folder {} does not exist", root.display())));
+                }
+                work(&root)
+            });
+            done.await?
+        })
+    }
+}
+
+impl Backend for Folder {
+    fn put(&self, key: String, source: Source) -> Pending<'_, ()> {
+        self.run(move |root| write(root, &root.join(key), source))
+    }
+
+    fn length(&self, key: String) -> Pending<'_, u64> {
+        // Opening proves that this user may read the file, and makes NFS ask its server.
+        self.run(move |root| Ok(File::open(root.join(key))?.metadata()?.len()))
+    }
+
+    fn read(&self, key: String, range: Range<u64>) -> Pending<'_, Bytes> {
+        self.run(move |root| {
+            let mut part = vec![0_u8; (range.end - range.start) as usize];
+            File::open(root.join(key))?.read_exact_at(&mut part, range.start)?;
+            Ok(Bytes::from(part))
+        })
+    }
+
+    fn delete(&self, keys: Vec<String>) -> Pending<'_, ()> {
+        self.run(move |root| {
+            keys.iter().try_for_each(|key| tolerate(ErrorKind::NotFound, fs::remove_file(root.join(key))))
+        })
+    }
+
+    fn list(&self, folder: String) -> BoxStream<'_, io::Result<Vec<String>>> {
+        let next = move |rest: Option<ReadDir>| {
+            let folder = folder.clone();
+            self.run(move |root| match rest.map_or_else(|| fs::read_dir(root.join(folder)), Ok) {
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+                entries => {
+                    let mut entries = entries?;
+                    let names = next_page(&mut entries)?;
+                    Ok((!names.is_empty()).then_some((names, Some(entries))))
+                }
+            })
+        };
+        stream::try_unfold(None, next).boxed()
+    }
+
+    fn folders(&self) -> Pending<'_, Vec<String>> {
+        self.run(|root| {
+            let entries = fs::read_dir(root)?.take(PAGE).collect::<io::Result<Vec<_>>>()?;
+            Ok(entries.iter().filter(|entry| entry.path().is_dir()).map(name_of).collect())
+        })
+    }
+}
+
+/// Writes a draft, and renames it to `path`. Some file systems have no permissions, so setting them may fail.
+fn write(root: &Path, path: &Path, mut source: Source) -> io::Result<()> {
+    let (folder, mode) = (path.parent().unwrap_or(root), root.metadata()?.permissions().mode());
+    if !folder.exists() {
+        tolerate(ErrorKind::AlreadyExists, fs::create_dir(folder))?;
+        // With the sticky bit, the master could not delete the files of other users.
+        let _ = fs::set_permissions(folder, Permissions::from_mode(mode & 0o2777));
+        sync_folder(root)?;
+    }
+    let mut draft = tempfile::Builder::new().prefix(DRAFT).tempfile_in(folder)?;
+    let _ = draft.as_file().set_permissions(Permissions::from_mode(mode & 0o666));
+    let mut part = Vec::new();
+    while source.left() > 0 {
+        source.read_part(&mut part, WRITE_MAX)?;
+        draft.write_all(&part)?;
+    }
+    draft.as_file().sync_all()?;
+    draft.persist(path)?;
+    sync_folder(folder)
+}
+
+/// Makes the names in a folder durable. Some network file systems refuse the call, because their server does that.
+fn sync_folder(folder: &Path) -> io::Result<()> {
+    tolerate(ErrorKind::InvalidInput, File::open(folder)?.sync_all())
+}
+
+/// Returns the next names of a folder, and removes the drafts among them whose writer has died.
+fn next_page(entries: &mut ReadDir) -> io::Result<Vec<String>> {
+    let page = entries.take(PAGE).collect::<io::Result<Vec<_>>>()?;
+    let age = |entry: &DirEntry| entry.metadata().ok()?.modified().ok()?.elapsed().ok();
+    for draft in page.iter().filter(|entry| name_of(entry).starts_with(DRAFT)) {
+        if age(draft).is_some_and(|age| age > DRAFT_AGE_MAX) {
+            let _ = fs::remove_file(draft.path());
+        }
+    }
+    Ok(page.iter().map(name_of).collect())
+}
+
+fn name_of(entry: &DirEntry) -> String {
+    entry.file_name().to_string_lossy().into_owned()
+}
+
+fn tolerate(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
+}
+
+/// Maximum number of threads that wait for the folder.
+const THREADS_MAX: usize = 32;
+
+/// Maximum number of bytes that are written at a time.
+const WRITE_MAX: u64 = 256 << 10;
+
+/// The beginning of the name of an incomplete file.
+const DRAFT: &str = ".draft-";
+
+/// Time without a write after which a draft is removed. The clock of the file server may differ from that of the node.
+const DRAFT_AGE_MAX: Duration = Duration::from_secs(3600);

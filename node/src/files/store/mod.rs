@@ -1,0 +1,200 @@
+//! The store: a shared folder or a bucket that holds outputs of any size.
+//!
+//! An object has the key `CLUSTER/t42-1.stdout.SHA256`. A restored cluster has a new id, so a reader also looks into
+//! the folders of other clusters. The hash in the name makes that safe.
+//!
+//! # Invariants
+//!
+//! * An object appears whole, and only if its content has the hash in its name.
+//! * A node writes and deletes only in the folder of its cluster.
+//! * After a failure, `put` fails at once until a probe succeeds. So a faulty store delays few outcomes.
+
+mod backend;
+mod fault;
+mod folder;
+#[cfg(feature = "s3")]
+mod s3;
+#[cfg(any(feature = "s3", test))]
+mod settings;
+mod source;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use actors::links::cluster::{FileId, FileRef};
+use api::diagnostic::{Code, Diagnostic};
+use api::paths;
+use bytes::Bytes;
+use futures_util::TryFutureExt as _;
+use protocol::text::{from_hex, hex};
+use protocol::{ClusterId, TaskId};
+use tokio::sync::watch;
+
+use self::backend::{Backend, Pending};
+pub(crate) use self::fault::StoreFault;
+use self::folder::Folder;
+use self::source::Source;
+
+/// The store of a node. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Store {
+    backend: Arc<dyn Backend>,
+    fault: watch::Sender<Option<StoreFault>>,
+    /// The folders of other clusters, if they were listed since the last probe.
+    siblings: Arc<Mutex<Option<Vec<String>>>>,
+}
+
+impl Store {
+    /// Checks the settings of a store. Does not use the store, because a faulty one must not prevent a start.
+    pub(crate) fn new(place: &str, config: Option<&Path>) -> Result<Self, Diagnostic> {
+        let wrong = |why: String| Diagnostic::new(Code::Config, format!("cannot use the store `{place}`: {why}"));
+        let backend: Arc<dyn Backend> = match (place.split_once("://"), config) {
+            (None, _) => {
+                let root = std::path::absolute(paths::meant(place).map_err(wrong)?);
+                Arc::new(Folder::new(root.map_err(|error| wrong(error.to_string()))?))
+            }
+            #[cfg(feature = "s3")]
+            (Some(("s3", path)), Some(config)) => Arc::new(s3::Bucket::new(path, config).map_err(wrong)?),
+            (Some(("s3", _)), None) if cfg!(feature = "s3") => {
+                return Err(wrong("a bucket needs keys".into()).hint("name the file that has them with --store-config"));
+            }
+            (Some(("s3", _)), _) => {
+                return Err(wrong("this build lacks the feature `s3`".into())
+                    .hint("install a package of Tenure, or build it with that feature"));
+            }
+            (Some((scheme, _)), _) => {
+                return Err(wrong(format!("`{scheme}` is not a known kind of store"))
+                    .hint("name a folder, or a bucket as s3://BUCKET/PREFIX"));
+            }
+        };
+        Ok(Self { backend, fault: watch::Sender::new(None), siblings: Arc::default() })
+    }
+
+    /// Returns the reason why the store takes no files at the moment. It is never `Unshared`, which one node cannot see.
+    pub(crate) fn fault(&self) -> Option<StoreFault> {
+        *self.fault.borrow()
+    }
+
+    /// Stores a local file durably. If that file is missing or damaged, the error is `Away`, but the store has no fault.
+    pub(crate) async fn put(&self, cluster: ClusterId, file: FileRef, from: PathBuf) -> Result<(), StoreFault> {
+        self.fault().map_or(Ok(()), Err)?;
+        let key = format!("{cluster}/{}", name_of(file));
+        let upload = Source::open(from, file).and_then(|source| self.backend.put(key, source));
+        match within(TIMEOUT + Duration::from_secs(file.bytes / RATE_MIN), upload).await {
+            Err(error) if error.kind() == source::UNUSABLE => {
+                tracing::debug!(file = %file.id, %error, "a local file cannot be stored");
+                Err(StoreFault::Away)
+            }
+            stored => stored.map_err(|error| self.fail(&error)),
+        }
+    }
+
+    /// Returns true if the store has a file in its whole length.
+    pub(crate) async fn has(&self, cluster: ClusterId, file: FileRef) -> Result<bool, StoreFault> {
+        Ok(self.find(cluster, file, |key| self.backend.length(key)).await? == Some(file.bytes))
+    }
+
+    /// Returns the next part of a file, which is empty at its end. `None` if the store lacks the file.
+    pub(crate) async fn read(
+        &self,
+        cluster: ClusterId,
+        file: FileRef,
+        offset: u64,
+    ) -> Result<Option<Bytes>, StoreFault> {
+        if offset >= file.bytes {
+            return Ok(self.has(cluster, file).await?.then(Bytes::new));
+        }
+        let end = offset + PART_MAX.min(file.bytes - offset);
+        self.find(cluster, file, |key| self.backend.read(key, offset..end)).await
+    }
+
+    /// Tries a request with each key that a file can have.
+    async fn find<'a, T>(
+        &'a self,
+        cluster: ClusterId,
+        file: FileRef,
+        request: impl Fn(String) -> Pending<'a, T>,
+    ) -> Result<Option<T>, StoreFault> {
+        let name = name_of(file);
+        let search = async {
+            match request(format!("{cluster}/{name}")).await {
+                Err(error) if is_absent(&error) => {}
+                found => return found.map(Some),
+            }
+            for sibling in self.siblings_of(cluster).await? {
+                match request(format!("{sibling}/{name}")).await {
+                    // The other cluster may belong to another user.
+                    Err(error) if is_absent(&error) || error.kind() == ErrorKind::PermissionDenied => {}
+                    found => return found.map(Some),
+                }
+            }
+            Ok(None)
+        };
+        within(TIMEOUT, search).await.map_err(|error| self.fail(&error))
+    }
+
+    async fn siblings_of(&self, cluster: ClusterId) -> io::Result<Vec<String>> {
+        if let Some(known) = self.siblings().clone() {
+            return Ok(known);
+        }
+        let (own, mut folders) = (cluster.to_string(), self.backend.folders().await?);
+        folders.retain(|name| *name != own && is_hex(name, size_of::<ClusterId>()));
+        folders.truncate(SIBLINGS_MAX);
+        *self.siblings() = Some(folders.clone());
+        Ok(folders)
+    }
+
+    fn siblings(&self) -> MutexGuard<'_, Option<Vec<String>>> {
+        self.siblings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the fault behind an error, and logs a new one.
+    fn fail(&self, error: &io::Error) -> StoreFault {
+        let fault = StoreFault::of(error);
+        if self.fault.send_replace(Some(fault)) != Some(fault) {
+            tracing::warn!(fault = fault.as_str(), %error, "the store cannot be used: outputs stay on the nodes");
+        }
+        fault
+    }
+}
+
+/// Returns the name of a file's object.
+fn name_of(file: FileRef) -> String {
+    format!("{}.{}", file.id, hex(&file.sha256))
+}
+
+/// Returns the task of an object, or `None` for any other name.
+fn task_of(name: &str) -> Option<TaskId> {
+    let (id, _) = name.rsplit_once('.').filter(|(_, hash)| is_hex(hash, 32))?;
+    Some(FileId::parse(id)?.attempt.task)
+}
+
+fn is_hex(text: &str, bytes: usize) -> bool {
+    from_hex(text).is_some_and(|decoded| decoded.len() == bytes)
+}
+
+/// Returns true if an object is missing or truncated.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
+}
+
+async fn within<T>(limit: Duration, request: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::time::timeout(limit, request).await?
+}
+
+/// Time limit of a request.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The slowest upload that does not run out of time, in bytes per second.
+const RATE_MIN: u64 = 256 << 10;
+
+/// Maximum number of bytes that are read at a time.
+const PART_MAX: u64 = 512 << 10;
+
+/// Maximum number of other clusters in whose folders a reader looks.
+const SIBLINGS_MAX: usize = 16;

@@ -1,0 +1,54 @@
+//! The content of an upload, which is checked while it is read.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::path::PathBuf;
+
+use actors::links::cluster::FileRef;
+use sha2::{Digest as _, Sha256};
+use tokio::task::spawn_blocking;
+
+/// A content with a known length and hash. If it differs from them, its last part cannot be read.
+pub(super) struct Source {
+    reader: Box<dyn Read + Send>,
+    left: u64,
+    hash: Sha256,
+    expected: [u8; 32],
+}
+
+impl Source {
+    pub(super) async fn open(path: PathBuf, file: FileRef) -> io::Result<Self> {
+        let reader = spawn_blocking(move || File::open(path)).await?.map_err(unusable)?;
+        Ok(Self { reader: Box::new(reader), left: file.bytes, hash: Sha256::new(), expected: file.sha256 })
+    }
+
+    pub(super) fn of(content: &'static [u8]) -> Self {
+        let expected = Sha256::digest(content).into();
+        Self { reader: Box::new(content), left: content.len() as u64, hash: Sha256::new(), expected }
+    }
+
+    /// Returns the number of unread bytes.
+    pub(super) fn left(&self) -> u64 {
+        self.left
+    }
+
+    /// Replaces the content of `part` with the next bytes, at most `max`. Waits for the disk.
+    pub(super) fn read_part(&mut self, part: &mut Vec<u8>, max: u64) -> io::Result<()> {
+        let length = self.left.min(max);
+        part.resize(length as usize, 0);
+        self.reader.read_exact(part).map_err(unusable)?;
+        self.hash.update(part.as_slice());
+        self.left -= length;
+        if self.left == 0 && self.hash.clone().finalize()[..] != self.expected[..] {
+            return Err(io::Error::new(UNUSABLE, "its content has another hash"));
+        }
+        Ok(())
+    }
+}
+
+fn unusable(error: io::Error) -> io::Error {
+    io::Error::new(UNUSABLE, error)
+}
+
+/// The kind of the errors of a source. No error of a store has it.
+pub(super) const UNUSABLE: ErrorKind = ErrorKind::InvalidData;

@@ -1,0 +1,114 @@
+//! The background work for a store: each node probes it, and the master deletes needless objects.
+//!
+//! # Invariants
+//!
+//! * An object is deleted only after a linearizable read has not found its task. The task was recorded before the object
+//!   was listed, so a node that is behind or cut off deletes nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::KnownMaster;
+use futures_util::{TryFutureExt as _, TryStreamExt as _};
+use protocol::{ClusterId, NodeId, TaskId};
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::source::Source;
+use super::{Store, StoreFault, TIMEOUT, task_of, within};
+
+impl Store {
+    /// Does this work for as long as the node runs.
+    pub(crate) async fn run(self, client: Client, me: NodeId, mut mastership: watch::Receiver<KnownMaster>) {
+        let joined = mastership.wait_for(|now| now.cluster != ClusterId::NONE).await.map(|now| now.cluster);
+        let Ok(cluster) = joined else { return };
+        let sweeps = async {
+            while mastership.wait_for(|now| now.is_master(me)).await.is_ok() {
+                // After an error, the next pass tries again.
+                let _ = self.sweep_paced(cluster, &client, PAUSE_PER_KEPT).await;
+                sleep(SWEEP_PAUSE).await;
+            }
+        };
+        tokio::join!(sweeps, self.probe_regularly(cluster, me));
+    }
+
+    /// Deletes the objects of all tasks without a record, without a pause.
+    pub(crate) async fn sweep(&self, cluster: ClusterId, client: &Client) -> Result<(), String> {
+        self.sweep_paced(cluster, client, Duration::ZERO).await
+    }
+
+    async fn sweep_paced(&self, cluster: ClusterId, client: &Client, pause_per_kept: Duration) -> Result<(), String> {
+        let failed = |error: std::io::Error| {
+            self.fail(&error);
+            format!("the store cannot be used: {error}")
+        };
+        let mut pages = self.backend.list(cluster.to_string());
+        while let Some(names) = within(TIMEOUT, pages.try_next()).await.map_err(failed)? {
+            let needless = needless(&names, client).await.map_err(|error| error.to_string())?;
+            let keys: Vec<String> = needless.iter().map(|name| format!("{cluster}/{name}")).collect();
+            within(DELETE_TIMEOUT, self.backend.delete(keys)).await.map_err(failed)?;
+            sleep(pause_per_kept * (names.len() - needless.len()) as u32).await;
+        }
+        Ok(())
+    }
+
+    async fn probe_regularly(&self, cluster: ClusterId, me: NodeId) {
+        let mut fault = self.fault.subscribe();
+        loop {
+            self.probe(cluster, me).await;
+            let _ = timeout(PROBE_PAUSE - RETRY_PAUSE, fault.wait_for(Option::is_some)).await;
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Writes and deletes an object, and notes the result.
+    pub(super) async fn probe(&self, cluster: ClusterId, me: NodeId) {
+        if self.fault() == Some(StoreFault::Denied) {
+            let backend = Arc::clone(&self.backend);
+            if let Ok(Err(why)) = spawn_blocking(move || backend.reload()).await {
+                tracing::warn!("the old keys of the store stay in use: {why}");
+            }
+        }
+        *self.siblings() = None;
+        let key = format!("{cluster}/{PROBE}{me}");
+        let write = self.backend.put(key.clone(), Source::of(&[0; PROBE_BYTES]));
+        if let Err(error) = within(TIMEOUT, write.and_then(|()| self.backend.delete(vec![key]))).await {
+            self.fail(&error);
+        } else if self.fault.send_replace(None).is_some() {
+            tracing::info!("the store works again");
+        }
+    }
+}
+
+/// Returns the names of the objects whose task has no record, and of the probes that nodes have left behind.
+async fn needless(names: &[String], client: &Client) -> Result<Vec<String>, Error> {
+    let (tasks, objects): (Vec<TaskId>, Vec<&String>) =
+        names.iter().filter_map(|name| Some((task_of(name)?, name))).unzip();
+    let records = client.describe(&tasks).await?;
+    let forgotten = objects.into_iter().zip(records).filter(|(_, record)| record.is_none()).map(|(name, _)| name);
+    Ok(forgotten.chain(names.iter().filter(|name| name.starts_with(PROBE))).cloned().collect())
+}
+
+/// The beginning of the name of a probe.
+const PROBE: &str = "probe-";
+
+/// The length of a probe. A full file system may still keep a few bytes in an inode.
+const PROBE_BYTES: usize = 8 << 10;
+
+/// Pause between two probes of a store that works.
+const PROBE_PAUSE: Duration = Duration::from_secs(60);
+
+/// Pause between a failure and the next probe.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// Pause between two sweeps. Providers charge for each listing.
+const SWEEP_PAUSE: Duration = Duration::from_secs(15);
+
+/// Pause for each object that stays. So a job that is kept costs the master little.
+const PAUSE_PER_KEPT: Duration = Duration::from_millis(10);
+
+/// Time limit for deleting the objects of one page.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
