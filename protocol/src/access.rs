@@ -316,7 +316,7 @@ impl Judge<'_> {
             Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
             Operation::DeclareDefaults(_, defaults) => self.kinds(defaults.keys()),
             Operation::Acknowledge(tasks) => self.tasks(Submitter, tasks),
-            Operation::ForgetTasks(tasks) => self.tasks(Operator, tasks),
+            Operation::ForgetTasks(tasks) | Operation::Erase(tasks) => self.tasks(Operator, tasks),
             // Only nodes know the date.
             Operation::Schedule(ScheduleOperation::Tick { .. }) => self.need(Admin, Scope::Everything),
             Operation::Schedule(operation) => {
@@ -394,7 +394,7 @@ impl Judge<'_> {
             | Query::AwaitRight { right, .. }
             | Query::Claim { right, .. }
             | Query::AwaitClaim { right, .. } => self.need(Observer, Scope::Name(&right.name)),
-            Query::Rights { .. } => self.need(Observer, Scope::Everything),
+            Query::Rights { .. } | Query::Erasures { .. } => self.need(Observer, Scope::Everything),
             Query::Jobs(query) => self.need(Observer, Scope::Name(query.name())),
             Query::Shards(query) => self.need(Observer, Scope::Name(query.name())),
             // Like the inputs of tasks, the messages are for clients that may send them.
@@ -483,7 +483,7 @@ impl Judge<'_> {
             JobAction::Add { tasks, .. } => tasks.iter().try_for_each(|task| self.stored_task(&task.definition)),
             // Another client may have added the members. The state checks that they have no other kinds.
             JobAction::Retry(retry) => self.kinds(retry.kinds.iter()),
-            JobAction::Close { .. } | JobAction::Cancel | JobAction::Remove => Ok(()),
+            JobAction::Close { .. } | JobAction::Cancel | JobAction::Remove | JobAction::Deliver(_) => Ok(()),
         }
     }
 

@@ -13,6 +13,7 @@ pub mod coverage;
 mod dice;
 pub mod durable;
 pub mod effects;
+pub mod erasure;
 pub mod events;
 #[doc(hidden)]
 pub mod forms;

@@ -52,6 +52,8 @@ numbered! {
         5, V8 => pub error: String,
         /// The once key with which its work was submitted, unless a client has drawn it at random.
         6, V9 => pub key: Option<String>,
+        /// The node that has the log of its last attempt.
+        7, V9 => pub node: Option<NodeId>,
     }
 }
 

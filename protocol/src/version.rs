@@ -123,7 +123,7 @@ impl Operation {
                     | AttemptReport::RetryAfter(_),
                 ..
             } => Version::V8,
-            Self::Replay(_) => Version::V9,
+            Self::Replay(_) | Self::Erase(_) => Version::V9,
             Self::Job(_, action) => action.since(),
             Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
@@ -177,6 +177,7 @@ impl Query {
             | Self::FailedTask { .. }
             | Self::FailedHooks { .. }
             | Self::Waits(_)
+            | Self::Erasures { .. }
             | Self::LaterDemands { .. } => Version::V9,
             Self::Held(_)
             | Self::Capacities

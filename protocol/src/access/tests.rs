@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 134] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 136] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -59,6 +59,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 134] = [
     ("RequestBody::Write::Join", Admin, Refused),
     ("RequestBody::Write::Token", Admin, Refused),
     ("RequestBody::Write::ForgetTasks", Operator, LookedUp),
+    ("RequestBody::Write::Erase", Operator, LookedUp),
     ("RequestBody::Write::SubmitPlanned", Submitter, Refused),
     ("RequestBody::Write::SubmitWith", Submitter, Refused),
     ("RequestBody::Write::SetDate", Admin, Refused),
@@ -93,6 +94,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 134] = [
     ("RequestBody::Read::Counters", Observer, Refused),
     ("RequestBody::Read::Survey", Observer, Refused),
     ("RequestBody::Read::TaskHistory", Observer, Refused),
+    ("RequestBody::Read::Erasures", Observer, Refused),
     ("RequestBody::Read::TaskWithKey", Observer, Refused),
     ("RequestBody::Read::NewestWithKey", Observer, Refused),
     ("RequestBody::Read::Stalls", Observer, Refused),

@@ -104,6 +104,7 @@ impl Access {
             | Answer::Stopping(_)
             | Answer::OutsideAttempts(_)
             | Answer::Purged { .. }
+            | Answer::Erased(_)
             | Answer::Written(_)
             | Answer::Claimed(_)
             | Answer::Ended(_)
@@ -120,6 +121,7 @@ impl Access {
             // Only clients without a prefix get these.
             | Answer::Frozen(_)
             | Answer::FrozenChunk(_)
+            | Answer::Erasures(_)
             | Answer::Joined { .. }
             | Answer::Connected(_) => {}
         }

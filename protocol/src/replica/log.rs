@@ -141,6 +141,7 @@ impl Replica {
     /// Passes the changes of an applied entry on to the tree, the waiting queries and the master.
     pub(super) fn conclude(&mut self, entry: &Entry, changes: &mut Vec<ClusterChange>, effects: &mut Effects) {
         self.local_snapshots.note_applied(entry.payload.command_bytes());
+        self.erasure_cut.note_applied(self.now, entry.id.index, self.state.erased_ranges());
         if self.mastering.is_some() {
             self.task_times.follow(entry.time, changes, &self.state);
         }

@@ -76,6 +76,7 @@ use history::event_history::EventHistory;
 use history::tree_news::Untold;
 use monitor::Monitor;
 use requests::{Forwarded, Question};
+use snapshots::erasure_cut::ErasureCut;
 use snapshots::frozen_states::FrozenStates;
 use snapshots::local_snapshots::LocalSnapshots;
 use snapshots::snapshot_sender::SnapshotSender;
@@ -237,6 +238,7 @@ pub struct Replica {
     task_times: TaskTimes,
     /// The node's own snapshot, and the image that it receives.
     local_snapshots: LocalSnapshots,
+    erasure_cut: ErasureCut,
     /// Images that this node sends to others.
     snapshot_sender: SnapshotSender,
     /// States that clients read as a whole.
@@ -329,6 +331,7 @@ impl Replica {
             monitor,
             task_times: TaskTimes::default(),
             local_snapshots: LocalSnapshots::new(config.profile.election_timeout),
+            erasure_cut: ErasureCut::default(),
             snapshot_sender: SnapshotSender::new(config.profile.election_timeout * 4),
             frozen_states: FrozenStates::default(),
             compaction: config.compaction,
@@ -461,6 +464,7 @@ impl Replica {
             .min(self.early_grants.deadline())
             .min(self.gathering.deadline())
             .min(self.local_snapshots.next_deadline())
+            .min(self.erasure_cut.next_deadline())
             .min(self.snapshot_sender.next_deadline())
             .min(self.frozen_states.next_deadline())
             .min(self.wall_clock.next_deadline())
@@ -531,6 +535,9 @@ impl Replica {
     fn tick(&mut self, now: Nanos, effects: &mut Effects) {
         if now >= self.sweep_at {
             self.sweep(effects);
+        }
+        if self.erasure_cut.tick(now) {
+            self.local_snapshots.urge();
         }
         self.local_snapshots.tick(now, effects);
         self.snapshot_sender.tick(now, effects);

@@ -245,6 +245,7 @@ impl State {
             Operation::DeclareDefaults(worker, defaults) => self.nodes.declare(*worker, defaults).map(|()| Answer::Ok),
             Operation::Acknowledge(tasks) => self.tasks.acknowledge(tasks),
             Operation::ForgetTasks(tasks) => self.tasks.forget(tasks),
+            Operation::Erase(tasks) => self.tasks.erase(tasks),
             Operation::Pause(operation) => {
                 let answer = self.pauses.execute(operation, |node| self.nodes.of_node(node).is_some())?;
                 if let Some(kind) = operation.kind() {

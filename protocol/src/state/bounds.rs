@@ -597,6 +597,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::Calendar
         | Query::Version
         | Query::FailedTask { .. }
+        | Query::Erasures { .. }
         | Query::Unmet(_)
         | Query::Checkpoint(_)
         | Query::Runners(_)

@@ -297,6 +297,7 @@ fn owner_fingerprint(id: SessionId, worker: NodeId) -> u64 {
 fn weight(answer: &Answer) -> u64 {
     match answer {
         Answer::Replayed(results) => REPLY_BYTES + 16 * results.len() as u64,
+        Answer::Erased(erased) => REPLY_BYTES + 8 * erased.kept.len() as u64,
         Answer::Submitted(tasks) => REPLY_BYTES + 16 * tasks.len() as u64,
         Answer::Sequenced { key, .. } => REPLY_BYTES + key.len() as u64,
         Answer::Transacted(transacted) => REPLY_BYTES + transacted.bytes(),

@@ -224,6 +224,9 @@ pub enum Operation {
     },
     /// Replays dead tasks. Answered with [`Answer::Replayed`]. Since [`Version::V9`].
     Replay(Box<Replay>),
+    /// [Erases](crate::erasure) ended tasks, also if their records have expired. Answered with [`Answer::Erased`].
+    /// Since [`Version::V9`].
+    Erase(Vec<TaskId>),
 }
 
 impl Operation {
@@ -252,7 +255,7 @@ impl Operation {
             Self::Join(join) => 100 + join.name.len(),
             Self::CreateJoinToken(_) => 50,
             Self::Token(operation) => operation.size(),
-            Self::ForgetTasks(tasks) | Self::Acknowledge(tasks) => 10 * tasks.len(),
+            Self::ForgetTasks(tasks) | Self::Acknowledge(tasks) | Self::Erase(tasks) => 10 * tasks.len(),
             Self::DecideHeld(_, tasks) => 10 + 10 * tasks.len(),
             Self::DeclareDefaults(_, defaults) => 20 + defaults_size(defaults),
             Self::SetDate(_) => 10,

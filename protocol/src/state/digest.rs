@@ -197,6 +197,8 @@ pub(super) enum Tag {
     Successor,
     /// The task that keeps its next permit of a limit.
     PermitClaim,
+    /// A range of erased tasks.
+    Erased,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -7,8 +7,8 @@
 //!    calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and outside workers, tasks, stopping attempts, steps, jobs, the date, the plans, undo records, unmet needs,
-//!    runners, reports, doubts and acknowledgements of tasks, spent keys, pins, limits, the tasks that name limits,
-//!    the date of the tree, and keys;
+//!    runners, reports, doubts and acknowledgements of tasks, spent keys, erased tasks, pins, limits, the tasks that name
+//!    limits, the date of the tree, and keys;
 //! 5. rights, each with its items and claims, and then the sets of shards and their revocations;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
@@ -296,6 +296,8 @@ pub(super) enum Item {
     Successor(TaskId, Successor),
     /// A task that keeps its next permits until it starts. Its limits come before.
     PermitClaim(TaskId),
+    /// A range of erased tasks: its number, its first id and its last id. The tasks come before.
+    Erased(u64, TaskId, TaskId),
 }
 
 /// A record on its way into an image.
@@ -446,6 +448,7 @@ impl Restore {
             | Item::Job(..)
             | Item::Stopping(..)
             | Item::Successor(..)
+            | Item::Erased(..)
             | Item::Unmet(..) => state.tasks.restore_row(item),
             Item::Defaults(session, defaults) => state.nodes.restore_defaults(session, defaults),
             Item::Payload(payload) => {

@@ -313,6 +313,7 @@ impl State {
             Query::Waits(tasks) => Answer::Waits(self.waits(tasks)),
             Query::Held(query) => self.tasks.query_held(query),
             Query::TaskHistory(_) => Answer::TaskHistory(Box::new(HistoryPage::missing(GapCause::Off))),
+            Query::Erasures { after } => Answer::Erasures(Box::new(self.erasures(*after))),
             Query::Version => Answer::Version(self.version),
         }
     }

@@ -313,6 +313,12 @@ pub enum Query {
         /// Only kinds whose names begin with this.
         prefix: String,
     },
+    /// The ids of the erased tasks, as a list of ranges that only grows. Answered with [`Answer::Erasures`]. Since
+    /// [`Version::V9`].
+    Erasures {
+        /// The number of ranges that the caller has read.
+        after: u64,
+    },
 }
 
 impl Query {

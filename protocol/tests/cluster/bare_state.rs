@@ -9,16 +9,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::durable::{ConfState, SnapMeta};
+use protocol::erasure::Erasures;
 use protocol::replica::{SavedState, Successor};
 use protocol::state::bounds::Quota;
 use protocol::state::{
-    Answer, Command, Join, MasterCommand, NewJoinToken, Operation, Refused, Restore, RosterChange, State, TokenHash,
-    WorkerKey, WorkerOffer,
+    Answer, Command, Join, MasterCommand, NewJoinToken, Operation, Query, Refused, Restore, RosterChange, State,
+    TokenHash, WorkerKey, WorkerOffer,
 };
 use protocol::types::{ClusterId, Incarnation, LogId, NodeId, Seq, TaskId};
 use protocol::version::{Build, Version};
 
 use crate::checks::hooks::details;
+use crate::jobs::words::{in_words, task_ids};
 use crate::script::{Player, Words, span};
 
 /// A replicated state without nodes around it. No session is renewed.
@@ -70,6 +72,12 @@ impl Player for BareState {
             "succeed" => self.state = successor(&self.state),
             "quota" => self.request(Operation::SetQuota(Quota(words.number("mib", 64) << 20))),
             "records" => self.lines.push(format!("{} records", self.state.contents().tasks())),
+            "erase" => {
+                let answer = self.execute(Operation::Erase(task_ids(&words.plain[1..])));
+                let all = Erasures::try_from(self.state.query(&Query::Erasures { after: 0 })).expect("the answer fits");
+                let ranges = Vec::from_iter(all.ranges.iter().map(|(first, last)| first.0..=last.0));
+                self.lines.push(format!("{}; ranges: {ranges:?}", in_words(&answer)));
+            }
             // Lists the dead tasks without a replay, among the first hundred.
             "dead" => {
                 let tasks = (1..=100).filter_map(|id| details(&self.state, TaskId(id)));

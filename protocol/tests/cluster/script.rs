@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use protocol::client::{CallError, Consistency, Work};
-use protocol::durable::Ballot;
+use protocol::durable::{Ballot, GENESIS};
 use protocol::effects::{Event, Local, Role};
 use protocol::message::Body;
 use protocol::state::bounds::Quota;
@@ -142,7 +142,7 @@ impl Stage {
         let nodes = words.number("nodes", 3) as usize;
         // A later command starts another node at the address of this one.
         let replaced = words.named.get("replaced").map(|name| name[1..].parse::<usize>().expect("a number") - 1);
-        let options = Options {
+        let mut options = Options {
             replaced_at_founding: replaced.map(|at| Replacement { at, when: 0, pause: 0, is_cut: false }),
             slots: words.number("slots", 4) as u32,
             voters: words.named.get("voters").map(|text| text.parse().expect("a number")),
@@ -158,6 +158,9 @@ impl Stage {
             heavy: words.named.get("heavy").map(|text| text.parse().expect("a number")),
             ..Options::calm(nodes)
         };
+        if words.plain.contains(&"rare-snapshots") {
+            options.compaction = replica::Compaction::default();
+        }
         let mut world = World::new(words.number("seed", 27), options, Profile::LAN);
         world.is_idle = true;
         let zones = words.named.get("zones").copied().unwrap_or_default().chars();
@@ -335,6 +338,10 @@ impl Stage {
                 let task = self.named(words.plain[1]);
                 self.call(&words, |_| Work::Write(Operation::Acknowledge(vec![task])));
             }
+            "erase" => {
+                let task = self.named(words.plain[1]);
+                self.call(&words, |_| Work::Write(Operation::Erase(vec![task])));
+            }
             "quota" => {
                 let quota = Quota(words.number("mib", 64) << 20);
                 self.call(&words, |_| Work::Write(Operation::SetQuota(quota)));
@@ -414,6 +421,10 @@ impl Stage {
             "ends" => {
                 let ends = self.world.endings.tasks.values().map(|it| (it.serial, &self.tasks[&it.id], it.stage));
                 format!("ends: {:?}", Vec::from_iter(ends))
+            }
+            "cuts" => {
+                let cut = self.world.hosts.iter().filter(|host| host.disk.durable.base.index > GENESIS.index);
+                format!("{} logs are cut", cut.count())
             }
             "voters" => self.voters(),
             "promises" => self.promises(),
@@ -547,6 +558,7 @@ impl Stage {
             Work::Write(Operation::Roster(RosterChange::Demote(_))) => format!("demote {}", words.plain[1]),
             Work::Write(Operation::Roster(RosterChange::Remove(_))) => format!("remove {}", words.plain[1]),
             Work::Write(Operation::Acknowledge(_)) => format!("acknowledge {}", words.plain[1]),
+            Work::Write(Operation::Erase(_)) => format!("erase {}", words.plain[1]),
             Work::Write(Operation::Step { name, .. }) => format!("signal {name}"),
             Work::Write(Operation::Limit(_)) => format!("limit {}", words.plain[1]),
             Work::Write(Operation::SetQuota(_)) => "quota".to_owned(),

@@ -4,9 +4,11 @@
 //!
 //! * The news account for every serial number, in order: as an end, or as skipped (D28 in `docs/internals/rules.md`).
 //! * A search follows all ends that the replica had applied when it allowed the read.
+//! * Its answer has no task that was erased by then, even if the files still have it (D48).
 
 use crate::client::Response;
 use crate::effects::Effects;
+use crate::erasure::TaskSet;
 use crate::replica::Replica;
 use crate::replica::batch::Waiter;
 use crate::state::Answer;
@@ -30,6 +32,7 @@ pub enum TaskNews {
 pub struct HistoryQuestion {
     /// The conditions.
     pub search: HistorySearch,
+    erased: TaskSet,
     waiter: Waiter,
     node: NodeId,
     leader: Option<NodeId>,
@@ -38,7 +41,8 @@ pub struct HistoryQuestion {
 impl HistoryQuestion {
     /// Returns the receiver of the answer, and the message for it.
     #[must_use]
-    pub fn answer(&self, page: HistoryPage) -> (NodeId, Response) {
+    pub fn answer(&self, mut page: HistoryPage) -> (NodeId, Response) {
+        page.tasks.retain(|task| !self.erased.contains(task.id));
         let result = Ok(Answer::TaskHistory(Box::new(HistoryPage { node: self.node, ..page })));
         (self.waiter.from, Response { origin: self.waiter.origin, leader: self.leader, result })
     }
@@ -79,7 +83,8 @@ impl Replica {
     }
 
     pub(in crate::replica) fn ask_history(&mut self, waiter: Waiter, search: &HistorySearch, effects: &mut Effects) {
-        let question = HistoryQuestion { search: search.clone(), waiter, node: self.node, leader: self.leader() };
+        let (search, erased) = (search.clone(), self.state.erased_tasks().clone());
+        let question = HistoryQuestion { search, erased, waiter, node: self.node, leader: self.leader() };
         match &mut self.task_news {
             Some(news) => news.push(TaskNews::Asked(Box::new(question))),
             None => {

@@ -61,8 +61,9 @@ impl Replica {
     fn on_saved(&mut self, now: Nanos, meta: SnapMeta, effects: &mut Effects) {
         let fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
         let behind = fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
-        let trailing = self.trailing(meta.last.index) + behind;
+        let trailing = self.trailing(meta.last.index).min(self.erasure_cut.trailing_max(meta.last.index)) + behind;
         self.core(now, consensus::Input::Saved { meta, trailing }, effects);
+        self.erasure_cut.note_base(self.consensus.base().index);
     }
 
     /// Returns how many entries up to this one stay in the log. Long entries reduce the number.

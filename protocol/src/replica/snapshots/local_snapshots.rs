@@ -41,6 +41,8 @@ pub(in crate::replica) struct LocalSnapshots {
     saving: Option<SnapMeta>,
     /// Entries and bytes that were applied since the last snapshot.
     since: (u64, u64),
+    /// True if the next snapshot does not wait for the thresholds.
+    is_urgent: bool,
 }
 
 /// An image that is being received.
@@ -71,7 +73,16 @@ struct Fetch {
 
 impl LocalSnapshots {
     pub(in crate::replica) fn new(timeout: Duration) -> Self {
-        Self { timeout, fetch: None, turns: 0, ready: None, installing: None, saving: None, since: (0, 0) }
+        Self {
+            timeout,
+            fetch: None,
+            turns: 0,
+            ready: None,
+            installing: None,
+            saving: None,
+            since: (0, 0),
+            is_urgent: false,
+        }
     }
 
     // ---- the node's own snapshot ----
@@ -82,9 +93,15 @@ impl LocalSnapshots {
         self.since.1 += bytes as u64;
     }
 
+    /// Makes a snapshot due, as soon as it would differ from the last one.
+    pub(in crate::replica) fn urge(&mut self) {
+        self.is_urgent = true;
+    }
+
     /// Returns true if a snapshot should be written now.
     pub(in crate::replica) fn should_save(&self, compaction: Compaction) -> bool {
-        let is_due = self.since.0 >= compaction.entries || self.since.1 >= compaction.bytes;
+        let entries = if self.is_urgent { 1 } else { compaction.entries };
+        let is_due = self.since.0 >= entries || self.since.1 >= compaction.bytes;
         is_due && self.saving.is_none() && self.fetch.is_none() && self.ready.is_none()
     }
 
@@ -96,6 +113,7 @@ impl LocalSnapshots {
     /// Gives a frozen copy of the state to the store, which writes it as a snapshot.
     pub(in crate::replica) fn save(&mut self, meta: SnapMeta, state: &State, effects: &mut Effects) {
         self.since = (0, 0);
+        self.is_urgent = false;
         self.saving = Some(meta.clone());
         effects.images.push(Work::Save { meta, state: Box::new(state.clone()) });
     }

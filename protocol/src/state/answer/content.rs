@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::{Answer, Refused, Room, RosterView, Summary, WorkerView};
+use crate::erasure::{Erased, Erasures};
 use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
@@ -71,6 +72,8 @@ contents! {
     Vec<KindView>: Answer::Kinds(kinds) => kinds,
     PauseView: Answer::Pauses(pauses) => pauses,
     HistoryPage: Answer::TaskHistory(page) => *page,
+    Erased: Answer::Erased(erased) => *erased,
+    Erasures: Answer::Erasures(page) => *page,
     Survey: Answer::Survey(survey) => survey,
     Vec<(SessionId, Resources)>: Answer::UsedResources(used) => used,
     LaterDemands: Answer::LaterDemands(demands) => demands,

@@ -14,6 +14,7 @@ pub(super) use self::refusal::require;
 pub use self::refusal::{Refusal, RefusalCode};
 use super::WorkerOffer;
 use super::bounds::Quota;
+use crate::erasure::{Erased, Erasures};
 use crate::events::EventPage;
 use crate::state::{
     ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
@@ -212,6 +213,10 @@ pub enum Answer {
     Waits(Vec<TaskWait>),
     /// The needs of the tasks that are not due.
     LaterDemands(super::LaterDemands),
+    /// The result of an erasure.
+    Erased(Box<Erased>),
+    /// A page of the erased tasks.
+    Erasures(Box<Erasures>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

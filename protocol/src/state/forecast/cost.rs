@@ -40,7 +40,10 @@ impl State {
                 import.keys.iter().map(|imported| imported.key.split('/').count()).sum()
             }
             Operation::Transact(transaction) => transaction.then.len().max(transaction.or_else.len()),
-            Operation::ForgetTasks(tasks) | Operation::Acknowledge(tasks) => tasks.len(),
+            Operation::ForgetTasks(tasks)
+            | Operation::Acknowledge(tasks)
+            | Operation::Erase(tasks)
+            | Operation::Job(_, JobAction::Deliver(tasks)) => tasks.len(),
             Operation::DeclareDefaults(_, defaults) => defaults.len(),
             Operation::Purge(_) | Operation::RemoveEnded(_) | Operation::DecideHeld(..) => PAGE,
             Operation::Job(_, JobAction::Add { tasks, .. }) => 2 * tasks.len(),

@@ -24,6 +24,7 @@ use self::features::acknowledged::Acknowledged;
 pub(super) use self::features::doubts::Doubt;
 use self::features::doubts::Doubts;
 pub use self::features::doubts::{HeldQuery, HeldVerdict};
+use self::features::erasures::ErasedTasks;
 use self::features::hooks::DeadHooks;
 use self::features::jobs::Jobs;
 use self::features::limits::permits::Permits;
@@ -92,6 +93,7 @@ pub(super) struct Tasks {
     reports: Reports,
     doubts: Doubts,
     acknowledged: Acknowledged,
+    erased: ErasedTasks,
     permits: Permits,
     jobs: Jobs,
     workflows: Workflows,

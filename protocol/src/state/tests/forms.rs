@@ -1,5 +1,6 @@
 //! Golden bytes of the messages between nodes, the commands in the log, and the records of snapshot images.
 
+use crate::erasure::{Erased, Erasures};
 use crate::forms::Forms;
 use crate::message::Body;
 use crate::state::image::Item;
@@ -50,6 +51,8 @@ fn forms_never_change() {
     PastTask::check_fields(&mut forms);
     HistorySearch::check_fields(&mut forms);
     HistoryPage::check_fields(&mut forms);
+    Erased::check_fields(&mut forms);
+    Erasures::check_fields(&mut forms);
     let build = Build { speaks: Version(2), release: "0.2.0".into() };
     forms.add(Build::LABEL, build.to_label().as_bytes());
     let failing = Failing { kind: "resize".into(), since: ClusterTime(1), why: "no space".into() };

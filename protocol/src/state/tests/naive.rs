@@ -236,6 +236,7 @@ impl Naive {
             | Operation::Job(..)
             | Operation::Step { .. }
             | Operation::Replay(_)
+            | Operation::Erase(_)
             | Operation::Limit(_)
             | Operation::Pause(_)
             | Operation::Report { .. }

@@ -286,7 +286,7 @@ impl History {
                 Kind::Get { key: key.clone(), floor: self.floor(key), is_stale, after: self.frontier }
             }
             Work::Write(Operation::SetQuota(_)) => Kind::Quota,
-            Work::Write(Operation::Acknowledge(_) | Operation::Limit(_)) => Kind::Order,
+            Work::Write(Operation::Acknowledge(_) | Operation::Erase(_) | Operation::Limit(_)) => Kind::Order,
             Work::Write(Operation::Job(..)) | Work::Read(Query::Jobs(_), _) => Kind::Order,
             Work::Write(Operation::Roster(_)) => Kind::Roster,
             Work::Write(Operation::Report { .. } | Operation::DecideHeld(..) | Operation::Step { .. }) => Kind::Order,
@@ -462,7 +462,7 @@ impl History {
                 self.sessions.push(*session);
                 Ok(())
             }
-            (Kind::Order, Answer::Purged { .. } | Answer::Jobs(_) | Answer::Step(_)) => Ok(()),
+            (Kind::Order, Answer::Purged { .. } | Answer::Erased(_) | Answer::Jobs(_) | Answer::Step(_)) => Ok(()),
             (Kind::Roster | Kind::Quota | Kind::EndSession | Kind::Order, Answer::Ok) => Ok(()),
             (Kind::Order, Answer::Submitted(_) | Answer::Count(_) | Answer::Written(_)) => Ok(()),
             (Kind::Right(asked), answer) => self.claims.judge(asked, answer, oracle, is_read_safe),

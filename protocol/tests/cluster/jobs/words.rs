@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use protocol::JobId;
 use protocol::client::{Consistency, Work};
 use protocol::state::{
     Answer, Delivery, JobAction, JobAnswer, JobQuery, JobRef, JobRetry, JobSetting, JobTask, JobView, MemberFilter,
     MemberRange, NewJob, Operation, Query, Refusal, RefusalCode, Refused, Resources, TaskDefinition, TaskSpec,
 };
+use protocol::{JobId, TaskId};
 
 use super::calls::hook;
 use crate::script::{Words, span};
@@ -32,7 +32,10 @@ pub fn in_words(answer: &Answer) -> String {
     match answer {
         Answer::Jobs(JobAnswer::Job(job)) => job_in_words(job),
         Answer::Jobs(JobAnswer::Members(_, members)) => {
-            let members = members.iter().map(|it| format!("{}:{} {:?}", it.number, it.summary, it.task.state.stage()));
+            let members = members.iter().map(|it| {
+                let mark = if it.is_delivered { " delivered" } else { "" };
+                format!("{}:{} {:?}{mark}", it.number, it.summary, it.task.state.stage())
+            });
             format!("[{}]", Vec::from_iter(members).join(", "))
         }
         Answer::Jobs(JobAnswer::Retried(retried)) => match retried.next {
@@ -43,8 +46,14 @@ pub fn in_words(answer: &Answer) -> String {
         Answer::Refused(Refused::Conflict { .. }) => "refused".into(),
         Answer::Refused(why) => format!("refused: {why}"),
         Answer::Count(count) | Answer::Purged { count, .. } => format!("{count} changed"),
+        Answer::Erased(erased) => format!("{} erased, {} kept", erased.count, erased.kept.len()),
         _ => "ok".into(),
     }
+}
+
+/// Parses words like `t1`.
+pub fn task_ids(words: &[&str]) -> Vec<TaskId> {
+    words.iter().map(|word| TaskId(word[1..].parse().expect("the id of a task"))).collect()
 }
 
 fn action(words: &Words) -> JobAction {
@@ -71,6 +80,7 @@ fn action(words: &Words) -> JobAction {
             retry.resources = amounts(words).to_map();
             JobAction::Retry(Box::new(retry))
         }
+        "deliver" => JobAction::Deliver(task_ids(rest)),
         "cancel" => JobAction::Cancel,
         "remove" => JobAction::Remove,
         other => panic!("a job cannot {other}"),

@@ -18,6 +18,7 @@ impl Tasks {
             self.reports.digest(),
             self.doubts.digest(),
             self.acknowledged.digest(),
+            self.erased.digest(),
             self.lineages.digest(),
             self.jobs.digest(),
             self.workflows.digest(),

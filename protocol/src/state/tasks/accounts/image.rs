@@ -40,6 +40,7 @@ impl Tasks {
             .chain(self.doubts.into_items())
             .chain(self.acknowledged.into_items())
             .chain(self.lineages.into_items())
+            .chain(self.erased.into_items())
             .chain(self.pins.into_items());
         tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
@@ -91,6 +92,7 @@ impl Tasks {
             Item::Stopping(stopping) => self.restore_stopping(stopping),
             Item::Unmet(task, unmet) => self.restore_unmet(task, unmet),
             Item::Successor(task, next) => self.add_successor(task, next),
+            Item::Erased(number, first, last) => self.restore_erased(number, first, last),
             _ => false,
         }
     }

@@ -60,7 +60,8 @@ impl Tasks {
         let plans =
             self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
         let kept = self.pins.bytes() + self.acknowledged.bytes() + self.jobs.bytes() + self.workflows.bytes();
-        self.records.sizes().charged + self.master_bytes() + plans + self.permits.bytes() + self.lineages.bytes() + kept
+        let traces = self.lineages.bytes() + self.erased.bytes();
+        self.records.sizes().charged + self.master_bytes() + plans + self.permits.bytes() + traces + kept
     }
 
     /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,

@@ -18,12 +18,14 @@
 //! | `lineages` | the tasks that have taken up the work of ended ones |
 //! | `unmet` | the tasks that dead tasks waited for |
 //! | `acknowledged` | the records whose outcome a client has used |
+//! | `erasures` | the tasks of which no node may keep anything |
 //! | `pauses` | the orders to start nothing |
 //! | `effects` | none: the writes that come with a result |
 
 pub(super) mod acknowledged;
 pub(super) mod doubts;
 pub(in crate::state) mod effects;
+pub(super) mod erasures;
 pub(in crate::state) mod hooks;
 pub(in crate::state) mod jobs;
 pub(super) mod limits;

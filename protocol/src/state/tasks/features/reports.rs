@@ -78,6 +78,8 @@ numbered! {
         3, V8 => pub(in crate::state::tasks) output: Option<Bytes>,
         /// The pause that its live attempt has asked for, if it fails.
         4, V8 => pub(in crate::state::tasks) retry_after: Option<Duration>,
+        /// True if it is a member of a job, and a client has saved its output.
+        5, V9 => pub(in crate::state::tasks) is_delivered: bool,
     }
 }
 
@@ -148,6 +150,11 @@ impl Reports {
     /// Returns the notes of a task, which may be empty.
     pub(in crate::state::tasks) fn notes_of(&self, task: TaskId) -> Notes {
         self.notes.get(&task).cloned().unwrap_or_default()
+    }
+
+    /// Notes that a client has saved the output of an ended task. It needs no room, because it frees disks.
+    pub(in crate::state::tasks) fn deliver(&mut self, task: TaskId) {
+        self.set_notes(task, Notes { is_delivered: true, ..self.notes_of(task) });
     }
 
     fn set_notes(&mut self, task: TaskId, notes: Notes) {
@@ -326,6 +333,7 @@ impl Notes {
             retry_after: self.retry_after.filter(|pause| is_live && *pause <= MAX_SPAN),
             warning: self.warning.filter(|text| (is_live || stage == TaskStage::Done) && text.len() <= MAX_LINE),
             output: self.output.filter(|output| stage == TaskStage::Cancelled && output.len() <= MAX_VALUE),
+            is_delivered: self.is_delivered && stage.is_final(),
             ..Self::new()
         }
     }

@@ -43,6 +43,8 @@ pub(in crate::state::tasks) enum Removal {
     Drop,
     /// An operator removes done and cancelled tasks.
     CleanUp,
+    /// An operator erases the task.
+    Erase,
 }
 
 impl Removal {
@@ -51,7 +53,7 @@ impl Removal {
         use Keeper::*;
         match self {
             Self::Expiry => &[Stopping, Closing, Job, Pin],
-            Self::Room => &[Stopping, Closing, Job, Pin, UntoldFollower],
+            Self::Room | Self::Erase => &[Stopping, Closing, Job, Pin, UntoldFollower],
             Self::Discard => &[Pin, DeadFollower, ReplayMark],
             Self::Drop => &[Stopping, Closing, Job],
             Self::CleanUp => &[Stopping, Closing, Job, Pin, UntoldFollower, FailedUndo, ReplayMark],

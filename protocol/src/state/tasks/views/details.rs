@@ -67,6 +67,17 @@ numbered! {
         30, V9 => pub lingers_until: Option<ClusterTime>,
         /// At most 100 dead tasks without a replay that waited for its work, or for each other. Only with [`TaskPart::View`].
         31, V9 => pub dead_followers: Vec<TaskId>,
+        /// True if a client has saved the output of this member of a job, and no follower needs it.
+        32, V9 => pub is_delivered: bool,
+    }
+}
+
+impl TaskDetails {
+    /// Returns true if its files may make room for others. A done task lingers because a replay needs its output.
+    #[must_use]
+    pub fn output_gives_way(&self) -> bool {
+        let is_unused = self.definition.options.is_lingering && self.stage != TaskStage::Done;
+        self.is_acknowledged || self.is_delivered || is_unused
     }
 }
 
@@ -131,6 +142,7 @@ impl Tasks {
             awaits: notes.awaits,
             job_limit: self.jobs.reached_limit(task),
             is_acknowledged: self.acknowledged.may_give_way(task, stage),
+            is_delivered: notes.is_delivered && !self.pins.has(task),
             is_held,
             ..TaskDetails::new(task, stage, definition)
         };

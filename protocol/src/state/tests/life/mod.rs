@@ -5,6 +5,7 @@ mod dates;
 mod deadlocks;
 mod depths;
 mod doubts;
+mod erasures;
 mod headers;
 mod jobs;
 mod offers;

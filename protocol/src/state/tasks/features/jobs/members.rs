@@ -6,10 +6,10 @@ use super::records::{JobItem, Member, MemberKey, Phase, Status};
 use super::{JobCounts, JobMembership, Jobs};
 use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
-use crate::state::TaskStage;
-use crate::state::bounds::{MAX_LINE, QUOTAS};
+use crate::state::bounds::{MAX_FORGOTTEN, MAX_LINE, QUOTAS, check_size};
 use crate::state::tasks::{Record, Removal, Tasks};
-use crate::types::TaskId;
+use crate::state::{Refused, TaskStage};
+use crate::types::{JobId, TaskId};
 
 impl Tasks {
     /// Updates the counts of a task's job, after the task has changed its state or its attempt has stopped.
@@ -27,6 +27,17 @@ impl Tasks {
         ended
             .map(|stored| stored.record())
             .is_some_and(|it| it.is_replayable(self.version) || it.options.job().is_some())
+    }
+
+    /// Marks those of these tasks as delivered that are ended members of the job (J14).
+    pub(super) fn deliver_members(&mut self, id: JobId, tasks: &[TaskId]) -> Result<(), Refused> {
+        check_size(tasks.len(), MAX_FORGOTTEN)?;
+        for task in tasks {
+            if self.jobs.by_task.get(task).is_some_and(|&((job, _), phase)| job == id && phase.is_final()) {
+                self.reports.deliver(*task);
+            }
+        }
+        Ok(())
     }
 
     /// Adds a job or a member from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.

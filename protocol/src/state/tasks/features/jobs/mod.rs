@@ -91,6 +91,7 @@ impl Tasks {
             JobAction::Add { first, tasks } => self.add_members((id, *first), tasks, allowance, step)?,
             JobAction::Close { total } => self.jobs.close(id, *total)?,
             JobAction::Cancel => self.jobs.stop(id, JobStop::Cancelled),
+            JobAction::Deliver(tasks) => self.deliver_members(id, tasks)?,
             JobAction::Retry(retry) => {
                 return self.retry_members(id, retry, allowance, step).map(JobAnswer::Retried).map(Answer::Jobs);
             }

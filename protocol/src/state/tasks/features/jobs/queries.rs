@@ -47,6 +47,7 @@ impl Tasks {
             source: self.jobs.members[&key].source.as_deref().cloned(),
             warning: notes.warning.filter(|_| record.state().stage() == TaskStage::Done),
             cancelled_output: notes.output.filter(|_| with_output),
+            is_delivered: notes.is_delivered,
             ..MemberView::new(key.1, record.view())
         };
         let mut bytes = record.shown_bytes() + member.fields_size();

@@ -51,6 +51,9 @@ pub enum JobAction {
     Cancel,
     /// Cancels the job, frees its name, and removes its records. Answered with [`Answer::Ok`].
     Remove,
+    /// Declares that the client has saved the outputs of at most 1,024 tasks, so that their files may give way. It
+    /// ignores all but the present tasks of ended members. Since [`Version::V9`].
+    Deliver(Vec<TaskId>),
 }
 
 numbered! {
@@ -194,6 +197,7 @@ impl JobAction {
             Self::Configure(settings) => of_hooks(settings),
             Self::Add { tasks, .. } => tasks.iter().map(|task| task.definition.options.fields_since()).max(),
             Self::Retry(retry) => Some(retry.fields_since()),
+            Self::Deliver(_) => Some(Version::V9),
             Self::Close { .. } | Self::Cancel | Self::Remove => None,
         };
         since.unwrap_or_default().max(Version::V8)
@@ -206,6 +210,7 @@ impl JobAction {
             Self::Configure(settings) => settings.iter().map(|it| 20 + it.hook().map_or(0, Hook::size)).sum(),
             Self::Add { tasks, .. } => tasks.iter().map(JobTask::size).sum(),
             Self::Retry(retry) => retry.fields_size() + retry.kinds.iter().map(|kind| 5 + kind.len()).sum::<usize>(),
+            Self::Deliver(tasks) => 10 * tasks.len(),
             Self::Close { .. } | Self::Cancel | Self::Remove => 0,
         }
     }

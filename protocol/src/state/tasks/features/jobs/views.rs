@@ -154,6 +154,8 @@ numbered! {
         15, V8 => pub cancelled_output: Option<Bytes>,
         /// True if the summary is its whole input.
         16, V9 => pub summary_is_input: bool,
+        /// True if a client has saved its output.
+        17, V9 => pub is_delivered: bool,
     }
 }
 

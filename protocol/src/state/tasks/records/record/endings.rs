@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::Record;
 use crate::state::tasks::Tasks;
 use crate::state::tasks::definition::once_keys::is_drawn_key;
-use crate::state::{Assigned, State, TaskState};
+use crate::state::{Assigned, HistoryEvent, State, TaskState};
 use crate::task_history::{Ending, Mark, PastTask};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
@@ -82,8 +82,13 @@ impl Tasks {
         let (kind, input) = (record.spec.kind.clone(), record.spec.payload.clone());
         let is_chosen = |key: &&str| options.attached_to.is_none() && !is_drawn_key(key, &kind);
         let key = record.key_of_work().filter(is_chosen).filter(|_| self.version >= Version::V9).map(str::to_owned);
+        let node = record.history.iter().rev().find_map(|line| match line.what {
+            HistoryEvent::Assigned(node) => Some(node),
+            _ => None,
+        });
         let task = PastTask {
             key,
+            node: node.filter(|_| self.version >= Version::V9),
             job: options.job.map(|job| (job.name, job.number)),
             schedule: options.schedule,
             message,

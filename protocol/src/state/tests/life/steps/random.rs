@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::dice::Dice;
-use crate::state::bounds::MIN_KEEP;
+use crate::state::bounds::{MIN_KEEP, NEED_BYTES};
 
 #[test]
 fn no_order_of_operations_breaks_an_index_or_leaves_a_row() {
@@ -18,7 +18,8 @@ fn no_order_of_operations_breaks_an_index_or_leaves_a_row() {
             }
             world.pass(MIN_KEEP);
         }
-        assert_eq!((all_tasks(&world), world.state.tasks.bytes()), (Vec::new(), empty), "seed {seed}");
+        let left = world.state.tasks.bytes() - world.state.erased_ranges() * NEED_BYTES;
+        assert_eq!((all_tasks(&world), left), (Vec::new(), empty), "seed {seed}");
     }
 }
 
@@ -62,6 +63,7 @@ fn draw_order(world: &World, id: TaskId, dice: &mut Dice) -> Operation {
     let step = |name: &str, action| Operation::Step { task: id, name: name.into(), action };
     match dice.below(6) {
         0 => Operation::Cancel { task: id, reason: String::new() },
+        1 if id.0.is_multiple_of(2) => Operation::Erase(vec![id]),
         1 => Operation::ForgetTasks(vec![id]),
         2 => step(draw_name(dice), StepAction::Skip),
         3 => step(draw_name(dice), StepAction::Signal("yes".into())),

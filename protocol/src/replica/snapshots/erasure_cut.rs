@@ -1,0 +1,70 @@
+//! The cut of the log after an erasure (D49).
+//!
+//! The log and the last snapshot still have the inputs and results of erased tasks, and a quiet cluster would keep both
+//! for hours. So an erasure asks for a snapshot, and asks again until the log begins behind it.
+
+use std::time::Duration;
+
+use crate::types::{Index, Nanos};
+
+/// The erasures that the log of this node still has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::replica) struct ErasureCut {
+    /// The number of erased ranges after the last entry. It begins at zero, so a restart repeats the last cut, which a
+    /// crash may have prevented.
+    ranges: u64,
+    /// The entry of the last erasure, and the time at which a snapshot is due.
+    pending: Option<(Index, Nanos)>,
+}
+
+impl ErasureCut {
+    /// Notes the number of erased ranges after an entry.
+    pub(in crate::replica) fn note_applied(&mut self, now: Nanos, entry: Index, ranges: u64) {
+        if std::mem::replace(&mut self.ranges, ranges) != ranges {
+            self.pending = Some((entry, self.next_deadline().min(now + DELAY)));
+        }
+    }
+
+    /// Returns true if a snapshot has become due.
+    pub(in crate::replica) fn tick(&mut self, now: Nanos) -> bool {
+        let Some((_, due)) = self.pending.as_mut().filter(|(_, due)| now >= *due) else { return false };
+        *due = now + DELAY;
+        true
+    }
+
+    /// Returns the greatest number of entries that may trail a snapshot with this last entry.
+    pub(super) fn trailing_max(&self, last: Index) -> u64 {
+        self.pending.map_or(u64::MAX, |(entry, _)| last.0.saturating_sub(entry.0))
+    }
+
+    /// Notes that the log begins after this entry.
+    pub(super) fn note_base(&mut self, base: Index) {
+        self.pending.take_if(|(entry, _)| *entry <= base);
+    }
+
+    pub(in crate::replica) fn next_deadline(&self) -> Nanos {
+        self.pending.map_or(Nanos::NEVER, |(_, due)| due)
+    }
+}
+
+/// The time from an erasure to its snapshot. Many erasures share one, and the rest of a minute is for writing it.
+const DELAY: Duration = Duration::from_secs(45);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshots_are_due_until_the_log_begins_behind_the_last_erasure() {
+        let (mut cut, start) = (ErasureCut::default(), Nanos(1));
+        cut.note_applied(start, Index(5), 1);
+        cut.note_applied(start + DELAY / 2, Index(8), 2);
+        cut.note_applied(start + DELAY / 2, Index(9), 2);
+        assert!(cut.tick(start + DELAY) && !cut.tick(start + DELAY), "a further erasure postpones nothing");
+        assert_eq!([7, 10].map(|last| cut.trailing_max(Index(last))), [0, 2]);
+        cut.note_base(Index(7));
+        assert!(cut.tick(start + 2 * DELAY));
+        cut.note_base(Index(8));
+        assert_eq!(cut.next_deadline(), Nanos::NEVER);
+    }
+}
