@@ -21,7 +21,7 @@ def check(browser: Browser, node: str) -> None:
     browser.expect(task, MARKUP, within=".tasks")
     browser.look("schedule")
     browser.click(task)
-    browser.expect("From the history", "exit code 3", MARKUP)
+    browser.expect("From the history", "exit code 3", MARKUP, "The attempt printed")
     browser.look("expired-task")
     gaps(browser)
     browser.go("overview")

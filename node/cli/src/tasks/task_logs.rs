@@ -36,10 +36,14 @@ pub struct Args {
 pub(crate) async fn run(Args { task, follow, attempt }: Args, frame: &Frame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?;
     let (task, output) = (task.id(&cluster).await?, &frame.output);
-    let known = cluster.fetch(task::GET.at(&task)).await?;
+    let (last, follow) = match cluster.fetch(task::GET.at(&task)).await {
+        // The node looks for the last attempt in the history.
+        Err(error) if error.code == Code::NotFound => (0, false),
+        known => (known?.attempts, follow),
+    };
     // The cluster was there, so it is expected to come back.
     let reader = Reader { cluster: cluster.patient(), output, task, is_following: follow, timeout: frame.timeout };
-    let first = attempt.unwrap_or(known.attempts);
+    let first = attempt.unwrap_or(last);
     if !follow {
         return reader.print(first).await;
     }

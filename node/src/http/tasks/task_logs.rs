@@ -1,6 +1,7 @@
 //! The route `/v1/tasks/{id}/logs`: the output of an attempt, also while it runs.
 //!
 //! The output is on the node that ran the attempt. Any other node reads it there through the port for links, part by part, and passes it on.
+//! If that fails, the copy of a failed attempt's log takes its place. The history takes the place of an expired record.
 //!
 //! | parameter | answer |
 //! |---|---|
@@ -28,12 +29,14 @@ use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures_util::stream;
 use protocol::state::{HistoryEvent, TaskState, TaskView};
-use protocol::{Attempt, NodeId};
+use protocol::task_history::HistorySearch;
+use protocol::{Attempt, NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
+use sdk::handler::outputs::log_part;
 use sdk::handler::task_logs::Part;
 use sdk::tasks::outside;
 
-use super::task::{WAIT_MAX, about, task_id};
+use super::task::{WAIT_MAX, task_id};
 use crate::cluster::node_access::{Presence, name_of};
 use crate::http::HttpState;
 use crate::http::server::routes::{Answer, Routes};
@@ -46,14 +49,9 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) -> Answer {
     let id = task_id(&id)?;
     let (offset, wait) = (query.offset.unwrap_or_default(), query.wait);
-    // This read also checks that the request may see the task.
     let client = state.client(&headers);
-    let task = state.answer(client.wait(id, Duration::ZERO)).await.map_err(|error| about(id, error))?;
-    let attempt = attempt_of(&task, query.attempt)?;
-    // An outside worker sends its output to its present node.
-    let runners = state.answer(outside::runners(&client, id)).await?;
-    let via = runners.into_iter().find(|(number, _)| *number == attempt.number).map(|(_, runner)| runner.via);
-    let source = Source { state, client, attempt, node: via.map_or_else(|| node_of(&task, attempt), Ok)? };
+    let source = Source::find(state, client, id, query.attempt).await?;
+    let attempt = source.attempt;
     if let Some(wait) = wait {
         let part = source.part(offset, wait.min(WAIT_MAX)).await?;
         let is_last = part.is_last;
@@ -71,8 +69,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) 
 }
 
 /// Returns the attempt with this number, or the last one.
-fn attempt_of(task: &TaskView, number: Option<u32>) -> Result<Attempt, Diagnostic> {
-    let (id, last) = (task.id, task.attempts);
+fn attempt_of(id: TaskId, last: u32, number: Option<u32>) -> Result<Attempt, Diagnostic> {
     match number.unwrap_or(last) {
         _ if last == 0 => Err(Diagnostic::new(Code::NotFound, format!("{id} has not run yet"))
             .hint(format!("`tenure explain {id}` says why it waits"))),
@@ -116,15 +113,73 @@ struct Source {
     state: HttpState,
     client: Client,
     attempt: Attempt,
-    /// The node that ran the attempt.
-    node: NodeId,
+    /// The node that ran the attempt, or the reason why it is unknown.
+    node: Result<NodeId, Diagnostic>,
+    has_record: bool,
 }
 
 impl Source {
+    /// Finds the attempt with this number, or the last one. The reads also check that the client may see the task.
+    async fn find(state: HttpState, client: Client, id: TaskId, number: Option<u32>) -> Result<Self, Diagnostic> {
+        let record = state.answer(client.wait(id, Duration::ZERO)).await;
+        let task = match record {
+            Err(error) if error.code == Code::NotFound => return Self::find_past(state, client, id, number).await,
+            record => record?,
+        };
+        let attempt = attempt_of(id, task.attempts, number)?;
+        // An outside worker sends its output to its present node.
+        let runners = state.answer(outside::runners(&client, id)).await?;
+        let via = runners.into_iter().find(|(number, _)| *number == attempt.number).map(|(_, runner)| runner.via);
+        Ok(Self { state, client, attempt, node: via.map_or_else(|| node_of(&task, attempt), Ok), has_record: true })
+    }
+
+    /// Does the same in the history. That knows only the node of the last attempt, which may have run earlier ones, too.
+    async fn find_past(state: HttpState, client: Client, id: TaskId, number: Option<u32>) -> Result<Self, Diagnostic> {
+        let missing = Diagnostic::new(Code::NotFound, format!("no task {id}"))
+            .hint("it was never recorded, or its record has expired and the history lacks it");
+        let mut search = HistorySearch::new(1);
+        search.task = Some(id);
+        let task = match state.answer(client.task_history(&search)).await {
+            Ok(mut page) => page.tasks.pop().ok_or(missing)?,
+            Err(error) if error.is_retryable() => return Err(error),
+            Err(error) => return Err(missing.cause(error.message)),
+        };
+        if task.attempts == 0 {
+            return Err(Diagnostic::new(Code::NotFound, format!("{id} has ended without an attempt")));
+        }
+        let attempt = attempt_of(id, task.attempts, number)?;
+        // Entries of earlier releases have only the name of the worker.
+        let members = state.node.members();
+        let named = members.iter().find(|member| task.worker.as_ref() == Some(&member.name)).map(|member| member.node);
+        let node = task.node.or(named).unwrap_or(state.node.identity().node);
+        Ok(Self { state, client, attempt, node: Ok(node), has_record: false })
+    }
+
     /// Returns the next part from this position on, as soon as there is any, or the attempt has ended, or the wait has
     /// expired.
     async fn part(&self, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
-        let Self { state, attempt, node, .. } = self;
+        let original = self.original(offset, wait).await;
+        let is_missing = |part: &Part| part.is_last && part.bytes.is_empty() && (offset == 0 || part.offset > offset);
+        if original.as_ref().is_ok_and(|part| !is_missing(part)) {
+            return original;
+        }
+        match self.copy(offset).await {
+            Some(part) => Ok(part),
+            None if self.has_record || original.is_err() => original,
+            None => Err(Diagnostic::new(Code::NotFound, format!("no output of {} is stored", self.attempt))
+                .hint("the attempt has printed nothing, or its log was removed")),
+        }
+    }
+
+    /// Reads from the copy that the log has if the attempt has failed.
+    async fn copy(&self, offset: u64) -> Option<Part> {
+        let file = self.state.node.files()?.failed_log(self.attempt);
+        log_part(tokio::time::timeout(COPY_TIMEOUT, file).await.ok()??, offset)
+    }
+
+    /// Reads at the node that ran the attempt.
+    async fn original(&self, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
+        let (Self { state, attempt, .. }, node) = (self, self.node.clone()?);
         // A read that does not wait is completed, because an empty answer would look like the end of the output so far.
         let stopping = async {
             if wait.is_zero() {
@@ -133,17 +188,17 @@ impl Source {
             state.stopping.cancelled().await;
         };
         let read = async {
-            if *node == state.node.identity().node {
+            if node == state.node.identity().node {
                 return Ok(state.node.task_logs().read(*attempt, offset, wait).await);
             }
-            self.read_there(OutputQuestion { attempt: *attempt, offset, wait }).await
+            self.read_there(node, OutputQuestion { attempt: *attempt, offset, wait }).await
         };
         let part = tokio::select! {
             part = read => part?,
             () = stopping => return Ok(Part { offset, ..Part::default() }),
         };
         let has_none = part.is_last && part.bytes.is_empty() && part.offset == 0;
-        if has_none && self.is_granted().await? {
+        if has_none && self.has_record && self.is_granted().await? {
             // The node has not begun the attempt, or its end is not recorded yet.
             tokio::time::sleep(LOOK.min(wait)).await;
             return Ok(Part::default());
@@ -153,19 +208,19 @@ impl Source {
 
     /// Asks the node that ran the attempt. The client need not ask further nodes after an error, because they would ask the
     /// same one.
-    async fn read_there(&self, question: OutputQuestion) -> Result<Part, Diagnostic> {
+    async fn read_there(&self, node: NodeId, question: OutputQuestion) -> Result<Part, Diagnostic> {
         let members = self.state.node.members();
-        let (attempt, name) = (self.attempt, name_of(&members, self.node));
+        let (attempt, name) = (self.attempt, name_of(&members, node));
         let gone = |why| {
             Diagnostic::new(Code::NotFound, format!("the output of {attempt} cannot be read: the node {name} {why}"))
         };
-        let member = members.iter().find(|member| member.node == self.node);
+        let member = members.iter().find(|member| member.node == node);
         let member = member.ok_or_else(|| gone("is not in the cluster any more"))?;
         match (member.presence, self.state.node.output()) {
             (Presence::Left, _) => Err(gone("has left the cluster")),
             (Presence::Unreachable, _) | (_, None) => Err(gone("does not answer")),
             (Presence::Alive | Presence::Suspect, Some(output)) => {
-                let part = output.read(self.node, member.link, question).await;
+                let part = output.read(node, member.link, question).await;
                 part.map_err(|why| gone("does not answer").cause(why).hint("try again when it is back"))
             }
         }
@@ -225,6 +280,9 @@ const LAST: &str = "x-last";
 
 /// Time of one wait for further output.
 const TURN: Duration = Duration::from_secs(20);
+
+/// Time limit for the search for a copy. The command line must learn why the original is missing before it gives up.
+const COPY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pause before the next look at an attempt that has not begun.
 const LOOK: Duration = Duration::from_millis(200);

@@ -2,6 +2,7 @@
 
 import { Cached, Refused, enc, read } from "./api.js";
 import { block, facts, h, namedLink, pages, remark, section, table, taskLink } from "./dom.js";
+import { outputOf } from "./output.js";
 import { badge, date, moment, span } from "./words.js";
 
 /**
@@ -54,13 +55,14 @@ export async function expiredTask(id, absence) {
     return h("section", {}, remark(absence), found.gaps.map((gap) => remark(inWords(gap))),
       found.next && remark(`\`tenure task get ${id}\` searches the rest of the history.`));
   }
+  const log = task.attempts > 0 && await outputOf(id, task.attempts);
   return section("From the history", remark("The record of this task was removed, with its result."), facts([
     ["State", badge(task.state)], ["Kind", task.kind], ["Ended", task.ended_at && date(task.ended_at)],
     ["Duration", span(task.duration_ms)], ["Exit code", task.exit_code?.toString()], ["Attempts", task.attempts],
     ["Worker", task.worker], ["Job", task.job && namedLink("jobs", task.job)],
     ["Schedule", task.schedule && namedLink("schedules", task.schedule)], ["Once key", task.key],
     ["Input", task.input && h("code", {}, task.input)],
-  ]), failure(task));
+  ]), failure(task), log && [h("h3", {}, "Output"), log.text && block("Output", log.text, "tail"), remark(log.note)]);
 }
 
 /** Reads pages until they have `limit` tasks. @param {string} filter @param {number} limit @param {string | null} before */
