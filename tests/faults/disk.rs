@@ -123,7 +123,7 @@ fn a_node_whose_data_folder_is_removed_stops_and_says_what_to_do() {
 }
 
 /// Returns a program that gives the node with this name a disk of this size. `None` unless this process may mount one.
-fn with_small_disk(name: &str, mib: u32) -> Option<(TempDir, PathBuf)> {
+pub(crate) fn with_small_disk(name: &str, mib: u32) -> Option<(TempDir, PathBuf)> {
     if !Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success()) {
         assert!(
             !std::env::var("TENURE_NETNS").is_ok_and(|word| word == "require"),

@@ -1,6 +1,6 @@
 //! Tests with failing processes, disks and networks.
 
-mod disk;
+pub(crate) mod disk;
 mod failed_syncs;
 pub mod netns;
 mod power;
