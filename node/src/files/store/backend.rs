@@ -14,20 +14,20 @@ use super::source::Source;
 /// The error `NotFound` means that an object is missing. A missing mount or bucket has another kind.
 pub(super) trait Backend: Send + Sync {
     /// Creates or replaces an object, atomically and durably.
-    fn put(&self, key: String, source: Source) -> Pending<'_, ()>;
+    fn put(&self, key: String, source: Source) -> Pending<()>;
 
     /// Returns the length of an object, in bytes.
-    fn length(&self, key: String) -> Pending<'_, u64>;
+    fn length(&self, key: String) -> Pending<u64>;
 
-    fn read(&self, key: String, range: Range<u64>) -> Pending<'_, Bytes>;
+    fn read(&self, key: String, range: Range<u64>) -> Pending<Bytes>;
 
     /// Deletes those of these objects that exist.
-    fn delete(&self, keys: Vec<String>) -> Pending<'_, ()>;
+    fn delete(&self, keys: Vec<String>) -> Pending<()>;
 
     /// Lists the names in a folder, at most [`PAGE`] at a time.
     fn list(&self, folder: String) -> BoxStream<'_, io::Result<Vec<String>>>;
 
-    fn folders(&self) -> Pending<'_, Vec<String>>;
+    fn folders(&self) -> Pending<Vec<String>>;
 
     /// Reads the credentials again, if there are any. Waits for the disk.
     fn reload(&self) -> Result<(), String> {
@@ -35,7 +35,7 @@ pub(super) trait Backend: Send + Sync {
     }
 }
 
-pub(super) type Pending<'a, T> = BoxFuture<'a, io::Result<T>>;
+pub(super) type Pending<T> = BoxFuture<'static, io::Result<T>>;
 
 /// Number of names that are listed together.
 pub(super) const PAGE: usize = 500;

@@ -34,7 +34,7 @@ impl Folder {
     }
 
     /// Calls `work` with the root on another thread, if the root exists.
-    fn run<T: Send + 'static>(&self, work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static) -> Pending<'_, T> {
+    fn run<T: Send + 'static>(&self, work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static) -> Pending<T> {
         let (root, threads) = (self.root.clone(), Arc::clone(&self.threads));
         Box::pin(async move {
             let thread = threads.acquire_owned().await;
@@ -51,16 +51,16 @@ impl Folder {
 }
 
 impl Backend for Folder {
-    fn put(&self, key: String, source: Source) -> Pending<'_, ()> {
+    fn put(&self, key: String, source: Source) -> Pending<()> {
         self.run(move |root| write(root, &root.join(key), source))
     }
 
-    fn length(&self, key: String) -> Pending<'_, u64> {
+    fn length(&self, key: String) -> Pending<u64> {
         // Opening proves that this user may read the file, and makes NFS ask its server.
         self.run(move |root| Ok(File::open(root.join(key))?.metadata()?.len()))
     }
 
-    fn read(&self, key: String, range: Range<u64>) -> Pending<'_, Bytes> {
+    fn read(&self, key: String, range: Range<u64>) -> Pending<Bytes> {
         self.run(move |root| {
             let mut part = vec![0_u8; (range.end - range.start) as usize];
             File::open(root.join(key))?.read_exact_at(&mut part, range.start)?;
@@ -68,7 +68,7 @@ impl Backend for Folder {
         })
     }
 
-    fn delete(&self, keys: Vec<String>) -> Pending<'_, ()> {
+    fn delete(&self, keys: Vec<String>) -> Pending<()> {
         self.run(move |root| {
             keys.iter().try_for_each(|key| tolerate(ErrorKind::NotFound, fs::remove_file(root.join(key))))
         })
@@ -89,7 +89,7 @@ impl Backend for Folder {
         stream::try_unfold(None, next).boxed()
     }
 
-    fn folders(&self) -> Pending<'_, Vec<String>> {
+    fn folders(&self) -> Pending<Vec<String>> {
         self.run(|root| {
             let entries = fs::read_dir(root)?.take(PAGE).collect::<io::Result<Vec<_>>>()?;
             Ok(entries.iter().filter(|entry| entry.path().is_dir()).map(name_of).collect())

@@ -30,7 +30,6 @@ use actors::links::cluster::{FileId, FileRef};
 use api::diagnostic::{Code, Diagnostic};
 use api::paths;
 use bytes::Bytes;
-use futures_util::TryFutureExt as _;
 use protocol::text::{from_hex, hex};
 use protocol::{ClusterId, TaskId};
 use tokio::sync::watch;
@@ -84,7 +83,7 @@ impl Store {
     pub(crate) async fn put(&self, cluster: ClusterId, file: FileRef, from: PathBuf) -> Result<(), StoreFault> {
         self.fault().map_or(Ok(()), Err)?;
         let key = format!("{cluster}/{}", name_of(file));
-        let upload = Source::open(from, file).and_then(|source| self.backend.put(key, source));
+        let upload = async { self.backend.put(key, Source::open(from, file).await?).await };
         match within(TIMEOUT + Duration::from_secs(file.bytes / RATE_MIN), upload).await {
             Err(error) if error.kind() == source::UNUSABLE => {
                 tracing::debug!(file = %file.id, %error, "a local file cannot be stored");
@@ -114,11 +113,11 @@ impl Store {
     }
 
     /// Tries a request with each key that a file can have.
-    async fn find<'a, T>(
-        &'a self,
+    async fn find<T>(
+        &self,
         cluster: ClusterId,
         file: FileRef,
-        request: impl Fn(String) -> Pending<'a, T>,
+        request: impl Fn(String) -> Pending<T>,
     ) -> Result<Option<T>, StoreFault> {
         let name = name_of(file);
         let search = async {

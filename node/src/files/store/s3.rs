@@ -62,21 +62,21 @@ impl Bucket {
 }
 
 impl Backend for Bucket {
-    fn put(&self, key: String, source: Source) -> Pending<'_, ()> {
+    fn put(&self, key: String, source: Source) -> Pending<()> {
         Box::pin(upload(self.client(), self.locate(&key), source))
     }
 
-    fn length(&self, key: String) -> Pending<'_, u64> {
+    fn length(&self, key: String) -> Pending<u64> {
         let (client, location) = (self.client(), self.locate(&key));
         Box::pin(async move { client.head(&location).await.map(|object| object.size).map_err(failure) })
     }
 
-    fn read(&self, key: String, range: Range<u64>) -> Pending<'_, Bytes> {
+    fn read(&self, key: String, range: Range<u64>) -> Pending<Bytes> {
         let (client, location) = (self.client(), self.locate(&key));
         Box::pin(async move { client.get_range(&location, range).await.map_err(failure) })
     }
 
-    fn delete(&self, keys: Vec<String>) -> Pending<'_, ()> {
+    fn delete(&self, keys: Vec<String>) -> Pending<()> {
         let locations: Vec<Location> = keys.iter().map(|key| self.locate(key)).collect();
         let deleted = self.client().delete_stream(stream::iter(locations).map(Ok).boxed());
         let results = deleted.map(|result| match result.map_err(failure) {
@@ -91,9 +91,10 @@ impl Backend for Bucket {
         names.try_chunks(PAGE).map_err(|error| failure(error.1)).boxed()
     }
 
-    fn folders(&self) -> Pending<'_, Vec<String>> {
+    fn folders(&self) -> Pending<Vec<String>> {
+        let (client, prefix) = (self.client(), self.prefix.clone());
         Box::pin(async move {
-            let listed = self.client().list_with_delimiter(Some(&self.prefix)).await.map_err(failure)?;
+            let listed = client.list_with_delimiter(Some(&prefix)).await.map_err(failure)?;
             Ok(listed.common_prefixes.iter().map(name_of).collect::<Vec<_>>())
         })
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::KnownMaster;
-use futures_util::{TryFutureExt as _, TryStreamExt as _};
+use futures_util::TryStreamExt as _;
 use protocol::{ClusterId, NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -74,8 +74,11 @@ impl Store {
         }
         *self.siblings() = None;
         let key = format!("{cluster}/{PROBE}{me}");
-        let write = self.backend.put(key.clone(), Source::of(&[0; PROBE_BYTES]));
-        if let Err(error) = within(TIMEOUT, write.and_then(|()| self.backend.delete(vec![key]))).await {
+        let trial = async {
+            self.backend.put(key.clone(), Source::of(&[0; PROBE_BYTES])).await?;
+            self.backend.delete(vec![key]).await
+        };
+        if let Err(error) = within(TIMEOUT, trial).await {
             self.fail(&error);
         } else if self.fault.send_replace(None).is_some() {
             tracing::info!("the store works again");
