@@ -64,6 +64,8 @@
 //!
 //! The feature `otel` makes one OpenTelemetry trace of each task, from its submission to its result: see `Builder::traces`.
 //!
+//! The feature `s3` lets [`Builder::store`] name a bucket.
+//!
 //! # Errors
 //!
 //! | error | meaning | reaction |
