@@ -26,6 +26,7 @@ import quiet_watches
 import schedules
 import sleepers
 import upgrade
+from files import bucket, lost_machine, output_flood, output_rate
 
 LOADS = {
     "busy-machine": busy_machine,
@@ -35,6 +36,10 @@ LOADS = {
     "history": history,
     "instructions": instructions,
     "large-output": large_output,
+    "lost-machine": lost_machine,
+    "output-rate": output_rate,
+    "output-flood": output_flood,
+    "bucket": bucket,
     "map": map_job,
     "job-faults": job_faults,
     "job-results": job_results,

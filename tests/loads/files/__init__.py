@@ -1,0 +1,1 @@
+"""Loads for the files of tasks: outputs, logs and the history."""
