@@ -15,6 +15,7 @@ from checks import expect
 from . import versions
 from .collector import collector
 from .nodes import MEMBERS, VOTERS, Node, Nodes
+from .outputs import Outputs
 from .sample import Sample
 from .traffic import Traffic
 
@@ -67,12 +68,15 @@ class Upgrade:
         self.nodes = nodes
         self.begin = time.monotonic()
         self.kept: list[Sample] = []
+        self.outputs: Outputs | None = None
         self.differences: list[str] = []
 
     def run(self, package: Path | None) -> Iterator[Figures]:
         nodes = self.nodes
         nodes.wait_for_version(nodes.old_version)
         with Traffic(nodes, package) as traffic:
+            if nodes.old_version >= versions.OUTPUT_FILES:
+                self.outputs = Outputs(nodes, traffic)
             yield self.exercise("old", traffic)
             for stage, (index, master) in MIXED_STAGES.items():
                 nodes.upgrade(index)
@@ -90,6 +94,8 @@ class Upgrade:
         self.visit(Sample.finish, self.kept, 1)
         traffic.check_totals()
         yield {**self.conclude("restarted"), "rounds": traffic.rounds}
+        if self.outputs:
+            self.outputs.outlive_their_node()
         expect("the number of wrong values", len(self.differences), 0)
 
     def exercise(self, stage: str, traffic: Traffic) -> Figures:
@@ -99,6 +105,8 @@ class Upgrade:
         self.kept += kept
         if self.nodes.version() >= versions.SCHEDULES:
             self.visit(Sample.finish, self.submit(f"{stage}-run"), 1)
+        if self.outputs:
+            self.outputs.read()
         traffic.wait_for_progress()
         return self.conclude(stage)
 

@@ -72,7 +72,8 @@ class Nodes(Tenure):
         # A busy machine can keep the timers of `wan`. With frequent snapshots, a restart reads a snapshot and the log.
         flags = [f"--label=name=n{index}", "--label=site=here", "--profile=wan", "--snapshot-every=200"]
         actors = ["--demo-actors"] if self.old_version >= versions.ACTORS else []
-        return super().arguments(index, data) + flags + actors
+        commands = ["--allow-exec"] if self.old_version >= versions.OUTPUT_FILES else []
+        return super().arguments(index, data) + flags + actors + commands
 
     def start(self, index: int, stack: ExitStack) -> subprocess.Popen[bytes]:
         traces = (

@@ -7,3 +7,5 @@ TRACE_STATE = 5
 ACTORS = 6
 # The first tested release whose answers have `options`.
 SHOWN_OPTIONS = 7
+# Also named jobs.
+OUTPUT_FILES = 8
