@@ -18,6 +18,7 @@ mod cluster;
 mod command_line;
 mod coordination;
 mod faults;
+mod files;
 mod keys;
 mod stories;
 mod support;

@@ -111,6 +111,16 @@ pub enum Event {
         #[serde(skip_serializing_if = "Option::is_none")]
         by: Option<String>,
     },
+    /// A client of this node has erased tasks.
+    TasksErased {
+        /// The ids in its request.
+        named: Vec<String>,
+        /// The number of them that are erased.
+        count: u64,
+        /// The name of the client's token, if the client needed one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        by: Option<String>,
+    },
     /// An HTTP client had no valid token.
     ClientRefused {
         /// The address from which it called.

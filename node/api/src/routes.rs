@@ -7,8 +7,8 @@ use crate::coordination::{counters, rights, sessions, shards};
 use crate::endpoint::Route;
 use crate::keys::{folders, kv, tree};
 use crate::tasks::{
-    acknowledgements, dead_groups, dead_tasks, description, held_tasks, jobs, kinds, limits, outputs, schedules, steps,
-    task, workers,
+    acknowledgements, dead_groups, dead_tasks, description, erasure, held_tasks, jobs, kinds, limits, outputs,
+    schedules, steps, task, workers,
 };
 
 /// Returns the routes of all endpoints.
@@ -26,6 +26,7 @@ const MODULES: &[&[Route]] = &[
     dead_groups::ROUTES,
     held_tasks::ROUTES,
     crate::tasks::history::ROUTES,
+    erasure::ROUTES,
     workers::ROUTES,
     steps::ROUTES,
     schedules::ROUTES,

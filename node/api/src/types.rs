@@ -39,6 +39,7 @@ pub use crate::tasks::changes::ChangedOptions;
 pub use crate::tasks::dead_groups::*;
 pub use crate::tasks::dead_tasks::*;
 pub use crate::tasks::description::*;
+pub use crate::tasks::erasure::{EraseTasks, ErasedTasks, UnreachedNode};
 pub use crate::tasks::explanation::*;
 pub use crate::tasks::held_tasks::*;
 pub use crate::tasks::hooks::Hook;

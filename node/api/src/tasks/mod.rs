@@ -6,6 +6,7 @@ pub mod dead_groups;
 pub mod dead_tasks;
 pub mod definition;
 pub mod description;
+pub mod erasure;
 pub mod explanation;
 pub mod held_tasks;
 pub mod history;

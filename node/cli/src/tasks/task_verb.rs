@@ -7,6 +7,7 @@ use api::types::CancelTask;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::unread;
+use crate::tasks::outputs::erase;
 use crate::tasks::steps::{signals, timeline};
 use crate::tasks::task::{Purge, get, purge, show, wait};
 use crate::tasks::task_list::{Filter, list};
@@ -28,13 +29,13 @@ pub enum Verb {
     Ls(Filter),
     /// List ended tasks of the last 30 days, the last end first
     ///
-    /// The history has tasks whose records have expired, too. A warning names each period of which the answering node
+    /// The history has tasks whose records have expired, too. A warning names each period of which the cluster
     /// lacks tasks. `-o wide` adds the worker, the beginning of the command or input, and the once key.
     History(past_tasks::Search),
     /// Print the output of a task, also while it runs
     ///
     /// This is all that its command has written to stdout and stderr, or what its handler has logged. The node that ran the
-    /// task keeps it for some time. `tenure task get` shows the result.
+    /// task keeps it, and the end of a failure's log outlives that node. `tenure task get` shows the result.
     #[command(alias = "log")]
     Logs(task_logs::Args),
     /// Wait until tasks have ended, and print their results; with several tasks, each result ends with a newline
@@ -70,6 +71,14 @@ pub enum Verb {
     /// Without --ended, only waiting tasks are removed, so there is no --state. Tasks that run continue. A client that waits for a
     /// removed task sees it as cancelled.
     Purge(Purge),
+    /// Erase ended tasks with their outputs, logs and history, on all nodes
+    ///
+    /// This cannot be undone, and it frees their once keys. Exits with 1 if a task is unknown or must stay.
+    Erase {
+        /// The ids of the tasks, or their once keys
+        #[arg(required = true, value_name = "TASK")]
+        tasks: Vec<TaskName>,
+    },
     /// List, replay and drop dead tasks: those that failed for good or were lost
     #[command(subcommand)]
     Dead(dead_tasks::Verb),
@@ -101,6 +110,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Cancel { tasks, reason } => cancel(&tasks, &CancelTask { reason }, frame).await?,
         Verb::Replay(args) => dead_tasks::replay(args, frame).await?,
         Verb::Purge(conditions) => purge(conditions, frame).await?,
+        Verb::Erase { tasks } => return erase::tasks(&tasks, frame).await,
         Verb::Held(verb) => held_tasks::run(verb, frame).await?,
         Verb::Dead(verb) => return dead_tasks::run(verb, frame).await,
     }

@@ -1,10 +1,13 @@
 //! The task history: ended tasks, long after their records have expired.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use protocol::TaskId;
 use protocol::state::Query;
-use protocol::task_history::{HistoryPage, HistorySearch};
+use protocol::task_history::{GapCause, HistoryPage, HistorySearch};
 
+use super::search::PAGE;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
@@ -45,4 +48,28 @@ pub async fn find(client: &Client, mut search: HistorySearch, timeout: Duration)
         }
     }
     Ok(found)
+}
+
+/// Returns the kinds of those of these tasks that the history has.
+pub async fn kinds(client: &Client, mut tasks: BTreeSet<TaskId>) -> Result<BTreeMap<TaskId, String>, Error> {
+    let mut kinds = BTreeMap::new();
+    while let Some(id) = tasks.pop_last() {
+        let mut search = HistorySearch::new(1);
+        search.task = Some(id);
+        let mut page = client.task_history(&search).await?;
+        let newest = match page.tasks.pop() {
+            Some(task) => task,
+            None if page.gaps.iter().any(|gap| gap.cause == GapCause::Off) => break,
+            None => continue,
+        };
+        kinds.insert(id, newest.kind);
+        if !tasks.is_empty() {
+            // Most others have ended just before, so one page spares them their searches.
+            let mut search = HistorySearch::new(PAGE);
+            (search.before, search.job) = (Some(newest.serial), newest.job.map(|(name, _)| name));
+            let earlier = find(client, search, Duration::ZERO).await?.tasks;
+            kinds.extend(earlier.into_iter().filter(|task| tasks.remove(&task.id)).map(|task| (task.id, task.kind)));
+        }
+    }
+    Ok(kinds)
 }

@@ -11,10 +11,11 @@ use protocol::access::{Forbidden, Reading, Request, Unnamed, judge, judge_schedu
 use protocol::client::{Consistency, Work};
 use protocol::state::{Answer, OpenSession, Operation, Query, RightOperation, ScheduleDetails};
 use protocol::version::Version;
-use protocol::{NodeId, SessionId};
+use protocol::{NodeId, SessionId, TaskId};
 use sdk::client::{Backend, Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
+use sdk::tasks::{details, history};
 
 use super::holder::Holder;
 
@@ -73,7 +74,14 @@ impl Limited {
         // A request that ends with its token withdraws its waiting claim.
         let is_release = matches!(work, Work::Write(Operation::Right(RightOperation::Release { .. })));
         let (holder, begun) = (if is_release { self.holder()? } else { self.valid_holder()? }, Instant::now());
-        for object in judge(&holder.access, Request::from(&work)).map_err(denied)? {
+        let mut unnamed = judge(&holder.access, Request::from(&work)).map_err(denied)?;
+        if let Work::Write(Operation::Erase(tasks)) = &mut work
+            && !unnamed.is_empty()
+        {
+            *tasks = Box::pin(self.erasable(tasks, timeout)).await?;
+            unnamed.clear();
+        }
+        for object in unnamed {
             match (self.check(object, timeout).await, &mut work) {
                 (Err(Error::NotFound), Work::Write(Operation::ForgetTasks(tasks) | Operation::Acknowledge(tasks))) => {
                     tasks.retain(|task| Unnamed::Task(*task) != object);
@@ -88,6 +96,18 @@ impl Limited {
         }
         let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
         Ok(holder.access.visible(answer))
+    }
+
+    /// Returns those of these tasks that have a record or are in the history, or an error if one has another prefix.
+    async fn erasable(&self, tasks: &[TaskId], timeout: Duration) -> Result<Vec<TaskId>, Error> {
+        let (access, client) = (&self.holder()?.access, self.client.clone().timeout(timeout));
+        let mut kinds = details::kinds(&client, tasks).await?;
+        let expired = tasks.iter().copied().filter(|task| !kinds.contains_key(task)).collect();
+        kinds.extend(history::kinds(&client, expired).await?);
+        if let Some((task, _)) = kinds.iter().find(|(_, kind)| !access.covers(kind)) {
+            return Err(Error::Denied(Unnamed::Task(*task).refusal(access)));
+        }
+        Ok(kinds.into_keys().collect())
     }
 
     /// Returns an error unless the token allows to submit the task of this schedule.

@@ -55,6 +55,7 @@ const REQUESTS: &[(May, &str)] = &[
     (WRITE, r#"POST /v1/tasks:replay {"all": true}"#),
     (OPERATE, r#"POST /v1/tasks:drop {"tasks": ["$dead", "t999"]}"#),
     (OPERATE, r#"POST /v1/tasks:drop {"all": true}"#),
+    (OPERATE, r#"POST /v1/tasks:erase {"tasks": ["$dead", "t999"]}"#),
     (READ, "GET /v1/tasks:history"),
     (READ, "GET /v1/tasks:history?kind=$pjob"),
     (READ, "GET /v1/tasks:history?job=$pframes"),

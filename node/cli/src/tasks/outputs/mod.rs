@@ -8,6 +8,7 @@
 mod command_output;
 mod copied;
 mod earlier_files;
+pub(crate) mod erase;
 mod results_folder;
 
 use std::cell::RefCell;

@@ -1,4 +1,6 @@
-//! `GET /v1/tasks:history` and `:find`: the routes that read ended tasks from the files of a node with the log.
+//! `/v1/tasks:history`, `:find` and `:erase`: the routes for ended tasks whose records may have expired.
+
+mod erasure;
 
 use std::time::Duration;
 
@@ -20,6 +22,7 @@ use crate::http::server::routes::{Answer, Routes};
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(history::LIST, list);
     routes.add(history::FIND, find_work);
+    routes.add(api::tasks::erasure::ERASE, erasure::erase);
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: TaskHistoryQuery) -> Answer<TaskHistory> {

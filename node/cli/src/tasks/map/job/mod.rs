@@ -34,6 +34,7 @@ use super::settings::may_run_twice;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::{Interrupts, exit_if_insisted};
+use crate::tasks::outputs::erase;
 
 /// The verbs under `job`.
 #[derive(Debug, clap::Subcommand)]
@@ -73,6 +74,14 @@ pub enum Verb {
         #[arg(short, long)]
         force: bool,
     },
+    /// Cancel and remove a job, and erase its outputs, logs and history on all nodes
+    ///
+    /// This cannot be undone. It includes all earlier jobs with this name. Exits with 1 if a task must stay.
+    Erase {
+        /// Name of the job, which may have been removed
+        #[arg(value_parser = api::parse::name)]
+        name: String,
+    },
 }
 
 /// Flags of `job attach`.
@@ -111,6 +120,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             view::print(&job, &frame.output);
         }
         Verb::Rm { name, force } => remove(&name, force, frame).await?,
+        Verb::Erase { name } => return erase::job(&name, frame).await,
     }
     Ok(Exit::OK)
 }
