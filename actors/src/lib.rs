@@ -27,7 +27,7 @@ mod outbound;
 mod remote;
 pub mod store;
 mod supervisor;
-mod task_history;
+pub mod task_history;
 mod tree_feed;
 mod violations;
 mod worker;

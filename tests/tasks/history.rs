@@ -108,30 +108,11 @@ fn a_key_names_its_work_after_a_replay_and_in_the_history() {
 }
 
 #[test]
-fn a_node_that_has_missed_tasks_shows_the_gap() {
-    let mut cluster = TestCluster::with(|settings| settings.flags.push("--snapshot-every=10".into()));
-    let master = cluster.master_after(0).0;
-    let away = (master + 1) % 3;
-    let first = cluster.ended(&cluster.submit_script("true")).id;
-    assert_eq!(ids(&history(&cluster, away, "")), [&first]);
-    cluster.stop(away);
-    let missed = cluster.ended(&cluster.submit_script("true")).id;
-    let end = cluster.answer(master).applied;
-    cluster.until("the logs have lost the task", || {
-        let _ = cluster.put_at(master, "k", "v");
-        (0..3).filter(|index| *index != away).all(|index| cluster.answer(index).log_base > end)
+fn a_search_shows_a_gap_that_no_voter_can_fill() {
+    let cluster = TestCluster::with(|settings| {
+        settings.nodes = 1;
+        settings.flags.push("--history=0".into());
     });
-    cluster.processes.restart(away).expect("it starts");
-    cluster.ready();
-    cluster.until("the node answers itself", || history(&cluster, away, "").node == cluster.processes.label(away));
-
-    let own = history(&cluster, away, "");
-    assert_eq!((ids(&own), causes(&own)), (vec![&first], vec![GapCause::Snapshot]));
-    assert!(err(&ask_at(&cluster, away, "task history")).contains("has a gap from"));
-    assert_eq!(ids(&history(&cluster, master, "")), [&missed, &first]);
-
-    cluster.stop(away);
-    cluster.processes.restart_with_flags(away, &["--history=0"]).expect("it starts");
-    cluster.ready();
-    cluster.until("the history is off", || causes(&history(&cluster, away, "")) == [GapCause::Off]);
+    cluster.until("the search warns", || err(&ask_at(&cluster, 0, "task history")).contains("has a gap"));
+    assert_eq!(causes(&history(&cluster, 0, "")), [GapCause::Off]);
 }

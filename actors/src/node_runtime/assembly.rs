@@ -30,7 +30,7 @@ use crate::store::{
     self, DiskStore, LogStore, MemoryStore, Note, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
 };
 use crate::supervisor::{Stopping, Supervisor, child_name};
-use crate::task_history::HistoryThread;
+use crate::task_history::{HistoryHandle, HistoryThread};
 use crate::violations::Violations;
 use crate::worker::{Duty, Executor, Worker};
 use crate::{admission, clock, inbound};
@@ -44,6 +44,7 @@ pub(super) struct Parts {
     pub(super) outbound: Outbound,
     pub(super) client: ClientHandle,
     pub(super) store: StoreHandle,
+    pub(super) history: Option<HistoryHandle>,
     pub(super) election: Mailbox<election::Message>,
     pub(super) connector: ActorRef<connector::Message>,
     pub(super) join_addresses: watch::Receiver<JoinAddresses>,
@@ -178,7 +179,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let supervisor = Supervisor::start("node", node, fatal.clone()).await;
     let parent = || supervisor.get_cell();
     let driver = MachineDriver::new(replica, outbound.clone())?;
-    let history_feed = history.as_ref().map(|history| history.feed.clone());
+    let history_feed = history.as_ref().and_then(HistoryThread::feed);
     let election = Mailbox::spawn(Election::new(driver, views.clone(), history_feed), parent()).await;
     let master = Mailbox::spawn(Master::new(MachineDriver::new(master, outbound.clone())?), parent()).await;
     let duty = watch::Sender::new(Duty::default());
@@ -217,6 +218,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         incarnation,
         address,
         outbound,
+        history: history.as_ref().map(|history| history.handle(client.clone())),
         client,
         store: store.handle(),
         election,

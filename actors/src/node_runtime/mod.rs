@@ -26,6 +26,7 @@ use crate::election::KnownMaster;
 use crate::join_names::JoinAddresses;
 use crate::links::cluster;
 use crate::store::StoreHandle;
+use crate::task_history::HistoryHandle;
 use crate::worker::Executor;
 
 /// A running node. If it is dropped, it stops without a leave message.
@@ -97,6 +98,12 @@ impl NodeRuntime {
     #[must_use]
     pub fn store(&self) -> StoreHandle {
         self.parts.store.clone()
+    }
+
+    /// Returns a handle to the task history, unless the node has no data folder, or its history is off and has no files.
+    #[must_use]
+    pub fn history(&self) -> Option<HistoryHandle> {
+        self.parts.history.clone()
     }
 
     /// Returns a watch of the current leader and of this node's role.

@@ -1,4 +1,4 @@
-//! The bounded queue from the replica to the thread of the history.
+//! The bounded queue from the replica and the node to the thread of the history.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -6,6 +6,8 @@ use std::time::Duration;
 use protocol::replica::{Replica, TaskNews};
 use protocol::task_history::{Ending, GapCause, Mark};
 use protocol::{ClusterId, ClusterTime};
+
+use super::archive::Archive;
 
 /// The news that the thread has not taken. Cheap to clone.
 #[derive(Clone, Default)]
@@ -22,6 +24,8 @@ struct Shared {
 pub(super) struct Round {
     /// The lists as the replica has made them, so that no item is copied.
     pub(super) news: Vec<Vec<TaskNews>>,
+    /// The orders, which follow the news.
+    pub(super) orders: Vec<Order>,
     /// The last end that found no room. All ends between the news and this one are dropped, too.
     dropped: Option<Mark>,
     pub(super) position: Position,
@@ -30,6 +34,9 @@ pub(super) struct Round {
     bytes: usize,
     searches: usize,
 }
+
+/// Work of the node with the files.
+pub(super) type Order = Box<dyn FnOnce(&mut Archive) + Send>;
 
 /// The position of the replica after its news.
 #[derive(Clone, Copy, Default)]
@@ -68,12 +75,25 @@ impl HistoryFeed {
         }
     }
 
+    /// Adds an order, or drops it if too many wait or the thread ends.
+    pub(super) fn order(&self, order: Order) {
+        let mut round = self.round();
+        if !round.is_last && round.orders.len() < ORDERS_MAX {
+            round.orders.push(order);
+            self.0.is_urgent.notify_one();
+        }
+    }
+
+    pub(super) fn position(&self) -> Position {
+        self.round().position
+    }
+
     /// Waits for urgent news, at most for [`INTERVAL`], and returns all that there are.
     pub(super) fn take(&self) -> Round {
         let waited = self.0.is_urgent.wait_timeout_while(self.round(), INTERVAL, |round| !round.is_urgent());
         let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let mut round = std::mem::take(&mut *waiting);
-        waiting.position = round.position;
+        (waiting.position, waiting.is_last) = (round.position, round.is_last);
         round.news.extend(round.dropped.map(|mark| vec![TaskNews::Skipped(mark, GapCause::Overload)]));
         round
     }
@@ -86,6 +106,13 @@ impl HistoryFeed {
 
     fn round(&self) -> MutexGuard<'_, Round> {
         self.0.round.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Position {
+    /// Returns true if the replica has applied entries or a snapshot.
+    pub(super) fn has_state(self) -> bool {
+        self.time.0 > 0 || self.mark.serial > 0
     }
 }
 
@@ -104,7 +131,7 @@ impl Round {
     }
 
     fn is_urgent(&self) -> bool {
-        self.is_last || self.searches > 0 || self.bytes > URGENT_BYTES
+        self.is_last || self.searches > 0 || !self.orders.is_empty() || self.bytes > URGENT_BYTES
     }
 }
 
@@ -119,3 +146,6 @@ pub(super) const WAITING_MAX: usize = 64 << 20;
 
 /// The number of searches in one round. Ends wait meanwhile.
 const SEARCHES_MAX: usize = 16;
+
+/// The number of orders in one round.
+const ORDERS_MAX: usize = 64;

@@ -2,15 +2,23 @@
 //!
 //! The replica puts its news into the `feed`. The `writer` takes them about once a second, and at once for a search.
 //! The `archive` sorts tasks into three `series` of files, and removes old ones. `segment` has the format of a file.
+//! Through the `handle`, the node erases tasks, and fills gaps with the `excerpt`s of other nodes.
 //!
 //! # Invariants
 //!
 //! * The replica never waits for the thread, and no error of these files stops the node.
 //! * An end is stored at most once, although a restart applies entries again.
-//! * A search returns each end that meets its conditions, or a gap that covers it.
+//! * A search returns each end that meets its conditions and is not erased, or a gap that covers it.
 
 mod archive;
+mod class;
+mod excerpt;
+mod exchange;
 mod feed;
+mod folder;
+mod frames;
+mod handle;
+mod merge;
 mod scan;
 mod segment;
 mod series;
@@ -19,17 +27,23 @@ mod tests;
 mod writer;
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use protocol::task_history::Ending;
 use tokio::sync::oneshot;
 
+pub(crate) use self::class::is_segment;
+pub use self::excerpt::Excerpt;
+pub use self::exchange::{HistoryReply, HistoryRequest, Wanted};
 pub(crate) use self::feed::HistoryFeed;
-pub(crate) use self::series::is_segment;
+pub use self::handle::HistoryHandle;
+pub use self::merge::merge;
 use self::writer::Writer;
+use crate::client::ClientHandle;
 use crate::fatal::Fatal;
 use crate::outbound::Outbound;
+use crate::store::spare;
 
 /// Settings of the task history.
 #[derive(Clone, Copy, Debug)]
@@ -50,28 +64,46 @@ impl Default for HistorySettings {
 
 /// The thread of the history. It ends soon after this value.
 pub(crate) struct HistoryThread {
-    pub(crate) feed: HistoryFeed,
+    feed: HistoryFeed,
+    data: PathBuf,
+    is_on: bool,
+    had_files: bool,
     has_ended: oneshot::Receiver<()>,
 }
 
 impl HistoryThread {
-    /// Starts the thread, unless the settings turn the history off. The caller has locked the data folder.
+    /// Starts the thread, unless the history is off and has no files. The caller has locked the data folder.
     pub(crate) fn start(
         data: &Path,
         settings: HistorySettings,
         outbound: Outbound,
         fatal: Fatal,
     ) -> io::Result<Option<Self>> {
-        if settings.keep.is_zero() || settings.bytes == 0 {
-            return Ok(None);
-        }
+        let folder = data.join(spare::HISTORY);
+        let (is_on, had_files) = (!settings.keep.is_zero() && settings.bytes > 0, folder.is_dir());
+        let settings = match (is_on, had_files) {
+            (true, _) => settings,
+            // The files stay, but erasures must reach them.
+            (false, true) => HistorySettings { keep: Duration::MAX, bytes: u64::MAX, ..settings },
+            (false, false) => return Ok(None),
+        };
         let (feed, (end, has_ended)) = (HistoryFeed::default(), oneshot::channel());
-        let writer = Writer::new(data, settings, feed.clone(), outbound);
+        let writer = Writer::new(folder, settings, feed.clone(), outbound);
         std::thread::Builder::new().name("tenure-history".into()).spawn(move || {
             fatal.catch("the writer of the task history", || writer.run());
             drop(end);
         })?;
-        Ok(Some(Self { feed, has_ended }))
+        Ok(Some(Self { feed, data: data.into(), is_on, had_files, has_ended }))
+    }
+
+    /// Returns the queue for the news of the replica, unless the history is off.
+    pub(crate) fn feed(&self) -> Option<HistoryFeed> {
+        self.is_on.then(|| self.feed.clone())
+    }
+
+    pub(crate) fn handle(&self, client: ClientHandle) -> HistoryHandle {
+        let Self { is_on, had_files, .. } = *self;
+        HistoryHandle { feed: self.feed.clone(), client, data: self.data.clone(), is_on, had_files }
     }
 
     /// Waits until the thread has written the last news.

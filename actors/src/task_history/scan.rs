@@ -9,10 +9,12 @@ use std::cmp::Reverse;
 use std::io::ErrorKind;
 
 use protocol::sorting::OrderBy as _;
-use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, Mark, PastTask};
+use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, PastTask};
 
-use super::segment::{self, SEGMENT_MAX, Segment};
-use super::series::Series;
+use super::class::Class;
+use super::frames;
+use super::segment::{SEGMENT_MAX, Segment};
+use super::series::{Gap, Series};
 
 /// A page that is being collected.
 pub(super) struct Scan<'a> {
@@ -22,27 +24,19 @@ pub(super) struct Scan<'a> {
     floor: u64,
     tasks: Vec<PastTask>,
     gaps: Vec<Gap>,
-}
-
-/// The ends after one mark, up to another.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Gap {
-    cause: GapCause,
-    after: Mark,
-    last: Mark,
+    /// The segments that could not be read as a whole.
+    pub(super) flawed: Vec<(Class, Segment)>,
 }
 
 impl<'a> Scan<'a> {
     pub(super) fn new(search: &'a HistorySearch) -> Self {
-        let limit = (search.limit as usize).clamp(1, TASKS_MAX);
-        Self { search, limit, floor: 0, tasks: Vec::new(), gaps: Vec::new() }
+        Self { search, limit: limit_of(search), floor: 0, tasks: Vec::new(), gaps: Vec::new(), flawed: Vec::new() }
     }
 
     /// Adds the tasks and gaps of a series.
     pub(super) fn visit(&mut self, series: &Series) {
         let (enough, gaps_before, mut read) = (self.tasks.len() + self.limit, self.gaps.len(), 0);
-        let mut segments = series.segments().rev().peekable();
-        while let Some(segment) = segments.next() {
+        for (segment, gap) in series.backwards() {
             if segment.last.serial < self.floor {
                 return;
             }
@@ -50,17 +44,12 @@ impl<'a> Scan<'a> {
                 read += segment.space();
                 if let Err(cause) = self.read(series, segment, enough) {
                     self.note(Gap { cause, after: segment.after, last: segment.last });
+                    self.flawed.push((series.class, *segment));
                 }
             }
-            let (after, cause) = match (segments.peek(), segment.cause) {
-                (Some(earlier), cause) => (earlier.last, cause),
-                (None, cause @ (GapCause::Earlier | GapCause::Disk)) => (Mark::default(), cause),
-                (None, _) => (Mark::default(), GapCause::Removed),
-            };
-            self.note(Gap { cause, after, last: segment.after });
+            self.note(gap);
             if read >= READ_MAX || self.gaps.len() >= gaps_before + GAPS_MAX {
-                // The head of a torn segment may reach into the next one.
-                self.floor = self.floor.max(after.min(segment.after).serial + 1);
+                self.floor = self.floor.max(gap.after.serial + 1);
                 return;
             }
         }
@@ -81,13 +70,16 @@ impl<'a> Scan<'a> {
             ErrorKind::NotFound => GapCause::Removed,
             _ => GapCause::Disk,
         })?;
-        let (bodies, _) = segment::split(&records);
+        let (bodies, result) = match segment.whole(&records) {
+            Some(bodies) => (bodies, Ok(())),
+            None => (segment.chains(&records).into_iter().flat_map(|it| it.bodies).collect(), Err(GapCause::Damage)),
+        };
         let is_due = |body: &&[u8]| {
-            let task = segment::decode::<PastTask>(body);
+            let task = frames::decode::<PastTask>(body);
             self.search.before.zip(task).is_none_or(|(before, task)| task.serial < before)
         };
         for body in bodies[..bodies.partition_point(is_due)].iter().rev() {
-            let task: PastTask = segment::decode(body).ok_or(GapCause::Damage)?;
+            let task: PastTask = frames::decode(body).ok_or(GapCause::Damage)?;
             if task.serial < self.floor {
                 break;
             }
@@ -98,7 +90,7 @@ impl<'a> Scan<'a> {
                 self.tasks.push(task);
             }
         }
-        if segment.is_whole(&bodies) { Ok(()) } else { Err(GapCause::Damage) }
+        result
     }
 
     /// Adds a gap, unless it is empty or outside the search.
@@ -109,6 +101,11 @@ impl<'a> Scan<'a> {
             self.gaps.push(gap);
         }
     }
+}
+
+/// Returns the greatest number of tasks in a page of this search.
+pub(super) fn limit_of(search: &HistorySearch) -> usize {
+    (search.limit as usize).clamp(1, TASKS_MAX)
 }
 
 /// Joins the gaps with the same cause that touch each other. Returns the last one first.

@@ -4,21 +4,24 @@
 //!
 //! * A segment has all tasks of its series between the two marks in its head.
 //! * Records are written before the head that counts them, and bytes behind the counted ones are ignored. So a killed
-//!   process leaves a valid file. Nothing is synced: after a power failure, the checksums show what is missing.
+//!   process leaves a valid file. Ends are not synced: after a power failure, the checksums show what is missing.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use protocol::task_history::{GapCause, HistorySearch, Mark, PastTask};
-use protocol::{ClusterId, ClusterTime, TaskId, UnixTime, wire};
-use serde::de::DeserializeOwned;
+use protocol::{ClusterId, ClusterTime, TaskId, UnixTime};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
+
+use super::frames::{self, Chain};
 
 /// The head of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Segment {
+    /// The cluster of its tasks. [`ClusterId::NONE`] if that is unknown.
     pub(super) cluster: ClusterId,
     /// The position before its first end.
     pub(super) after: Mark,
@@ -31,9 +34,9 @@ pub(super) struct Segment {
     /// The times at which its first and its last record were added.
     pub(super) times: (ClusterTime, ClusterTime),
     /// The least and the greatest date of an end. After a wrong clock, these are not the first and the last one.
-    dates: (Option<UnixTime>, Option<UnixTime>),
+    pub(super) dates: (Option<UnixTime>, Option<UnixTime>),
     /// The least and the greatest id.
-    ids: (TaskId, TaskId),
+    pub(super) ids: (TaskId, TaskId),
 }
 
 impl Segment {
@@ -44,8 +47,23 @@ impl Segment {
 
     /// Reads the head of a file. Returns `None` if it is damaged.
     pub(super) fn read(path: &Path) -> io::Result<Option<Self>> {
-        let head = read_start(path, HEAD_BYTES)?;
-        Ok(split(&head).0.first().and_then(|body| decode(body)))
+        match read_start(path, HEAD_BYTES) {
+            Err(error) if is_bad_sector(&error) => Ok(None),
+            head => Ok(frames::bodies(&head?).next().and_then(frames::decode)),
+        }
+    }
+
+    /// Derives a head from the intact records of a file, whose name has the number `after`. Its age begins anew.
+    pub(super) fn rebuild(path: &Path, after: u64, now: ClusterTime) -> io::Result<Option<Self>> {
+        let mut head = Self::new(ClusterId::NONE, Mark::default(), GapCause::Damage, now);
+        let records = Self { len: u64::MAX, ..head }.read_records(path)?;
+        let chains = frames::chains(&records, after, u64::MAX);
+        let (Some(first), Some(last)) = (chains.first(), chains.last()) else { return Ok(None) };
+        for task in frames::tasks(chains.iter().flat_map(|chain| chain.bodies.iter().copied())) {
+            head.add(&task, now, &mut Vec::new());
+        }
+        let after = if first.place.start == 0 { Mark { serial: after, ..first.after } } else { first.after };
+        Ok(Some(Self { after, last: last.last, len: last.place.end as u64, ..head }))
     }
 
     /// Reads the records that this head counts, or as many bytes of them as the file has.
@@ -59,8 +77,10 @@ impl Segment {
     pub(super) fn write(&self, file: &File, records: &[u8]) -> io::Result<()> {
         file.write_all_at(records, HEAD_BYTES + self.len - records.len() as u64)?;
         let mut head = Vec::new();
-        append_frame(self, &mut head);
-        file.write_all_at(&head, 0)
+        frames::append(self, &mut head);
+        file.write_all_at(&head, 0)?;
+        // An erasure would overlook the uncounted records of a killed process.
+        file.set_len(HEAD_BYTES + self.len)
     }
 
     /// Counts a task, and appends its record to a buffer.
@@ -69,24 +89,35 @@ impl Segment {
         widen(&mut self.times, now, is_first);
         widen(&mut self.dates, task.ended, is_first);
         widen(&mut self.ids, task.id, is_first);
-        self.len += append_frame(task, records) as u64;
+        self.len += frames::append(task, records) as u64;
+    }
+
+    /// Returns the head of an open segment that ends at this time. Without records, it ages from then on.
+    pub(super) fn closed_at(self, now: ClusterTime) -> Self {
+        if self.len == 0 { Self { times: (now, now), ..self } } else { self }
     }
 
     /// Returns the head for these records, up to the last intact one.
     pub(super) fn repaired(self, records: &[u8]) -> Self {
-        let (bodies, len) = split(records);
-        if len == self.len {
+        if self.whole(records).is_some() {
             return self;
         }
-        match bodies.last().and_then(|body| decode::<PastTask>(body)) {
-            Some(task) => Self { last: Mark::from(&task), len, ..self },
+        match self.chains(records).last() {
+            Some(chain) if chain.place.end as u64 == self.len => self,
+            Some(chain) => Self { last: chain.last, len: chain.place.end as u64, ..self },
             None => Self { last: self.after, len: 0, ..self },
         }
     }
 
-    /// Returns true if these are the bodies of all its records.
-    pub(super) fn is_whole(&self, bodies: &[&[u8]]) -> bool {
-        bodies.iter().map(|body| body.len() as u64 + FRAME_BYTES).sum::<u64>() == self.len
+    /// Returns the bodies of its records, if all are intact.
+    pub(super) fn whole<'a>(&self, records: &'a [u8]) -> Option<Vec<&'a [u8]>> {
+        let bodies: Vec<_> = frames::bodies(records).collect();
+        (frames::len(&bodies) as u64 == self.len).then_some(bodies)
+    }
+
+    /// Returns the intact parts of its records.
+    pub(super) fn chains<'a>(&self, records: &'a [u8]) -> Vec<Chain<'a>> {
+        frames::chains(records, self.after.serial, self.last.serial)
     }
 
     /// Returns true if a search must read the records.
@@ -103,49 +134,22 @@ impl Segment {
     }
 }
 
-/// Returns the bodies of the intact frames, and the position behind the last of them.
-///
-/// A damaged frame is skipped by its length. Searching for the next one could mistake the input of a task for a frame.
-pub(super) fn split(bytes: &[u8]) -> (Vec<&[u8]>, u64) {
-    let (mut bodies, mut end, mut rest) = (Vec::new(), 0, bytes);
-    while let Some((body, sum, after)) = first_frame(rest) {
-        if crc32c::crc32c(body) == sum {
-            bodies.push(body);
-            end = bytes.len() - after.len();
-        }
-        rest = after;
-    }
-    (bodies, end as u64)
-}
-
-pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
-    wire::decode(body, BODY_MAX).ok()
-}
-
-/// Returns the body and the checksum of the first frame, and the bytes after it.
-fn first_frame(bytes: &[u8]) -> Option<(&[u8], u32, &[u8])> {
-    let (len, rest) = bytes.split_first_chunk()?;
-    let (body, rest) = rest.split_at_checked(u16::from_le_bytes(*len).into())?;
-    let (sum, rest) = rest.split_first_chunk()?;
-    // The checksum of nothing is zero, so a hole in the file would pass for empty frames.
-    (!body.is_empty()).then_some((body, u32::from_le_bytes(*sum), rest))
-}
-
-/// Appends a value with its length and its checksum. Returns the number of added bytes.
-fn append_frame(value: &impl Serialize, bytes: &mut Vec<u8>) -> usize {
-    let start = bytes.len();
-    bytes.extend_from_slice(&[0; 2]);
-    let len = wire::encode_into(value, bytes, BODY_MAX).expect("names and texts are bounded");
-    bytes[start..start + 2].copy_from_slice(&(len as u16).to_le_bytes());
-    let sum = crc32c::crc32c(&bytes[start + 2..]);
-    bytes.extend_from_slice(&sum.to_le_bytes());
-    bytes.len() - start
-}
-
+/// Reads at most `len` bytes of a file. A block that the disk cannot read has zeros, unless that holds for all.
 fn read_start(path: &Path, len: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(len as usize);
-    File::open(path)?.take(len).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    let file = File::open(path)?;
+    let mut bytes = vec![0; len.min(file.metadata()?.len()) as usize];
+    match file.read_exact_at(&mut bytes, 0) {
+        Err(error) if is_bad_sector(&error) => {
+            let blocks = bytes.chunks_mut(BLOCK_BYTES as usize).zip(0_u64..);
+            let results = blocks.map(|(block, index)| file.read_exact_at(block, index * BLOCK_BYTES));
+            if results.filter(Result::is_ok).count() > 0 { Ok(bytes) } else { Err(error) }
+        }
+        result => result.map(|()| bytes),
+    }
+}
+
+fn is_bad_sector(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO)
 }
 
 fn widen<T: Copy + Ord>(range: &mut (T, T), value: T, is_first: bool) {
@@ -160,9 +164,3 @@ pub(super) const BLOCK_BYTES: u64 = 4_096;
 
 /// The room for the head, in bytes. It lies within one sector, which a disk writes as a whole.
 const HEAD_BYTES: u64 = 256;
-
-/// The size of the length and the checksum of a frame, in bytes.
-const FRAME_BYTES: u64 = 6;
-
-/// The longest body of a frame, in bytes.
-const BODY_MAX: usize = u16::MAX as usize;

@@ -3,21 +3,22 @@
 //! # Invariants
 //!
 //! * The last segment is open, and is never removed for its age or size. It tells a restart how far the series has come.
-//! * A gap lies between two segments, or before the first one.
+//! * A gap lies between two segments, or before the first one. The segment behind it has its cause.
 //! * Records that cannot be written stay in memory until their segment is closed.
 
 use std::collections::VecDeque;
-use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use protocol::sorting::OrderBy as _;
-use protocol::state::TaskStage;
-use protocol::task_history::{GapCause, HistorySearch, Mark, PastTask};
+use protocol::erasure::TaskSet;
+use protocol::task_history::{GapCause, Mark, PastTask};
 use protocol::{ClusterId, ClusterTime};
 
+use super::class::Class;
+use super::excerpt::Excerpt;
 use super::feed::Position;
+use super::folder::Folder;
+use super::frames;
 use super::segment::Segment;
 
 /// The segments of one class.
@@ -26,51 +27,60 @@ pub(super) struct Series {
     /// Oldest first.
     pub(super) closed: VecDeque<Segment>,
     pub(super) open: Segment,
+    /// The last end that this process has given up for its age or for the size. No gap before it is filled.
+    pub(super) floor: Mark,
     /// The part of the open segment that is in its file, and the records after that part.
     stored: Option<Segment>,
     unwritten: Vec<u8>,
-    folder: PathBuf,
+    folder: Folder,
     cluster: ClusterId,
 }
 
-/// A class of tasks. Each has files of its own, so that a flood of one neither evicts the others nor slows their search.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Class {
-    /// Tasks without a schedule that are done or cancelled.
-    Common,
-    /// Tasks without a schedule that have failed or are lost.
-    Dead,
-    /// Runs of schedules.
-    Scheduled,
+/// The ends after one mark, up to another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Gap {
+    pub(super) cause: GapCause,
+    pub(super) after: Mark,
+    pub(super) last: Mark,
 }
 
 impl Series {
     /// Reads the heads of the files, and cuts a torn end off the last one.
-    pub(super) fn open(folder: &Path, class: Class, Position { cluster, time, mark }: Position) -> io::Result<Self> {
-        let (closed, open) =
-            (read_heads(folder, class)?, Segment::new(cluster, Mark::default(), GapCause::Earlier, time));
-        let mut series =
-            Self { class, closed, open, stored: None, unwritten: Vec::new(), folder: folder.into(), cluster };
+    pub(super) fn open(folder: &Path, class: Class, now: ClusterTime) -> io::Result<Self> {
+        let folder = Folder::new(folder, class);
+        let mut closed = VecDeque::from(folder.read_heads(now)?);
+        let stored = match closed.pop_back() {
+            Some(last) => Some(last.repaired(&last.read_records(&folder.path(&last))?)),
+            None => None,
+        };
+        let open = stored.unwrap_or(Segment::new(ClusterId::NONE, Mark::default(), GapCause::Earlier, now));
+        let (floor, unwritten) = Default::default();
+        Ok(Self { class, closed, open, floor, stored, unwritten, folder, cluster: open.cluster })
+    }
+
+    /// Makes this the series of the replica's cluster, and removes the files of a foreign one.
+    pub(super) fn join(&mut self, Position { cluster, time, mark }: Position) -> io::Result<()> {
+        if self.open.cluster == ClusterId::NONE {
+            self.open.cluster = cluster;
+        }
         // A recovery continues with greater numbers. Any other cluster uses the same numbers for other tasks.
-        let is_foreign = |last: &Segment| last.cluster != cluster && last.last.serial >= mark.serial;
-        if cluster != ClusterId::NONE && series.closed.back().is_some_and(is_foreign) {
-            while series.remove_oldest()? {}
+        if self.open.cluster != cluster && self.open.last.serial >= mark.serial {
+            self.segments().try_for_each(|segment| self.folder.remove(segment))?;
+            (self.closed, self.floor, self.stored, self.unwritten) = Default::default();
+            self.open = Segment::new(cluster, Mark::default(), GapCause::Earlier, time);
         }
-        if let Some(last) = series.closed.pop_back() {
-            series.open = last.repaired(&last.read_records(&series.path(&last))?);
-            series.stored = Some(series.open);
-        }
-        Ok(series)
+        self.cluster = cluster;
+        Ok(())
     }
 
     /// Moves on to the end of a task, and keeps the task if it has this class. Ignores an end that the series has passed.
-    pub(super) fn add(&mut self, task: &PastTask, now: ClusterTime) {
+    pub(super) fn add(&mut self, task: &PastTask, now: ClusterTime, erased: &TaskSet) {
         if task.serial <= self.open.last.serial {
             return;
         }
         self.skip(Mark { serial: task.serial - 1, date: task.ended }, GapCause::Disk, now);
         self.open.last = task.into();
-        if Class::of(task) == self.class {
+        if Class::of(task) == self.class && !erased.contains(task.id) {
             self.open.add(task, now, &mut self.unwritten);
         }
     }
@@ -99,21 +109,13 @@ impl Series {
         if self.stored == Some(self.open) || self.open.last.serial == 0 {
             return Ok(());
         }
-        let path = self.path(&self.open);
-        let is_removed = matches!(path.try_exists(), Ok(false));
-        if let Some(lost) = self.stored.take_if(|_| is_removed) {
+        if let Some(lost) = self.stored.take_if(|stored| self.folder.lacks(stored)) {
             (self.open.after, self.open.cause) = (lost.last, GapCause::Removed);
             self.open.len -= lost.len;
-            return self.flush();
         }
-        if is_removed && !self.folder.exists() {
-            fs::create_dir(&self.folder)?;
-        }
-        let is_new = self.stored.is_none();
-        let file = OpenOptions::new().write(true).create(is_new).truncate(is_new).mode(0o600).open(&path)?;
-        if let Err(error) = self.open.write(&file, &self.unwritten) {
-            // No bound counts a file without a head.
-            return if is_new { fs::remove_file(path).and(Err(error)) } else { Err(error) };
+        match self.stored {
+            Some(_) => self.folder.append(&self.open, &self.unwritten)?,
+            None => self.folder.create(&self.open, &self.unwritten)?,
         }
         self.stored = Some(self.open);
         self.unwritten.clear();
@@ -123,10 +125,105 @@ impl Series {
     /// Removes the oldest closed segment. Returns false if there is none.
     pub(super) fn remove_oldest(&mut self) -> io::Result<bool> {
         let Some(oldest) = self.closed.front() else { return Ok(false) };
-        match fs::remove_file(self.path(oldest)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => Ok(self.closed.pop_front().is_some()),
+        self.folder.remove(oldest)?;
+        self.floor = self.floor.max(oldest.last);
+        Ok(self.closed.pop_front().is_some())
+    }
+
+    /// Forgets the oldest segments, as far as a short disk or an operator has removed their files.
+    pub(super) fn forget_removed(&mut self) {
+        while self.closed.front().is_some_and(|oldest| self.folder.lacks(oldest)) {
+            self.closed.pop_front();
         }
+        // If there is anything to write, the flush notices the loss.
+        if self.stored == Some(self.open) && self.folder.lacks(&self.open) {
+            self.forget(self.open);
+        }
+    }
+
+    /// Stores an excerpt that lies within a gap.
+    pub(super) fn insert(&mut self, gap: Gap, mut excerpt: Excerpt) -> io::Result<()> {
+        // The segment before the gap may be without ends. It then has the same name, and is replaced.
+        let cause = match self.starting_after(excerpt.head.after.serial) {
+            Some(replaced) => replaced.cause,
+            None if excerpt.head.after.serial > gap.after.serial => gap.cause,
+            None => GapCause::Removed,
+        };
+        let head = Segment { cluster: self.cluster, cause, ..excerpt.head };
+        excerpt.head = head;
+        self.folder.publish(&[excerpt])?;
+        self.place(head);
+        self.set_cause(head.last, GapCause::Removed)
+    }
+
+    /// Rewrites a segment that has damaged or erased records. Damage leaves a gap, and an erasure leaves none.
+    pub(super) fn mend(&mut self, segment: Segment, erased: &TaskSet) -> io::Result<()> {
+        let records = match self.records(&segment) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return self.remove(segment),
+            records => records?,
+        };
+        match segment.whole(&records).map(|bodies| frames::tasks(bodies).any(|task| erased.contains(task.id))) {
+            Some(false) => return Ok(()),
+            Some(true) => {}
+            None => {
+                let path = self.folder.path(&segment);
+                tracing::warn!("{} is damaged; the task history keeps its intact records", path.display());
+            }
+        }
+        let mut excerpts = Excerpt::salvage(segment, &records, erased);
+        // Damage at the end leaves an excerpt without ends, whose name the next segment may have.
+        let has_name_of_next =
+            |last: &mut Excerpt| self.starting_after(last.head.after.serial).is_some_and(|it| it != segment);
+        if excerpts.pop_if(has_name_of_next).is_some() {
+            self.set_cause(segment.last, GapCause::Damage)?;
+        }
+        self.folder.publish(&excerpts)?;
+        if let Some(last) = excerpts.pop_if(|_| segment == self.open) {
+            (self.open, self.stored, self.unwritten) = (last.head, Some(last.head), Vec::new());
+        }
+        excerpts.iter().for_each(|excerpt| self.place(excerpt.head));
+        Ok(())
+    }
+
+    /// Removes any segment, which leaves a gap.
+    pub(super) fn remove(&mut self, segment: Segment) -> io::Result<()> {
+        self.folder.remove(&segment)?;
+        self.forget(segment);
+        Ok(())
+    }
+
+    /// Sets the cause of a gap that ends at this mark.
+    pub(super) fn set_cause(&mut self, last: Mark, cause: GapCause) -> io::Result<()> {
+        if self.open.after.serial == last.serial {
+            self.open.cause = cause;
+            return self.flush();
+        }
+        let Some(next) = self.closed.iter_mut().find(|next| next.after.serial == last.serial) else { return Ok(()) };
+        next.cause = cause;
+        if self.folder.lacks(next) { Ok(()) } else { self.folder.append(next, &[]) }
+    }
+
+    /// Returns the segment with this number in its name.
+    pub(super) fn starting_after(&self, serial: u64) -> Option<Segment> {
+        self.segments().find(|segment| segment.after.serial == serial).copied()
+    }
+
+    /// Returns all segments, newest first, each with the gap before it. Most of these gaps are empty.
+    pub(super) fn backwards(&self) -> impl Iterator<Item = (&Segment, Gap)> {
+        let earlier = self.closed.iter().rev().map(Some).chain([None]);
+        self.segments().rev().zip(earlier).map(|(segment, earlier)| {
+            let (after, cause) = match (earlier, segment.cause) {
+                (Some(earlier), cause) => (earlier.last, cause),
+                (None, cause @ (GapCause::Earlier | GapCause::Disk)) => (Mark::default(), cause),
+                (None, _) => (Mark::default(), GapCause::Removed),
+            };
+            (segment, Gap { cause, after, last: segment.after })
+        })
+    }
+
+    /// Returns the gaps, newest first.
+    pub(super) fn gaps(&self) -> impl Iterator<Item = Gap> {
+        self.backwards().map(|(_, gap)| gap).filter(|gap| gap.after.serial < gap.last.serial)
     }
 
     /// Returns all segments, oldest first.
@@ -136,11 +233,13 @@ impl Series {
 
     /// Returns the records of one of its segments.
     pub(super) fn records(&self, segment: &Segment) -> io::Result<Vec<u8>> {
-        let path = self.path(segment);
+        let path = self.folder.path(segment);
         if *segment != self.open {
             return segment.read_records(&path);
         }
         let mut records = self.stored.map_or(Ok(Vec::new()), |stored| stored.read_records(&path))?;
+        // A file that was cut between two frames must not look continuous.
+        records.resize(segment.len as usize - self.unwritten.len(), 0);
         records.extend_from_slice(&self.unwritten);
         Ok(records)
     }
@@ -151,6 +250,7 @@ impl Series {
     }
 
     fn begin(&mut self, after: Mark, cause: GapCause, now: ClusterTime) {
+        self.open = self.open.closed_at(now);
         // If the error lasts, the next flush reports it.
         let cause = if self.flush().is_ok() { cause } else { GapCause::Disk };
         self.closed.extend(self.stored.take());
@@ -158,63 +258,19 @@ impl Series {
         self.open = Segment::new(self.cluster, after, cause, now);
     }
 
-    fn path(&self, segment: &Segment) -> PathBuf {
-        self.folder.join(format!("{}{:020}", self.class.prefix(), segment.after.serial))
-    }
-}
-
-impl Class {
-    pub(super) const ALL: [Self; 3] = [Self::Common, Self::Dead, Self::Scheduled];
-
-    /// Returns true if tasks of this class can meet the conditions.
-    pub(super) fn may_match(self, search: &HistorySearch) -> bool {
-        let has = |stage: &TaskStage| stage.is_dead() == (self == Self::Dead);
-        self == Self::Scheduled
-            || (search.schedule.is_none() && (search.stages.is_empty() || search.stages.iter().any(has)))
-    }
-
-    fn of(task: &PastTask) -> Self {
-        match task.schedule {
-            Some(_) => Self::Scheduled,
-            None if task.stage.is_dead() => Self::Dead,
-            None => Self::Common,
+    /// Adds a closed segment, or replaces the one with its name.
+    fn place(&mut self, segment: Segment) {
+        match self.closed.binary_search_by_key(&segment.after.serial, |closed| closed.after.serial) {
+            Ok(index) => self.closed[index] = segment,
+            Err(index) => self.closed.insert(index, segment),
         }
     }
 
-    fn prefix(self) -> &'static str {
-        match self {
-            Self::Common => "common-",
-            Self::Dead => "dead-",
-            Self::Scheduled => "scheduled-",
+    fn forget(&mut self, segment: Segment) {
+        self.closed.retain(|closed| *closed != segment);
+        if segment == self.open {
+            self.open = Segment::new(segment.cluster, segment.last, GapCause::Removed, segment.times.1);
+            (self.stored, self.unwritten) = (None, Vec::new());
         }
     }
-
-    fn has_file(self, name: &str) -> bool {
-        name.strip_prefix(self.prefix()).is_some_and(|serial| serial.parse::<u64>().is_ok())
-    }
-}
-
-/// Returns true for the name of a segment. In the order of these names, the least valuable segment comes first.
-pub(crate) fn is_segment(name: &str) -> bool {
-    Class::ALL.iter().any(|class| class.has_file(name))
-}
-
-/// Returns the segments of a class, oldest first. Removes the files whose heads are damaged.
-fn read_heads(folder: &Path, class: Class) -> io::Result<VecDeque<Segment>> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(VecDeque::new()),
-        entries => entries?.collect::<io::Result<Vec<_>>>()?,
-    };
-    let mut segments = Vec::new();
-    for entry in entries.iter().filter(|entry| class.has_file(&entry.file_name().to_string_lossy())) {
-        let path = entry.path();
-        if let Some(segment) = Segment::read(&path)? {
-            segments.push(segment);
-        } else {
-            tracing::warn!("{} is damaged, and is removed from the task history", path.display());
-            fs::remove_file(path)?;
-        }
-    }
-    segments.order_by_key(|segment| segment.after);
-    Ok(segments.into())
 }

@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use protocol::erasure::TaskSet;
 use protocol::forms::Forms;
 use protocol::replica::TaskNews;
 use protocol::state::TaskStage;
-use protocol::task_history::{Ending, GapCause, HistoryGap, HistorySearch, Mark, PastTask};
+use protocol::task_history::{Ending, GapCause, HistoryGap, HistoryPage, HistorySearch, Mark, PastTask};
 use protocol::{ClusterId, ClusterTime, TaskId, UnixTime};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -17,7 +18,7 @@ use tempfile::TempDir;
 use super::archive::Archive;
 use super::feed::{Position, WAITING_MAX};
 use super::segment::Segment;
-use super::{HistoryFeed, HistorySettings};
+use super::{HistoryFeed, HistorySettings, Wanted, frames, merge};
 
 const BYTES: u64 = 256 << 10;
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -26,7 +27,9 @@ const DAY_MS: u64 = 24 * 3_600_000;
 fn open(data: &TempDir, cluster: u128, serial: u64) -> Archive {
     let position = Position { cluster: ClusterId(cluster), time: ClusterTime(1), mark: mark(serial) };
     let settings = HistorySettings { bytes: BYTES, ..HistorySettings::default() };
-    Archive::open(&data.path().join("history"), settings, position).unwrap()
+    let mut archive = Archive::open(&data.path().join("history"), settings, position.time).unwrap();
+    archive.follow(position).unwrap();
+    archive
 }
 
 fn fresh() -> (TempDir, Archive) {
@@ -59,15 +62,23 @@ fn task(serial: u64) -> PastTask {
 
 fn write(archive: &mut Archive, serials: RangeInclusive<u64>) {
     serials.for_each(|serial| archive.add(&task(serial)));
-    archive.trim(0).and(archive.flush()).unwrap();
+    archive.trim().and(archive.flush()).unwrap();
 }
 
 /// Reads all pages of a search.
-fn find(archive: &Archive, choose: impl FnOnce(&mut HistorySearch)) -> (Vec<u64>, Vec<HistoryGap>) {
-    let (mut search, mut serials, mut gaps) = (HistorySearch::new(37), Vec::new(), Vec::new());
+fn find(archive: &mut Archive, choose: impl FnOnce(&mut HistorySearch)) -> (Vec<u64>, Vec<HistoryGap>) {
+    let mut search = HistorySearch::new(37);
     choose(&mut search);
+    read_pages(search, |search| archive.search(search))
+}
+
+fn read_pages(
+    mut search: HistorySearch,
+    mut ask: impl FnMut(&HistorySearch) -> HistoryPage,
+) -> (Vec<u64>, Vec<HistoryGap>) {
+    let (mut serials, mut gaps) = (Vec::new(), Vec::new());
     loop {
-        let page = archive.search(&search);
+        let page = ask(&search);
         assert!(page.tasks.len() <= 37);
         serials.extend(page.tasks.iter().map(|task| task.serial));
         gaps.extend(page.gaps);
@@ -77,6 +88,38 @@ fn find(archive: &Archive, choose: impl FnOnce(&mut HistorySearch)) -> (Vec<u64>
             return (serials, gaps);
         }
     }
+}
+
+/// Fills the gaps of an archive from another one, as a node does. Returns the number of requests.
+fn fill(archive: &mut Archive, source: &mut Archive) -> usize {
+    let mut asked = Vec::new();
+    while let Some(wanted) = archive.wanted().into_iter().find(|wanted| !asked.contains(wanted)) {
+        // Small replies split the segments.
+        let reply = source.fetch(Wanted { bytes: 5_000, ..wanted }).unwrap();
+        archive.fill(wanted, reply).unwrap();
+        asked.push(wanted);
+    }
+    asked.len()
+}
+
+/// Returns an archive that has begun with a snapshot.
+fn late(serial: u64) -> (TempDir, Archive) {
+    let (data, mut archive) = fresh();
+    archive.skip(mark(serial), GapCause::Snapshot);
+    archive.flush().unwrap();
+    (data, archive)
+}
+
+fn erase(archive: &mut Archive, ids: &[u64]) {
+    let mut erased = TaskSet::default();
+    ids.iter().for_each(|id| erased.insert(TaskId(*id), TaskId(*id)));
+    archive.set_erased(erased);
+    while archive.erase_next().unwrap() {}
+}
+
+/// Returns the result of a search for all tasks up to this one.
+fn all(last: u64) -> (Vec<u64>, Vec<HistoryGap>) {
+    ((1..=last).rev().collect(), vec![])
 }
 
 fn gap(cause: GapCause, from: Option<u64>, until: u64) -> HistoryGap {
@@ -94,8 +137,8 @@ fn forms_never_change() {
 fn each_condition_finds_its_tasks() {
     let (_data, mut archive) = fresh();
     write(&mut archive, 1..=300);
-    assert_eq!(find(&archive, |_| {}), ((1..=300).rev().collect(), vec![]));
-    let found = |choose: fn(&mut HistorySearch)| find(&archive, choose).0;
+    assert_eq!(find(&mut archive, |_| {}), all(300));
+    let mut found = |choose: fn(&mut HistorySearch)| find(&mut archive, choose).0;
     assert_eq!(found(|it| it.task = Some(TaskId(42))), [42]);
     assert_eq!(found(|it| it.job = Some("frames".into())), [207, 107, 7]);
     assert_eq!(found(|it| (it.schedule, it.stages) = (Some("nightly".into()), vec![TaskStage::Failed])), [300, 150]);
@@ -115,7 +158,7 @@ fn the_log_mends_a_torn_record_and_adds_no_duplicates() {
     let mut archive = open(&data, 1, 70);
     archive.skip(mark(20), GapCause::Restart);
     write(&mut archive, 21..=70);
-    assert_eq!(find(&open(&data, 1, 70), |_| {}), ((1..=70).rev().collect(), vec![]));
+    assert_eq!(find(&mut open(&data, 1, 70), |_| {}), all(70));
 }
 
 #[test]
@@ -130,7 +173,7 @@ fn a_damaged_record_costs_no_other_one() {
 
     let mut archive = open(&data, 1, 3);
     write(&mut archive, 4..=4);
-    assert_eq!(find(&archive, |_| {}), (vec![4, 3, 2], vec![gap(GapCause::Damage, None, 4)]));
+    assert_eq!(find(&mut archive, |_| {}), (vec![4, 3, 2], vec![gap(GapCause::Damage, None, 2)]));
 }
 
 #[test]
@@ -149,12 +192,12 @@ fn gaps_keep_their_causes_and_another_cluster_begins_anew() {
         gap(GapCause::Snapshot, Some(11), 20),
         gap(GapCause::Earlier, None, 10),
     ];
-    assert_eq!(find(&recovered, |it| it.since = Some(UnixTime(21))).1, gaps[..1]);
-    assert_eq!(find(&recovered, |_| {}), (vec![1_001, 21, 11], gaps));
+    assert_eq!(find(&mut recovered, |it| it.since = Some(UnixTime(21))).1, gaps[..1]);
+    assert_eq!(find(&mut recovered, |_| {}), (vec![1_001, 21, 11], gaps));
 
     let mut other = open(&data, 3, 1);
     write(&mut other, 1..=1);
-    assert_eq!(find(&other, |_| {}), (vec![1], vec![]));
+    assert_eq!(find(&mut other, |_| {}), (vec![1], vec![]));
 }
 
 #[test]
@@ -163,22 +206,9 @@ fn a_flood_stays_within_the_size_and_evicts_only_its_own_class() {
     write(&mut archive, 1..=9_000);
     let size = || files(&data).iter().map(|file| fs::metadata(file).unwrap().len()).sum::<u64>();
     assert!((BYTES / 2..=BYTES).contains(&size()), "{}", size());
-    let (failed, gaps) = find(&archive, |it| it.stages = vec![TaskStage::Failed]);
+    let (failed, gaps) = find(&mut archive, |it| it.stages = vec![TaskStage::Failed]);
     assert_eq!((failed.len(), gaps), (300, vec![]));
-    assert!(matches!(find(&archive, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]));
-
-    archive.trim(BYTES).unwrap();
-    assert!(size() < BYTES / 4, "a short disk gets the space");
-}
-
-#[test]
-fn a_short_disk_leaves_the_runs_of_yesterday() {
-    let (_data, mut archive) = fresh();
-    write(&mut archive, 1..=600);
-    archive.set_time(ClusterTime(DAY_MS));
-    archive.trim(u64::MAX).unwrap();
-    assert_eq!(find(&archive, |it| it.schedule = Some("nightly".into())).0.len(), 12);
-    assert!(find(&archive, |it| it.task = Some(TaskId(1))).0.is_empty());
+    assert!(matches!(find(&mut archive, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]));
 }
 
 #[test]
@@ -186,16 +216,16 @@ fn age_removes_tasks_and_a_wrong_date_does_not() {
     let (_data, mut archive) = fresh();
     write(&mut archive, 1..=1);
     archive.set_time(ClusterTime(29 * DAY_MS));
-    archive.trim(0).unwrap();
+    archive.trim().unwrap();
     let mut misdated = task(2);
     misdated.ended = Some(UnixTime(10_000 * DAY_MS));
     archive.add(&misdated);
     write(&mut archive, 3..=3);
-    assert_eq!(find(&archive, |it| it.until = Some(UnixTime(9))), (vec![3, 1], vec![]));
+    assert_eq!(find(&mut archive, |it| it.until = Some(UnixTime(9))), (vec![3, 1], vec![]));
 
     archive.set_time(ClusterTime(31 * DAY_MS));
-    archive.trim(0).unwrap();
-    assert_eq!(find(&archive, |_| {}), (vec![3, 2], vec![gap(GapCause::Removed, None, 1)]));
+    archive.trim().unwrap();
+    assert_eq!(find(&mut archive, |_| {}), (vec![3, 2], vec![gap(GapCause::Removed, None, 1)]));
 }
 
 #[test]
@@ -208,14 +238,16 @@ fn a_short_failure_of_the_disk_loses_nothing_and_a_long_one_leaves_a_gap() {
         assert!(archive.flush().is_err());
         fs::remove_file(obstacle).unwrap();
         archive.flush().unwrap();
-        let (found, gaps) = find(&open(&data, 1, count), |_| {});
+        let (found, gaps) = find(&mut open(&data, 1, count), |_| {});
         assert_eq!(found.len() as u64 == count, causes.is_empty());
         assert_eq!(Vec::from_iter(gaps.iter().map(|gap| gap.cause)), causes);
     }
 }
 
 #[test]
-fn after_any_crashes_and_damage_each_task_is_found_once_or_lies_in_a_gap() {
+fn after_any_crashes_and_damage_each_task_is_found_once_or_lies_in_a_gap_that_can_be_filled() {
+    let (_source, mut source) = fresh();
+    write(&mut source, 1..=1_400);
     for seed in 0..40 {
         let ((data, mut archive), mut dice, mut last) = (fresh(), SmallRng::seed_from_u64(seed), 0_u64);
         for _ in 0..6 {
@@ -231,11 +263,16 @@ fn after_any_crashes_and_damage_each_task_is_found_once_or_lies_in_a_gap() {
                 write(&mut archive, snapshot + 1..=last);
             }
         }
-        let (found, gaps) = find(&archive, |_| {});
+        let (found, gaps) = find(&mut archive, |_| {});
         assert!(found.is_sorted_by(|later, earlier| later > earlier), "seed {seed}");
         for Mark { serial, date } in (1..=last).map(mark) {
-            let is_in_gap = gaps.iter().any(|gap| gap.from < date && date <= gap.until);
+            let is_in_gap = gaps.iter().any(|gap| gap.from <= date && date <= gap.until);
             assert!(is_in_gap || found.contains(&serial), "seed {seed}: {serial} is missing");
+        }
+        // Each excerpt costs two syncs.
+        if seed < 8 {
+            fill(&mut archive, &mut source);
+            assert_eq!(find(&mut archive, |_| {}), all(last), "seed {seed}");
         }
     }
 }
@@ -252,6 +289,129 @@ fn damage(files: &[PathBuf], dice: &mut SmallRng) {
         _ => bytes[place] ^= 1,
     }
     fs::write(file, bytes).unwrap();
+}
+
+#[test]
+fn any_damaged_sector_costs_only_its_own_records() {
+    let mut dice = SmallRng::seed_from_u64(1);
+    for sector in 0..16 {
+        let (data, mut archive) = fresh();
+        write(&mut archive, 1..=200);
+        let file = &files(&data)[0];
+        let mut bytes = fs::read(file).unwrap();
+        let is_hole = dice.random_bool(0.5);
+        bytes[sector * 512..][..512].fill_with(|| if is_hole { 0 } else { dice.random() });
+        fs::write(file, bytes).unwrap();
+
+        let stored = Vec::from_iter(files(&data).iter().flat_map(|file| fs::read(file).unwrap()));
+        let (intact, lost): (Vec<u64>, Vec<u64>) = (1..=200).rev().partition(|serial| has_record(&stored, *serial));
+        let (found, gaps) = find(&mut open(&data, 1, 200), |_| {});
+        assert_eq!(found, intact, "sector {sector}");
+        let around = gaps.last().map(|gap| gap.until.unwrap().0 - gap.from.map_or(0, |from| from.0));
+        assert!(around.is_some_and(|len| len <= lost.len() as u64 + 3), "sector {sector}: {gaps:?}");
+    }
+}
+
+fn has_record(bytes: &[u8], serial: u64) -> bool {
+    let mut record = Vec::new();
+    frames::append(&task(serial), &mut record);
+    bytes.windows(record.len()).any(|part| part == record)
+}
+
+#[test]
+fn an_input_does_not_pass_for_a_record() {
+    let (mut input, mut records, mut outer) = (Vec::new(), Vec::new(), task(1));
+    frames::append(&task(2), &mut input);
+    outer.input = input.into();
+    frames::append(&outer, &mut records);
+    frames::append(&task(3), &mut records);
+    records[..2].fill(0);
+    let chains = frames::chains(&records, 0, 3);
+    assert_eq!(Vec::from_iter(chains.iter().map(|chain| (chain.bodies.len(), chain.last))), [(1, mark(3))]);
+}
+
+#[test]
+fn filling_keeps_ages_and_brings_back_nothing_expired() {
+    let (_source, mut source) = fresh();
+    write(&mut source, 1..=100);
+    source.set_time(ClusterTime(10 * DAY_MS));
+    source.trim().unwrap();
+    write(&mut source, 101..=200);
+
+    let (data, mut archive) = late(200);
+    archive.set_time(ClusterTime(29 * DAY_MS));
+    fill(&mut archive, &mut source);
+    assert_eq!(find(&mut archive, |_| {}), all(200));
+
+    let rest = (Vec::from_iter((101..=200).rev()), vec![gap(GapCause::Removed, None, 100)]);
+    for _restart in 0..2 {
+        archive = open(&data, 1, 200);
+        archive.set_time(ClusterTime(31 * DAY_MS));
+        archive.trim().unwrap();
+        assert!(fill(&mut archive, &mut source) <= 3 && archive.wanted().is_empty());
+        assert_eq!(find(&mut archive, |_| {}), rest);
+    }
+    let (_next, mut next) = late(200);
+    fill(&mut next, &mut archive);
+    assert_eq!(find(&mut next, |_| {}), rest);
+}
+
+#[test]
+fn filling_ends_at_the_size() {
+    let ((_source, mut source), (_data, mut archive)) = (fresh(), late(1_500));
+    write(&mut source, 1..=1_500);
+    write(&mut archive, 1_501..=2_800);
+    fill(&mut archive, &mut source);
+    assert!(archive.wanted().is_empty());
+    assert_eq!(find(&mut archive, |it| it.schedule = Some("nightly".into())).0.len(), 56);
+    assert!(matches!(find(&mut archive, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]));
+}
+
+#[test]
+fn an_erased_task_leaves_no_bytes_and_no_gap_and_never_returns() {
+    let ((_source, mut source), (data, mut archive)) = (fresh(), late(100));
+    write(&mut source, 1..=100);
+    write(&mut archive, 101..=300);
+    // They are in a gap, in a closed segment, in open ones, and still to come.
+    let erased = [7, 101, 102, 299, 300, 305];
+    erase(&mut archive, &erased[..2]);
+    erase(&mut archive, &erased);
+    write(&mut archive, 301..=310);
+    fill(&mut archive, &mut source);
+
+    let others = Vec::from_iter((1..=310).rev().filter(|serial| !erased.contains(serial)));
+    assert_eq!(find(&mut open(&data, 1, 310), |_| {}), (others, vec![]));
+    for bytes in files(&data).iter().map(|file| fs::read(file).unwrap()) {
+        assert!(!erased.iter().any(|serial| has_record(&bytes, *serial)));
+    }
+}
+
+#[test]
+fn a_node_without_the_log_keeps_its_files_until_they_expire() {
+    let (data, mut archive) = fresh();
+    write(&mut archive, 1..=60);
+    let mut archive = Archive::open(&data.path().join("history"), HistorySettings::default(), ClusterTime(0)).unwrap();
+    for (days, count) in [(29, 60), (31, 0)] {
+        archive.set_time(ClusterTime(days * DAY_MS));
+        archive.follow(Position::default()).and(archive.trim()).unwrap();
+        assert_eq!(find(&mut archive, |_| {}).0.len(), count);
+    }
+}
+
+#[test]
+fn merged_pages_lack_only_the_tasks_that_all_nodes_lack() {
+    let ((_one, mut one), (_other, mut other)) = (late(100), fresh());
+    write(&mut one, 101..=200);
+    write(&mut other, 1..=90);
+    other.skip(mark(150), GapCause::Snapshot);
+    write(&mut other, 151..=200);
+    let found = read_pages(HistorySearch::new(37), |search| {
+        let mut page = HistoryPage::missing(GapCause::Off);
+        merge(search, &mut page, one.search(search));
+        merge(search, &mut page, other.search(search));
+        page
+    });
+    assert_eq!(found, ((1..=90).chain(101..=200).rev().collect(), vec![gap(GapCause::Earlier, Some(90), 100)]));
 }
 
 #[test]

@@ -92,11 +92,11 @@ pub struct FoundWork {
 pub struct TaskHistory<T = PastTask> {
     /// The schema of this document.
     pub schema: Schema,
-    /// The name of the node that has this history.
+    /// The name of the node that has answered.
     pub node: String,
     /// The tasks, the last end first.
     pub tasks: Vec<T>,
-    /// The periods of this page in which the node may lack tasks.
+    /// The periods of this page in which tasks may be missing.
     pub gaps: Vec<HistoryGap>,
     /// The value of `before` for the next page, if there may be more tasks.
     pub next: Option<String>,
@@ -157,7 +157,7 @@ pub struct PastTask {
     pub error: Option<String>,
 }
 
-/// A period of which a node's history lacks tasks.
+/// A period of which the history lacks tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]

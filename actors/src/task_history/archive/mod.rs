@@ -3,55 +3,78 @@
 //! # Invariants
 //!
 //! * Ages are in cluster time, which never runs faster than real time. So a wrong date removes nothing.
-//! * Only the largest series loses files for lack of space. So each one can use a third of the space, whatever the
+//! * Only the largest series loses files for the size. So each one can use a third of the space, whatever the
 //!   others do.
-//! * A short disk leaves the space of one segment for each series. The log would gain little from it, and the night in
-//!   which a disk fills has failures to look up.
+
+mod erasing;
+mod filling;
 
 use std::io;
 use std::path::Path;
 
-use protocol::ClusterTime;
+use protocol::erasure::TaskSet;
 use protocol::task_history::{GapCause, HistoryPage, HistorySearch, Mark, PastTask};
+use protocol::{ClusterId, ClusterTime};
 
 use super::HistorySettings;
+use super::class::Class;
 use super::feed::Position;
 use super::scan::Scan;
 use super::segment::{BLOCK_BYTES, SEGMENT_MAX};
-use super::series::{Class, Series};
+use super::series::Series;
 
 /// The files of the history.
 pub(super) struct Archive {
+    /// One for each class, in the order of [`Class::ALL`].
     series: Vec<Series>,
     keep_ms: u64,
     bytes_max: u64,
     /// The length of the records at which a segment is closed, in bytes.
     segment_max: u64,
     now: ClusterTime,
+    /// True if the files were compared with the state of the replica. A node without the log has none.
+    has_joined: bool,
+    erased: TaskSet,
+    /// The segments that may still have erased tasks, by the numbers in their names.
+    unchecked: Vec<(Class, u64)>,
 }
 
 impl Archive {
     /// Opens the files in a folder. The folder is created with the first file.
-    pub(super) fn open(folder: &Path, settings: HistorySettings, position: Position) -> io::Result<Self> {
-        let series = Class::ALL.into_iter().map(|class| Series::open(folder, class, position));
+    pub(super) fn open(folder: &Path, settings: HistorySettings, now: ClusterTime) -> io::Result<Self> {
+        let series = Class::ALL.into_iter().map(|class| Series::open(folder, class, now));
         let bytes_max = settings.bytes.max(PARTS * BLOCK_BYTES);
         Ok(Self {
             series: series.collect::<io::Result<_>>()?,
             keep_ms: u64::try_from(settings.keep.as_millis()).unwrap_or(u64::MAX),
             bytes_max,
             segment_max: SEGMENT_MAX.min(bytes_max / PARTS),
-            now: position.time,
+            now,
+            has_joined: false,
+            erased: TaskSet::default(),
+            unchecked: Vec::new(),
         })
     }
 
+    /// Takes the cluster and the time of the replica. Call it before the news that lead to this position.
+    pub(super) fn follow(&mut self, position: Position) -> io::Result<()> {
+        self.set_time(position.time);
+        if !self.has_joined && position.has_state() && position.cluster != ClusterId::NONE {
+            self.series.iter_mut().try_for_each(|series| series.join(position))?;
+            self.has_joined = true;
+        }
+        Ok(())
+    }
+
+    /// Advances the time. The replica of a former voter stands still, so that node learns the time from the cluster.
     pub(super) fn set_time(&mut self, now: ClusterTime) {
-        self.now = now;
+        self.now = self.now.max(now);
     }
 
     /// Adds a task, unless the archive has passed its end.
     pub(super) fn add(&mut self, task: &PastTask) {
         for series in &mut self.series {
-            series.add(task, self.now);
+            series.add(task, self.now, &self.erased);
             if series.open.len >= self.segment_max {
                 series.rotate(self.now);
             }
@@ -69,28 +92,36 @@ impl Archive {
         results.into_iter().collect()
     }
 
-    /// Removes the segments that are beyond the bounds, and as many as free `missing_bytes` of the disk.
-    pub(super) fn trim(&mut self, missing_bytes: u64) -> io::Result<()> {
+    /// Removes the segments that are beyond the bounds.
+    pub(super) fn trim(&mut self) -> io::Result<()> {
+        self.series.iter_mut().for_each(Series::forget_removed);
         self.expire()?;
-        let least = (self.segment_max + BLOCK_BYTES) * Class::ALL.len() as u64;
-        let allowed = self.space().saturating_sub(missing_bytes).clamp(least, self.bytes_max);
-        while self.space() > allowed {
+        while self.space() > self.bytes_max {
             let largest = self.series.iter_mut().max_by_key(|series| series.space()).expect("there are three");
             if !largest.remove_oldest()? {
                 break;
-            }
-            if missing_bytes > 0 {
-                tracing::warn!("the disk is short of space, so a file is removed from the task history");
             }
         }
         Ok(())
     }
 
-    /// Returns the next page of a search.
-    pub(super) fn search(&self, search: &HistorySearch) -> HistoryPage {
+    /// Returns the next page of a search, and mends the segments in which it meets damage.
+    pub(super) fn search(&mut self, search: &HistorySearch) -> HistoryPage {
+        let scan = self.scan(search);
+        if scan.flawed.is_empty() {
+            return scan.into_page();
+        }
+        for (class, segment) in scan.flawed {
+            // After an error, the page has the whole segment as a gap.
+            let _ = self.series[class as usize].mend(segment, &self.erased);
+        }
+        self.scan(search).into_page()
+    }
+
+    fn scan<'a>(&self, search: &'a HistorySearch) -> Scan<'a> {
         let mut scan = Scan::new(search);
         self.series.iter().filter(|series| series.class.may_match(search)).for_each(|series| scan.visit(series));
-        scan.into_page()
+        scan
     }
 
     fn expire(&mut self) -> io::Result<()> {
@@ -100,7 +131,9 @@ impl Archive {
             if series.open.len > 0 && age_ms(series.open.times.0) > keep_ms / PARTS {
                 series.rotate(now);
             }
-            while series.closed.front().is_some_and(|oldest| age_ms(oldest.times.1) > keep_ms) {
+            // A segment is older than all behind it, also if its node has written it late.
+            let expired = series.closed.iter().rposition(|segment| age_ms(segment.times.1) > keep_ms);
+            for _ in 0..expired.map_or(0, |newest| newest + 1) {
                 series.remove_oldest()?;
             }
         }

@@ -1,0 +1,48 @@
+//! The removal of erased tasks from the files, one segment at a time (D48 in `docs/internals/rules.md`).
+
+use std::io::{self, ErrorKind};
+
+use protocol::TaskId;
+use protocol::erasure::TaskSet;
+
+use super::Archive;
+
+impl Archive {
+    /// Takes all erased tasks, and notes the segments that may have newly erased ones.
+    pub(in crate::task_history) fn set_erased(&mut self, erased: TaskSet) {
+        if erased == self.erased {
+            return;
+        }
+        for series in &self.series {
+            for segment in series.segments().filter(|it| it.len > 0 && has_grown(&self.erased, &erased, it.ids)) {
+                let name = (series.class, segment.after.serial);
+                if !self.unchecked.contains(&name) {
+                    self.unchecked.push(name);
+                }
+            }
+        }
+        self.erased = erased;
+    }
+
+    /// Removes the erased tasks from one of the noted segments. Returns false if there is none.
+    pub(in crate::task_history) fn erase_next(&mut self) -> io::Result<bool> {
+        let Some(name) = self.unchecked.pop() else { return Ok(false) };
+        let series = &mut self.series[name.0 as usize];
+        let Some(segment) = series.starting_after(name.1) else { return Ok(true) };
+        let result = series.mend(segment, &self.erased).or_else(|error| match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => series.remove(segment),
+            _ => Err(error),
+        });
+        // A file that keeps failing goes last, so that it does not shield the others.
+        result.map(|()| true).inspect_err(|_| self.unchecked.insert(0, name))
+    }
+}
+
+/// Returns true if a range has an id that only the new set has. Without this test, each erasure would read the files of
+/// all earlier ones again.
+fn has_grown(old: &TaskSet, new: &TaskSet, (first, last): (TaskId, TaskId)) -> bool {
+    let middle = first.0.midpoint(last.0);
+    let halves = || [(first, TaskId(middle)), (TaskId(middle + 1), last)].into_iter();
+    new.overlaps(first, last)
+        && (!old.overlaps(first, last) || (first < last && halves().any(|half| has_grown(old, new, half))))
+}

@@ -1,0 +1,82 @@
+//! Both sides of the filling of a gap: one archive gives an excerpt, and the other stores it as a segment.
+//!
+//! # Invariants
+//!
+//! * An excerpt keeps its age, and brings back no expired or erased task (O7 in `docs/internals/rules.md`).
+//! * A gap shrinks from its newest end, until the bounds remove an excerpt. So filling ends, whatever the source keeps.
+
+use std::io;
+
+use protocol::task_history::GapCause;
+
+use super::Archive;
+use crate::task_history::segment::Segment;
+use crate::task_history::{Excerpt, HistoryReply, Wanted, frames};
+
+impl Archive {
+    /// Returns the gaps that are worth filling, the most valuable first.
+    pub(in crate::task_history) fn wanted(&self) -> Vec<Wanted> {
+        // A full segment is one record longer than its limit, and is not split for that.
+        let (bytes, mut wanted) = (2 * self.segment_max, Vec::new());
+        for series in self.series.iter().rev().filter(|_| self.has_joined) {
+            for gap in series.gaps().take_while(|gap| gap.last.serial > series.floor.serial) {
+                wanted.push(Wanted { class: series.class, after: gap.after.max(series.floor), last: gap.last, bytes });
+            }
+        }
+        wanted
+    }
+
+    /// Returns the newest part of another node's gap that this archive has.
+    pub(in crate::task_history) fn fetch(&mut self, wanted: Wanted) -> io::Result<HistoryReply> {
+        let series = &mut self.series[wanted.class as usize];
+        let clip = |it: Segment| Segment { after: it.after.max(wanted.after), last: it.last.min(wanted.last), ..it };
+        for _ in 0..MENDS_MAX {
+            let newest = series.segments().copied().rfind(|it| clip(*it).after.serial < clip(*it).last.serial);
+            let Some(segment) = newest else {
+                let own =
+                    series.gaps().find(|gap| (gap.after.serial + 1..=gap.last.serial).contains(&wanted.last.serial));
+                return Ok(HistoryReply::Missing(own.map(|gap| gap.cause)));
+            };
+            if let Ok(records) = series.records(&segment)
+                && let Some(bodies) = segment.whole(&records)
+            {
+                let head = clip(if segment == series.open { segment.closed_at(self.now) } else { segment });
+                let excerpt = Excerpt::newest(head, &bodies, wanted.bytes.min(REPLY_MAX) as usize, &self.erased);
+                return Ok(HistoryReply::Excerpt(Box::new(excerpt)));
+            }
+            series.mend(segment, &self.erased)?;
+        }
+        Err(io::Error::other("several files are damaged or missing"))
+    }
+
+    /// Stores the reply of another node. Ignores it if the gap has changed since.
+    pub(in crate::task_history) fn fill(&mut self, wanted: Wanted, reply: HistoryReply) -> io::Result<()> {
+        let series = &mut self.series[wanted.class as usize];
+        let gap = series.gaps().find(|gap| gap.last == wanted.last && gap.after <= wanted.after);
+        let Some(gap) = gap else { return Ok(()) };
+        match reply {
+            HistoryReply::Excerpt(excerpt) => {
+                let Excerpt { head, records } = *excerpt;
+                let is_in_gap = [gap.after.serial, head.after.serial, head.last.serial, gap.last.serial].is_sorted();
+                if !is_in_gap || head.after.serial == head.last.serial || head.whole(&records).is_none() {
+                    return Err(io::Error::other("another node has sent an invalid excerpt"));
+                }
+                series.insert(gap, Excerpt::new(head, frames::bodies(&records), &self.erased))?;
+                self.trim()
+            }
+            // The late start of this node is not the reason for a gap that the cluster has.
+            HistoryReply::Missing(Some(cause @ (GapCause::Removed | GapCause::Recovery)))
+                if gap.cause == GapCause::Earlier =>
+            {
+                series.set_cause(gap.last, cause)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The greatest length of the records in a reply, in bytes. A message has at most 1 MiB.
+const REPLY_MAX: u64 = 768 << 10;
+
+/// The number of segments that one request mends.
+const MENDS_MAX: usize = 8;

@@ -1,0 +1,65 @@
+//! An excerpt: a part of a segment, which becomes a segment of its own after damage, an erasure or a transfer.
+
+use bytes::Bytes;
+use protocol::erasure::TaskSet;
+use protocol::task_history::{GapCause, Mark, PastTask};
+use serde::{Deserialize, Serialize};
+
+use super::frames;
+use super::segment::Segment;
+
+/// All tasks of one class in a range of ends. It may have none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Excerpt {
+    pub(super) head: Segment,
+    pub(super) records: Bytes,
+}
+
+impl Excerpt {
+    /// Creates an excerpt with the range and the age of a head, and with the tasks that are not erased.
+    pub(super) fn new<'a>(like: Segment, bodies: impl IntoIterator<Item = &'a [u8]>, erased: &TaskSet) -> Self {
+        let (mut head, mut records) = (Segment { len: 0, ..like }, Vec::new());
+        for task in frames::tasks(bodies).filter(|task| !erased.contains(task.id)) {
+            head.add(&task, like.times.1, &mut records);
+        }
+        Self { head: Segment { times: like.times, ..head }, records: records.into() }
+    }
+
+    /// Returns the last tasks in the range of a head, as many as fit into `bytes`, but at least one if there is any.
+    pub(super) fn newest(mut head: Segment, bodies: &[&[u8]], bytes: usize, erased: &TaskSet) -> Self {
+        let mark_of = |body: &[u8]| frames::decode::<PastTask>(body).as_ref().map(Mark::from).unwrap_or_default();
+        let up_to = |mark: Mark| bodies.partition_point(|body| mark_of(body).serial <= mark.serial);
+        let mut bodies = bodies.get(up_to(head.after)..up_to(head.last)).unwrap_or_default();
+        let mut len = 0;
+        let excess = bodies.iter().rposition(|body| {
+            let is_newest = len == 0;
+            len += frames::len(&[*body]);
+            len > bytes && !is_newest
+        });
+        if let Some(excess) = excess {
+            (head.after, bodies) = (mark_of(bodies[excess]), &bodies[excess + 1..]);
+        }
+        Self::new(head, bodies.iter().copied(), erased)
+    }
+
+    /// Splits a segment at its damaged places. The first excerpt begins with the segment, and the last one ends with it.
+    pub(super) fn salvage(segment: Segment, records: &[u8], erased: &TaskSet) -> Vec<Self> {
+        let behind_damage = |after: Mark| Segment { after, last: after, cause: GapCause::Damage, ..segment };
+        let (mut head, mut bodies, mut end) = (Segment { last: segment.after, ..segment }, Vec::<&[u8]>::new(), 0);
+        let mut excerpts = Vec::new();
+        for chain in segment.chains(records) {
+            if chain.place.start > end && chain.after.serial > head.last.serial {
+                excerpts.push(Self::new(head, bodies.drain(..), erased));
+                head = behind_damage(chain.after);
+            }
+            (head.last, end) = (chain.last, chain.place.end);
+            bodies.extend(chain.bodies);
+        }
+        if segment.len > end as u64 && segment.last.serial > head.last.serial {
+            excerpts.push(Self::new(head, bodies.drain(..), erased));
+            head = behind_damage(segment.last);
+        }
+        excerpts.push(Self::new(Segment { last: segment.last, ..head }, bodies, erased));
+        excerpts
+    }
+}

@@ -1,0 +1,45 @@
+//! The messages with which nodes fill and complete each other's histories.
+
+use protocol::task_history::{GapCause, HistoryPage, HistorySearch, Mark};
+use serde::{Deserialize, Serialize};
+
+use super::class::Class;
+use super::excerpt::Excerpt;
+
+/// A request to the history of another node. It may be repeated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryRequest {
+    /// Asks for the newest part of a gap that the node has. Answered with `Excerpt` or `Missing`.
+    Fetch(Wanted),
+    /// Searches only the node's own files. Answered with `Page`.
+    Search(Box<HistorySearch>),
+    /// Tells the node to fill its gaps from the caller. Answered with `Filled` or `Filling`.
+    Fill,
+}
+
+/// The reply to a [`HistoryRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryReply {
+    /// A part of the gap.
+    Excerpt(Box<Excerpt>),
+    /// The node has no part of the gap, for this reason. `None` if it has not come so far.
+    Missing(Option<GapCause>),
+    /// The result of the search.
+    Page(Box<HistoryPage>),
+    /// The caller has no task that the node lacks.
+    Filled,
+    /// The node continues when the request is repeated.
+    Filling,
+    /// The node cannot use its history, for this reason.
+    Failed(String),
+}
+
+/// A gap that a node wants to fill. It names ends, because the boundaries of the files differ between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Wanted {
+    pub(super) class: Class,
+    pub(super) after: Mark,
+    pub(super) last: Mark,
+    /// The greatest length of the records in one reply, in bytes.
+    pub(super) bytes: u64,
+}

@@ -1,0 +1,114 @@
+//! The files of one class in the folder of the history.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use protocol::ClusterTime;
+use protocol::sorting::OrderBy as _;
+
+use super::class::Class;
+use super::excerpt::Excerpt;
+use super::segment::Segment;
+
+/// The files of one class.
+pub(super) struct Folder {
+    path: PathBuf,
+    class: Class,
+}
+
+impl Folder {
+    pub(super) fn new(path: &Path, class: Class) -> Self {
+        Self { path: path.into(), class }
+    }
+
+    /// Returns the segments, oldest first. Rebuilds damaged heads, and removes the drafts of an earlier process.
+    pub(super) fn read_heads(&self, now: ClusterTime) -> io::Result<Vec<Segment>> {
+        let entries = match fs::read_dir(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?.collect::<io::Result<Vec<_>>>()?,
+        };
+        let (mut segments, mut headless) = (Vec::new(), Vec::new());
+        for entry in entries {
+            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            if name.starts_with(DRAFT) {
+                remove(&path)?;
+            } else if let Some(after) = self.class.serial_in(&name) {
+                match Segment::read(&path)? {
+                    Some(segment) => segments.push(segment),
+                    None => headless.push((path, after)),
+                }
+            }
+        }
+        // A replica that replays its log is behind the files.
+        let now = segments.iter().map(|segment| segment.times.1).fold(now, Ord::max);
+        for (path, after) in headless {
+            segments.extend(self.rebuild(&path, after, now)?);
+        }
+        segments.order_by_key(|segment| segment.after);
+        for next in 1..segments.len() {
+            // The head of a torn segment may reach into the next one.
+            segments[next - 1].last = segments[next - 1].last.min(segments[next].after);
+        }
+        Ok(segments)
+    }
+
+    pub(super) fn path(&self, segment: &Segment) -> PathBuf {
+        self.path.join(self.class.file_name(segment.after.serial))
+    }
+
+    /// Returns true if the file of a segment is certainly missing.
+    pub(super) fn lacks(&self, segment: &Segment) -> bool {
+        matches!(self.path(segment).try_exists(), Ok(false))
+    }
+
+    /// Writes the file of a new segment.
+    pub(super) fn create(&self, segment: &Segment, records: &[u8]) -> io::Result<()> {
+        self.create_as(&self.path(segment), segment, records).map(drop)
+    }
+
+    /// Adds records to the file of a segment, and writes its head.
+    pub(super) fn append(&self, segment: &Segment, records: &[u8]) -> io::Result<()> {
+        segment.write(&OpenOptions::new().write(true).open(self.path(segment))?, records)
+    }
+
+    /// Writes excerpts durably. All are drafts before the first replaces a file, so a full disk changes nothing.
+    pub(super) fn publish(&self, excerpts: &[Excerpt]) -> io::Result<()> {
+        let drafts = || excerpts.iter().zip((0..excerpts.len()).map(|index| self.path.join(format!("{DRAFT}{index}"))));
+        drafts()
+            .try_for_each(|(excerpt, draft)| self.create_as(&draft, &excerpt.head, &excerpt.records)?.sync_data())
+            .and_then(|()| drafts().try_for_each(|(excerpt, draft)| fs::rename(draft, self.path(&excerpt.head))))
+            .inspect_err(|_| drafts().for_each(|(_, draft)| drop(remove(&draft))))?;
+        File::open(&self.path)?.sync_all()
+    }
+
+    pub(super) fn remove(&self, segment: &Segment) -> io::Result<()> {
+        remove(&self.path(segment))
+    }
+
+    fn create_as(&self, path: &Path, segment: &Segment, records: &[u8]) -> io::Result<File> {
+        if !self.path.exists() {
+            fs::create_dir(&self.path)?;
+        }
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        // No bound counts a file without a head.
+        segment.write(&file, records).or_else(|error| remove(path).and(Err(error)))?;
+        Ok(file)
+    }
+
+    /// Gives a file a new head, or removes it if no record is intact.
+    fn rebuild(&self, path: &Path, after: u64, now: ClusterTime) -> io::Result<Option<Segment>> {
+        tracing::warn!("{} is damaged; the task history keeps its intact records", path.display());
+        let Some(segment) = Segment::rebuild(path, after, now)? else { return remove(path).map(|()| None) };
+        fs::rename(path, self.path(&segment))?;
+        self.append(&segment, &[]).map(|()| Some(segment))
+    }
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+/// The beginning of the name of a file that is not yet a segment.
+const DRAFT: &str = "draft-";

@@ -1,0 +1,106 @@
+//! The handle through which the node gives orders to the thread of the history.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use protocol::ClusterTime;
+use protocol::client::{Consistency, Work};
+use protocol::erasure::TaskSet;
+use protocol::state::{Answer, Query};
+use protocol::task_history::HistorySearch;
+use tokio::sync::oneshot;
+
+use super::archive::Archive;
+use super::segment::SEGMENT_MAX;
+use super::{HistoryFeed, HistoryReply, Wanted};
+use crate::client::ClientHandle;
+use crate::store::spare::{self, Worth};
+
+/// The task history of this node. Cheap to clone.
+///
+/// Each order handles one file, so ends and searches go on between them. An error is a reason in words.
+#[derive(Clone)]
+pub struct HistoryHandle {
+    pub(super) feed: HistoryFeed,
+    pub(super) client: ClientHandle,
+    pub(super) data: PathBuf,
+    pub(super) is_on: bool,
+    pub(super) had_files: bool,
+}
+
+impl HistoryHandle {
+    /// Returns true if the node adds tasks to its history. Otherwise it only has the files of an earlier process.
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Returns true if the history may have files.
+    #[must_use]
+    pub fn has_files(&self) -> bool {
+        self.had_files || self.feed.position().mark.serial > 0
+    }
+
+    /// Returns the gaps that are worth filling, the most valuable first.
+    pub async fn wanted(&self) -> Result<Vec<Wanted>, String> {
+        self.order(|archive| Ok(archive.wanted())).await
+    }
+
+    /// Answers a node that wants to fill a gap.
+    pub async fn fetch(&self, wanted: Wanted) -> Result<HistoryReply, String> {
+        self.order(move |archive| archive.fetch(wanted)).await
+    }
+
+    /// Stores the answer of another node to [`Self::fetch`], durably.
+    pub async fn fill(&self, wanted: Wanted, reply: HistoryReply) -> Result<(), String> {
+        let data = self.data.clone();
+        self.order(move |archive| {
+            // With this margin, a short disk does not remove the file at once.
+            if matches!(reply, HistoryReply::Excerpt(_)) && !spare::make_room(&data, SEGMENT_MAX, Worth::SpareOutput) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            archive.fill(wanted, reply)
+        })
+        .await
+    }
+
+    /// Answers the search of another node. It passes the replica, which waits for the last ends and hides erased tasks.
+    pub async fn search(&self, search: Box<HistorySearch>, timeout: Duration) -> Result<HistoryReply, String> {
+        match self.client.call(Work::Read(Query::TaskHistory(search), Consistency::Linearizable), timeout).await {
+            Ok(Answer::TaskHistory(page)) => Ok(HistoryReply::Page(page)),
+            Ok(_) => Err("the search was refused".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Takes all erased tasks and the time of the cluster, and returns when no file has these tasks.
+    pub async fn obey(&self, erased: TaskSet, now: ClusterTime) -> Result<(), String> {
+        let begin = move |archive: &mut Archive| {
+            archive.set_time(now);
+            archive.set_erased(erased);
+            archive.erase_next()
+        };
+        let mut has_more = self.order(begin).await?;
+        while has_more {
+            has_more = self.order(Archive::erase_next).await?;
+        }
+        Ok(())
+    }
+
+    async fn order<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Archive) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let (reply, result) = oneshot::channel();
+        // The caller may have stopped waiting.
+        self.feed.order(Box::new(move |archive: &mut Archive| drop(reply.send(work(archive)))));
+        match tokio::time::timeout(ORDER_MAX, result).await {
+            Ok(Ok(result)) => result.map_err(|error| format!("the task history has failed: {error}")),
+            Ok(Err(_)) | Err(_) => Err("the files of the task history are not available".to_owned()),
+        }
+    }
+}
+
+/// The longest wait for one order.
+const ORDER_MAX: Duration = Duration::from_secs(10);

@@ -1,0 +1,43 @@
+//! The union of the pages with which two nodes have answered one search.
+
+use std::cmp::Reverse;
+
+use protocol::UnixTime;
+use protocol::sorting::OrderBy as _;
+use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch};
+
+use super::scan::limit_of;
+
+/// Adds the tasks of another node's page. A period stays a gap only if both pages lack it.
+pub fn merge(search: &HistorySearch, page: &mut HistoryPage, other: HistoryPage) {
+    page.tasks.extend(other.tasks);
+    page.tasks.order_by_key(|task| Reverse(task.serial));
+    page.tasks.dedup_by_key(|task| task.serial);
+    let full_at = page.tasks.get(limit_of(search) - 1).map(|task| task.serial);
+    let floor = page.next.max(other.next).max(full_at);
+    page.tasks.retain(|task| Some(task.serial) >= floor);
+    page.next = floor.filter(|floor| *floor > 1);
+
+    for own in std::mem::take(&mut page.gaps) {
+        for gap in other.gaps.iter().filter_map(|other| shared(own, *other)) {
+            if !page.gaps.contains(&gap) {
+                page.gaps.push(gap);
+            }
+        }
+    }
+}
+
+/// Returns the period that is in both gaps.
+fn shared(own: HistoryGap, other: HistoryGap) -> Option<HistoryGap> {
+    let (Some(own_end), Some(other_end)) = (end_of(own), end_of(other)) else {
+        return Some(if end_of(other).is_some() { other } else { own });
+    };
+    let cause = if other.cause == GapCause::Removed { other.cause } else { own.cause };
+    let (from, until) = (own.from.max(other.from), Some(own_end.min(other_end)));
+    (from <= until).then(|| HistoryGap::new(cause, from, until))
+}
+
+/// Returns the end of a gap, or `None` if its tasks may have any date: it lasts, or the date has gone back within it.
+fn end_of(gap: HistoryGap) -> Option<UnixTime> {
+    gap.until.filter(|_| gap.from <= gap.until)
+}

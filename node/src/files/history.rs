@@ -1,0 +1,252 @@
+//! The task history of the cluster: each node with the log fills the gaps of its own from the voters, and asks them
+//! during a search while it still has one.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use actors::KnownMaster;
+use actors::links::cluster::{FileAnswer, FileQuestion};
+use actors::task_history::{HistoryHandle, HistoryReply, HistoryRequest, Wanted, merge};
+use futures_util::StreamExt as _;
+use futures_util::future::select_ok;
+use futures_util::stream::FuturesUnordered;
+use protocol::effects::Part;
+use protocol::erasure::TaskSet;
+use protocol::state::{Answer, Query};
+use protocol::task_history::{GapCause, HistoryPage, HistorySearch};
+use protocol::{ClusterTime, NodeId};
+use sdk::client::ClientInternals as _;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::peers::Peers;
+
+/// The history of this node, and its access to those of the voters. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct History {
+    handle: Option<HistoryHandle>,
+    peers: Peers,
+    mastership: watch::Receiver<KnownMaster>,
+    /// True if the voters were asked since this node has got the log.
+    has_asked: Arc<AtomicBool>,
+}
+
+/// The gaps of this node, and the nodes that may fill them.
+#[derive(Default, PartialEq)]
+struct Need {
+    gaps: Vec<Wanted>,
+    sources: Vec<NodeId>,
+}
+
+impl History {
+    pub(crate) fn new(handle: Option<HistoryHandle>, peers: Peers, mastership: watch::Receiver<KnownMaster>) -> Self {
+        Self { handle, peers, mastership, has_asked: Arc::default() }
+    }
+
+    /// Fills gaps while the node holds the log.
+    pub(crate) async fn run(self) {
+        let Ok(handle) = self.kept() else { return };
+        loop {
+            self.until(|known| known.part != Part::Outside && known.leader.is_some()).await;
+            tokio::select! {
+                () = self.keep_filled(handle) => {}
+                () = self.until(|known| known.part == Part::Outside) => {}
+            }
+            self.has_asked.store(false, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) async fn answer(&self, from: NodeId, request: HistoryRequest) -> HistoryReply {
+        let result = match (self.kept(), request) {
+            (Err(why), _) => Err(why),
+            (Ok(handle), HistoryRequest::Fetch(wanted)) => handle.fetch(wanted).await,
+            (Ok(handle), HistoryRequest::Search(search)) => handle.search(search, SEARCH_MAX).await,
+            (Ok(handle), HistoryRequest::Fill) => match timeout(FILL_TURN, self.fill_from(handle, from)).await {
+                Ok(result) => result.map(|()| HistoryReply::Filled),
+                Err(_) => Ok(HistoryReply::Filling),
+            },
+        };
+        result.unwrap_or_else(HistoryReply::Failed)
+    }
+
+    /// Takes all erased tasks and the time of the cluster, and returns when no file has these tasks.
+    pub(crate) async fn obey(&self, erased: TaskSet, now: ClusterTime) -> Result<(), String> {
+        let Some(handle) = &self.handle else { return Ok(()) };
+        handle.obey(erased, now).await
+    }
+
+    /// Adds the tasks that the voters have in the gaps of a page.
+    pub(crate) async fn complete(&self, search: &HistorySearch, mut own: HistoryPage) -> HistoryPage {
+        if !is_complete(&own) {
+            // A slow voter leaves the gap in the page.
+            let _ = timeout(SEARCH_MAX, self.search_voters(search, &mut own)).await;
+        }
+        own
+    }
+
+    /// Returns when a voter has filled its gaps from this node.
+    pub(crate) async fn hand_over(&self) -> Result<(), String> {
+        if !self.kept().is_ok_and(HistoryHandle::has_files) || !self.peers.is_open().await {
+            return Ok(());
+        }
+        let mut offers = Vec::new();
+        for voter in self.peers.voters().await {
+            offers.push(Box::pin(self.hand_over_to(voter)));
+        }
+        if offers.is_empty() { Ok(()) } else { select_ok(offers).await.map(drop) }
+    }
+
+    pub(crate) fn has_files(&self) -> bool {
+        self.handle.as_ref().is_some_and(HistoryHandle::has_files)
+    }
+
+    /// Returns true if this node has fetched all that it can, or needs no history.
+    pub(crate) fn is_filled(&self) -> bool {
+        self.kept().is_err() || self.mastership.borrow().part == Part::Outside || self.has_asked.load(Ordering::Relaxed)
+    }
+
+    async fn keep_filled(&self, handle: &HistoryHandle) {
+        while !self.has_caught_up().await {
+            sleep(START_PAUSE).await;
+        }
+        // Gossip may not have reported the voters yet.
+        let began = Instant::now();
+        while !self.fill(handle, &self.need(handle).await).await && began.elapsed() < START_MAX {
+            sleep(START_PAUSE).await;
+        }
+        self.has_asked.store(true, Ordering::Relaxed);
+
+        let (mut unmet, mut tried, mut pause) = (Need::default(), Instant::now(), CHECK);
+        loop {
+            sleep(CHECK).await;
+            let need = self.need(handle).await;
+            if need != unmet || tried.elapsed() >= pause {
+                self.fill(handle, &need).await;
+                pause = if need == unmet { RETRY_MAX.min(pause * 2) } else { CHECK };
+                (unmet, tried) = (need, Instant::now());
+            }
+        }
+    }
+
+    /// Returns true if this node's replica has reached the cluster. The history then knows the gap of a snapshot.
+    async fn has_caught_up(&self) -> bool {
+        let Ok(Answer::Summary(cluster)) = self.peers.client.read(Query::Summary).await else { return false };
+        let own = self.peers.client.read_stale(Query::Summary).await;
+        matches!(own, Ok(Answer::Summary(own)) if own.revision >= cluster.revision)
+    }
+
+    async fn need(&self, handle: &HistoryHandle) -> Need {
+        let gaps = handle.wanted().await.unwrap_or_default();
+        if gaps.is_empty() || !self.peers.is_open().await {
+            return Need::default();
+        }
+        let mut sources = self.peers.voters().await;
+        if sources.is_empty() {
+            return Need::default();
+        }
+        sources.retain(|voter| self.peers.directory.peer(*voter).is_some_and(|peer| peer.is_up));
+        Need { gaps, sources }
+    }
+
+    /// Asks each source in turn. Returns false if there are gaps, and no source has answered for all of them.
+    async fn fill(&self, handle: &HistoryHandle, need: &Need) -> bool {
+        let mut is_answered = need.gaps.is_empty();
+        for &source in &need.sources {
+            match self.fill_from(handle, source).await {
+                Ok(()) => is_answered = true,
+                Err(why) => tracing::debug!("a gap in the task history is not filled: {why}"),
+            }
+        }
+        is_answered
+    }
+
+    /// Asks a node for each gap, and again for the rest of a gap that has shrunk.
+    async fn fill_from(&self, handle: &HistoryHandle, source: NodeId) -> Result<(), String> {
+        let mut asked = HashSet::new();
+        loop {
+            let next = handle.wanted().await?.into_iter().find(|gap| asked.insert(*gap));
+            let Some(gap) = next else { return Ok(()) };
+            let reply = self.ask(source, HistoryRequest::Fetch(gap)).await?;
+            let began = Instant::now();
+            handle.fill(gap, reply).await?;
+            // The log has the disk for at least half of the time.
+            sleep(began.elapsed()).await;
+        }
+    }
+
+    async fn search_voters(&self, search: &HistorySearch, page: &mut HistoryPage) {
+        let mut replies = FuturesUnordered::new();
+        for voter in self.peers.voters().await {
+            if voter != page.node {
+                replies.push(self.ask(voter, HistoryRequest::Search(Box::new(search.clone()))));
+            }
+        }
+        while !is_complete(page)
+            && let Some(reply) = replies.next().await
+        {
+            if let Ok(HistoryReply::Page(other)) = reply {
+                merge(search, page, *other);
+            }
+        }
+    }
+
+    async fn hand_over_to(&self, voter: NodeId) -> Result<(), String> {
+        for _ in 0..TURNS_MAX {
+            if self.ask(voter, HistoryRequest::Fill).await? == HistoryReply::Filled {
+                return Ok(());
+            }
+        }
+        Err("no voter has taken the whole task history in time".to_owned())
+    }
+
+    async fn ask(&self, node: NodeId, request: HistoryRequest) -> Result<HistoryReply, String> {
+        let why = match self.peers.ask(node, &FileQuestion::History(request)).await? {
+            FileAnswer::History(HistoryReply::Failed(why)) | FileAnswer::Refused(why) => why,
+            FileAnswer::History(reply) => return Ok(reply),
+            _ => "it is busy".to_owned(),
+        };
+        let name = self.peers.directory.peer(node).map_or_else(|| node.to_string(), |peer| peer.name);
+        Err(format!("node {name}: {why}"))
+    }
+
+    /// Returns the handle, unless the history is off.
+    fn kept(&self) -> Result<&HistoryHandle, String> {
+        self.handle.as_ref().filter(|handle| handle.is_on()).ok_or_else(|| "it keeps no task history".to_owned())
+    }
+
+    /// Waits until the view of this node meets a condition, which is never if the node has stopped.
+    async fn until(&self, condition: fn(&KnownMaster) -> bool) {
+        let has_stopped = self.mastership.clone().wait_for(condition).await.is_err();
+        if has_stopped {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// Returns true if a page lacks only removed tasks. Every history comes to begin with such a gap.
+fn is_complete(page: &HistoryPage) -> bool {
+    page.gaps.iter().all(|gap| gap.cause == GapCause::Removed)
+}
+
+/// The interval in which a node looks for new gaps and voters. It costs no message.
+const CHECK: Duration = Duration::from_secs(1);
+
+/// The longest time after which the voters are asked again for a gap that they could not fill.
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// The pause between two tries of a node that is not ready yet.
+const START_PAUSE: Duration = Duration::from_millis(100);
+
+/// The time for which such a node tries again if no voter answers.
+const START_MAX: Duration = Duration::from_secs(3);
+
+/// The time that a search waits for the voters.
+const SEARCH_MAX: Duration = Duration::from_secs(1);
+
+/// The time for which a voter fills before it answers a leaving node. A question may take five seconds.
+const FILL_TURN: Duration = Duration::from_secs(3);
+
+/// The number of such turns after which a leaving node gives up: ten minutes.
+const TURNS_MAX: usize = 200;
