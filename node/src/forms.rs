@@ -17,6 +17,7 @@ use crate::cluster::gossip;
 use crate::cluster::join_list::{Beginning, JoinList};
 use crate::cluster::member_file::{Known, MemberFile};
 use crate::cluster::node_access::Identity;
+use crate::files::store::StoreFault;
 
 #[test]
 fn forms_never_change() {
@@ -28,7 +29,14 @@ fn forms_never_change() {
         }
     }
     let unheard_voters = [(NodeId(10), Incarnation(2)), (NodeId(11), Incarnation(30))].into();
-    let alarms = Alarms { disk_percent: Some(95), certificate_days: Some(3), nodes_down: Some(333), unheard_voters };
+    let alarms = Alarms {
+        disk_percent: Some(95),
+        certificate_days: Some(3),
+        nodes_down: Some(333),
+        unheard_voters,
+        sole_outputs: Some(70_000),
+        store: Some(StoreFault::Away),
+    };
     for (tag, value) in alarms.tags() {
         forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());
     }

@@ -93,6 +93,7 @@
 #[doc(hidden)]
 pub mod cluster;
 mod compat;
+mod files;
 #[cfg(test)]
 mod fixtures;
 #[cfg(test)]

@@ -162,6 +162,17 @@ impl NodeRuntime {
         is_last: impl Future<Output = ()>,
         last_calls: impl Future<Output = ()>,
     ) {
+        self.shutdown_after(drain, is_last, async {}, last_calls).await;
+    }
+
+    /// Does the same as [`Self::shutdown`], and awaits `last_work` after the attempts, while client and links still work.
+    pub async fn shutdown_after(
+        self,
+        drain: Duration,
+        is_last: impl Future<Output = ()>,
+        last_work: impl Future<Output = ()>,
+        last_calls: impl Future<Output = ()>,
+    ) {
         let Self { parts, actor_thread } = self;
         parts.outbound.deliver(Local::Replica(replica::Input::Leave));
         let nothing_runs_in_vain = async {
@@ -176,6 +187,7 @@ impl NodeRuntime {
                 "too few voters are left for a quorum: this node stops without waiting for a new leader"
             ),
         }
+        last_work.await;
         let mut last_calls = pin!(last_calls);
         let is_quiet = tokio::time::timeout(LAST_CALLS, last_calls.as_mut()).await.is_ok();
         parts.client.close();

@@ -1,4 +1,5 @@
-//! Alarms: the troubles that other nodes may not see: a disk that fills, a certificate that expires, and lost nodes.
+//! Alarms: the troubles that other nodes may not see: a disk that fills, a certificate that expires, lost nodes,
+//! and outputs in danger.
 //!
 //! A node sends its alarms to the others as gossip tags, so every node can report them. A healthy node sends none.
 
@@ -7,12 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::store::spare::{Shortage, stored};
+use actors::store::spare::{self, Shortage};
 use protocol::{Incarnation, NodeId};
 use security::{Keyring, unix_time};
 use tokio::sync::watch;
 
 use crate::cluster::unheard_voters::Process;
+use crate::files::Files;
+use crate::files::store::StoreFault;
 
 /// The alarms of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +29,10 @@ pub(crate) struct Alarms {
     pub(crate) nodes_down: Option<u16>,
     /// On the master: the voters that do not answer it, or take no entries.
     pub(crate) unheard_voters: BTreeSet<Process>,
+    /// The number of needed outputs that only this node has, if there are any.
+    pub(crate) sole_outputs: Option<u32>,
+    /// The reason why this node cannot use its store.
+    pub(crate) store: Option<StoreFault>,
 }
 
 impl Alarms {
@@ -35,20 +42,30 @@ impl Alarms {
         let nodes_down = tags.get(DOWN).and_then(|count| count.parse().ok());
         let unheard_voters =
             tags.get(UNHEARD).into_iter().flat_map(|list| list.split(',')).filter_map(parse_process).collect();
-        Self { disk_percent: number(DISK), certificate_days: number(CERTIFICATE), nodes_down, unheard_voters }
+        Self {
+            disk_percent: number(DISK),
+            certificate_days: number(CERTIFICATE),
+            nodes_down,
+            unheard_voters,
+            sole_outputs: tags.get(SOLE).and_then(|count| count.parse().ok()),
+            store: tags.get(STORE).and_then(|fault| StoreFault::parse(fault)),
+        }
     }
 
     /// Returns the tags that carry the alarms.
     pub(crate) fn tags(self) -> impl Iterator<Item = (String, String)> {
         let all = [
-            (DISK, self.disk_percent.map(u16::from)),
-            (CERTIFICATE, self.certificate_days.map(u16::from)),
-            (DOWN, self.nodes_down),
+            (DISK, self.disk_percent.map(u32::from)),
+            (CERTIFICATE, self.certificate_days.map(u32::from)),
+            (DOWN, self.nodes_down.map(u32::from)),
+            (SOLE, self.sole_outputs),
         ];
         let voters =
             Vec::from_iter(self.unheard_voters.iter().map(|(node, Incarnation(number))| format!("{node}.{number}")));
         let unheard = (!voters.is_empty()).then(|| (UNHEARD.to_owned(), voters.join(",")));
-        all.into_iter().filter_map(|(tag, number)| Some((tag.to_owned(), number?.to_string()))).chain(unheard)
+        let store = self.store.map(|fault| (STORE.to_owned(), fault.as_str().to_owned()));
+        let numbers = all.into_iter().filter_map(|(tag, number)| Some((tag.to_owned(), number?.to_string())));
+        numbers.chain(unheard).chain(store)
     }
 }
 
@@ -73,13 +90,29 @@ pub(crate) async fn watch(folder: Option<PathBuf>, keyring: Option<Arc<Keyring>>
     }
 }
 
+/// Checks the outputs and the store at intervals, as long as the node runs.
+pub(crate) async fn watch_files(files: Arc<Files>, alarms: watch::Sender<Alarms>) {
+    loop {
+        let sole = u32::try_from(files.sole_outputs()).unwrap_or(u32::MAX);
+        metrics::gauge!("tenure_sole_outputs").set(f64::from(sole));
+        let found = ((sole > 0).then_some(sole), files.store_fault());
+        alarms.send_if_modified(|known| {
+            let before = (known.sole_outputs, known.store);
+            (known.sole_outputs, known.store) = found;
+            before != found
+        });
+        // A node may stop right after a hand-over, and its last alarm decides if it can be removed.
+        let _ = tokio::time::timeout(INTERVAL, files.handed_over()).await;
+    }
+}
+
 fn disk_percent(folder: &Path) -> Option<u8> {
     let disk = rustix::fs::statvfs(folder).ok()?;
     let used =
         |free: u64, all: u64| free.saturating_mul(100).checked_div(all).map_or(0, |free| 100 - free.min(100) as u8);
     let percent = used(disk.f_bavail, disk.f_blocks);
     let is_tight = is_nearly_full(percent, disk.f_bavail.saturating_mul(disk.f_frsize));
-    let is_short = Shortage::of(folder, 0).exists() || stored::is_short(folder);
+    let is_short = Shortage::of(folder, 0).exists() || spare::is_short(folder);
     (is_tight || is_short).then(|| percent.max(used(disk.f_favail, disk.f_files)))
 }
 
@@ -102,6 +135,8 @@ const DISK: &str = "disk";
 const CERTIFICATE: &str = "cert";
 const DOWN: &str = "down";
 const UNHEARD: &str = "unheard";
+const SOLE: &str = "sole";
+const STORE: &str = "store";
 
 /// The pause between two checks.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);

@@ -17,10 +17,14 @@ pub(crate) fn presences(view: &View) -> impl Iterator<Item = (NodeId, Presence)>
     std::iter::once(&view.me).chain(view.members.values()).map(|member| (member.node, presence(member)))
 }
 
+/// Returns one member, which may be this node.
+pub(crate) fn member_in(view: &View, node: NodeId) -> Option<&membership::Member> {
+    if node == view.me.node { Some(&view.me) } else { view.members.get(&node) }
+}
+
 /// Returns the name of a node for display, without a copy of all members.
 pub(crate) fn name_in(view: &View, node: NodeId) -> String {
-    let member = if node == view.me.node { Some(&view.me) } else { view.members.get(&node) };
-    let name = member.and_then(|member| member.tags.get(NAME)).filter(|name| !name.is_empty());
+    let name = member_in(view, node).and_then(|member| member.tags.get(NAME)).filter(|name| !name.is_empty());
     name.cloned().unwrap_or_else(|| short(node))
 }
 

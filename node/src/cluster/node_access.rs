@@ -18,6 +18,7 @@ use security::JoinToken;
 
 use crate::cluster::alarms::Alarms;
 use crate::cluster::readiness_state::Readiness;
+use crate::files::Files;
 use crate::tasks::http_workers::HttpWorkers;
 
 /// A node, as its HTTP server and its diagnostics see it.
@@ -47,6 +48,10 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn alarms(&self) -> Vec<(String, Alarms)> {
         Vec::new()
     }
+    /// Returns the last alarms of a member, also if it is absent.
+    fn last_alarms(&self, _node: NodeId) -> Alarms {
+        Alarms::default()
+    }
     /// Returns the secrets of this node, each with the members that do not know it.
     fn secrets(&self) -> Vec<Secret> {
         Vec::new()
@@ -71,6 +76,10 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn task_logs(&self) -> &TaskLogs;
     /// Returns the exchange of such output with other nodes, if this node has one.
     fn output(&self) -> Option<&Output> {
+        None
+    }
+    /// Returns the access to the stored outputs and failed logs of the cluster, if this node has one.
+    fn files(&self) -> Option<&Arc<Files>> {
         None
     }
     /// Returns true if the node is shutting down.

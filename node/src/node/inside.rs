@@ -23,7 +23,8 @@ use crate::cluster::alarms::Alarms;
 use crate::cluster::members::Sightings;
 use crate::cluster::node_access::{Identity, Member, NodeAccess, Presence};
 use crate::cluster::readiness_state::Readiness;
-use crate::cluster::{gossip, secrets};
+use crate::cluster::{gossip, member_tags, secrets};
+use crate::files::Files;
 use crate::tasks::http_workers::HttpWorkers;
 
 /// The state of a node that its HTTP server can read.
@@ -41,6 +42,7 @@ pub(super) struct Inside {
     pub(super) http_workers: Arc<HttpWorkers>,
     pub(super) task_logs: TaskLogs,
     pub(super) output: Option<Output>,
+    pub(super) files: Arc<Files>,
     pub(super) read_only_since: OnceLock<std::time::Instant>,
 }
 
@@ -87,7 +89,7 @@ impl NodeAccess for Inside {
     }
 
     fn name_of(&self, node: NodeId) -> String {
-        crate::cluster::member_tags::name_in(&self.membership.members(), node)
+        member_tags::name_in(&self.membership.members(), node)
     }
 
     fn foreigners(&self) -> BTreeMap<NodeId, String> {
@@ -96,6 +98,11 @@ impl NodeAccess for Inside {
 
     fn alarms(&self) -> Vec<(String, Alarms)> {
         gossip::alarms(&self.membership.members(), self.mastership.borrow().cluster)
+    }
+
+    fn last_alarms(&self, node: NodeId) -> Alarms {
+        let view = self.membership.members();
+        member_tags::member_in(&view, node).map(|member| Alarms::of(&member.tags)).unwrap_or_default()
     }
 
     fn secrets(&self) -> Vec<Secret> {
@@ -133,6 +140,10 @@ impl NodeAccess for Inside {
 
     fn output(&self) -> Option<&Output> {
         self.output.as_ref()
+    }
+
+    fn files(&self) -> Option<&Arc<Files>> {
+        Some(&self.files)
     }
 
     fn task_logs(&self) -> &TaskLogs {

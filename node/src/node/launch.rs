@@ -15,6 +15,7 @@ use api::address;
 use api::types::short;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use membership::Membership;
 use protocol::effects::Part;
 use protocol::replica::Compaction;
 use protocol::state::WorkerOffer;
@@ -34,8 +35,8 @@ use sdk::tasks::attached::Attachments;
 use security::Keyring;
 use tokio::sync::watch;
 
+use super::directory::GossipDirectory;
 use super::inside::Inside;
-use super::outputs::Outputs;
 use super::{Local, Node};
 use crate::cluster::alarms::{self, Alarms};
 use crate::cluster::folder::NameFile;
@@ -46,6 +47,10 @@ use crate::cluster::node_access::{Identity, NodeAccess};
 use crate::cluster::readiness_state::Readiness;
 use crate::cluster::{gossip, joining, member_file, secrets, unheard_voters, waiting};
 use crate::compat::timekeeper;
+use crate::files::history::History;
+use crate::files::peers::Peers;
+use crate::files::store::Store;
+use crate::files::{Files, Parts};
 use crate::http::Server;
 use crate::http::access::protection;
 use crate::start_errors;
@@ -73,6 +78,7 @@ pub(crate) struct Plan {
     pub(crate) handlers: BTreeMap<String, Arc<dyn RawHandler>>,
     pub(crate) hosted: Vec<Hosted>,
     pub(crate) outputs: Arc<OutputStore>,
+    pub(crate) store: Option<Store>,
     pub(crate) keyring: Option<Arc<Keyring>>,
     pub(crate) join_token: Option<PathBuf>,
     pub(crate) is_insecure: bool,
@@ -94,6 +100,7 @@ impl Node {
     async fn begin(mut plan: Plan) -> Result<Self, StartError> {
         let fatal = Fatal::default();
         let service_thread = ServiceThread::start(fatal.clone()).map_err(start_errors::thread)?;
+        let file_thread = ServiceThread::named("tenure-files", fatal.clone()).map_err(start_errors::thread)?;
         let kinds: BTreeSet<String> = plan.offer.kinds.clone();
         let runtime = tokio::runtime::Handle::current();
         let (attachments, orders) = Attachments::new();
@@ -166,7 +173,7 @@ impl Node {
             build: plan.build,
             clock: Clock::default(),
         };
-        let client_of_handlers = handlers.client();
+        let (client_of_handlers, files_of_handlers) = (handlers.client(), handlers.files());
         let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
         let worker_feed = node_runtime.worker_feed();
         http_workers.connect(move |input| worker_feed.tell(input));
@@ -225,8 +232,12 @@ impl Node {
             );
         }
         service_thread.spawn("the checks of the disk and the certificate", alarm_checks);
-        let voter_checks =
-            unheard_voters::watch(node_runtime.probe(), node_runtime.mastership(), membership.clone(), alarm_sender);
+        let voter_checks = unheard_voters::watch(
+            node_runtime.probe(),
+            node_runtime.mastership(),
+            membership.clone(),
+            alarm_sender.clone(),
+        );
         service_thread.spawn("the checks of the voters", voter_checks);
         let show = gossip::show(identity.clone(), node_runtime.mastership(), keys, alarms, membership.clone());
         service_thread.spawn("the update of the gossip tags", show);
@@ -236,10 +247,15 @@ impl Node {
                 sign(file, identity.cluster.clone(), node_runtime.mastership()),
             );
         }
-        let outputs = Outputs::serve(plan.outputs, membership.clone(), node_runtime.output());
-        let local = Local::of(&node_runtime).watched(&node_runtime).reading(&outputs);
+        let (peers, mastership) = (peers_of(&node_runtime, &membership, plan.profile), node_runtime.mastership());
+        let history = History::new(node_runtime.history(), peers.clone(), mastership.clone());
+        let parts =
+            Parts { outputs: plan.outputs, logs: task_logs.clone(), store: plan.store, history, peers, mastership };
+        let files = Files::start(parts, plan.history.keep, &file_thread);
+        file_thread.spawn("the checks of the outputs", alarms::watch_files(files.clone(), alarm_sender));
+        files_of_handlers.set(Arc::downgrade(&files)).expect("a node starts once");
+        let local = Local::of(&node_runtime).watched(&node_runtime).reading(&files);
         let client = Client::new(Arc::new(local), plan.profile);
-        service_thread.spawn("the removal of stored outputs", outputs.sweep(client.clone()));
         client_of_handlers.set(client.clone()).expect("a node starts once");
         service_thread.spawn("the watch of attached tasks", orders.serve(client.clone()));
         service_thread
@@ -284,6 +300,7 @@ impl Node {
             http_workers,
             task_logs,
             output,
+            files,
             read_only_since: OnceLock::new(),
         });
         let node: Arc<dyn NodeAccess> = inside.clone();
@@ -298,8 +315,24 @@ impl Node {
             Some(http) => Some(Server::start(http, node, plan.keyring, service_thread.handle())?),
             None => None,
         };
-        Ok(Self { hosts, inside, node_runtime, server, zookeeper, fatal, _service_thread: service_thread })
+        Ok(Self {
+            hosts,
+            inside,
+            node_runtime,
+            server,
+            zookeeper,
+            fatal,
+            _service_thread: service_thread,
+            _file_thread: file_thread,
+        })
     }
+}
+
+/// Returns the access of the files to other nodes. It has a client of its own, because the node's client uses the files.
+fn peers_of(node_runtime: &NodeRuntime, membership: &Membership, profile: Profile) -> Peers {
+    let client = Client::new(Arc::new(Local::of(node_runtime)), profile);
+    let directory = GossipDirectory { membership: membership.clone(), mastership: node_runtime.mastership() };
+    Peers::new(node_runtime.node(), client, Arc::new(directory), node_runtime.output())
 }
 
 /// Restores the cluster's name in the data folder if it is missing there, after a master of that cluster was heard.

@@ -8,7 +8,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::client::Work;
 use protocol::effects::Part;
-use protocol::state::{Answer, OpenSession};
+use protocol::state::{Answer, OpenSession, Query};
+use protocol::task_history::HistorySearch;
 use protocol::version::Version;
 use protocol::{NodeId, SessionId};
 use sdk::client;
@@ -18,7 +19,7 @@ use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
 use sdk::os::process_watch::{Look, WatchClient};
 
 use super::inside::TIMEOUT;
-use super::outputs::{self, Outputs};
+use crate::files::{self, Files};
 
 /// Client backend that passes calls to the client state machine of this node.
 pub(crate) struct Local {
@@ -27,7 +28,7 @@ pub(crate) struct Local {
     probe: Probe,
     /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
     watch_client: Option<WatchClient>,
-    outputs: Weak<Outputs>,
+    files: Weak<Files>,
 }
 
 impl Local {
@@ -38,13 +39,13 @@ impl Local {
             host: run,
             probe: node_runtime.probe(),
             watch_client: None,
-            outputs: Weak::new(),
+            files: Weak::new(),
         }
     }
 
-    /// Lets the client read stored outputs while its node runs.
-    pub(super) fn reading(self, outputs: &Arc<Outputs>) -> Self {
-        Self { outputs: Arc::downgrade(outputs), ..self }
+    /// Lets the client read stored outputs and the history of all voters while its node runs.
+    pub(super) fn reading(self, files: &Arc<Files>) -> Self {
+        Self { files: Arc::downgrade(files), ..self }
     }
 
     /// Lets other nodes of this machine watch this process.
@@ -54,10 +55,22 @@ impl Local {
         self.watch_client.insert(WatchClient::new(look)).begin();
         self
     }
+
+    async fn search_history(&self, search: HistorySearch, work: Work, timeout: Duration) -> Result<Answer, Error> {
+        Ok(match self.client.call(work, timeout).await? {
+            Answer::TaskHistory(page) => {
+                Answer::TaskHistory(Box::new(files::complete_history(self.files.clone(), search, *page).await))
+            }
+            other => other,
+        })
+    }
 }
 
 impl Backend for Local {
     fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        if let Work::Read(Query::TaskHistory(search), _) = &work {
+            return self.search_history(HistorySearch::clone(search), work, timeout).boxed();
+        }
         self.client.call(work, timeout).map(|result| result.map_err(Error::from)).boxed()
     }
 
@@ -81,7 +94,7 @@ impl Backend for Local {
     }
 
     fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
-        outputs::ask(self.outputs.clone(), holder, question).boxed()
+        files::ask_stored(self.files.clone(), holder, question).boxed()
     }
 
     fn calls(&self) -> usize {

@@ -31,10 +31,10 @@
 //!   cases.
 
 pub(crate) mod builder;
+mod directory;
 mod inside;
 mod launch;
 mod local;
-mod outputs;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -85,6 +85,7 @@ pub struct Node {
     /// Raised if a part of the node outside its actors fails.
     fatal: Fatal,
     _service_thread: ServiceThread,
+    _file_thread: ServiceThread,
 }
 
 impl Node {
@@ -242,13 +243,14 @@ impl Node {
 
     /// Shuts the node down gracefully: it accepts no more work, waits at most `drain` for running attempts, stops the
     /// others, and leaves the cluster. Its durable actors and singletons move to other nodes first, within the same time.
+    /// Meanwhile it gives its stored outputs to the voters.
     ///
     /// A stopped attempt sees [`TaskCx::cancelled`](crate::TaskCx::cancelled), and its future is dropped shortly after.
     /// A command has up to 1.6 s to end. The task then runs again on another node; a graceful shutdown does not count
     /// as the death of a worker. A task that may run only once, and has begun, ends as lost.
     ///
     /// If nothing runs, the shutdown takes about a second, also on the last of several nodes that stop together. After
-    /// `drain`, it takes at most seven election timeouts and four seconds. That is the time to find out that no other
+    /// `drain`, it takes at most seven election timeouts and six seconds. That is the time to find out that no other
     /// node can take over or receive the leave message.
     ///
     /// Not cancellation safe: if the future is dropped, the node stops without a leave message.
@@ -266,15 +268,17 @@ impl Node {
         // These clients take their sessions to other nodes.
         drop(zookeeper);
         inside.is_leaving.store(true, Ordering::Relaxed);
+        inside.files.begin_shutdown();
         let began = std::time::Instant::now();
         hosts.drain(drain, inside.is_last()).await;
-        let drain = drain.saturating_sub(began.elapsed());
+        let time_left = || drain.saturating_sub(began.elapsed());
+        let last_files = async { inside.files.finish_shutdown(time_left()).await };
         let last_answers = async {
             if let Some(server) = server {
                 server.stop().await;
             }
         };
-        node_runtime.shutdown(drain, inside.is_last(), last_answers).await;
+        node_runtime.shutdown_after(time_left(), inside.is_last(), last_files, last_answers).await;
         // Membership ends last, because the other nodes must keep their links to this node until the last result is
         // recorded.
         inside.membership.leave(FAREWELL).await;

@@ -16,14 +16,16 @@
 //!   that it must stop. An attempt with resources has no such time: it lasts until the program or its session has ended.
 //! * The worker learns of the end of a command with resources only when its processes have ended.
 //! * If a step ends an attempt, the handler is dropped before the suspension or the failure is reported.
+//! * An outcome waits for the copies of its files, but not beyond the attempt's time limit or its right to run. That of
+//!   an outside worker does not wait, because the program may end its session right after it.
 //! * No attempt outlives the node. When the control plane has stopped, all attempts are stopped.
 //! * No function here blocks the caller, which is the control plane.
 
 use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -32,6 +34,7 @@ use protocol::state::{Outcome, Parent};
 use protocol::wire::MAX_VALUE;
 use protocol::worker::{AbortCause, Address, GRACE, News, Run};
 use sdk::client::Client;
+use sdk::handler::exec;
 use sdk::handler::journal::until_halted;
 use sdk::handler::reports::{Reports, store_delay};
 use sdk::handler::slot::Slot;
@@ -47,6 +50,7 @@ use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
+use crate::files::{Files, Remains};
 use crate::tasks::http_workers::{HttpWorkers, Pace};
 
 /// The handlers of a node and its running attempts.
@@ -61,6 +65,7 @@ pub(crate) struct Handlers {
     /// The parent of the cancellation tokens of all attempts.
     cancel: CancellationToken,
     client: ClientPlace,
+    files: FilesPlace,
     /// Watches the clients of attached tasks.
     attachments: Option<Arc<Attachments>>,
     /// The programs that run all other kinds.
@@ -73,6 +78,9 @@ pub(crate) struct Handlers {
 
 /// The client for the handlers. It is set when the node is running, and attempts wait for it.
 pub(crate) type ClientPlace = Arc<SetOnce<Client>>;
+
+/// The files of the node. They are set before the client.
+pub(crate) type FilesPlace = Arc<OnceLock<Weak<Files>>>;
 
 type Running = Mutex<HashMap<Fence, Stop>>;
 
@@ -107,6 +115,7 @@ impl Handlers {
             running,
             cancel,
             client,
+            files: Arc::default(),
             attachments: None,
             http_workers: None,
             logs: None,
@@ -144,6 +153,11 @@ impl Handlers {
         Arc::clone(&self.client)
     }
 
+    /// Returns the place into which the node puts its files.
+    pub(crate) fn files(&self) -> FilesPlace {
+        Arc::clone(&self.files)
+    }
+
     /// Starts an attempt. `finish` is called when the attempt ends by itself.
     pub(crate) fn start(&self, run: Run, slot: Slot, finish: impl FnOnce(Outcome) + Send + 'static) {
         let relay = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant, None).0);
@@ -173,10 +187,11 @@ impl Handlers {
         let log = self.logs.as_ref().map(|logs| logs.begin(run.grant.attempt));
         let reports = Reports::new(log.unwrap_or_default());
         let until_end = reports.until_end();
-        let runtime = if work.pace.is_some() { &self.relay_runtime } else { &self.runtime };
+        let (files, began, is_relayed) = (self.files(), Instant::now(), work.pace.is_some());
+        let runtime = if is_relayed { &self.relay_runtime } else { &self.runtime };
         runtime.spawn(async move {
             // The program of an outside worker may have the attempt already, so only its handler can tell of the end.
-            let cancel = if work.pace.is_some() { at_once.clone() } else { cancel };
+            let cancel = if is_relayed { at_once.clone() } else { cancel };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
             let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
             let client = client.lending(work.slot.clone());
@@ -205,10 +220,19 @@ impl Handlers {
                 }
             };
             cx.resources_freed().await;
-            drop(entry);
             // The log is complete when the cluster learns of the end.
             drop(until_end);
             span.end(cx.client(), end.as_ref().and_then(End::outcome));
+            let is_command = !is_relayed && run.grant.kind == exec::KIND;
+            if let Some(remains) = end.as_ref().and_then(|end| end.remains(&cx, is_command))
+                && let Some(files) = files.get().and_then(Weak::upgrade)
+            {
+                let copies = files.secure(remains);
+                if !is_relayed {
+                    Box::pin(await_copies(copies, &cx, began, run.grant.timeout)).await;
+                }
+            }
+            drop(entry);
             match (end, attachments) {
                 (Some(End::Reported(outcome)), _) => finish(outcome),
                 (Some(End::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), fence, output),
@@ -330,6 +354,15 @@ async fn attend(
     })
 }
 
+/// Waits for the copies of an attempt's files, as long as the attempt may run. A limit of zero is none.
+async fn await_copies(copies: impl Future<Output = ()>, cx: &TaskCx, began: Instant, limit: Duration) {
+    tokio::select! {
+        () = copies => {}
+        () = cx.cancelled() => {}
+        () = tokio::time::sleep(limit.saturating_sub(began.elapsed())), if !limit.is_zero() => {}
+    }
+}
+
 /// The end of an attempt.
 enum End {
     /// The attempt ended by itself. The log decides on this outcome.
@@ -344,6 +377,16 @@ impl End {
             Self::Reported(outcome) => Some(outcome),
             Self::Stopped(_) => None,
         }
+    }
+
+    /// Returns the files that need a second place, if there are any.
+    fn remains(&self, cx: &TaskCx, is_command: bool) -> Option<Remains> {
+        let (output, has_failed) = match self {
+            Self::Reported(Outcome::Done { output, .. }) => (output, false),
+            Self::Reported(Outcome::Failed { output, .. }) | Self::Stopped(output) => (output, true),
+            Self::Reported(_) => return None,
+        };
+        Remains::of(cx.attempt(), is_command.then_some(&output[..]), has_failed && cx.reports().log().has_output())
     }
 }
 

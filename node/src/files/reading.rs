@@ -1,0 +1,263 @@
+//! Reads of files, wherever they are: on this disk, at the node that the result names, in the store, or at a voter.
+//!
+//! A reader never asks beyond the end of a file. So an empty part stands for a damaged file, to which any other place
+//! is preferred.
+//!
+//! # Invariants
+//!
+//! * A file is reported as lost only if all of these places have answered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use actors::links::cluster::{
+    FileAnswer, FileId, FileKind, FileQuestion, FileRef, Held, Intent, StoredAnswer, StoredQuestion,
+};
+use api::types::short;
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use protocol::{Attempt, NodeId};
+use tokio::time::{Instant, timeout_at};
+
+use super::peers::Peer;
+use super::{BATCH, COPY_MAX, Files, NODES_AT_ONCE, at_most, records};
+
+/// The number of places that have a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Copies {
+    /// No node that answers has it.
+    Missing,
+    /// One node has it.
+    One,
+    /// Two nodes have it, or the store.
+    Safe,
+}
+
+/// The answer of a place: a part, no file, or the reason why it cannot tell.
+type Found = Result<Option<Bytes>, String>;
+
+/// A place to read from, in the order in which places are asked.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Named(NodeId),
+    Store,
+    Voter(NodeId),
+}
+
+impl Files {
+    /// Answers a question about the outputs whose results name this node.
+    pub(super) async fn answer_stored(&self, named: NodeId, question: StoredQuestion) -> StoredAnswer {
+        let answer = match question {
+            StoredQuestion::Part { attempt, stream, offset } => {
+                let id = FileId { attempt, kind: stream.into() };
+                let own = self.read_disk(id, offset).await;
+                if is_part(&own) {
+                    stored_answer(own)
+                } else if self.peers.is_open().await {
+                    stored_answer(self.read_elsewhere(Some(named), id, offset, own).await)
+                } else if named == self.peers.me {
+                    stored_answer(own)
+                } else {
+                    self.pass_on(named, question).await
+                }
+            }
+            StoredQuestion::Count if named == self.peers.me => {
+                let count = self.on_disk(|disk| disk.list().filter(|local| local.id.kind != FileKind::Log).count());
+                Ok(StoredAnswer::Count(count.await as u64))
+            }
+            StoredQuestion::Count => self.pass_on(named, question).await,
+        };
+        answer.unwrap_or_else(StoredAnswer::Unavailable)
+    }
+
+    /// Asks the named node in the form that all releases know.
+    async fn pass_on(&self, named: NodeId, question: StoredQuestion) -> Result<StoredAnswer, String> {
+        let Peer { name, link, .. } = self.named_peer(named)?;
+        let exchange = self.peers.exchange.as_ref().ok_or_else(|| format!("its node {name} does not answer"))?;
+        let answer = exchange.ask_stored((named, link), named, question).await;
+        answer.map_err(|why| format!("its node {name} does not answer: {why}"))
+    }
+
+    fn named_peer(&self, named: NodeId) -> Result<Peer, String> {
+        match self.peers.directory.peer(named) {
+            Some(peer) if peer.is_up => Ok(peer),
+            Some(peer) if peer.has_left => Err(format!("its node {} has left the cluster", peer.name)),
+            Some(peer) => Err(format!("its node {} does not answer", peer.name)),
+            None => Err(format!("its node {} is not in the cluster", short(named))),
+        }
+    }
+
+    /// Returns the whole file with the end of a failed attempt's log, from this node or from a voter.
+    pub(crate) async fn failed_log(&self, attempt: Attempt) -> Option<Bytes> {
+        let id = FileId { attempt, kind: FileKind::Log };
+        let own = self.read_disk(id, 0).await;
+        let found = if is_part(&own) { own } else { self.read_elsewhere(None, id, 0, own).await };
+        found.ok().flatten().filter(|file| !file.is_empty())
+    }
+
+    /// Reads for another node, from the own disk or the own store.
+    pub(super) async fn read_here(&self, id: FileId, offset: u64) -> Found {
+        let own = self.read_disk(id, offset).await;
+        if is_part(&own) { own } else { best_of(own, self.read_store(id, offset).await) }
+    }
+
+    /// Asks one place after the other. If one is slow, the next is asked beside it.
+    async fn read_elsewhere(&self, named: Option<NodeId>, id: FileId, offset: u64, own: Found) -> Found {
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let mut sources = self.sources(named).await.into_iter();
+        let (mut pending, mut answers) = (FuturesUnordered::new(), BTreeMap::<Source, Found>::new());
+        loop {
+            let next = sources.next();
+            if let Some(source) = next {
+                answers.insert(source, Err(self.silence_of(source)));
+                pending.push(async move { (source, self.read_from(source, id, offset).await) });
+            }
+            let until = if next.is_some() { deadline.min(Instant::now() + SLOW_AFTER) } else { deadline };
+            match (timeout_at(until, pending.next()).await, next) {
+                (Ok(Some((_, found))), _) if is_part(&found) => return found,
+                (Ok(Some((source, found))), _) => _ = answers.insert(source, found),
+                (_, Some(Source::Named(node) | Source::Voter(node))) => self.outgoing.note_failure(node),
+                (_, Some(Source::Store)) => {}
+                (_, None) => return answers.into_values().fold(own, best_of),
+            }
+        }
+    }
+
+    /// Returns the places other than this disk. Those that have failed lately come last.
+    async fn sources(&self, named: Option<NodeId>) -> Vec<Source> {
+        let voters = self.peers.voters().await.into_iter().filter(|voter| Some(*voter) != named).map(Source::Voter);
+        let first = named.filter(|node| *node != self.peers.me).map(Source::Named);
+        let mut sources = Vec::from_iter(first.into_iter().chain([Source::Store]).chain(voters));
+        sources.sort_by_cached_key(|source| match *source {
+            Source::Named(node) | Source::Voter(node) => self.outgoing.has_failed(node),
+            Source::Store => self.store_fault().is_some(),
+        });
+        sources
+    }
+
+    fn silence_of(&self, source: Source) -> String {
+        match source {
+            Source::Named(node) => format!("its node {} does not answer", self.name_of(node)),
+            Source::Store => "the store does not answer".into(),
+            Source::Voter(node) => format!("the voter {}, which may have it, does not answer", self.name_of(node)),
+        }
+    }
+
+    async fn read_from(&self, source: Source, id: FileId, offset: u64) -> Found {
+        let node = match source {
+            Source::Named(node) => self.named_peer(node)?.node,
+            Source::Store => return self.read_store(id, offset).await,
+            Source::Voter(node) => node,
+        };
+        match self.ask(node, &FileQuestion::Read { file: id, offset }).await {
+            Ok(FileAnswer::Part(part)) => Ok(Some(part)),
+            Ok(FileAnswer::NoFile) => Ok(None),
+            Ok(FileAnswer::Refused(why)) => Err(why),
+            _ => Err(self.silence_of(source)),
+        }
+    }
+
+    /// Reads from this disk. With the first part, it checks the hash of a file that may have a copy.
+    async fn read_disk(&self, id: FileId, offset: u64) -> Found {
+        let part = match self.on_disk(move |disk| disk.read(id, offset, PART_MAX)).await {
+            Ok(part) => part,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(format!("its node cannot read the file: {error}")),
+        };
+        if offset == 0
+            && let Ok(Some(file)) = self.expected(id).await
+            && file.bytes <= COPY_MAX
+        {
+            self.verify(file).await;
+        }
+        Ok(Some(if self.ledger().is_damaged(id) { Bytes::new() } else { part }))
+    }
+
+    async fn read_store(&self, id: FileId, offset: u64) -> Found {
+        let Some(store) = self.store.as_ref().filter(|_| id.kind != FileKind::Log) else { return Ok(None) };
+        let Some(file) = self.expected(id).await? else { return Ok(None) };
+        let part = Box::pin(store.read(self.cluster(), file, offset)).await;
+        part.map_err(|fault| format!("the store cannot be read ({})", fault.as_str()))
+    }
+
+    /// Returns the length and the hash that a file should have.
+    async fn expected(&self, id: FileId) -> Result<Option<FileRef>, String> {
+        let known = self.ledger().file(id);
+        if known.is_some() || id.kind == FileKind::Log {
+            return Ok(known);
+        }
+        let client = self.peers.client.clone().timeout(SLOW_AFTER);
+        Box::pin(records::file(&client, id)).await.map_err(|error| error.to_string())
+    }
+
+    /// Counts the places of files, each of which comes with the node that its result names.
+    pub(crate) async fn copies(&self, files: &[(NodeId, FileRef)]) -> Vec<Copies> {
+        if !self.peers.is_open().await {
+            return vec![Copies::One; files.len()];
+        }
+        let mut for_all = self.peers.voters().await;
+        for_all.push(self.peers.me);
+        let nodes = BTreeSet::from_iter(files.iter().map(|(named, _)| *named).chain(for_all.iter().copied()));
+        let looks = Vec::from_iter(nodes.into_iter().map(|node| {
+            let asked = files.iter().filter(|(named, _)| *named == node || for_all.contains(&node));
+            self.look(node, asked.map(|(_, file)| *file).collect())
+        }));
+        let mut copies = BTreeMap::new();
+        for (id, held) in at_most(NODES_AT_ONCE, looks).await.into_iter().flatten() {
+            let is_safe = held == Held::Stored || copies.contains_key(&id);
+            copies.insert(id, if is_safe { Copies::Safe } else { Copies::One });
+        }
+        files.iter().map(|(_, file)| copies.get(&file.id).copied().unwrap_or(Copies::Missing)).collect()
+    }
+
+    /// Returns those files that a node has, on its disk or in its store.
+    async fn look(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, Held> {
+        let mut found = BTreeMap::new();
+        for batch in files.chunks(BATCH) {
+            let is_here = node == self.peers.me;
+            let answer = if is_here { Ok(self.held(batch).await) } else { self.have(node, batch, Intent::Look).await };
+            let Ok(places) = answer else { break };
+            found.extend(batch.iter().map(|file| file.id).zip(places).filter(|(_, held)| *held != Held::No));
+        }
+        found
+    }
+}
+
+fn is_part(found: &Found) -> bool {
+    matches!(found, Ok(Some(part)) if !part.is_empty())
+}
+
+/// Returns the answer that leaves the reader more hope, or the first of two equal ones.
+fn best_of(first: Found, second: Found) -> Found {
+    let rank = |found: &Found| (is_part(found), found.is_err(), matches!(found, Ok(Some(_))));
+    if rank(&second) > rank(&first) { second } else { first }
+}
+
+fn stored_answer(found: Found) -> Result<StoredAnswer, String> {
+    Ok(found?.map_or(StoredAnswer::NoFile, StoredAnswer::Part))
+}
+
+/// Maximum number of bytes that are read at a time. The end of a log is shorter.
+const PART_MAX: usize = 512 << 10;
+
+/// Time after which the next place is asked, too.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+
+/// Time limit for all places together. The caller waits for five seconds.
+const READ_TIMEOUT: Duration = Duration::from_millis(4_500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_lost_or_damaged_only_if_all_places_have_answered() {
+        let rising: [Found; 4] = [Ok(None), Ok(Some(Bytes::new())), Err("down".into()), Ok(Some("text".into()))];
+        for pair in rising.windows(2) {
+            assert_eq!(best_of(pair[0].clone(), pair[1].clone()), pair[1]);
+            assert_eq!(best_of(pair[1].clone(), pair[0].clone()), pair[1]);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Facts about files from the records of their tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actors::links::cluster::{FileId, FileRef};
+use protocol::state::{HistoryEvent, TaskDetails, TaskPart, TaskState};
+use protocol::task_history::{HistorySearch, PastTask};
+use protocol::{Attempt, NodeId, TaskId};
+use sdk::client::Client;
+use sdk::error::Error;
+use sdk::handler::outputs::OutputFiles;
+use sdk::tasks::details;
+
+/// The facts in the record of a task that concern its files.
+pub(super) struct Record {
+    /// The files that its result names. `None` if it has no result; a cancelled task may still get one.
+    pub(super) files: Option<Vec<FileRef>>,
+    /// The numbers of its attempts, each with a node on which or through which it ran.
+    runs: Vec<(u32, NodeId)>,
+}
+
+impl Record {
+    fn of(task: &TaskDetails) -> Self {
+        let result = match task.view.as_ref().map(|view| &view.state) {
+            Some(TaskState::Done { output, .. } | TaskState::Failed { output, .. }) => Some(output),
+            _ => task.cancelled_output.as_ref(),
+        };
+        let named = result.map(|result| OutputFiles::parse(result).refs(task.task));
+        let grants = task.view.iter().flat_map(|view| &view.history).filter_map(|line| match line.what {
+            HistoryEvent::Assigned(node) => Some((line.attempt, node)),
+            _ => None,
+        });
+        Self {
+            files: named.map(|named| named.into_iter().map(|(_, file)| file).collect()),
+            runs: grants.chain(task.runners.iter().map(|(number, runner)| (*number, runner.via))).collect(),
+        }
+    }
+
+    /// Returns the length and the hash of a file, if the result names it.
+    pub(super) fn file(&self, id: FileId) -> Option<FileRef> {
+        self.files.iter().flatten().find(|file| file.id == id).copied()
+    }
+}
+
+/// Reads the records of those tasks that have one. Results can be large, so only one page of them is in memory.
+pub(super) async fn read(client: &Client, mut tasks: &[TaskId]) -> Result<BTreeMap<TaskId, Record>, Error> {
+    let mut records = BTreeMap::new();
+    while !tasks.is_empty() {
+        let page = details::page(client, tasks, TaskPart::View).await?;
+        tasks = tasks.get(page.len()..).unwrap_or_default();
+        records.extend(page.iter().flatten().map(|task| (task.task, Record::of(task))));
+    }
+    Ok(records)
+}
+
+/// Returns the length and the hash of an output. A result never changes, so a stale read seldom needs a second one.
+pub(super) async fn file(client: &Client, id: FileId) -> Result<Option<FileRef>, Error> {
+    for client in [client.clone().stale(), client.clone()] {
+        let records = read(&client, &[id.attempt.task]).await?;
+        if let Some(file) = records.values().find_map(|record| record.file(id)) {
+            return Ok(Some(file));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns those attempts that neither a record nor the history gives to this node.
+pub(super) async fn foreign(
+    client: &Client,
+    node: NodeId,
+    mut attempts: BTreeSet<Attempt>,
+) -> Result<BTreeSet<Attempt>, Error> {
+    for client in [client.clone().stale(), client.clone()] {
+        let tasks = Vec::from_iter(attempts.iter().map(|attempt| attempt.task));
+        let records = read(&client, &tasks).await?;
+        attempts.retain(|it| records.get(&it.task).is_none_or(|record| !record.runs.contains(&(it.number, node))));
+    }
+    for attempt in attempts.clone() {
+        let task = past(client, attempt.task).await?;
+        if task.is_some_and(|task| task.node == Some(node) && task.attempts == attempt.number) {
+            attempts.remove(&attempt);
+        }
+    }
+    Ok(attempts)
+}
+
+/// Returns a task as the history lists it.
+pub(super) async fn past(client: &Client, task: TaskId) -> Result<Option<PastTask>, Error> {
+    let mut search = HistorySearch::new(1);
+    search.task = Some(task);
+    Ok(client.task_history(&search).await?.tasks.pop())
+}

@@ -1,0 +1,284 @@
+//! The search for a second place: the store if it works, or else a voter.
+//!
+//! # Invariants
+//!
+//! * A file counts as stored only when another voter, if there is one, has seen it in the store. A folder that is not
+//!   mounted takes files, too (O4).
+//! * A node makes one transfer of a file at a time, because the receiver has one draft of it for each sender.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use actors::links::cluster::{FileAnswer, FileId, FileQuestion, FileRef, Held, Intent, PUT_MAX};
+use protocol::NodeId;
+use protocol::effects::Part;
+use sdk::handler::outputs::{LocalFile, Shelf};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout};
+
+use super::ledger::Partner;
+use super::peers::Peer;
+use super::store::{Store, StoreFault};
+use super::{COPY_MAX, Files, at_most, lock};
+
+/// The state of the transfers to other places.
+pub(super) struct Outgoing {
+    transfers: Semaphore,
+    large_transfers: Semaphore,
+    in_flight: watch::Sender<BTreeSet<FileId>>,
+    /// Changes whenever a transfer advances.
+    pub(super) progress: watch::Sender<()>,
+    /// The nodes that have not answered lately, with the time of that.
+    failures: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The time since which no other voter sees the files that this node stores.
+    unseen_since: Mutex<Option<Instant>>,
+}
+
+/// The exclusive right to send a file.
+struct Claim<'a>(&'a Outgoing, FileId);
+
+impl Files {
+    /// Finds a partner for each file of a batch, and sends only those that no voter has. Returns the last obstacle.
+    pub(super) async fn protect_all(&self, files: &[FileRef], intent: Intent) -> Result<(), String> {
+        if let Err(obstacle) = self.find_partners(files, intent).await {
+            files.iter().for_each(|file| self.ledger().end_try(file.id, Instant::now()));
+            return Err(obstacle);
+        }
+        let transfers = Vec::from_iter(files.iter().map(|file| self.protect(*file, intent)));
+        // The other half is for outcomes, whose attempts hold slots.
+        at_most(TRANSFERS_MAX / 2, transfers).await.into_iter().rfind(Result::is_err).unwrap_or(Ok(()))
+    }
+
+    /// Pairs files with voters that have them already. Fails if all asked voters refuse or do not answer.
+    async fn find_partners(&self, files: &[FileRef], intent: Intent) -> Result<(), String> {
+        let (mut lacking, mut answers) = (files.to_vec(), Vec::new());
+        for voter in self.living_voters(0).await {
+            lacking.retain(|file| self.ledger().lacks_partner(file.id, intent));
+            if lacking.is_empty() {
+                break;
+            }
+            let answer = self.have(voter.node, &lacking, intent).await;
+            for (file, held) in lacking.iter().zip(answer.clone().unwrap_or_default()) {
+                self.note_held(file.id, &voter, held, intent).await;
+            }
+            answers.push(answer.map(drop));
+        }
+        answers.into_iter().reduce(Result::or).unwrap_or(Ok(()))
+    }
+
+    /// Sends a file of the ledger to a second place, or returns the obstacle.
+    pub(super) async fn protect(&self, file: FileRef, intent: Intent) -> Result<(), String> {
+        let outgoing = &self.outgoing;
+        let _claim = outgoing.claim(file.id).await;
+        let _large = if file.bytes > COPY_MAX { Some(outgoing.large_transfers.acquire().await) } else { None };
+        let _transfer = outgoing.transfers.acquire().await;
+        let placed = self.place(file, intent).await;
+        self.ledger().end_try(file.id, Instant::now());
+        placed
+    }
+
+    async fn place(&self, file: FileRef, intent: Intent) -> Result<(), String> {
+        let Some(local) = self.find_all(vec![file.id]).await.pop() else { return Ok(()) };
+        let is_stored = self.ledger().is_stored(file.id);
+        if let Some(store) = self.store_for(file)
+            && !is_stored
+            && self.upload(store, file, &local).await
+            && self.is_seen_in_store(file).await
+        {
+            self.note_stored(file.id).await;
+        }
+        let mut obstacle = NO_VOTER.to_owned();
+        for voter in self.living_voters(file.id.attempt.task.0).await {
+            if !self.ledger().lacks_partner(file.id, intent) {
+                break;
+            }
+            match self.put(&voter, file, local.age, intent).await {
+                Ok(held) => self.note_held(file.id, &voter, held, intent).await,
+                Err(why) => obstacle = why,
+            }
+        }
+        if self.ledger().lacks_partner(file.id, intent) { Err(obstacle) } else { Ok(()) }
+    }
+
+    /// Returns true if the file is in this node's store afterwards.
+    async fn upload(&self, store: &Store, file: FileRef, local: &LocalFile) -> bool {
+        let mut upload = Box::pin(async {
+            store.has(self.cluster(), file).await == Ok(true)
+                || store.put(self.cluster(), file, local.path.clone()).await.is_ok()
+        });
+        loop {
+            // The store has its own time limits, so a long upload is one that advances.
+            self.outgoing.progress.send_replace(());
+            if let Ok(is_stored) = timeout(UPLOAD_TICK, &mut upload).await {
+                return is_stored;
+            }
+        }
+    }
+
+    async fn is_seen_in_store(&self, file: FileRef) -> bool {
+        let (mut is_seen, mut is_missed) = (self.peers.voters().await.is_empty() && self.part() == Part::Voter, false);
+        for voter in self.living_voters(file.id.attempt.task.0).await {
+            let held = self.have(voter.node, &[file], Intent::Look).await.unwrap_or_default();
+            is_missed |= held == [Held::No];
+            is_seen = held == [Held::Stored];
+            if is_seen {
+                break;
+            }
+        }
+        let mut since = lock(&self.outgoing.unseen_since);
+        *since = if is_seen { None } else { since.or(is_missed.then(Instant::now)) };
+        is_seen
+    }
+
+    /// Returns the trouble with the store, if this node has one.
+    pub(crate) fn store_fault(&self) -> Option<StoreFault> {
+        let is_unshared = lock(&self.outgoing.unseen_since).is_some_and(|since| since.elapsed() >= UNSHARED_AFTER);
+        self.store.as_ref()?.fault().or(is_unshared.then_some(StoreFault::Unshared))
+    }
+
+    /// Sends a file to a voter, part by part.
+    async fn put(&self, voter: &Peer, file: FileRef, age: Duration, intent: Intent) -> Result<Held, String> {
+        let (mut offset, mut advanced) = (0_u64, Instant::now());
+        loop {
+            let part = self.on_disk(move |disk| disk.read(file.id, offset, PUT_MAX)).await;
+            let part = part.map_err(|error| format!("cannot read {}: {error}", file.id))?;
+            let end = offset + part.len() as u64;
+            let is_last = part.is_empty() || end >= file.bytes;
+            let answer = self.ask(voter.node, &FileQuestion::Put { file, age, intent, offset, part }).await?;
+            self.outgoing.progress.send_replace(());
+            match answer {
+                FileAnswer::Held(held) if held.len() == 1 => return Ok(held[0]),
+                FileAnswer::Taken if !is_last => (offset, advanced) = (end, Instant::now()),
+                FileAnswer::Busy if advanced.elapsed() < BUSY_MAX => sleep(BUSY_PAUSE).await,
+                other => {
+                    // The voter checks the hash with the last part, so the fault may be on this disk.
+                    if is_last {
+                        self.verify(file).await;
+                    }
+                    return Err(self.refusal(voter.node, other));
+                }
+            }
+        }
+    }
+
+    async fn note_held(&self, id: FileId, voter: &Peer, held: Held, intent: Intent) {
+        match held {
+            Held::No => {}
+            Held::Here => self.ledger().pair(id, Partner::Node(voter.node, voter.incarnation), intent),
+            Held::Stored => self.note_stored(id).await,
+        }
+    }
+
+    /// Notes that a file is in the store. A copy has served its purpose then, and the next sweep sets an original aside.
+    pub(super) async fn note_stored(&self, id: FileId) {
+        self.ledger().pair(id, Partner::Store, Intent::Pair);
+        if self.on_disk(move |disk| disk.find(id)).await.is_some_and(|local| local.shelf == Shelf::Copies) {
+            let _ = self.delete(vec![id]).await;
+        }
+    }
+
+    /// Returns the other voters that are up. `turn` picks the first one, and those that have failed lately come last.
+    pub(super) async fn living_voters(&self, turn: u64) -> Vec<Peer> {
+        let known = self.peers.voters().await.into_iter().filter_map(|voter| self.peers.directory.peer(voter));
+        let mut voters = Vec::from_iter(known.filter(|voter| voter.is_up));
+        let first = turn.checked_rem(voters.len() as u64).unwrap_or(0);
+        voters.rotate_left(first as usize);
+        voters.sort_by_cached_key(|voter| self.outgoing.has_failed(voter.node));
+        voters
+    }
+
+    /// Asks another node which files of a batch it has.
+    pub(super) async fn have(&self, node: NodeId, files: &[FileRef], intent: Intent) -> Result<Vec<Held>, String> {
+        match self.ask(node, &FileQuestion::Have { files: files.to_vec(), intent }).await? {
+            FileAnswer::Held(held) if held.len() == files.len() => Ok(held),
+            other => Err(self.refusal(node, other)),
+        }
+    }
+
+    /// Returns true if another node answers and is not leaving.
+    pub(super) async fn is_staying(&self, node: NodeId) -> bool {
+        self.have(node, &[], Intent::Pair).await.is_ok()
+    }
+
+    /// Asks another node, and remembers if it does not answer. The box keeps the futures of all callers small.
+    pub(super) async fn ask(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
+        Box::pin(self.peers.ask(node, question)).await.inspect_err(|_| self.outgoing.note_failure(node))
+    }
+
+    /// Describes an answer that is not the expected one.
+    pub(super) fn refusal(&self, node: NodeId, answer: FileAnswer) -> String {
+        let name = self.name_of(node);
+        match answer {
+            FileAnswer::Refused(why) => format!("{name} refuses: {why}"),
+            FileAnswer::Busy => format!("{name} is busy"),
+            _ => format!("the answer of {name} does not fit the question"),
+        }
+    }
+
+    pub(super) fn name_of(&self, node: NodeId) -> String {
+        self.peers.directory.peer(node).map_or_else(|| api::types::short(node), |peer| peer.name)
+    }
+}
+
+impl Outgoing {
+    pub(super) fn note_failure(&self, node: NodeId) {
+        let mut failures = lock(&self.failures);
+        failures.retain(|_, time| time.elapsed() < FAILURE_MEMORY);
+        failures.insert(node, Instant::now());
+    }
+
+    pub(super) fn has_failed(&self, node: NodeId) -> bool {
+        lock(&self.failures).get(&node).is_some_and(|time| time.elapsed() < FAILURE_MEMORY)
+    }
+
+    async fn claim(&self, id: FileId) -> Claim<'_> {
+        let mut changes = self.in_flight.subscribe();
+        while !self.in_flight.send_if_modified(|ids| ids.insert(id)) {
+            let _ = changes.changed().await;
+        }
+        Claim(self, id)
+    }
+}
+
+impl Default for Outgoing {
+    fn default() -> Self {
+        Self {
+            transfers: Semaphore::new(TRANSFERS_MAX),
+            large_transfers: Semaphore::new(LARGE_TRANSFERS_MAX),
+            in_flight: watch::Sender::default(),
+            progress: watch::Sender::default(),
+            failures: Mutex::default(),
+            unseen_since: Mutex::default(),
+        }
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.0.in_flight.send_if_modified(|ids| ids.remove(&self.1));
+    }
+}
+
+pub(super) const NO_VOTER: &str = "no other voter is available";
+
+/// Maximum number of files in flight.
+const TRANSFERS_MAX: usize = 8;
+
+/// Maximum number of files above [`COPY_MAX`] among them.
+const LARGE_TRANSFERS_MAX: usize = 2;
+
+/// Time for which a part is offered to a busy voter.
+const BUSY_MAX: Duration = Duration::from_secs(30);
+
+/// Pause between two such offers.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Interval at which an upload counts as progress.
+const UPLOAD_TICK: Duration = Duration::from_secs(1);
+
+/// Time for which a node is asked last after it has not answered.
+const FAILURE_MEMORY: Duration = Duration::from_secs(10);
+
+/// Time after which a store counts as not shared. NFS may hide a new file from other machines for so long.
+const UNSHARED_AFTER: Duration = Duration::from_secs(60);

@@ -1,0 +1,96 @@
+//! Tests of a voter whose cluster does not answer.
+
+use std::fs;
+
+use actors::Fatal;
+use actors::links::cluster::{Caller, FileId, FileQuestion, Held, Intent};
+use bytes::Bytes;
+use protocol::Incarnation;
+use sdk::handler::task_logs::Limits;
+use sha2::{Digest as _, Sha256};
+use tempfile::TempDir;
+
+use super::peers::{Directory, Peer};
+use super::sweeps::Sweep;
+use super::*;
+
+const TEXT: &str = "text";
+const MEMBER: Caller = Caller { node: NodeId(2), incarnation: Incarnation(1), is_member: true };
+
+struct Alone;
+
+impl Directory for Alone {
+    fn peer(&self, _: NodeId) -> Option<Peer> {
+        None
+    }
+
+    fn others(&self) -> Vec<Peer> {
+        Vec::new()
+    }
+}
+
+fn voter() -> (Files, TempDir) {
+    let data = tempfile::tempdir().unwrap();
+    let outputs = Arc::new(OutputStore::new(Some(data.path().to_owned())));
+    let logs = TaskLogs::start(None, Limits::default(), Fatal::default()).unwrap();
+    let peers = Peers::new(NodeId(1), crate::fixtures::idle_client(), Arc::new(Alone), None);
+    let (_, mastership) = watch::channel(KnownMaster { part: Part::Voter, ..KnownMaster::default() });
+    let history = History::new(None, peers.clone(), mastership.clone());
+    (Files::new(Parts { outputs, logs, store: None, history, peers, mastership }, Handle::current()), data)
+}
+
+pub(super) fn file(name: &str) -> FileRef {
+    FileRef { id: FileId::parse(name).unwrap(), bytes: TEXT.len() as u64, sha256: Sha256::digest(TEXT).into() }
+}
+
+fn put(file: FileRef, intent: Intent) -> FileQuestion {
+    FileQuestion::Put { file, age: Duration::ZERO, intent, offset: 0, part: TEXT.into() }
+}
+
+async fn voter_with_copy() -> (Files, FileRef, TempDir) {
+    let ((files, data), file) = (voter(), file("t7-1.stdout"));
+    assert_eq!(files.answer(MEMBER, put(file, Intent::Pair)).await, FileAnswer::Held(vec![Held::Here]));
+    (files, file, data)
+}
+
+#[tokio::test]
+async fn a_node_without_an_answer_removes_nothing_and_counts_what_it_cannot_hand_over() {
+    let (files, file, _data) = voter_with_copy().await;
+    assert!(files.sweep(Sweep::Shortage).await.is_err());
+    assert_eq!(files.hand_over().await.files, 1);
+    files.ledger().forget(file.id);
+    assert_eq!(files.hand_over().await.files, 1, "also after a restart");
+}
+
+#[tokio::test]
+async fn a_leaving_node_is_no_partner_but_serves_readers() {
+    let (files, file, _data) = voter_with_copy().await;
+    files.begin_shutdown();
+    for question in [put(file, Intent::Leave), FileQuestion::Have { files: vec![file], intent: Intent::Leave }] {
+        assert!(matches!(files.answer(MEMBER, question).await, FileAnswer::Refused(_)));
+    }
+    assert_eq!(files.read_here(file.id, 0).await, Ok(Some(TEXT.into())));
+}
+
+#[tokio::test]
+async fn a_large_file_is_taken_only_from_a_leaving_node() {
+    let ((files, _data), large) = (voter(), FileRef { bytes: COPY_MAX + 1, ..file("t7-1.stdout") });
+    assert!(matches!(files.answer(MEMBER, put(large, Intent::Pair)).await, FileAnswer::Refused(_)));
+    assert_eq!(files.answer(MEMBER, put(large, Intent::Leave)).await, FileAnswer::Taken);
+}
+
+#[tokio::test]
+async fn a_token_worker_needs_a_record_of_its_attempt() {
+    let ((files, _data), worker) = (voter(), Caller { is_member: false, ..MEMBER });
+    assert!(matches!(files.answer(worker, put(file("t7-1.stdout"), Intent::Pair)).await, FileAnswer::Refused(_)));
+}
+
+#[tokio::test]
+async fn a_damaged_copy_counts_as_absent_until_a_good_one_replaces_it() {
+    let (files, file, _data) = voter_with_copy().await;
+    fs::write(files.outputs.find(file.id).unwrap().path, "test").unwrap();
+    assert_eq!(files.read_here(file.id, 0).await, Ok(Some(Bytes::new())));
+    assert_eq!(files.held(&[file]).await, [Held::No]);
+    files.answer(MEMBER, put(file, Intent::Pair)).await;
+    assert_eq!(files.read_here(file.id, 0).await, Ok(Some(TEXT.into())));
+}
