@@ -60,6 +60,8 @@ impl Files {
 
     /// Removes the files of all tasks that were erased before this call. The master also removes those in the store.
     pub(super) async fn erase_now(&self) -> Result<(), String> {
+        // A repeated erasure also reaches a log that was still open the first time.
+        self.erasures.position.lock().await.obeyed = 0;
         self.obey(&self.peers.client).await?;
         let is_master = self.mastership.borrow().is_master(self.peers.me);
         match &self.store {

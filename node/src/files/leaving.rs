@@ -89,6 +89,8 @@ impl Files {
     /// Hands over the needed files and the history. Returns the outputs that remain; a log keeps no node from leaving.
     pub(super) async fn hand_over(&self) -> Backlog {
         *lock(&self.departure.began) = Some(Instant::now());
+        let passes = self.chores.of(Chore::HandOver);
+        passes.report(backlog_of(&self.files_to_hand_over()));
         self.probe_partners().await;
         // Without an answer of the cluster, all files of the ledger are needed. A node that stops may get none.
         let sweep = self.sweep(Sweep::Quick);
@@ -96,7 +98,7 @@ impl Files {
             if self.is_leaving() { timeout(LAST_SWEEP_MAX, sweep).await.unwrap_or(Ok(())) } else { sweep.await };
         let (mut files, mut obstacle) = (self.files_to_hand_over(), None);
         for (number, batch) in files.chunks(BATCH).enumerate() {
-            self.chores.of(Chore::HandOver).report(backlog_of(&files[number * BATCH..]));
+            passes.report(backlog_of(&files[number * BATCH..]));
             obstacle = self.protect_all(batch, Intent::Leave).await.err().or(obstacle);
         }
         files.retain(|file| self.ledger().lacks_partner(file.id, Intent::Leave));
@@ -106,7 +108,7 @@ impl Files {
             obstacle = obstacle.or(Some(error.to_string()));
         }
         backlog.obstacle = (backlog.files > 0).then(|| obstacle.unwrap_or_else(|| NO_VOTER.into()));
-        self.chores.of(Chore::HandOver).report(backlog.clone());
+        passes.report(backlog.clone());
         self.departure.has_handed_over.notify_one();
         let history = self.history.hand_over().await;
         Backlog { obstacle: backlog.obstacle.or(history.err()), ..backlog }

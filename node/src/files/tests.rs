@@ -5,7 +5,8 @@ use std::fs;
 use actors::Fatal;
 use actors::links::cluster::{Caller, FileId, FileQuestion, Held, Intent};
 use bytes::Bytes;
-use protocol::Incarnation;
+use protocol::state::{TaskDetails, TaskSpec, TaskStage};
+use protocol::{Incarnation, TaskId};
 use sdk::handler::task_logs::Limits;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
@@ -51,6 +52,16 @@ async fn voter_with_copy() -> (Files, FileRef, TempDir) {
     let ((files, data), file) = (voter(), file("t7-1.stdout"));
     assert_eq!(files.answer(MEMBER, put(file, Intent::Pair)).await, FileAnswer::Held(vec![Held::Here]));
     (files, file, data)
+}
+
+#[test]
+fn the_output_of_a_dead_task_gives_way_after_its_keep_time() {
+    let goes = |stage, is_lingering| {
+        let mut task = TaskDetails::new(TaskId(1), stage, TaskSpec::new("exec", "").into());
+        task.definition.options.is_lingering = is_lingering;
+        task.output_gives_way()
+    };
+    assert!(goes(TaskStage::Failed, true) && !goes(TaskStage::Failed, false) && !goes(TaskStage::Done, true));
 }
 
 #[tokio::test]
