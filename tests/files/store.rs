@@ -31,7 +31,7 @@ fn is_stored(store: &Path, task: &str) -> bool {
 fn a_large_output_outlives_its_node_and_goes_when_it_is_erased() {
     let store = tempfile::tempdir().unwrap();
     let mut cluster = with_store(store.path());
-    let ((kept, holder), (erased, _)) = (produce(&cluster, LARGE), produce(&cluster, 4_000));
+    let ((kept, holder), (erased, _)) = (produce(&cluster, LARGE), produce(&cluster, 1_000_000));
     assert!(is_stored(store.path(), &kept) && is_stored(store.path(), &erased));
     let told = ask(&cluster, &["task", "erase", &erased]);
     assert!(told.status.success() && !is_stored(store.path(), &erased), "{}", err(&told));
@@ -46,9 +46,9 @@ fn a_missing_store_is_a_problem_that_loses_no_output() {
     let store = mount.path().join("tenure");
     let mut cluster = with_store(&store);
     cluster.until("the store is a problem", || !cluster.problems(&ProblemCode::Store).is_empty());
-    let (task, holder) = produce(&cluster, 4_000);
+    let (task, holder) = produce(&cluster, 1_000_000);
     cluster.processes.kill(holder);
-    cluster.until("a voter has a copy", || ask(&cluster, &["task", "wait", &task]).stdout.len() == 4_000);
+    cluster.until("a voter has a copy", || ask(&cluster, &["task", "wait", &task]).stdout.len() == 1_000_000);
 
     fs::create_dir(&store).expect("no node has created it");
     cluster.processes.restart(holder).expect("it starts again");
