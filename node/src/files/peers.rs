@@ -58,12 +58,17 @@ impl Peers {
         timeout(TIMEOUT, compat::exchanges_files(&self.client)).await == Ok(Ok(true))
     }
 
-    /// Returns the other voters, up or not. They come from the roster, because a worker chooses its own gossip tags.
-    /// Without an answer, the last list counts.
+    /// Returns the other voters, as far as they are known.
     pub(crate) async fn voters(&self) -> Vec<NodeId> {
+        self.known_voters().await.unwrap_or_default()
+    }
+
+    /// Returns the other voters, up or not. They come from the roster, because a worker chooses its own gossip tags.
+    /// Without an answer, the last list counts. `None` before the first answer.
+    pub(crate) async fn known_voters(&self) -> Option<Vec<NodeId>> {
         if let Some(known) = self.known().as_mut() {
             if known.asked.elapsed() < VOTERS_AGE_MAX {
-                return known.voters.clone();
+                return Some(known.voters.clone());
             }
             // Only this caller waits for the new list.
             known.asked = Instant::now();
@@ -71,7 +76,7 @@ impl Peers {
         if let Some(voters) = self.read_voters().await {
             *self.known() = Some(KnownVoters { voters, asked: Instant::now() });
         }
-        self.known().as_ref().map(|known| known.voters.clone()).unwrap_or_default()
+        self.known().as_ref().map(|known| known.voters.clone())
     }
 
     /// Asks a node, unless it is known to be down. An error begins with `node NAME`.

@@ -104,9 +104,11 @@ impl Files {
     }
 
     /// Asks one place after the other. If one is slow, the next is asked beside it.
-    async fn read_elsewhere(&self, named: Option<NodeId>, id: FileId, offset: u64, own: Found) -> Found {
+    pub(super) async fn read_elsewhere(&self, named: Option<NodeId>, id: FileId, offset: u64, own: Found) -> Found {
         let deadline = Instant::now() + READ_TIMEOUT;
-        let mut sources = self.sources(named).await.into_iter();
+        let voters = self.peers.known_voters().await;
+        let own = if voters.is_some() { own } else { best_of(own, Err("the voters are not known yet".into())) };
+        let mut sources = self.sources(named, voters.unwrap_or_default()).into_iter();
         let (mut pending, mut answers) = (FuturesUnordered::new(), BTreeMap::<Source, Found>::new());
         loop {
             let next = sources.next();
@@ -126,8 +128,8 @@ impl Files {
     }
 
     /// Returns the places other than this disk. Those that have failed lately come last.
-    async fn sources(&self, named: Option<NodeId>) -> Vec<Source> {
-        let voters = self.peers.voters().await.into_iter().filter(|voter| Some(*voter) != named).map(Source::Voter);
+    fn sources(&self, named: Option<NodeId>, voters: Vec<NodeId>) -> Vec<Source> {
+        let voters = voters.into_iter().filter(|voter| Some(*voter) != named).map(Source::Voter);
         let first = named.filter(|node| *node != self.peers.me).map(Source::Named);
         let mut sources = Vec::from_iter(first.into_iter().chain([Source::Store]).chain(voters));
         sources.sort_by_cached_key(|source| match *source {

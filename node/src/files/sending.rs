@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use actors::links::cluster::{FileAnswer, FileId, FileQuestion, FileRef, Held, Intent, PUT_MAX};
 use protocol::NodeId;
-use protocol::effects::Part;
 use sdk::handler::outputs::{LocalFile, Shelf};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
@@ -116,8 +115,9 @@ impl Files {
         }
     }
 
-    async fn is_seen_in_store(&self, file: FileRef) -> bool {
-        let (mut is_seen, mut is_missed) = (self.peers.voters().await.is_empty() && self.part() == Part::Voter, false);
+    pub(super) async fn is_seen_in_store(&self, file: FileRef) -> bool {
+        let is_only_voter = self.peers.known_voters().await.is_some_and(|others| others.is_empty());
+        let (mut is_seen, mut is_missed) = (is_only_voter, false);
         for voter in self.living_voters(file.id.attempt.task.0).await {
             let held = self.have(voter.node, &[file], Intent::Look).await.unwrap_or_default();
             is_missed |= held == [Held::No];

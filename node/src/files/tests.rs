@@ -74,6 +74,13 @@ async fn a_node_without_an_answer_removes_nothing_and_counts_what_it_cannot_hand
 }
 
 #[tokio::test]
+async fn a_node_that_knows_no_roster_takes_no_file_for_stored_or_lost() {
+    let ((files, _data), file) = (voter(), file("t7-1.stdout"));
+    assert!(!files.is_seen_in_store(file).await);
+    assert!(files.read_elsewhere(None, file.id, 0, Ok(None)).await.is_err());
+}
+
+#[tokio::test]
 async fn a_leaving_node_is_no_partner_but_serves_readers() {
     let (files, file, _data) = voter_with_copy().await;
     files.begin_shutdown();
