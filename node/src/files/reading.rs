@@ -219,7 +219,11 @@ impl Files {
         let mut found = BTreeMap::new();
         for batch in files.chunks(BATCH) {
             let is_here = node == self.peers.me;
-            let answer = if is_here { Ok(self.held(batch).await) } else { self.have(node, batch, Intent::Look).await };
+            let answer = if is_here {
+                Ok(self.held(batch, Intent::Look).await)
+            } else {
+                self.have(node, batch, Intent::Look).await
+            };
             let Ok(places) = answer else { break };
             found.extend(batch.iter().map(|file| file.id).zip(places).filter(|(_, held)| *held != Held::No));
         }

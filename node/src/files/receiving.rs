@@ -114,7 +114,7 @@ impl Files {
             return Err(LEAVING.into());
         }
         let foreign = self.foreign_attempts(caller, files).await?;
-        let (mut answers, mut shared) = (self.held(files).await, Vec::new());
+        let (mut answers, mut shared) = (self.held(files, intent).await, Vec::new());
         for (file, held) in files.iter().zip(&mut answers) {
             if foreign.contains(&file.id.attempt) {
                 *held = Held::No;
@@ -133,17 +133,18 @@ impl Files {
 
     /// Returns the place of each file. The disk comes first: a file stays there until another voter has seen it in the
     /// store, so this node never vouches for its own upload.
-    pub(super) async fn held(&self, files: &[FileRef]) -> Vec<Held> {
+    pub(super) async fn held(&self, files: &[FileRef], intent: Intent) -> Vec<Held> {
         let ids = Vec::from_iter(files.iter().map(|file| file.id));
         let measure = move |disk: &OutputStore| Vec::from_iter(ids.into_iter().map(|id| Some(disk.find(id)?.bytes)));
         let lengths = self.on_disk(measure).await;
         let deadline = Instant::now() + STORE_TIMEOUT;
-        let places =
-            Vec::from_iter(files.iter().zip(lengths).map(|(file, length)| self.place_of(*file, length, deadline)));
+        let places = Vec::from_iter(
+            files.iter().zip(lengths).map(|(file, length)| self.place_of(*file, length, intent, deadline)),
+        );
         at_most(LOOKUPS_AT_ONCE, places).await
     }
 
-    async fn place_of(&self, file: FileRef, length_on_disk: Option<u64>, deadline: Instant) -> Held {
+    async fn place_of(&self, file: FileRef, length_on_disk: Option<u64>, intent: Intent, deadline: Instant) -> Held {
         if length_on_disk == Some(file.bytes) {
             let ledger = self.ledger();
             if !ledger.is_damaged(file.id) && ledger.file(file.id).is_none_or(|known| known == file) {
@@ -151,7 +152,11 @@ impl Files {
             }
         }
         let Some(store) = self.store.as_ref().filter(|_| file.id.kind != FileKind::Log) else { return Held::No };
-        let found = timeout_at(deadline.into(), Box::pin(store.has(self.cluster(), file))).await;
+        let cluster = self.cluster();
+        let lookup = async {
+            if intent == Intent::Look { store.has(cluster, file).await } else { store.keeps(cluster, file).await }
+        };
+        let found = timeout_at(deadline.into(), Box::pin(lookup)).await;
         if matches!(found, Ok(Ok(true))) { Held::Stored } else { Held::No }
     }
 

@@ -103,8 +103,13 @@ impl Files {
     /// Returns true if the file is in this node's store afterwards.
     async fn upload(&self, store: &Store, file: FileRef, local: &LocalFile) -> bool {
         let mut upload = Box::pin(async {
-            store.has(self.cluster(), file).await == Ok(true)
-                || store.put(self.cluster(), file, local.path.clone()).await.is_ok()
+            let is_stored = store.keeps(self.cluster(), file).await == Ok(true)
+                || store.put(self.cluster(), file, local.path.clone()).await.is_ok();
+            if !is_stored && store.fault().is_none() {
+                // The fault is on this disk. A damaged file gets no further try.
+                self.verify(file).await;
+            }
+            is_stored
         });
         loop {
             // The store has its own time limits, so a long upload is one that advances.

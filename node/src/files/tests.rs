@@ -108,7 +108,7 @@ async fn a_damaged_copy_counts_as_absent_until_a_good_one_replaces_it() {
     let (files, file, _data) = voter_with_copy().await;
     fs::write(files.outputs.find(file.id).unwrap().path, "test").unwrap();
     assert_eq!(files.read_here(file.id, 0).await, Ok(Some(Bytes::new())));
-    assert_eq!(files.held(&[file]).await, [Held::No]);
+    assert_eq!(files.held(&[file], Intent::Look).await, [Held::No]);
     files.answer(MEMBER, put(file, Intent::Pair)).await;
     assert_eq!(files.read_here(file.id, 0).await, Ok(Some(TEXT.into())));
 }

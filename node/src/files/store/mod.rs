@@ -93,7 +93,17 @@ impl Store {
         }
     }
 
-    /// Returns true if the store has a file in its whole length.
+    /// Returns true if the folder of this cluster has a file. Only that is a second place: another cluster that has
+    /// printed the same bytes deletes its object with its own task.
+    pub(crate) async fn keeps(&self, cluster: ClusterId, file: FileRef) -> Result<bool, StoreFault> {
+        match within(TIMEOUT, self.backend.length(format!("{cluster}/{}", name_of(file)))).await {
+            Ok(length) => Ok(length == file.bytes),
+            Err(error) if is_absent(&error) => Ok(false),
+            Err(error) => Err(self.fail(&error)),
+        }
+    }
+
+    /// Returns true if a reader finds a file in its whole length, in the folder of any cluster.
     pub(crate) async fn has(&self, cluster: ClusterId, file: FileRef) -> Result<bool, StoreFault> {
         Ok(self.find(cluster, file, |key| self.backend.length(key)).await? == Some(file.bytes))
     }

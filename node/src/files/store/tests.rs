@@ -36,6 +36,7 @@ async fn a_cluster_and_its_successor_find_a_file_by_its_hash() {
     fs::set_permissions(&root, fs::Permissions::from_mode(0o770)).unwrap();
     store.put(OWN, file, local).await.unwrap();
     for cluster in [ClusterId(2), OWN] {
+        assert_eq!(store.keeps(cluster, file).await, Ok(cluster == OWN));
         assert_eq!(store.read(cluster, file, 1).await, Ok(Some(Bytes::from("ext"))));
         assert_eq!(store.read(cluster, file, 4).await, Ok(Some(Bytes::new())));
         assert_eq!(store.has(cluster, FileRef { sha256: [0; 32], ..file }).await, Ok(false));
