@@ -162,7 +162,7 @@ impl Store {
         let Some(data) = self.folder.as_deref().and_then(Path::parent) else {
             return orders.iter().for_each(|order| self.write(order));
         };
-        let mut looked = Instant::now();
+        let (mut looked, mut had_room) = (Instant::now(), Instant::now());
         loop {
             match orders.recv_timeout(LOOK) {
                 Ok(order) => self.write(order),
@@ -171,7 +171,9 @@ impl Store {
             }
             if looked.elapsed() >= LOOK {
                 looked = Instant::now();
-                give_way(data);
+                if give_way(data, if had_room.elapsed() < BRIEF { Worth::Log } else { Worth::History }) {
+                    had_room = looked;
+                }
             }
         }
     }
@@ -319,12 +321,12 @@ impl Source {
     }
 }
 
-/// Frees space if the log or another program has taken so much that the disk is short.
-fn give_way(data: &Path) {
+/// Frees space if the log or another program has taken so much that the disk is short. Returns true if it has room.
+fn give_way(data: &Path, up_to: Worth) -> bool {
     if Shortage::of(data, 0).exists() {
         spare::trim_reports(data);
-        spare::make_room(data, 0, Worth::History);
     }
+    spare::make_room(data, 0, up_to)
 }
 
 /// Returns the part of `WAITING_MAX` that this output takes. Short lines also take memory.
@@ -346,6 +348,9 @@ const PART_MAX: usize = 256 << 10;
 
 /// Interval between two looks at the free space of the disk.
 const LOOK: Duration = Duration::from_millis(500);
+
+/// Time for which a shortage costs neither failed logs nor the history. Another program may need the space only briefly.
+const BRIEF: Duration = Duration::from_secs(3);
 
 /// Time for which a command waits until the disk takes its output.
 const TIMEOUT: Duration = Duration::from_millis(500);
