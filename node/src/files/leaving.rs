@@ -110,7 +110,8 @@ impl Files {
         backlog.obstacle = (backlog.files > 0).then(|| obstacle.unwrap_or_else(|| NO_VOTER.into()));
         passes.report(backlog.clone());
         self.departure.has_handed_over.notify_one();
-        let history = self.history.hand_over().await;
+        let history =
+            self.history.hand_over().await.map_err(|why| format!("the task history is not handed over: {why}"));
         Backlog { obstacle: backlog.obstacle.or(history.err()), ..backlog }
     }
 

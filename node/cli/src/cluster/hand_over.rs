@@ -26,6 +26,10 @@ pub(crate) async fn wait(node: &str, begin: Instant, frame: &Frame) -> Result<Op
         progress.show(&format!("waiting for {} to hand over {files} with {mib} MiB", state.label), &frame.output);
         state = reconnecting(left(), &frame.output, ask).await?;
     }
+    // The callers deal with outputs that remain.
+    if let (0, Some(why)) = (state.files, &state.obstacle) {
+        frame.output.warning(&format!("{} may have files that no other node has: {why}", state.label));
+    }
     Ok(Some(state))
 }
 

@@ -70,7 +70,7 @@ impl HttpState {
             let is_alive = self.node.members().iter().any(|it| it.node == node && it.presence == Presence::Alive);
             let has_files = is_alive || !self.node.ephemeral().contains(&node);
             let files = self.node.last_alarms(node).sole_outputs.filter(|_| has_files).map_or(0, u64::from);
-            Backlog { files, obstacle: Some(why), ..Backlog::default() }
+            Backlog { files, obstacle: (is_alive || files > 0).then_some(why), ..Backlog::default() }
         }))
     }
 }
