@@ -36,11 +36,26 @@ fn an_erased_job_leaves_no_file_even_on_a_node_that_was_down() {
 
     cluster.processes.restart(2).expect("it starts");
     cluster.ready();
-    assert_eq!(result(&ask(&cluster, &["job", "erase", "export"])), (Some(0), "erased tasks: 0".into()));
+    assert_eq!(result(&ask(&cluster, &["job", "erase", "export"])), (Some(1), String::new()));
     cluster.until("no node has the address", || !(0..3).any(|index| has_address(&cluster, index)));
     assert_eq!(out(&ask(&cluster, &["task", "history", "-o", "name"])), other);
     assert_eq!(out(&ask(&cluster, &["task", "logs", &other])), "other");
     assert_eq!(result(&ask(&cluster, &["task", "erase", &member, &other, "t99"])), (Some(1), "erased tasks: 2".into()));
+}
+
+#[test]
+fn job_erase_spares_a_running_job_and_names_the_gaps() {
+    let cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (1, vec!["--history=0".into()]));
+    let lines = cluster.processes.folder().join("lines");
+    fs::write(&lines, "600\n").unwrap();
+    let input = format!("--input={}", lines.display());
+    assert!(ask(&cluster, &["map", "--job=export", "--detach", &input, "--", "sleep"]).status.success());
+
+    for (name, reason) in [("export", "job erase --force export"), ("import", "has a gap")] {
+        let refused = ask(&cluster, &["job", "erase", name]);
+        assert!(!refused.status.success() && err(&refused).contains(reason), "{}", err(&refused));
+    }
+    assert_eq!(result(&ask(&cluster, &["job", "erase", "--force", "export"])), (Some(0), "erased tasks: 1".into()));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The task history at the command line: `tenure task history`, an expired task, and the last runs of a schedule.
 
+use std::collections::BTreeSet;
+
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
 use api::parse;
@@ -101,6 +103,16 @@ pub(super) async fn show_expired(
         Format::Table | Format::Wide => describe(&task, output),
     }
     Ok(())
+}
+
+/// Returns the tasks of all jobs with this name, and warns of each gap that may hide further ones.
+pub(super) async fn of_job(cluster: &Cluster, job: &str, output: &Output) -> Result<BTreeSet<TaskId>, Diagnostic> {
+    let query = TaskHistoryQuery { job: Some(job.to_owned()), ..TaskHistoryQuery::default() };
+    let mut ids = BTreeSet::new();
+    let take = |tasks: Vec<Document<PastTask>>| ids.extend(tasks.iter().flat_map(|task| parse::task(&task.id)));
+    let coverage = read(cluster, query, u32::MAX, take).await?;
+    coverage.gaps_in_words().for_each(|gap| output.warning(&format!("earlier tasks may be missed, because {gap}")));
+    Ok(ids)
 }
 
 /// Prints the last runs below the description of a schedule.

@@ -7,10 +7,9 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::erasure::{ERASE, EraseTasks, ErasedTasks, UnreachedNode};
-use api::tasks::history::{self, TaskHistoryQuery};
 use api::tasks::jobs::{self, JobIdQuery, JobTasksQuery};
-use api::text::counted;
-use api::types::millis;
+use api::text::{counted, quoted};
+use api::types::{JobState, millis};
 use protocol::TaskId;
 use protocol::access::HIDDEN;
 
@@ -19,6 +18,7 @@ use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output};
 use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::PAUSE;
+use crate::tasks::past_tasks;
 use crate::tasks::task_name::TaskName;
 
 pub(crate) async fn tasks(names: &[TaskName], frame: &Frame) -> Result<Exit, Diagnostic> {
@@ -29,18 +29,19 @@ pub(crate) async fn tasks(names: &[TaskName], frame: &Frame) -> Result<Exit, Dia
 }
 
 /// Removes a job, and erases its tasks and those of all earlier jobs with this name.
-pub(crate) async fn job(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn job(name: &str, is_forced: bool, frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut erasure = Erasure::new(frame)?;
     // If the role or the cluster version allows no erasure, the job must stay.
     erasure.cluster.call(ERASE, (), &EraseTasks::default()).await?;
-    let members = match erasure.remove_job(name).await {
-        Err(error) if error.code == Code::NotFound => BTreeSet::new(),
-        members => members?,
+    let (is_present, members) = match erasure.remove_job(name, is_forced).await {
+        Err(error) if error.code == Code::NotFound => (false, BTreeSet::new()),
+        members => (true, members?),
     };
     erasure.erase_when_free(&members).await?;
-    let others = &erasure.past_tasks(name).await? - &members;
-    if members.is_empty() && others.is_empty() {
-        frame.output.warning(&format!("no task of a job `{name}` was found, also not in the history"));
+    let others = &past_tasks::of_job(&erasure.cluster, name, &frame.output).await? - &members;
+    if !is_present && others.is_empty() {
+        return Err(Diagnostic::new(Code::NotFound, format!("no job {name}, also not in the history"))
+            .hint("check the name; the job may be erased already"));
     }
     erasure.erase_when_free(&others).await?;
     erasure.finish(KEPT_MEMBER).await
@@ -72,11 +73,15 @@ impl<'a> Erasure<'a> {
     }
 
     /// Removes a job, and returns the tasks that this client may erase. The history may lack them.
-    async fn remove_job(&mut self, name: &str) -> Result<BTreeSet<TaskId>, Diagnostic> {
+    async fn remove_job(&mut self, name: &str, is_forced: bool) -> Result<BTreeSet<TaskId>, Diagnostic> {
         let mut query = JobTasksQuery { from: Some(1), limit: Some(PAGE), brief: true, ..JobTasksQuery::default() };
         let mut members = BTreeSet::new();
         while query.from.is_some() {
             let page = self.cluster.call(jobs::TASKS, name, &query).await?;
+            if !is_forced && matches!(page.job.state, JobState::Open | JobState::Running) {
+                return Err(Diagnostic::new(Code::Conflict, format!("the job {name} is still {}", page.job.state))
+                    .hint(format!("`tenure job erase --force {}` cancels and erases it", quoted(name))));
+            }
             for task in &page.tasks {
                 let set = if task.kind == HIDDEN { &mut self.kept } else { &mut members };
                 set.extend(parse::task(&task.id));
@@ -85,15 +90,6 @@ impl<'a> Erasure<'a> {
         }
         self.cluster.call(jobs::REMOVE, name, &JobIdQuery { id: query.id }).await?;
         Ok(members)
-    }
-
-    async fn past_tasks(&self, job: &str) -> Result<BTreeSet<TaskId>, Diagnostic> {
-        let query = TaskHistoryQuery { job: Some(job.to_owned()), ..TaskHistoryQuery::default() };
-        let (mut pages, mut tasks) = (self.cluster.pages(history::LIST, query, u32::MAX), BTreeSet::new());
-        while let Some(page) = pages.next().await? {
-            tasks.extend(page.tasks.iter().flat_map(|task| parse::task(&task.id)));
-        }
-        Ok(tasks)
     }
 
     /// Erases the tasks of a removed job, which keeps them until all have stopped.

@@ -74,13 +74,16 @@ pub enum Verb {
         #[arg(short, long)]
         force: bool,
     },
-    /// Cancel and remove a job, and erase its outputs, logs and history on all nodes
+    /// Remove a job, and erase its outputs, logs and history on all nodes
     ///
     /// This cannot be undone. It includes all earlier jobs with this name. Exits with 1 if a task must stay.
     Erase {
         /// Name of the job, which may have been removed
         #[arg(value_parser = api::parse::name)]
         name: String,
+        /// Erase it even if it has not ended, and cancel its tasks
+        #[arg(short, long)]
+        force: bool,
     },
 }
 
@@ -120,7 +123,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             view::print(&job, &frame.output);
         }
         Verb::Rm { name, force } => remove(&name, force, frame).await?,
-        Verb::Erase { name } => return erase::job(&name, frame).await,
+        Verb::Erase { name, force } => return erase::job(&name, force, frame).await,
     }
     Ok(Exit::OK)
 }
