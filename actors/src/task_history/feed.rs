@@ -1,11 +1,12 @@
 //! The bounded queue from the replica and the node to the thread of the history.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::pin::Pin;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use protocol::replica::{Replica, TaskNews};
-use protocol::task_history::{Ending, GapCause, Mark};
-use protocol::{ClusterId, ClusterTime};
+use protocol::task_history::{Ending, GapCause, HistoryPage, HistorySearch, Mark};
+use protocol::{ClusterId, ClusterTime, NodeId};
 
 use super::archive::Archive;
 
@@ -17,6 +18,7 @@ pub(crate) struct HistoryFeed(Arc<Shared>);
 struct Shared {
     round: Mutex<Round>,
     is_urgent: Condvar,
+    completion: OnceLock<Completion>,
 }
 
 /// The work that the thread takes at once.
@@ -37,6 +39,10 @@ pub(super) struct Round {
 
 /// Work of the node with the files.
 pub(super) type Order = Box<dyn FnOnce(&mut Archive) + Send>;
+
+/// The function that adds the tasks of other nodes to a page, before the asking process gets it.
+pub(super) type Completion =
+    Box<dyn Fn(NodeId, HistorySearch, HistoryPage) -> Pin<Box<dyn Future<Output = HistoryPage> + Send>> + Send + Sync>;
 
 /// The position of the replica after its news.
 #[derive(Clone, Copy, Default)]
@@ -82,6 +88,10 @@ impl HistoryFeed {
             round.orders.push(order);
             self.0.is_urgent.notify_one();
         }
+    }
+
+    pub(super) fn completion(&self) -> &OnceLock<Completion> {
+        &self.0.completion
     }
 
     pub(super) fn position(&self) -> Position {

@@ -4,14 +4,15 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use protocol::ClusterTime;
 use protocol::client::{Consistency, Work};
 use protocol::erasure::TaskSet;
 use protocol::state::{Answer, Query};
-use protocol::task_history::HistorySearch;
+use protocol::task_history::{HistoryPage, HistorySearch};
+use protocol::{ClusterTime, NodeId};
 use tokio::sync::oneshot;
 
 use super::archive::Archive;
+use super::feed::Completion;
 use super::segment::SEGMENT_MAX;
 use super::{HistoryFeed, HistoryReply, Wanted};
 use crate::client::ClientHandle;
@@ -72,6 +73,16 @@ impl HistoryHandle {
             Ok(_) => Err("the search was refused".to_owned()),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    /// Passes each page with gaps for another process through this function, which gets the id of that process. It runs
+    /// on the thread of the heartbeats. Only the first call counts.
+    pub fn complete_with<F>(&self, complete: impl Fn(NodeId, HistorySearch, HistoryPage) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = HistoryPage> + Send + 'static,
+    {
+        let completion: Completion = Box::new(move |asker, search, page| Box::pin(complete(asker, search, page)));
+        drop(self.feed.completion().set(completion));
     }
 
     /// Takes all erased tasks and the time of the cluster, and returns when no file has these tasks.

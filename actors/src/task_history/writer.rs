@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use protocol::replica::{HistoryQuestion, TaskNews};
+use protocol::state::Answer;
 use protocol::task_history::{GapCause, HistoryPage};
 use tokio::runtime::Handle;
 
@@ -93,7 +94,16 @@ impl Writer {
     }
 
     fn answer(&self, question: &HistoryQuestion, page: HistoryPage) {
-        let ((to, response), outbound) = (question.answer(page), self.outbound.clone());
-        self.runtime.spawn(async move { outbound.send(to, response.into()) });
+        let ((to, mut response), outbound) = (question.answer(page), self.outbound.clone());
+        let (feed, asker, search) = (self.feed.clone(), response.origin.node, question.search.clone());
+        self.runtime.spawn(async move {
+            if let (Some(complete), Ok(Answer::TaskHistory(page))) = (feed.completion().get(), &mut response.result)
+                && asker != page.node
+                && !page.gaps.is_empty()
+            {
+                **page = complete(asker, search, std::mem::take(&mut **page)).await;
+            }
+            outbound.send(to, response.into());
+        });
     }
 }

@@ -26,7 +26,7 @@ use super::peers::Peers;
 /// The history of this node, and its access to those of the voters. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct History {
-    handle: Option<HistoryHandle>,
+    pub(super) handle: Option<HistoryHandle>,
     peers: Peers,
     mastership: watch::Receiver<KnownMaster>,
     /// True if the voters were asked since this node has got the log.
@@ -77,11 +77,17 @@ impl History {
         handle.obey(erased, now).await
     }
 
-    /// Adds the tasks that the voters have in the gaps of a page.
-    pub(crate) async fn complete(&self, search: &HistorySearch, mut own: HistoryPage) -> HistoryPage {
+    /// Adds the tasks that the voters have in the gaps of a page. `asker` is the process that gets it, unless that is
+    /// this one.
+    pub(crate) async fn complete(
+        &self,
+        asker: Option<NodeId>,
+        search: &HistorySearch,
+        mut own: HistoryPage,
+    ) -> HistoryPage {
         if !is_complete(&own) {
             // A slow voter leaves the gap in the page.
-            let _ = timeout(SEARCH_MAX, self.search_voters(search, &mut own)).await;
+            let _ = timeout(SEARCH_MAX, self.search_voters(asker, search, &mut own)).await;
         }
         own
     }
@@ -176,9 +182,14 @@ impl History {
         }
     }
 
-    async fn search_voters(&self, search: &HistorySearch, page: &mut HistoryPage) {
+    async fn search_voters(&self, asker: Option<NodeId>, search: &HistorySearch, page: &mut HistoryPage) {
+        let voters = self.peers.voters().await;
+        // A voter completes its pages itself. Its search may stem from this function, and would go round for ever.
+        if asker.is_some_and(|asker| voters.contains(&asker)) {
+            return;
+        }
         let mut replies = FuturesUnordered::new();
-        for voter in self.peers.voters().await {
+        for voter in voters {
             if voter != page.node {
                 replies.push(self.ask(voter, HistoryRequest::Search(Box::new(search.clone()))));
             }

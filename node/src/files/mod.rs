@@ -123,6 +123,11 @@ impl Files {
             let answer = delegate(weak.clone(), move |files| async move { files.answer(caller, question).await });
             async move { answer.await.unwrap_or_else(|| FileAnswer::Refused(STOPPED.into())) }
         });
+        // Clients and workers with a token cannot ask the voters themselves.
+        if let Some(history) = &self.history.handle {
+            let weak = Arc::downgrade(self);
+            history.complete_with(move |asker, search, page| complete_history(weak.clone(), Some(asker), search, page));
+        }
     }
 
     /// Runs a call that waits for the disk on another thread.
@@ -177,9 +182,14 @@ pub(crate) async fn ask_stored(files: Weak<Files>, holder: NodeId, question: Sto
 }
 
 /// Fills the gaps in a page of the history with the tasks that the voters have.
-pub(crate) async fn complete_history(files: Weak<Files>, search: HistorySearch, page: HistoryPage) -> HistoryPage {
+pub(crate) async fn complete_history(
+    files: Weak<Files>,
+    asker: Option<NodeId>,
+    search: HistorySearch,
+    page: HistoryPage,
+) -> HistoryPage {
     let own = page.clone();
-    delegate(files, move |files| async move { files.history.complete(&search, own).await }).await.unwrap_or(page)
+    delegate(files, move |files| async move { files.history.complete(asker, &search, own).await }).await.unwrap_or(page)
 }
 
 /// Runs work on the runtime of the files. Returns `None` if the node has stopped.

@@ -59,7 +59,7 @@ impl Local {
     async fn search_history(&self, search: HistorySearch, work: Work, timeout: Duration) -> Result<Answer, Error> {
         Ok(match self.client.call(work, timeout).await? {
             Answer::TaskHistory(page) => {
-                Answer::TaskHistory(Box::new(files::complete_history(self.files.clone(), search, *page).await))
+                Answer::TaskHistory(Box::new(files::complete_history(self.files.clone(), None, search, *page).await))
             }
             other => other,
         })

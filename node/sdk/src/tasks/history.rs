@@ -12,7 +12,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 impl Client {
-    /// Lists ended tasks, the last end first, with the periods in which the answering node lacks some.
+    /// Lists ended tasks, the last end first, with the periods in which the cluster lacks some.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
