@@ -36,7 +36,7 @@ fn an_erased_job_leaves_no_file_even_on_a_node_that_was_down() {
 
     cluster.processes.restart(2).expect("it starts");
     cluster.ready();
-    assert_eq!(result(&ask(&cluster, &["job", "erase", "export"])), (Some(1), String::new()));
+    assert_eq!(result(&ask(&cluster, &["job", "erase", "export"])), (Some(5), String::new()));
     cluster.until("no node has the address", || !(0..3).any(|index| has_address(&cluster, index)));
     assert_eq!(out(&ask(&cluster, &["task", "history", "-o", "name"])), other);
     assert_eq!(out(&ask(&cluster, &["task", "logs", &other])), "other");
