@@ -3,9 +3,32 @@
 use std::fs;
 
 use api::types::{NewTask, ProblemCode, TaskState};
+use nix::sys::signal::Signal;
 
+use crate::command_line::{ask, out};
 use crate::faults::disk::with_small_disk;
-use crate::support::{TestCluster, shell};
+use crate::support::{Machine, TestCluster, shell, tenure};
+
+#[test]
+fn a_leaving_worker_with_a_token_gets_only_the_room_of_copies() {
+    let Some((_tools, wrapper)) = with_small_disk("n1", 48) else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let [secret, token] = ["test.secret", "worker.token"].map(|name| folder.path().join(name));
+    assert!(tenure(&["secret", "new", secret.to_str().unwrap()], folder.path()).status.success());
+    let cluster = TestCluster::with(|settings| {
+        (settings.nodes, settings.flags) = (1, vec![format!("--secret={}", secret.display())]);
+        settings.program = wrapper;
+    });
+    fs::write(&token, out(&ask(&cluster, &["join-token", "new"]))).unwrap();
+    let machine = Machine { folder: folder.path().to_owned() };
+    let mut worker = machine.start(&[&format!("--join-token={}", token.display())]);
+    let needs = [("name".to_owned(), "w1".to_owned())].into();
+    cluster.ended(&cluster.submit(NewTask { needs, queue: true, ..shell("head -c 13000000 /dev/zero") }));
+    worker.signal(Signal::SIGTERM);
+    assert_eq!(worker.code(), Some(0));
+    let log = fs::read_to_string(machine.log()).unwrap();
+    assert!(log.contains("no room for copies"), "{log}");
+}
 
 #[test]
 fn copies_take_at_most_a_quarter_of_a_disk_and_a_refused_one_fails_no_task() {

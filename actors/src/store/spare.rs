@@ -74,6 +74,13 @@ pub fn make_room(data: &Path, adding: u64, up_to: Worth) -> bool {
     Shortage::of(data, adding).end(data, up_to)
 }
 
+/// Does the same as [`make_room`], but removes nothing if the bytes would not fit even then.
+pub fn make_room_if_enough(data: &Path, adding: u64, up_to: Worth) -> bool {
+    let shortage = Shortage::of(data, adding);
+    let can_end = shortage.bytes == 0 || shortage.bytes <= up_to.and_less().map(|worth| worth.space(data)).sum::<u64>();
+    can_end && shortage.end(data, up_to)
+}
+
 /// Returns the bytes that outputs leave free beside the log's reserve, for the history and for the growth of the log.
 #[must_use]
 pub fn headroom(data: &Path) -> u64 {
@@ -269,6 +276,13 @@ mod tests {
             named(folder, |_| true).map(|path| path.file_name().unwrap().display().to_string()).collect();
         names.sort();
         names
+    }
+
+    #[test]
+    fn a_file_that_cannot_fit_costs_no_other() {
+        let data = with_output(&["t1-1-0"]);
+        assert!(!make_room_if_enough(data.path(), 1 << 62, Worth::Log));
+        assert_eq!(left(&data.path().join(OUTPUT)), ["t1-1-0"]);
     }
 
     #[test]

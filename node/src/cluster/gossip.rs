@@ -226,10 +226,15 @@ pub(crate) fn foreigners(view: &View, ours: ClusterId) -> BTreeMap<NodeId, Strin
     view.members.values().filter_map(theirs).collect()
 }
 
-/// Returns the names and alarms of the live members of this cluster that have any.
+/// Returns the names and alarms of the members of this cluster that have any. Only its sole outputs outlast a member.
 pub(crate) fn alarms(view: &View, ours: ClusterId) -> Vec<(String, Alarms)> {
-    let others = view.active().filter(|member| member.node != view.me.node && foreign_cluster(member, ours).is_none());
-    let all = std::iter::once(&view.me).chain(others).map(|member| (member, Alarms::of(&member.tags)));
+    let others =
+        view.members.values().filter(|member| member.node != view.me.node && foreign_cluster(member, ours).is_none());
+    let all = std::iter::once(&view.me).chain(others).map(|member| {
+        let alarms = Alarms::of(&member.tags);
+        let is_absent = matches!(member.state, MemberState::Left | MemberState::Unreachable);
+        (member, if is_absent { Alarms { sole_outputs: alarms.sole_outputs, ..Alarms::default() } } else { alarms })
+    });
     all.filter(|(_, alarms)| *alarms != Alarms::default()).map(|(member, alarms)| (row(member).name, alarms)).collect()
 }
 

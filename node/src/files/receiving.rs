@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! * A leaving node is no partner: it takes no file and confirms none (O3).
-//! * A worker that has joined with a token sends, and learns of, only the files of its own attempts.
+//! * A worker that has joined with a token sends, and learns of, only the files of its own attempts. They get only the
+//!   room of ordinary copies, also when it leaves.
 //! * Only a file that this node has found to be damaged is replaced.
 
 use std::collections::BTreeSet;
@@ -74,7 +75,12 @@ impl Files {
         if self.ledger().is_damaged(file.id) {
             self.delete(vec![file.id]).await.map_err(|error| format!("cannot replace {}: {error}", file.id))?;
         }
-        match self.on_disk(move |disk| disk.receive(caller.node, file, age, intent, offset, &part)).await {
+        let granted = if caller.is_member { intent } else { Intent::Pair };
+        let receive = move |disk: &OutputStore| match disk.receive(caller.node, file, age, granted, offset, &part) {
+            Ok(true) if granted != intent => disk.sync(&[file.id]).map(|()| true),
+            received => received,
+        };
+        match self.on_disk(receive).await {
             Ok(false) => Ok(FileAnswer::Taken),
             Ok(true) => self.note_shared(caller, file, intent).map(|()| FileAnswer::Held(vec![Held::Here])),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(FileAnswer::Busy),

@@ -100,6 +100,43 @@ impl Files {
         if self.ledger().lacks_partner(file.id, intent) { Err(obstacle) } else { Ok(()) }
     }
 
+    /// Gives each file of a batch to one more voter than its partner, as an ordinary copy, if one takes it.
+    pub(super) async fn replace_own_copies(&self, files: &[FileRef]) {
+        let (mut lacking, mut staying) = (files.to_vec(), Vec::new());
+        for voter in self.living_voters(0).await {
+            let asked = Vec::from_iter(lacking.iter().copied().filter(|file| self.may_replace(&voter, *file)));
+            if !asked.is_empty()
+                && let Ok(answers) = self.have(voter.node, &asked, Intent::Pair).await
+            {
+                for (file, _) in asked.iter().zip(answers).filter(|(_, held)| *held != Held::No) {
+                    lacking.retain(|other| other != file);
+                }
+                staying.push(voter);
+            }
+        }
+        let transfers = Vec::from_iter(lacking.iter().map(|file| self.replace_own_copy(*file, &staying)));
+        at_most(TRANSFERS_MAX / 2, transfers).await;
+    }
+
+    async fn replace_own_copy(&self, file: FileRef, voters: &[Peer]) {
+        let _claim = self.outgoing.claim(file.id).await;
+        let _transfer = self.outgoing.transfers.acquire().await;
+        for voter in voters {
+            if self.may_replace(voter, file)
+                && let Some(local) = self.find_all(vec![file.id]).await.pop()
+                && self.put(voter, file, local.age, Intent::Pair).await.is_ok()
+            {
+                break;
+            }
+        }
+    }
+
+    /// Returns true if a voter could take the place of this node in the pair that has a file.
+    fn may_replace(&self, voter: &Peer, file: FileRef) -> bool {
+        let is_third = matches!(self.ledger().partner(file.id), Some(Partner::Node(node, _)) if node != voter.node);
+        is_third && file.bytes <= COPY_MAX && !self.outgoing.has_failed(voter.node)
+    }
+
     /// Returns true if the file is in this node's store afterwards.
     async fn upload(&self, store: &Store, file: FileRef, local: &LocalFile) -> bool {
         let mut upload = Box::pin(async {

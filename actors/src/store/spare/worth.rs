@@ -93,6 +93,14 @@ impl Worth {
         count > 0
     }
 
+    /// Returns the bytes that the files of this worth can free on a short disk.
+    pub(super) fn space(self, data: &Path) -> u64 {
+        if self.is_elsewhere(data) {
+            return 0;
+        }
+        self.candidates(&data.join(self.folder()), Urgency::Short).iter().map(|file| file.space).sum()
+    }
+
     /// Returns the files in the order of their removal.
     fn candidates(self, folder: &Path, urgency: Urgency) -> Vec<Candidate> {
         let paths = match self {

@@ -66,10 +66,8 @@ impl HttpState {
     async fn backlog(&self, node: NodeId, round: u32) -> Answer<Backlog> {
         admission::allow_write(&Operation::Roster(RosterChange::Remove(node)))?;
         Ok(self.ask_to_hand_over(node, round).await.unwrap_or_else(|why| {
-            // The files of an ephemeral node end with its process.
             let is_alive = self.node.members().iter().any(|it| it.node == node && it.presence == Presence::Alive);
-            let has_files = is_alive || !self.node.ephemeral().contains(&node);
-            let files = self.node.last_alarms(node).sole_outputs.filter(|_| has_files).map_or(0, u64::from);
+            let files = self.node.last_alarms(node).sole_outputs.map_or(0, u64::from);
             Backlog { files, obstacle: (is_alive || files > 0).then_some(why), ..Backlog::default() }
         }))
     }
