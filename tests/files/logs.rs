@@ -1,9 +1,13 @@
 //! Tests of logs that outlive their record or their node.
 
+use std::fs;
+use std::process::Stdio;
+
 use api::types::NewTask;
+use nix::sys::signal::Signal;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{TestCluster, shell};
+use crate::support::{Running, TestCluster, command, shell};
 
 #[test]
 fn the_log_of_a_failure_outlives_its_record_and_its_end_outlives_its_node() {
@@ -30,4 +34,49 @@ fn the_log_of_a_failure_outlives_its_record_and_its_end_outlives_its_node() {
     for task in [&recorded, &expired] {
         cluster.until("another node has the end", || ask(&cluster, &["task", "logs", task]).stdout == end);
     }
+}
+
+#[test]
+fn an_ephemeral_worker_leaves_its_files_only_at_the_voters() {
+    let cluster = TestCluster::of_any_size();
+    cluster.until("the cluster copies files", || ask(&cluster, &["task", "history", "--key=a"]).status.success());
+    let temporary = tempfile::tempdir().unwrap();
+    let has_folder = || {
+        fs::read_dir(temporary.path())
+            .unwrap()
+            .flatten()
+            .any(|entry| entry.file_name().to_string_lossy().starts_with("tenure-outputs-"))
+    };
+    let start = |name: &str| {
+        let args = ["node", "--ephemeral", "--cluster=test", "--listen=127.0.0.1:0", "--http=127.0.0.1:0"];
+        let mut node = command(&args, cluster.processes.folder());
+        node.args(["--profile=wan", "--allow-exec", &format!("--label=name={name}")]);
+        node.arg(format!("--join={}", cluster.processes.link(0)));
+        node.env("TMPDIR", temporary.path()).env_remove("TENURE_SECRET_FILE");
+        Running(node.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+    };
+    let run = |name: &str, script: &str| {
+        let needs = [("name".to_owned(), name.to_owned())].into();
+        cluster.ended(&cluster.submit(NewTask { needs, queue: true, retries: Some(0), ..shell(script) })).id
+    };
+
+    let frozen = start("w1");
+    let failed = run("w1", "echo the reason; exit 3");
+    frozen.signal(Signal::SIGSTOP);
+    let log = ask(&cluster, &["task", "logs", &failed]);
+    assert_eq!(out(&log), "the reason", "{}", err(&log));
+    drop(frozen);
+    assert!(has_folder());
+
+    let mut next = start("w2");
+    cluster.until("a start removes the folder of the killed worker", || !has_folder());
+    let done = run("w2", "seq 200000");
+    assert!(has_folder());
+    next.signal(Signal::SIGTERM);
+    assert_eq!(next.code(), Some(0));
+    assert!(!has_folder());
+
+    let error = err(&ask(&cluster, &["task", "logs", &done]));
+    assert!(error.contains("the log of") && error.contains(&format!("`tenure task wait {done}`")), "{error}");
+    assert!(out(&ask(&cluster, &["task", "wait", &done])).ends_with("\n200000"));
 }

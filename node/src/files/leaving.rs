@@ -47,6 +47,11 @@ impl Files {
         }
     }
 
+    /// Removes the files of an ephemeral node, which no erasure could reach later.
+    pub(crate) async fn remove_temporary(&self) {
+        let _ = timeout(REMOVAL_MAX, self.on_disk(OutputStore::remove_temporary)).await;
+    }
+
     async fn last_hand_over(&self) -> Result<(), String> {
         let is_busy = !self.departure.outcomes.is_closed();
         if !(is_busy || self.has_files().await) || self.peers.directory.others().is_empty() {
@@ -146,6 +151,9 @@ fn backlog_of(files: &[FileRef]) -> Backlog {
 
 /// Minimum time for the files in a shutdown, also if the attempts have used all of it.
 const SHUTDOWN_MIN: Duration = Duration::from_secs(2);
+
+/// Time for which a shutdown waits for the removal of an ephemeral node's files.
+const REMOVAL_MAX: Duration = Duration::from_secs(5);
 
 /// Time limit for the sweep in a shutdown.
 const LAST_SWEEP_MAX: Duration = Duration::from_secs(1);

@@ -80,6 +80,8 @@ impl Files {
     pub(crate) fn start(parts: Parts, keep_logs: Duration, thread: &ServiceThread) -> Arc<Self> {
         let files = Arc::new(Self::new(parts, thread.handle().clone()));
         files.serve();
+        let outputs = files.outputs.clone();
+        files.runtime.spawn_blocking(move || outputs.remove_abandoned());
         thread.spawn("the sweep of stored outputs", files.clone().sweep_regularly());
         thread.spawn("the sweep for a short disk", files.clone().sweep_for_room());
         thread.spawn("the expiry of logs", files.clone().expire_logs(keep_logs));

@@ -282,6 +282,7 @@ impl Node {
         // Membership ends last, because the other nodes must keep their links to this node until the last result is
         // recorded.
         inside.membership.leave(FAREWELL).await;
+        inside.files.remove_temporary().await;
     }
 }
 

@@ -103,8 +103,8 @@ impl Reader<'_> {
             let attempt = (number > 0).then_some(number);
             let query = LogsQuery { attempt, offset: Some(offset), wait: Some(wait), follow: false };
             // An unreachable node is given up soon, because another attempt may run elsewhere.
-            let asked = cluster.clone().timeout(cluster.call_timeout().min(TIMEOUT)).waiting(wait);
-            let reply = match asked.send(task::LOGS.request(&task, &query).waits(wait)).await {
+            let asked = cluster.clone().timeout(cluster.call_timeout().min(RELAY_WAIT + TIMEOUT)).waiting(wait);
+            let reply = match asked.send(task::LOGS.request(&task, &query).waits(wait + RELAY_WAIT)).await {
                 Ok(reply) => reply,
                 Err(error) if is_following && (error.code == Code::NotFound || error.is_retryable()) => {
                     if !is_noted {
@@ -149,7 +149,10 @@ impl Reader<'_> {
 /// Time of one request for further output.
 const TURN: Duration = Duration::from_secs(10);
 
-/// Time limit for an answer, in addition to [`TURN`].
+/// Time for which the asked node waits for the one with the log.
+const RELAY_WAIT: Duration = Duration::from_secs(5);
+
+/// Time limit for an answer, in addition to [`TURN`] and [`RELAY_WAIT`].
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Pause before the next look at a task that has no further attempt yet.

@@ -1,7 +1,7 @@
 //! The route `/v1/tasks/{id}/logs`: the output of an attempt, also while it runs.
 //!
 //! The output is on the node that ran the attempt. Any other node reads it there through the port for links, part by part, and passes it on.
-//! If that fails, the copy of a failed attempt's log takes its place. The history takes the place of an expired record.
+//! If that fails or is slow, the copy of a failed attempt's log takes its place. The history takes the place of an expired record.
 //!
 //! | parameter | answer |
 //! |---|---|
@@ -116,6 +116,8 @@ struct Source {
     /// The node that ran the attempt, or the reason why it is unknown.
     node: Result<NodeId, Diagnostic>,
     has_record: bool,
+    /// True if the task is done and still has its result.
+    has_result: bool,
 }
 
 impl Source {
@@ -130,7 +132,15 @@ impl Source {
         // An outside worker sends its output to its present node.
         let runners = state.answer(outside::runners(&client, id)).await?;
         let via = runners.into_iter().find(|(number, _)| *number == attempt.number).map(|(_, runner)| runner.via);
-        Ok(Self { state, client, attempt, node: via.map_or_else(|| node_of(&task, attempt), Ok), has_record: true })
+        let has_result = matches!(task.state, TaskState::Done { .. });
+        Ok(Self {
+            state,
+            client,
+            attempt,
+            node: via.map_or_else(|| node_of(&task, attempt), Ok),
+            has_record: true,
+            has_result,
+        })
     }
 
     /// Does the same in the history. That knows only the node of the last attempt, which may have run earlier ones, too.
@@ -152,13 +162,21 @@ impl Source {
         let members = state.node.members();
         let named = members.iter().find(|member| task.worker.as_ref() == Some(&member.name)).map(|member| member.node);
         let node = task.node.or(named).unwrap_or(state.node.identity().node);
-        Ok(Self { state, client, attempt, node: Ok(node), has_record: false })
+        Ok(Self { state, client, attempt, node: Ok(node), has_record: false, has_result: false })
     }
 
     /// Returns the next part from this position on, as soon as there is any, or the attempt has ended, or the wait has
     /// expired.
     async fn part(&self, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
-        let original = self.original(offset, wait).await;
+        // A copy has only the end of a long log. For the rest, a slow node gets all of its time.
+        let early_copy = async {
+            tokio::time::sleep(wait + SLOW_AFTER).await;
+            self.copy(offset).await.filter(|part| part.offset <= offset)
+        };
+        let original = tokio::select! {
+            original = self.original(offset, wait) => original,
+            Some(part) = early_copy => return Ok(part),
+        };
         let is_missing = |part: &Part| part.is_last && part.bytes.is_empty() && (offset == 0 || part.offset > offset);
         if original.as_ref().is_ok_and(|part| !is_missing(part)) {
             return original;
@@ -166,7 +184,7 @@ impl Source {
         match self.copy(offset).await {
             Some(part) => Ok(part),
             None if self.has_record || original.is_err() => original,
-            None => Err(Diagnostic::new(Code::NotFound, format!("no output of {} is stored", self.attempt))
+            None => Err(Diagnostic::new(Code::NotFound, format!("no log of {} is stored", self.attempt))
                 .hint("the attempt has printed nothing, or its log was removed")),
         }
     }
@@ -212,7 +230,13 @@ impl Source {
         let members = self.state.node.members();
         let (attempt, name) = (self.attempt, name_of(&members, node));
         let gone = |why| {
-            Diagnostic::new(Code::NotFound, format!("the output of {attempt} cannot be read: the node {name} {why}"))
+            let error =
+                Diagnostic::new(Code::NotFound, format!("the log of {attempt} cannot be read: the node {name} {why}"));
+            if self.has_result {
+                error.hint(format!("`tenure task wait {}` prints the output of the task", attempt.task))
+            } else {
+                error
+            }
         };
         let member = members.iter().find(|member| member.node == node);
         let member = member.ok_or_else(|| gone("is not in the cluster any more"))?;
@@ -221,7 +245,10 @@ impl Source {
             (Presence::Unreachable, _) | (_, None) => Err(gone("does not answer")),
             (Presence::Alive | Presence::Suspect, Some(output)) => {
                 let part = output.read(node, member.link, question).await;
-                part.map_err(|why| gone("does not answer").cause(why).hint("try again when it is back"))
+                part.map_err(|why| {
+                    let error = gone("does not answer").cause(why);
+                    if self.has_result { error } else { error.hint("try again when it is back") }
+                })
             }
         }
     }
@@ -280,6 +307,9 @@ const LAST: &str = "x-last";
 
 /// Time of one wait for further output.
 const TURN: Duration = Duration::from_secs(20);
+
+/// Delay of the original after which a copy is sought, too.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
 
 /// Time limit for the search for a copy. The command line must learn why the original is missing before it gives up.
 const COPY_TIMEOUT: Duration = Duration::from_secs(3);

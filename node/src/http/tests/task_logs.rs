@@ -65,5 +65,5 @@ async fn a_missing_output_is_explained() {
     let lost = Attempt { task: api::parse::task(&fixture.echo().await).unwrap(), number: 1 };
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt: lost, session }));
     let error = refused(format!("/v1/tasks/{}/logs", lost.task)).await;
-    assert_eq!(error.message, format!("the output of {lost} cannot be read: the node n3 does not answer"));
+    assert_eq!(error.message, format!("the log of {lost} cannot be read: the node n3 does not answer"));
 }

@@ -5,6 +5,7 @@
 //! * Each piece is a request of its own. So any node can send the next one, and a slow reader holds no connection.
 //! * A receiver gets each byte once, and gets an error unless it has the whole stream.
 
+mod absences;
 mod command_output;
 mod copied;
 mod earlier_files;
@@ -12,7 +13,6 @@ pub(crate) mod erase;
 mod results_folder;
 
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
@@ -25,6 +25,7 @@ pub(crate) use copied::Copied;
 pub(crate) use results_folder::ResultsFolder;
 use sdk::handler::outputs::{OutputFile, Stream};
 
+use self::absences::{ABSENCE_MAX, Absences};
 use crate::shell::output::Output;
 use crate::shell::retry::{PAUSE, reconnecting};
 
@@ -34,8 +35,7 @@ pub(crate) struct Outputs {
     output: Output,
     /// Time limit for a cluster that does not answer.
     outage_max: Option<Duration>,
-    /// The nodes whose files could not be read, each with the time of the first failure.
-    absent: RefCell<HashMap<String, Instant>>,
+    absent: RefCell<Absences>,
 }
 
 /// The reason why an output has not arrived whole.
@@ -148,7 +148,7 @@ impl Outputs {
             let answer = reconnecting(self.outage_max, &self.output, || cluster.send(request.clone())).await;
             match answer {
                 Ok(reply) => {
-                    self.absent.borrow_mut().remove(&file.node);
+                    self.absent.borrow_mut().end(&file.node);
                     self.cluster.replace(cluster);
                     return Ok(reply.body);
                 }
@@ -164,11 +164,11 @@ impl Outputs {
 
     /// Notes that a file cannot be read. Returns true if its node is still awaited.
     fn may_return(&self, file: &OutputFile, why: &Diagnostic) -> bool {
-        let mut absent = self.absent.borrow_mut();
-        let since = absent.entry(file.node.clone()).or_insert_with(|| {
+        let now = Instant::now();
+        let since = self.absent.borrow_mut().since(&file.node, &why.message, now);
+        if since == now {
             self.output.note(format!("{}; trying again for {ABSENCE_MAX:?}", why.message));
-            Instant::now()
-        });
+        }
         since.elapsed() < ABSENCE_MAX
     }
 }
@@ -202,9 +202,6 @@ const PRINT_AGAIN: &str = "`tenure task wait` prints the new output from its beg
 
 /// Maximum size of a file that is loaded into memory, in bytes. A result may be as large.
 const LOAD_MAX: u64 = 768 << 10;
-
-/// Time for which the node of a file may be absent before its outputs count as missing.
-const ABSENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Time for which the asked node waits for the one with the file.
 const RELAY_WAIT: Duration = Duration::from_secs(5);

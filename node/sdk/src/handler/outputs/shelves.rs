@@ -121,6 +121,10 @@ impl Shelves {
         });
     }
 
+    pub(super) fn remove_temporary(&self) {
+        *locked(&self.temporary) = None;
+    }
+
     /// Returns true if the files outlast the process, so that a sync is of use.
     pub(super) fn is_lasting(&self) -> bool {
         self.data.is_some()

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::bounds::{CopyBound, LogBound};
 use super::inbox::{Inbox, invalid};
 use super::shelves::{LocalFile, Shelf, Shelves};
-use super::{FILE_MAX, Stream, locked};
+use super::{FILE_MAX, Stream, locked, temporary};
 use crate::handler::task_logs::Part;
 
 /// The files of a node. The methods wait for the disk. Any file may vanish at any time, because the disk may get short.
@@ -36,6 +36,18 @@ impl OutputStore {
     pub fn new(data: Option<PathBuf>) -> Self {
         let (inbox, shelves) = (Mutex::new(Inbox::new()), Shelves::new(data));
         Self { inbox, shelves, copies: Mutex::default(), logs: Mutex::default(), shortage: Notify::new() }
+    }
+
+    /// On an ephemeral node, removes the files that killed ones have left on this machine.
+    pub fn remove_abandoned(&self) {
+        if !self.shelves.is_lasting() {
+            temporary::remove_abandoned();
+        }
+    }
+
+    /// On an ephemeral node, removes all its files. The process may end before the last thread drops the store.
+    pub fn remove_temporary(&self) {
+        self.shelves.remove_temporary();
     }
 
     /// Lists the files. Removes the remains of broken transfers, which no caller could find.

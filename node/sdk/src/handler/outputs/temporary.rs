@@ -4,7 +4,7 @@
 
 use std::fs::{self, DirEntry, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{env, io};
 
 use nix::errno::Errno;
@@ -14,7 +14,7 @@ use protocol::text::hex;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-/// A folder that is removed when this is dropped. If its process is killed, the machine's next such folder replaces it.
+/// A folder that is removed when this is dropped. If its process is killed, the machine's next ephemeral node removes it.
 #[derive(Debug)]
 pub(super) struct TemporaryFolder {
     folder: TempDir,
@@ -23,12 +23,9 @@ pub(super) struct TemporaryFolder {
 }
 
 impl TemporaryFolder {
-    /// Creates a folder in `TMPDIR`. The default is `/var/tmp`, because `/tmp` is often in memory.
     pub(super) fn new() -> io::Result<Self> {
-        let folder = match env::var_os("TMPDIR").filter(|parent| !parent.is_empty()) {
-            Some(parent) => Self::new_in(Path::new(&parent))?,
-            None => Self::new_in(Path::new("/var/tmp")).or_else(|_| Self::new_in(Path::new("/tmp")))?,
-        };
+        let (parent, fallback) = parents();
+        let folder = Self::new_in(&parent).or_else(|error| Self::new_in(&fallback.ok_or(error)?))?;
         let path = folder.path().canonicalize()?;
         if matches!(platform::system().file_system(&path).as_deref(), Some("tmpfs" | "ramfs")) {
             tracing::warn!("the outputs of tasks in {} take memory; set TMPDIR to a folder on a disk", path.display());
@@ -37,11 +34,8 @@ impl TemporaryFolder {
     }
 
     fn new_in(parent: &Path) -> io::Result<Self> {
-        let prefix = machine_prefix();
-        for entry in fs::read_dir(parent).into_iter().flatten().flatten().filter(|entry| is_abandoned(entry, &prefix)) {
-            let _ = fs::remove_dir_all(entry.path());
-        }
-        let prefix = format!("{prefix}{}-", Pid::this());
+        remove_abandoned_in(parent);
+        let prefix = format!("{}{}-", machine_prefix(), Pid::this());
         let folder =
             tempfile::Builder::new().prefix(&prefix).permissions(Permissions::from_mode(0o700)).tempdir_in(parent)?;
         let lock = File::open(folder.path())?;
@@ -59,6 +53,27 @@ impl TemporaryFolder {
             Ok(about) => about.uid() != self.owner,
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         }
+    }
+}
+
+/// Removes the folders that killed nodes of this machine have left.
+pub(super) fn remove_abandoned() {
+    let (parent, fallback) = parents();
+    [parent].iter().chain(&fallback).for_each(|parent| remove_abandoned_in(parent));
+}
+
+fn remove_abandoned_in(parent: &Path) {
+    let prefix = machine_prefix();
+    for entry in fs::read_dir(parent).into_iter().flatten().flatten().filter(|entry| is_abandoned(entry, &prefix)) {
+        let _ = fs::remove_dir_all(entry.path());
+    }
+}
+
+/// Returns the place for the folders, and its fallback. `/tmp` comes last, because it is often in memory.
+fn parents() -> (PathBuf, Option<PathBuf>) {
+    match env::var_os("TMPDIR").filter(|parent| !parent.is_empty()) {
+        Some(parent) => (parent.into(), None),
+        None => ("/var/tmp".into(), Some("/tmp".into())),
     }
 }
 

@@ -1,0 +1,58 @@
+//! The waits for nodes whose files cannot be read.
+//!
+//! Each member gets its own time to restart. Nodes that the cluster does not know, as after a restore, share one wait:
+//! any of them could have joined during it.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+/// The nodes whose files could not be read.
+#[derive(Default)]
+pub(super) struct Absences {
+    nodes: HashMap<String, Instant>,
+    /// The start of the wait for unknown nodes.
+    shared: Option<Instant>,
+}
+
+impl Absences {
+    /// Notes a read that has failed with this message. Returns the start of the wait for its node.
+    pub(super) fn since(&mut self, node: &str, message: &str, now: Instant) -> Instant {
+        self.shared.take_if(|since| now.duration_since(*since) >= SHARED_MAX);
+        // All releases use these words.
+        let is_unknown = message.ends_with("is not in the cluster");
+        *self
+            .nodes
+            .entry(node.to_owned())
+            .or_insert_with(|| if is_unknown { *self.shared.get_or_insert(now) } else { now })
+    }
+
+    /// Notes that a file of this node was read.
+    pub(super) fn end(&mut self, node: &str) {
+        if self.nodes.remove(node) == self.shared {
+            self.shared = None;
+        }
+    }
+}
+
+/// Time for which the node of a file may be absent before its outputs count as missing.
+pub(super) const ABSENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Time after which an unknown node gets a new wait, because the cluster may have restarted.
+const SHARED_MAX: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unknown_nodes_share_a_wait() {
+        let (mut absences, start) = (Absences::default(), Instant::now());
+        let (unknown, next, late) = ("its node is not in the cluster", start + ABSENCE_MAX, start + SHARED_MAX);
+        assert_eq!(absences.since("a", unknown, start), start);
+        assert_eq!(absences.since("b", unknown, next), start);
+        assert_eq!(absences.since("c", "its node does not answer", next), next);
+        assert_eq!(absences.since("d", unknown, late), late);
+        absences.end("d");
+        assert_eq!(absences.since("d", unknown, late + ABSENCE_MAX), late + ABSENCE_MAX);
+    }
+}
