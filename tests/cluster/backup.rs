@@ -115,7 +115,9 @@ fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
         let done = match backup {
             Some(backup) => {
                 fs::remove_dir_all(&folder).expect("its data is there");
-                ask(&cluster, &["backup", "restore", text(backup), "--data", text(&folder)])
+                let done = ask(&cluster, &["backup", "restore", text(backup), "--data", text(&folder)]);
+                assert!(err(&done).contains("no output files, task logs or history"), "{}", err(&done));
+                done
             }
             None => ask(&cluster, &["node", "recover", "--yes", "--data", text(&folder)]),
         };

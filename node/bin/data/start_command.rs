@@ -9,7 +9,7 @@ pub(crate) fn starting(cluster: &str, data: &Path) -> String {
     // The name comes from a file, which anyone may have written.
     let word = |text: &str| quoted(&cell(Some(text), None));
     let (cluster, data) = (word(cluster), word(&data.to_string_lossy()));
-    format!("tenure node --cluster {cluster} --data {data}     with --secret, --listen and --http as before")
+    format!("tenure node --cluster {cluster} --data {data}     with --secret, --listen, --http and --store as before")
 }
 
 #[cfg(test)]
@@ -22,6 +22,6 @@ mod tests {
         assert!(plain.starts_with("tenure node --cluster photos --data /srv/tenure  "), "{plain}");
         let quoted = starting("my photos", Path::new("/srv/it's new"));
         assert!(quoted.starts_with(r"tenure node --cluster 'my photos' --data '/srv/it'\''s new'  "), "{quoted}");
-        assert!(quoted.contains("--secret"), "{quoted}");
+        assert!(quoted.contains("--secret") && quoted.contains("--store"), "{quoted}");
     }
 }
