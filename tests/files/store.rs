@@ -5,7 +5,7 @@ use std::path::Path;
 
 use api::types::ProblemCode;
 
-use crate::command_line::{ask, err};
+use crate::command_line::{ask, err, out};
 use crate::support::TestCluster;
 
 /// The length of an output that gets no copy at a voter, in bytes.
@@ -46,6 +46,10 @@ fn a_missing_store_is_a_problem_that_loses_no_output() {
     let store = mount.path().join("tenure");
     let mut cluster = with_store(&store);
     cluster.until("the store is a problem", || !cluster.problems(&ProblemCode::Store).is_empty());
+    cluster.until("the doctor names it", || out(&ask(&cluster, &["doctor"])).contains("the store of n"));
+    let (data, place) = (format!("--data={}/data", mount.path().display()), format!("--store={}", store.display()));
+    let planned = out(&ask(&cluster, &["doctor", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", &data, &place]));
+    assert!(planned.contains("check --store"), "{planned}");
     let (task, holder) = produce(&cluster, 1_000_000);
     cluster.processes.kill(holder);
     cluster.until("a voter has a copy", || ask(&cluster, &["task", "wait", &task]).stdout.len() == 1_000_000);

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use api::client::Cluster;
-use api::cluster::{roster, status};
+use api::cluster::{problems, roster, status};
 use api::diagnostic::Diagnostic;
-use api::types::{Member, Part, Presence, Quota, RosterStatus, Seat};
+use api::types::{ClusterProblem, Member, Part, Presence, ProblemCode, Quota, RosterStatus, Seat};
 use protocol::profile::Profile;
 use protocol::state::majority_zone;
 use protocol::version::Version;
@@ -22,6 +22,8 @@ pub(super) struct Seen {
     roster: Option<RosterStatus>,
     /// `None` without a master.
     pub(super) quota: Option<Quota>,
+    /// Empty if the node does not tell them.
+    problems: Vec<ClusterProblem>,
     nodes: Nodes,
 }
 
@@ -33,12 +35,14 @@ impl Seen {
     /// If no node answers.
     pub(super) async fn ask(client: &Cluster) -> Result<Self, Diagnostic> {
         let answer = client.fetch(status::MEMBERS.at(())).await?;
-        let (roster, quota, nodes) = tokio::join!(
+        let (roster, quota, problems, nodes) = tokio::join!(
             client.fetch(roster::GET.at(())),
             client.fetch(status::QUOTA.at(())),
+            client.fetch(problems::LIST.at(())),
             Nodes::ask(client, &answer.members),
         );
-        Ok(Self { members: answer.members, roster: roster.ok(), quota: quota.ok(), nodes })
+        let problems = problems.unwrap_or_default().problems;
+        Ok(Self { members: answer.members, roster: roster.ok(), quota: quota.ok(), problems, nodes })
     }
 
     /// Returns the name of the cluster, for people.
@@ -49,7 +53,7 @@ impl Seen {
 
     /// Judges the answers. With `is_here`, the clock of this machine is compared with those of the nodes.
     pub(super) fn judge(self, is_here: bool, profile: &Profile) -> Vec<Finding> {
-        let Self { members, roster, quota, nodes: Nodes { answers, missing } } = self;
+        let Self { members, roster, quota, problems, nodes: Nodes { answers, missing } } = self;
         let mut findings = missing;
         findings.extend(judge_unready(&answers));
         findings.extend(roster.iter().flat_map(judge_voters));
@@ -57,6 +61,7 @@ impl Seen {
         findings.extend(judge_members(&members));
         findings.push(judge_releases(&members, answers.iter().filter_map(|answer| answer.status.version).max()));
         findings.extend(quota.iter().flat_map(judge_quota));
+        findings.extend(problems.into_iter().filter_map(judge_store));
         findings.extend(judge_election(&answers));
         findings.extend(answers.iter().filter_map(|answer| answer.judge_disk(profile)));
         let clocks = answers.iter().filter_map(|answer| Some((answer.status.label.clone(), answer.clock?)));
@@ -224,6 +229,12 @@ fn judge_quota(quota: &Quota) -> Vec<Finding> {
             "start more nodes, or `tenure task purge --kind KIND`",
         ),
     ]
+}
+
+/// Returns the finding for a problem of a store. It is no fault, because outputs then stay on the nodes.
+fn judge_store(problem: ClusterProblem) -> Option<Finding> {
+    let ClusterProblem { code, message, hint, .. } = problem;
+    (code == ProblemCode::Store).then(|| Finding::new(Level::Warning, "store", "outputs", message).remedy(hint))
 }
 
 /// Judges the time since the last election, if the nodes tell it. The first election of a cluster does not count.

@@ -231,10 +231,19 @@ impl StartArgs {
         crate::node::log::filter("info")?;
         let mut warnings = self.resolve(sources)?;
         self.audit_log.as_deref().map_or(Ok(()), AuditLog::rehearse)?;
+        warnings.extend(self.missing_store());
         let builder = builder(self);
         warnings.extend(builder.doubts());
         builder.rehearse()?;
         Ok(warnings)
+    }
+
+    /// Returns a warning if the store should be a folder, and is none.
+    fn missing_store(&self) -> Option<Diagnostic> {
+        let place = self.store.as_ref().filter(|place| !place.to_string_lossy().contains("://"))?;
+        let folder = api::paths::meant(place).ok().filter(|folder| !folder.is_dir())?;
+        let why = format!("there is no folder {} for the store", folder.display());
+        Some(Diagnostic::new(Code::Config, why).hint("check --store and the mount; a node never creates this folder"))
     }
 }
 
