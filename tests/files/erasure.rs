@@ -70,6 +70,10 @@ fn the_history_decides_which_team_may_erase_an_expired_task() {
         .map(|kind| cluster.submit(NewTask { kind: kind.into(), queue: true, ..shell("") }));
     ask(&cluster, &["task", "cancel", &first, &other, &second]);
     assert!(ask(&cluster, &["task", "purge", "--ended", "--all"]).status.success());
+    let lines = folder.path().join("lines");
+    fs::write(&lines, "1\n").unwrap();
+    let input = format!("--input={}", lines.display());
+    assert!(ask(&cluster, &["map", "--job=a/j", &input, "--", "echo"]).status.success());
     let token = out(&ask(&cluster, &["token", "new", "a", "--role=operator", "--prefix=a/"]));
     cluster.processes.restart_with_flags(0, &["--require-token"]).expect("it starts again");
     cluster.ready();
@@ -82,6 +86,12 @@ fn the_history_decides_which_team_may_erase_an_expired_task() {
     assert_eq!(erase(&[&first, &other]), (Some(77), String::new()));
     assert_eq!(erase(&[&first, &second]), (Some(0), "2".into()));
     assert_eq!(erase(&[&first]), (Some(1), "0".into()));
+
+    // The job belongs to the team, but the kind of its task does not.
+    let node = format!("--node={}", cluster.processes.http(0));
+    let mut erase_job = command(&[&node, "job", "erase", "a/j"], folder.path());
+    let told = err(&erase_job.env("TENURE_TOKEN", &token).output().unwrap());
+    assert!(told.contains("1 task cannot be erased") && !told.contains("found"), "{told}");
 }
 
 fn result(answer: &Output) -> (Option<i32>, String) {
