@@ -2,28 +2,38 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use api::client::Cluster;
 use api::tasks::acknowledgements::ACKNOWLEDGE;
 use api::types::AcknowledgeTasks;
 
+use super::saved::{Saved, sync, sync_tasks};
+
 /// The tasks that the cluster must still be told of.
 pub(super) struct Acknowledgements {
     cluster: Cluster,
+    /// The folder of `--results`.
+    folder: Option<PathBuf>,
     unsent: Queue,
     /// The tasks of failed requests. A cluster refuses all of them until its upgrade is complete.
     failed: Queue,
 }
 
 impl Acknowledgements {
-    pub(super) fn new(cluster: Cluster) -> Self {
-        Self { cluster, unsent: Queue::default(), failed: Queue::default() }
+    pub(super) fn new(cluster: Cluster, folder: Option<PathBuf>) -> Self {
+        Self { cluster, folder, unsent: Queue::default(), failed: Queue::default() }
     }
 
     /// Notes that the run no longer needs the record of a task.
     pub(super) fn add(&self, task: &str) {
-        push(&self.unsent, (!task.is_empty()).then(|| task.to_owned()));
+        self.add_saved(task, Vec::new());
+    }
+
+    /// Notes that the record of a task may give way once these files are durable.
+    pub(super) fn add_saved(&self, task: &str, files: Vec<PathBuf>) {
+        push(&self.unsent, (!task.is_empty()).then(|| Saved { task: task.to_owned(), files }));
     }
 
     /// Sends the acknowledgements in batches. Never returns.
@@ -48,21 +58,26 @@ impl Acknowledgements {
     async fn send(&self, queue: &Queue) {
         let batches = queue.borrow().len().div_ceil(BATCH_MAX);
         for _ in 0..batches {
-            let mut batch = AcknowledgeTasks::default();
-            batch.tasks = queue.borrow().iter().take(BATCH_MAX).cloned().collect();
+            let saved = Vec::from_iter(queue.borrow().iter().take(BATCH_MAX).cloned());
+            let (count, mut batch) = (saved.len(), AcknowledgeTasks::default());
+            batch.tasks = sync_tasks(saved).await;
+            if let Some(folder) = &self.folder {
+                // A folder that cannot be listed cannot be synced. That must not fill the cluster with records.
+                sync(vec![folder.clone()]).await;
+            }
             let answer = self.cluster.fetch(ACKNOWLEDGE.request((), &batch)).await;
-            queue.borrow_mut().drain(..batch.tasks.len());
+            queue.borrow_mut().drain(..count);
             if answer.is_err() {
-                return push(&self.failed, batch.tasks);
+                return push(&self.failed, batch.tasks.into_iter().map(|task| Saved { task, files: Vec::new() }));
             }
         }
     }
 }
 
-/// The ids of tasks, oldest first.
-type Queue = RefCell<VecDeque<String>>;
+/// Tasks, oldest first.
+type Queue = RefCell<VecDeque<Saved>>;
 
-fn push(queue: &Queue, tasks: impl IntoIterator<Item = String>) {
+fn push(queue: &Queue, tasks: impl IntoIterator<Item = Saved>) {
     let room = QUEUE_MAX - queue.borrow().len();
     queue.borrow_mut().extend(tasks.into_iter().take(room));
 }
@@ -87,9 +102,9 @@ mod tests {
     use crate::tasks::mock_node::MockNode;
 
     #[tokio::test]
-    async fn a_refused_acknowledgement_is_sent_again() {
+    async fn only_a_synced_task_is_acknowledged_and_again_after_a_refusal() {
         let node = MockNode::bind();
-        let acknowledgements = Acknowledgements::new(Cluster::new([node.address()]));
+        let acknowledgements = Acknowledgements::new(Cluster::new([node.address()]), None);
         let refusal = r#"{"type": "about:blank#invalid", "code": "invalid"}"#;
         let refuse = move || node.receive(r#"["t7"]}"#).answer("400 Bad Request", refusal);
         let (told, twice) = tokio::sync::oneshot::channel();
@@ -97,7 +112,9 @@ mod tests {
             (0..2).for_each(|_| refuse());
             told.send(())
         });
-        acknowledgements.add("t7");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        acknowledgements.add_saved("t6", vec![file.path().join("missing")]);
+        acknowledgements.add_saved("t7", vec![file.path().to_owned()]);
         tokio::select! {
             () = acknowledgements.keep_sending() => unreachable!("it never ends"),
             twice = tokio::time::timeout(Duration::from_secs(60), twice) => twice.unwrap().unwrap(),

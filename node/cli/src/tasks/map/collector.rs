@@ -135,7 +135,7 @@ impl Collector<'_> {
         self.failures_left = self.failures_left.map(|left| left.saturating_sub(u64::from(ended.failure.is_some())));
         // The reader of an id needs the record, too.
         if !self.waiter.printer.needs_record(&ended) && self.output.format() != Format::Name {
-            self.waiter.acknowledgements.add(&ended.task.id);
+            self.waiter.acknowledgements.add_saved(&ended.task.id, self.waiter.printer.files_of(&ended));
             ended.task.line.payload = Vec::new();
         }
         self.waiter.submitter.backlog.add(ended);

@@ -36,6 +36,7 @@ pub mod job;
 mod lines;
 mod printer;
 mod progress;
+mod saved;
 mod settings;
 mod shortage;
 mod template;
@@ -188,7 +189,8 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (tasks, recorded) = mpsc::unbounded_channel();
     let ended = {
         let mut submit = pin!(submitter.submit_all(&mut read, tasks).fuse());
-        let acknowledgements = Acknowledgements::new(watched.clone().timeout(timeout).patient());
+        let folder = printer.folder.as_ref().map(|folder| folder.path.clone());
+        let acknowledgements = Acknowledgements::new(watched.clone().timeout(timeout).patient(), folder);
         let waiter = Waiter { submitter: &submitter, printer: &printer, ends: Ends::new(cluster), acknowledgements };
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
         let mut collector = Collector {

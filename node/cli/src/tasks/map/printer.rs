@@ -71,6 +71,12 @@ impl Printer {
         Ok(())
     }
 
+    /// Returns the files that the folder has of a fetched line.
+    pub(super) fn files_of(&self, ended: &Ended) -> Vec<PathBuf> {
+        let Some(folder) = &self.folder else { return Vec::new() };
+        folder.files_of(ended.task.line.number)
+    }
+
     /// Returns true if [`Printer::print`] still has to read the output from its node.
     pub(super) fn needs_record(&self, ended: &Ended) -> bool {
         self.is_streaming() && ended.output.has_files()

@@ -72,6 +72,12 @@ impl ResultsFolder {
         it.check_whole()
     }
 
+    /// Returns the existing files of a line.
+    pub(crate) fn files_of(&self, line: u64) -> Vec<PathBuf> {
+        let paths = [Ending::Out, Ending::Failed, Ending::Err].map(|ending| self.path_of(FileName { line, ending }));
+        paths.into_iter().filter(|path| path.is_file()).collect()
+    }
+
     /// Returns the files of a saved line, unless `N.err` has only the end of a stderr that could not be read.
     pub(crate) async fn whole_files(&self, line: u64, is_done: bool, it: &CommandOutput) -> Option<Vec<PathBuf>> {
         let stderr = FileName { line, ending: Ending::Err };

@@ -7,16 +7,14 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::fs::File;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use api::tasks::jobs;
 use api::types::{DeliverJobTasks, Task, TaskState};
-use futures_util::stream::{self, StreamExt as _};
 
 use super::handle::{JobHandle, TIMEOUT};
 use super::numbering;
+use crate::tasks::map::saved::{Saved, sync, sync_tasks};
 use crate::tasks::outputs::{CommandOutput, ResultsFolder};
 
 /// The saved tasks that the cluster must still be told of.
@@ -24,12 +22,6 @@ pub(super) struct Deliveries<'a> {
     job: &'a JobHandle,
     folder: Option<&'a ResultsFolder>,
     unsent: RefCell<VecDeque<Saved>>,
-}
-
-#[derive(Clone)]
-struct Saved {
-    task: String,
-    files: Vec<PathBuf>,
 }
 
 impl<'a> Deliveries<'a> {
@@ -69,9 +61,7 @@ impl<'a> Deliveries<'a> {
         for _ in 0..batches {
             let batch = Vec::from_iter(self.unsent.borrow().iter().take(BATCH_MAX).cloned());
             let (count, mut request) = (batch.len(), DeliverJobTasks::default());
-            let synced =
-                stream::iter(batch).map(|Saved { task, files }| async move { sync(files).await.then_some(task) });
-            request.tasks = synced.buffered(SYNCS_MAX).filter_map(std::future::ready).collect().await;
+            request.tasks = sync_tasks(batch).await;
             request.id = Some(self.job.id);
             if sync(vec![folder.path.clone()]).await
                 && let Err(error) = self.job.cluster.call(jobs::DELIVER, &self.job.name, &request).await
@@ -84,19 +74,10 @@ impl<'a> Deliveries<'a> {
     }
 }
 
-/// Makes files or folders durable. Returns false if that fails.
-async fn sync(paths: Vec<PathBuf>) -> bool {
-    let all = move || paths.iter().all(|path| File::open(path).and_then(|file| file.sync_all()).is_ok());
-    tokio::task::spawn_blocking(all).await.unwrap_or(false)
-}
-
 /// Pause in which deliveries are gathered. Each request is an entry of the log.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 const BATCH_MAX: usize = 500;
-
-/// Maximum number of files that are synced at a time. A file system commits them together.
-const SYNCS_MAX: usize = 16;
 
 /// Maximum number of waiting deliveries. The files of further tasks stay with their job.
 const UNSENT_MAX: usize = 100_000;
