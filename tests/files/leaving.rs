@@ -1,9 +1,12 @@
 //! Tests of nodes that are drained or removed while they have the only copy of an output.
 
-use api::types::ProblemCode;
+use std::process::Stdio;
+
+use api::types::{NewTask, ProblemCode};
+use nix::sys::signal::Signal;
 
 use crate::command_line::{ask, err, out};
-use crate::support::TestCluster;
+use crate::support::{Running, TestCluster, command, lan, shell};
 
 #[test]
 fn a_drained_or_removed_node_hands_over_an_output_of_any_size() {
@@ -30,6 +33,29 @@ fn a_dead_node_with_the_only_copy_is_removed_only_by_force() {
     assert!(refused.status.code() == Some(6) && err(&refused).contains("hand over 1 file"), "{}", err(&refused));
     let forced = ask(&cluster, &["node", "remove", name, "--force"]);
     assert!(forced.status.success(), "{}", err(&forced));
+}
+
+#[test]
+fn the_sole_output_of_an_ephemeral_worker_counts_after_a_crash_but_not_after_a_stop() {
+    for (signal, state, problems, code) in [(Signal::SIGKILL, "unreachable", 1, 6), (Signal::SIGTERM, "left", 0, 0)] {
+        let cluster = TestCluster::with(|settings| {
+            lan(settings);
+            settings.nodes = 1;
+        });
+        let (join, folder) = (format!("--join={}", cluster.processes.link(0)), cluster.processes.folder());
+        let mut node = command(&["node", "--ephemeral", "--cluster=test", "--profile=lan", &join], folder);
+        node.args(["--listen=127.0.0.1:0", "--http=127.0.0.1:0", "--allow-exec", "--label=name=w1"]);
+        node.env_remove("TENURE_SECRET_FILE").env("TMPDIR", folder).stdout(Stdio::null()).stderr(Stdio::null());
+        let worker = Running(node.spawn().unwrap());
+        let needs = [("name".to_owned(), "w1".to_owned())].into();
+        cluster.ended(&cluster.submit(NewTask { needs, queue: true, ..shell(&format!("head -c {LARGE} /dev/zero")) }));
+        cluster.until("the output is counted", || !cluster.problems(&ProblemCode::OneCopy).is_empty());
+        worker.signal(signal);
+        cluster.until("the worker is gone", || out(&ask(&cluster, &["members"])).contains(state));
+        assert_eq!(cluster.problems(&ProblemCode::OneCopy).len(), problems);
+        let removed = ask(&cluster, &["node", "remove", "w1"]);
+        assert_eq!(removed.status.code(), Some(code), "{}", err(&removed));
+    }
 }
 
 #[test]

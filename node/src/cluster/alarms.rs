@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::store::spare::{self, Shortage};
+use membership::Membership;
 use protocol::{Incarnation, NodeId};
 use security::{Keyring, unix_time};
 use tokio::sync::watch;
@@ -106,6 +107,20 @@ pub(crate) async fn watch_files(files: Arc<Files>, alarms: watch::Sender<Alarms>
     }
 }
 
+/// Returns the number of sole outputs that this node shows to the others.
+pub(crate) fn shown_sole_outputs(membership: &Membership) -> usize {
+    Alarms::of(&membership.members().me.tags).sole_outputs.map_or(0, |count| count as usize)
+}
+
+/// Gives a changed number of sole outputs time to spread, because members ignore new tags of a node that has left.
+pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, shown_before: usize) {
+    let shown = [shown_before, shown_sole_outputs(membership)];
+    let has_others = membership.members().active().any(|it| it.node != membership.members().me.node);
+    if has_others && shown != [files.sole_outputs(); 2] {
+        tokio::time::sleep(SPREAD).await;
+    }
+}
+
 fn disk_percent(folder: &Path) -> Option<u8> {
     let disk = rustix::fs::statvfs(folder).ok()?;
     let used =
@@ -140,6 +155,9 @@ const STORE: &str = "store";
 
 /// The pause between two checks.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time in which gossip spreads a tag.
+const SPREAD: Duration = Duration::from_secs(1);
 
 /// The used part from which on a disk is nearly full, unless it has [`AMPLE_BYTES`] free.
 const FULL_PERCENT: u8 = 90;

@@ -44,7 +44,7 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn foreigners(&self) -> BTreeMap<NodeId, String> {
         BTreeMap::new()
     }
-    /// Returns the names and alarms of the live members that have any.
+    /// Returns the names and alarms of the members that have any. Only its sole outputs outlast a member.
     fn alarms(&self) -> Vec<(String, Alarms)> {
         Vec::new()
     }

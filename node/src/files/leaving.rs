@@ -1,4 +1,5 @@
 //! A leaving node gives each needed file to a staying voter or to the store, durably and in any size (O3).
+//! A second voter then gets an ordinary copy, so that the next machine may be lost at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -117,6 +118,12 @@ impl Files {
         self.departure.has_handed_over.notify_one();
         let history =
             self.history.hand_over().await.map_err(|why| format!("the task history is not handed over: {why}"));
+        // Second copies come last, because a shutdown may run out of time.
+        let ids = self.ledger().ids();
+        let needed = Vec::from_iter(ids.into_iter().filter_map(|id| self.ledger().file(id)));
+        for batch in needed.chunks(BATCH) {
+            self.replace_own_copies(batch).await;
+        }
         Backlog { obstacle: backlog.obstacle.or(history.err()), ..backlog }
     }
 

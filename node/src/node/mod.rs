@@ -56,6 +56,7 @@ use security::audit;
 use self::inside::Inside;
 pub(crate) use self::launch::Plan;
 pub(crate) use self::local::Local;
+use crate::cluster::alarms;
 use crate::cluster::members::Members;
 use crate::cluster::node_access::NodeAccess;
 use crate::cluster::readiness;
@@ -268,11 +269,15 @@ impl Node {
         // These clients take their sessions to other nodes.
         drop(zookeeper);
         inside.is_leaving.store(true, Ordering::Relaxed);
+        let sole_outputs = alarms::shown_sole_outputs(&inside.membership);
         inside.files.begin_shutdown();
         let began = std::time::Instant::now();
         hosts.drain(drain, inside.is_last()).await;
         let time_left = || drain.saturating_sub(began.elapsed());
-        let last_files = async { inside.files.finish_shutdown(time_left()).await };
+        let last_files = async {
+            inside.files.finish_shutdown(time_left()).await;
+            alarms::spread_sole_outputs(&inside.files, &inside.membership, sole_outputs).await;
+        };
         let last_answers = async {
             if let Some(server) = server {
                 server.stop().await;

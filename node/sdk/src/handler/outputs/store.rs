@@ -220,7 +220,7 @@ impl OutputStore {
             (_, Intent::Leave) => (spare::headroom(&root), Worth::Log),
             _ => (2 * spare::headroom(&root), Worth::SpareOutput),
         };
-        full_unless(spare::make_room(&root, file.bytes.saturating_sub(offset) + headroom, up_to))
+        full_unless(spare::make_room_if_enough(&root, file.bytes.saturating_sub(offset) + headroom, up_to))
     }
 
     /// Counts a new copy or failed log for the bound of its shelf. No bound refuses a node that leaves.
