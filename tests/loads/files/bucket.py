@@ -2,7 +2,9 @@
 
 import hashlib
 import os
+import shlex
 import subprocess
+import sys
 import time
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Iterator
@@ -24,6 +26,13 @@ WITH_KEYS, WITHOUT_KEYS = WORKERS
 SMALL_BYTES, LARGE_BYTES = 1_000_000, 20_000_000
 # A node probes its store, and repeats a refused copy, at least once a minute.
 RETRY_TIMEOUT_S = 180
+# Prints random bytes, given a seed and a size. SeaweedFS would compress a text, and unpack 8 MiB for each range of it.
+NOISE = """
+import random, sys
+random.seed(sys.argv[1])
+for left in range(int(sys.argv[2]), 0, -1 << 20):
+    sys.stdout.buffer.write(random.randbytes(min(left, 1 << 20)))
+"""
 
 
 def add_options(parser: ArgumentParser) -> None:
@@ -99,7 +108,7 @@ class Outputs:
 
     def make(self, worker: int, size: int) -> str:
         """Run a command that prints so many bytes, and return its task as soon as it is done."""
-        script = f"seq {len(self.expected)} inf | head -c {size}"
+        script = f"{shlex.join([sys.executable, '-c', NOISE])} {len(self.expected)} {size}"
         expected = run(["sh", "-c", script], Path(os.devnull), [])
         task = self.cluster.submit(worker, script)
         self.cluster.call(VOTERS[0], "task", "wait", task, "--output=json", f"--timeout={TRANSFER_TIMEOUT_S}s")
