@@ -143,7 +143,7 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
         .print(Some(restored), output);
     doubts.warn(output);
     warn_of_clock(saved.state(), Some(description.unix_ms), output);
-    output.note("note: a backup has no output files, task logs or history; the same --store still serves its outputs");
+    output.note("note: a backup has no output files, task logs or history; `tenure node --store` finds stored outputs");
     output.note("Next:");
     output.note(format!("  {}", starting(name, &args.data)));
     let target = saved.state().roster().target;
