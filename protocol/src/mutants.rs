@@ -387,4 +387,14 @@ deliberate_bugs! {
     ForgetsUndoneKeys,
     /// Takes a replayed task for dead again when the record of its replay goes (D45).
     ForgetsSuccessors,
+/// Wakes a task only for the first step that its suspension names (W16).
+WakesOnlyForFirst,
+/// Lets a wait also use up the signals that have lost (W17).
+LoserTakesSignal,
+/// Leaves a signal that a wait has taken to the next wait (W17).
+TakesSignalTwice,
+/// Drops the untaken signals of a task that restarts (W19).
+RestartDropsSignals,
+/// Gives a child the once key of one from before a restart (W19).
+RestartKeepsKeys,
 }

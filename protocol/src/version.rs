@@ -55,7 +55,8 @@ impl Version {
     pub const V8: Self = Self(8);
 
     /// The first version in which a replay keeps the decisions of its original, undone work retires its keys, and a
-    /// restore holds back the irreversible parts of workflows.
+    /// restore holds back the irreversible parts of workflows. Workflows have several waits at once, queued signals,
+    /// restarts and remedies.
     pub const V9: Self = Self(9);
 
     /// The newest version that this build speaks.
@@ -97,7 +98,7 @@ impl Command {
             Self::Date(_)
             | Self::Ticks(_)
             | Self::Master(MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. }) => Version::V4,
-            Self::Master(MasterCommand::Finish { outcome: Outcome::Suspended(_), .. }) => Version::V8,
+            Self::Master(MasterCommand::Finish { outcome: Outcome::Suspended(suspension), .. }) => suspension.since(),
             Self::Master(MasterCommand::AssignGpus { .. } | MasterCommand::PassOver { .. }) => Version::V9,
             Self::RegisterWorker { .. } => Version::V3,
             Self::Register { .. } | Self::Renew { .. } | Self::Heard { .. } | Self::Expire { .. } | Self::Master(_) => {
@@ -123,7 +124,7 @@ impl Operation {
                     | AttemptReport::RetryAfter(_),
                 ..
             } => Version::V8,
-            Self::Replay(_) | Self::Erase(_) => Version::V9,
+            Self::Replay(_) | Self::Erase(_) | Self::Remedy { .. } => Version::V9,
             Self::Job(_, action) => action.since(),
             Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),

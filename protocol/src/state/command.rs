@@ -20,9 +20,9 @@ use crate::mutants::{Bug, is_on};
 use crate::numbered::numbered_in_old_form;
 use crate::state::{
     ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, JobAction, JobRef, Join,
-    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, Replay,
-    Resources, RightOperation, ScheduleOperation, ShardOperation, StepAction, Submission, TaskDefinition, TaskPlan,
-    TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
+    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, Remedy,
+    Replay, Resources, RightOperation, ScheduleOperation, ShardOperation, StepAction, Submission, TaskDefinition,
+    TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, JobId, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::{Build, Version};
@@ -227,6 +227,13 @@ pub enum Operation {
     /// [Erases](crate::erasure) ended tasks, also if their records have expired. Answered with [`Answer::Erased`].
     /// Since [`Version::V9`].
     Erase(Vec<TaskId>),
+    /// Ends the pause of a task. Answered with [`Answer::Ok`]. Since [`Version::V9`].
+    Remedy {
+        /// The task.
+        task: TaskId,
+        /// The change that removes its obstacle.
+        remedy: Remedy,
+    },
 }
 
 impl Operation {
@@ -243,6 +250,7 @@ impl Operation {
             Self::Job(job, action) => 20 + job.name.len() + action.size(),
             Self::Step { name, action, .. } => name.len() + action.size(),
             Self::Replay(replay) => replay.size(),
+            Self::Remedy { remedy, .. } => remedy.size(),
             Self::Put(put) => put.size(),
             Self::Delete(delete) => 20 + delete.key.len(),
             Self::Transact(transaction) => transaction.size(),

@@ -199,6 +199,8 @@ pub(super) enum Tag {
     PermitClaim,
     /// A range of erased tasks.
     Erased,
+    /// A queued signal.
+    QueuedSignal,
 }
 
 /// Returns the hash of the canonical encoding of a value.

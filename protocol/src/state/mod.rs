@@ -101,8 +101,8 @@ pub use tasks::features::schedules::{
     Timing,
 };
 pub use tasks::features::workflows::{
-    ChildKey, NewChildren, PausedTasks, Resumed, StepAction, StepChildren, StepKind, StepOutcome, StepPage, StepPause,
-    StepQuery, StepRecord, Suspension,
+    ChildKey, NewChildren, PausedTasks, Remedy, Restart, Resumed, StepAction, StepChildren, StepKind, StepOutcome,
+    StepPage, StepPause, StepQuery, StepRecord, Suspension, key_hash,
 };
 pub use tasks::views::survey::deadlocks::{Deadlock, DeadlockCause};
 pub use tasks::views::survey::{Demand, Survey};

@@ -135,6 +135,16 @@ impl RefusalCode {
     pub const NESTED_HOOK: Self = Self(230);
     /// The hook of a task cannot be decoded.
     pub const UNREADABLE_HOOK: Self = Self(231);
+    /// A wait has no sources or too many, or one of them is invalid, repeated or the wait itself.
+    pub const STEP_SOURCES: Self = Self(240);
+    /// The queue of the task has all the signals or bytes that it may have.
+    pub const MANY_SIGNALS: Self = Self(241);
+    /// The task of a remedy does not pause.
+    pub const NOT_PAUSED: Self = Self(242);
+    /// The remedy does not fit its step, or would give a command another input.
+    pub const UNFIT_REMEDY: Self = Self(243);
+    /// A child or another member of a job would get another input.
+    pub const MEMBER_INPUT: Self = Self(244);
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -111,6 +111,12 @@ numbered! {
         33, V9 => pub has_chosen_keep: bool,
         /// The task that the state submits if this one fails for good or is lost.
         34, V9 => pub on_failure: Option<PackedHook>,
+        /// The number of times that it has begun anew. The keys of its steps include it. The state sets it.
+        35, V9 => pub restarts: u32,
+        /// True if it retries for hours by default, because it undoes a step (W7). The state sets it.
+        36, V9 => pub is_patient: bool,
+        /// True if it is a run of a schedule that had begun when a restart removed its steps (W13). The state sets it.
+        37, V9 => pub is_begun_run: bool,
         /// The GPUs that the grants of its last attempts have named, by their numbers. The state sets it.
         40, V9 => pub granted_gpus: BTreeMap<u32, GpuSet>,
     }
@@ -207,7 +213,7 @@ pub fn header_bytes(headers: &BTreeMap<String, String>) -> usize {
     headers.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
-fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), Refused> {
+pub(super) fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), Refused> {
     let refuse = |code, number: usize| Err(Refusal { number: number as u64, ..Refusal::new(code) }.into());
     if headers.len() > MAX_HEADERS {
         return refuse(RefusalCode::MANY_HEADERS, headers.len());

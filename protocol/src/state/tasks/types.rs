@@ -114,6 +114,7 @@ impl Outcome {
             Self::Suspended(suspension) if version < Version::V8 => {
                 Self::Failed { message: suspension.failure().to_owned(), retry: false, output: Bytes::new() }
             }
+            Self::Suspended(suspension) if version < suspension.since() => Self::Suspended(suspension.lowered()),
             outcome => outcome,
         }
     }

@@ -237,6 +237,7 @@ impl Naive {
             | Operation::Step { .. }
             | Operation::Replay(_)
             | Operation::Erase(_)
+            | Operation::Remedy { .. }
             | Operation::Limit(_)
             | Operation::Pause(_)
             | Operation::Report { .. }

@@ -41,7 +41,7 @@ numbered! {
         8, V8 => pub stopping: Option<StoppingAttempt>,
         /// Its outside workers, by the numbers of their attempts. Only with [`TaskPart::View`].
         9, V8 => pub runners: Vec<(u32, Runner)>,
-        /// The progress of its live attempt.
+        /// The progress of its live attempt, or of a suspended one before it.
         10, V8 => pub progress: Option<(Attempt, Progress)>,
         /// The worker's warning about the result, if the task is done.
         11, V8 => pub warning: Option<String>,
@@ -69,6 +69,12 @@ numbered! {
         31, V9 => pub dead_followers: Vec<TaskId>,
         /// True if a client has saved the output of this member of a job, and no follower needs it.
         32, V9 => pub is_delivered: bool,
+        /// At most 16 further steps that end its sleep.
+        33, V9 => pub also_awaited: Vec<String>,
+        /// The number of its queued signals that no wait has taken.
+        34, V9 => pub queued_signals: u32,
+        /// True if it pauses without an attempt each minute.
+        35, V9 => pub needs_resume: bool,
     }
 }
 
@@ -122,7 +128,15 @@ impl Tasks {
         if part == TaskPart::Input {
             definition.spec.keep = self.keep_before_purge(task);
             // A client of version 8 would copy these into its replay, because it does not know them.
-            definition.options = Options { origin: None, is_lingering: false, key_round: 0, ..definition.options };
+            definition.options = Options {
+                origin: None,
+                is_lingering: false,
+                key_round: 0,
+                restarts: 0,
+                is_patient: false,
+                is_begun_run: false,
+                ..definition.options
+            };
             definition.options.granted_gpus.clear();
             definition.options.hook_for.iter_mut().for_each(|notice| notice.may_read = false);
         } else {

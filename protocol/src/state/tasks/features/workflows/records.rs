@@ -7,14 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use super::StepPause;
 use super::child_keys::Place;
+use super::inbox::QueuedSignal;
 use super::retired_keys::RetiredKey;
-use crate::numbered::numbered;
+use crate::numbered::{Numbered as _, numbered};
 use crate::state::bounds::PLAN_BYTES;
 use crate::state::digest::Tag;
 use crate::state::table::Row;
 use crate::state::tasks::features::plans::Moment;
 use crate::state::tasks::features::undo;
-use crate::state::{JobCounts, TaskDefinition};
+use crate::state::{JobCounts, MemberView, TaskDefinition};
 use crate::types::{ClusterTime, JobId, TaskId};
 
 numbered! {
@@ -58,6 +59,26 @@ numbered! {
         14, V9 => pub blamed_by: Option<u32>,
         /// The numbers of all steps and of those that had begun, when an attempt came to it after a client had named it.
         15, V9 => pub reached_after: Option<(u32, u32)>,
+        /// The signals and steps for the [first](super::StepAction::First) of which it waits.
+        16, V9 => pub of: Vec<String>,
+        /// The one of them that has ended it.
+        17, V9 => pub winner: Option<String>,
+        /// The wait that this signal has won.
+        18, V9 => pub taken_by: Option<String>,
+        /// The last attempt that could not read its signal, while no step was built on that.
+        19, V9 => pub unread_by: Option<u32>,
+        /// The number of the tries of its code that have failed and were [retried](super::StepAction::Retry).
+        20, V9 => pub tries: u32,
+        /// The error of the last of them.
+        21, V9 => pub last_error: Option<String>,
+        /// The [`key_hash`] of each key that its effects have set or removed.
+        22, V9 => pub written: Vec<u64>,
+        /// True if its next try must wait. Only in answers.
+        23, V9 => pub is_resting: bool,
+        /// Its child, if it has ended and has one small child. Only in answers with values.
+        24, V9 => pub only_child: Option<Box<MemberView>>,
+        /// True if an operator has drained the worker. Only in answers to the operations of an attempt.
+        25, V9 => pub is_draining: bool,
     }
 }
 
@@ -111,7 +132,7 @@ pub(super) type StepKey = (TaskId, Arc<str>);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct StoredStep {
     pub(super) record: StepRecord,
-    /// The end of its wait.
+    /// The end of its wait, or of its rest after a failed try.
     pub(super) until: Option<Moment>,
 }
 
@@ -125,12 +146,16 @@ pub(in crate::state) struct StepUndo {
 /// The condition of a task that has no live attempt because of its steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) enum Standing {
-    /// It is pending until the step with this name has ended.
+    /// It is pending until the step with this name is ready.
     Asleep(Arc<str>),
     /// It is pending, because its last attempt could not go on. Its kind spares a survey the decoding of its record.
     Paused { kind: Arc<str>, pause: Arc<StepPause> },
     /// It has ended, but its children or its undo tasks have not.
     Closing,
+    /// It is pending until one of these steps is ready.
+    AsleepAny(Arc<[Arc<str>]>),
+    /// It pauses until a client sends a remedy.
+    Halted { kind: Arc<str>, pause: Arc<StepPause> },
 }
 
 /// A record of a snapshot image. All steps come first.
@@ -143,6 +168,7 @@ pub(in crate::state) enum WorkflowItem {
     Round(TaskId, Place, u32),
     /// These come before the rounds.
     RetiredKey(Place, RetiredKey),
+    Signal(TaskId, u64, QueuedSignal),
 }
 
 impl StepRecord {
@@ -164,7 +190,27 @@ impl StepRecord {
     /// Returns an upper bound of its size in memory and in an answer, in bytes.
     pub(in crate::state) fn size(&self) -> usize {
         let job = self.children.as_ref().map_or(0, |children| children.name.len());
-        STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes()
+        // The winner is one of the sources, and the taker has this step as a source. So a decision adds only its value.
+        let sources: usize = self.of.iter().map(|name| SOURCE_BYTES + 3 * name.len() + self.name.len()).sum();
+        let code = self.last_error.as_ref().map_or(0, String::len) + 10 * self.written.len();
+        let child = if self.only_child.is_some() { self.fields_size() } else { 0 };
+        STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child
+    }
+
+    /// Returns its value, if it is a signal to which no attempt has come, and which no wait has taken.
+    pub(super) fn untaken_signal(&self) -> Option<&Bytes> {
+        let Some(StepOutcome::Value(value)) = &self.outcome else { return None };
+        (self.began.is_none() && self.taken_by.is_none()).then_some(value)
+    }
+
+    /// Returns true if it is a sleep or has children, and has begun and ended.
+    pub(super) fn is_ended_source(&self) -> bool {
+        matches!(self.kind, StepKind::Sleep | StepKind::Children) && self.began.is_some() && self.outcome.is_some()
+    }
+
+    /// Returns an open step of this kind in its place, with its undo task.
+    pub(super) fn blank(&self, kind: StepKind) -> Self {
+        Self { has_undo: self.has_undo, attempt: self.attempt, ..Self::new(self.name.clone(), kind, self.number) }
     }
 
     /// Returns its place in the order in which attempts came to the steps. An early signal has a lower number than that.
@@ -178,6 +224,20 @@ impl StepRecord {
 }
 
 impl StoredStep {
+    /// Returns true if an attempt can go on at this step: it has ended, or its next try may begin.
+    pub(super) fn is_ready(&self) -> bool {
+        self.record.outcome.is_some() || (self.record.tries > 0 && self.until.is_none())
+    }
+
+    pub(super) fn is_resting(&self) -> bool {
+        self.record.kind == StepKind::Run && self.timer().is_some()
+    }
+
+    /// Returns the sources of its wait, unless the step has ended.
+    pub(super) fn open_sources(&self) -> impl Iterator<Item = Arc<str>> {
+        self.record.of.iter().filter(|_| self.record.outcome.is_none()).map(|name| name.as_str().into())
+    }
+
     /// Returns the end of its wait, unless the step has ended.
     pub(super) fn timer(&self) -> Option<Moment> {
         self.until.filter(|_| self.record.outcome.is_none())
@@ -186,6 +246,29 @@ impl StoredStep {
     /// Returns the job of its children, unless the step has ended.
     pub(super) fn open_job(&self) -> Option<JobId> {
         self.record.children.as_ref().filter(|_| self.record.outcome.is_none()).map(|children| children.job)
+    }
+}
+
+impl Standing {
+    /// Returns the names of the steps that end its sleep. There are none unless it sleeps.
+    pub(super) fn awaited(&self) -> &[Arc<str>] {
+        match self {
+            Self::Asleep(name) => std::slice::from_ref(name),
+            Self::AsleepAny(names) => names,
+            Self::Paused { .. } | Self::Halted { .. } | Self::Closing => &[],
+        }
+    }
+
+    pub(super) fn is_asleep(&self) -> bool {
+        !self.awaited().is_empty()
+    }
+
+    /// Returns the kind of the task and its obstacle, if it pauses.
+    pub(super) fn pause(&self) -> Option<(&str, &StepPause)> {
+        match self {
+            Self::Paused { kind, pause } | Self::Halted { kind, pause } => Some((kind, pause)),
+            Self::Asleep(_) | Self::AsleepAny(_) | Self::Closing => None,
+        }
     }
 }
 
@@ -214,12 +297,24 @@ impl Row for Standing {
     fn weight(&self, _: &TaskId) -> u64 {
         let texts = match self {
             Self::Asleep(name) => name.len(),
-            Self::Paused { kind, pause } => kind.len() + pause.step.len() + pause.why.len(),
+            Self::AsleepAny(names) => names.iter().map(|name| SOURCE_BYTES + name.len()).sum(),
+            Self::Paused { kind, pause } | Self::Halted { kind, pause } => {
+                kind.len() + pause.step.len() + pause.why.len()
+            }
             Self::Closing => 0,
         };
         PLAN_BYTES + texts as u64
     }
 }
+
+/// Returns the hash of a key in [`StepRecord::written`]. It is FNV-1a, which a worker in any language can compute.
+#[must_use]
+pub fn key_hash(key: &str) -> u64 {
+    key.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+/// Memory of an awaited name in addition to its text, in bytes.
+const SOURCE_BYTES: usize = 96;
 
 /// Memory of a step and its indexes in addition to its texts, in bytes.
 pub(super) const STEP_BYTES: usize = 576;
