@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::{BINARY, Turn};
@@ -13,11 +13,14 @@ fn every_example_runs_to_its_end() {
     let home = tempfile::tempdir().expect("a temporary folder");
     // All run at once, because each of them mostly waits.
     let programs: Vec<Program> = names().into_iter().map(|name| Program::start(name, home.path())).collect();
-    for program in programs {
-        let (name, status, told) = program.wait();
-        assert!(status.is_some_and(|status| status.success()), "{name} ended with {status:?}:\n{told}");
-        assert!(!told.is_empty(), "{name} shows nothing");
-    }
+    programs.into_iter().for_each(Program::check);
+}
+
+#[test]
+fn workflows_outlast_a_kill_at_each_boundary() {
+    let _turn = Turn::take_heavy();
+    let home = tempfile::tempdir().expect("a temporary folder");
+    Program::start("workflows".to_owned(), home.path()).check();
 }
 
 /// A running example. It is killed if it is dropped before its end.
@@ -43,8 +46,8 @@ impl Program {
         Self { name, child, told }
     }
 
-    /// Waits for the end. Returns the exit status, or `None` after the timeout, and the output.
-    fn wait(mut self) -> (String, Option<ExitStatus>, String) {
+    /// Waits for the end, and checks that the program has succeeded and printed something.
+    fn check(mut self) {
         let late = Instant::now() + TIMEOUT;
         let mut status = None;
         while status.is_none() && Instant::now() < late {
@@ -52,7 +55,8 @@ impl Program {
             std::thread::sleep(POLL);
         }
         let told = std::fs::read_to_string(&self.told).unwrap_or_default();
-        (self.name.clone(), status, told)
+        assert!(status.is_some_and(|status| status.success()), "{} ended with {status:?}:\n{told}", self.name);
+        assert!(!told.is_empty(), "{} shows nothing", self.name);
     }
 }
 

@@ -1,0 +1,24 @@
+"""A cart that its first item starts. It takes queued signals in order, each once."""
+
+import tenure
+from _checks import TIMEOUT
+from tenure import testing
+
+
+@tenure.task
+def cart(items: list[str]) -> list[str]:
+    run = tenure.current()
+    won = run.first("next", "item", "checkout")
+    if won.name == "checkout":
+        return items
+    run.restart([*items, won.value])
+
+
+if __name__ == "__main__":
+    with testing.cluster(cart) as client:
+        for item in ("tea", "tea", "cups"):
+            # The key returns the task that exists.
+            task = client.submit(cart, [], key="cart-7")
+            task.send("item", item)
+        task.send("checkout")
+        assert task.result(TIMEOUT) == ["tea", "tea", "cups"]
