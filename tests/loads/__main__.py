@@ -18,6 +18,7 @@ import job_faults
 import job_results
 import large_job
 import large_output
+import long_workflows
 import map_job
 import mixed_sizes
 import order_faults
@@ -49,6 +50,7 @@ LOADS = {
     "order-faults": order_faults,
     "children": children,
     "sleepers": sleepers,
+    "long-workflows": long_workflows,
     "upgrade": upgrade,
 }
 

@@ -154,7 +154,7 @@ class Shop:
             order.check_cancelled()
 
     def deploy(self, orders: list[Order]) -> None:
-        # After one signal, the old code would go on until its next wait. The second one ends it at the point.
+        # After one signal, the old code would go on until its next step. The second one ends it at the point.
         wait_until("the old worker has ended", self.terminate_worker)
         self.worker = self.start_worker("order_changed")
         for order in finished(orders):

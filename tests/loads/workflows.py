@@ -17,8 +17,8 @@ from map_job import Workers
 
 ROOT = Path(__file__).resolve().parents[2]
 MODULE_FOLDERS = ("clients/python/src", "examples/order", "tests/loads/handlers")
-# The first cluster version with steps.
-VERSION = 8
+# The first cluster version with all kinds of steps.
+VERSION = 9
 
 
 class Workflows(Workers):

@@ -17,6 +17,7 @@ from .collector import collector
 from .nodes import MEMBERS, VOTERS, Node, Nodes
 from .outputs import Outputs
 from .sample import Sample
+from .steps import Steps
 from .traffic import Traffic
 
 Figures = dict[str, object]
@@ -69,6 +70,7 @@ class Upgrade:
         self.begin = time.monotonic()
         self.kept: list[Sample] = []
         self.outputs: Outputs | None = None
+        self.steps: Steps | None = None
         self.differences: list[str] = []
 
     def run(self, package: Path | None) -> Iterator[Figures]:
@@ -77,6 +79,10 @@ class Upgrade:
         with Traffic(nodes, package) as traffic:
             if nodes.old_version >= versions.OUTPUT_FILES:
                 self.outputs = Outputs(nodes, traffic)
+            if package and nodes.old_version >= versions.STEPS:
+                self.steps = Steps(nodes, traffic, package)
+                self.steps.hand_over()
+                self.steps.fall_asleep()
             yield self.exercise("old", traffic)
             for stage, (index, master) in MIXED_STAGES.items():
                 nodes.upgrade(index)
@@ -93,6 +99,8 @@ class Upgrade:
         self.visit(Sample.read, self.kept, 3)
         self.visit(Sample.finish, self.kept, 1)
         traffic.check_totals()
+        if self.steps:
+            yield self.steps.wake()
         yield {**self.conclude("restarted"), "rounds": traffic.rounds}
         if self.outputs:
             self.outputs.outlive_their_node()

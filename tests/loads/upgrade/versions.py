@@ -9,3 +9,4 @@ ACTORS = 6
 SHOWN_OPTIONS = 7
 # Also named jobs.
 OUTPUT_FILES = 8
+STEPS = 8
