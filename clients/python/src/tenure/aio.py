@@ -25,7 +25,7 @@ from .batch.views import JobStatus
 from .client import Client
 from .schedules import Schedule, ScheduleOptions
 from .steps.views import Step
-from .submitted import Task
+from .submitted import _ABSENT, Task
 from .tasks import Call
 
 if TYPE_CHECKING:
@@ -126,6 +126,25 @@ class AsyncClient:
     async def signal(self, task: Task | str, name: str, value: Any) -> None:
         """Send a signal to a task, as :meth:`tenure.Task.signal` does."""
         await self._call(self._task(task).signal, name, value)
+
+    async def send(self, task: Task | str, name: str, value: Any = None, *, id: str | None = None) -> None:
+        """Add a signal to the queue of a task, as :meth:`tenure.Task.send` does."""
+        await self._call(self._task(task).send, name, value, id=id)
+
+    async def resume(
+        self,
+        task: Task | str,
+        *,
+        step: str | None = None,
+        value: Any = _ABSENT,
+        rerun: bool = False,
+        input: Any = _ABSENT,
+        restart: bool = False,
+        result: Any = _ABSENT,
+    ) -> None:
+        """End the pause of a task, as :meth:`tenure.Task.resume` does."""
+        resume = self._task(task).resume
+        await self._call(resume, step=step, value=value, rerun=rerun, input=input, restart=restart, result=result)
 
     async def skip(self, task: Task | str, name: str) -> None:
         """End a wait of a task at once, as :meth:`tenure.Task.skip` does."""

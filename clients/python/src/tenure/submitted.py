@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import uuid
 import warnings
 from collections.abc import Generator, Iterator, Mapping
 from concurrent.futures import Future
@@ -11,22 +12,25 @@ from typing import TYPE_CHECKING, Any, Generic
 
 from ._calls.changes import Changes, changed_fields
 from ._calls.describe import call_of as call_of
+from ._calls.describe import resolve
 from ._calls.options import RunOptions as RunOptions
 from ._calls.options import SubmitOptions as SubmitOptions
 from ._calls.released import describe as describe
 from ._calls.released import planned as planned
 from ._calls.released import running as running
 from ._ends import Ends
+from ._forms.arguments import encode
 from ._forms.fields import result_of, state_of
 from ._forms.resources import Resources
-from ._forms.text import printable
-from ._forms.values import dumps, with_sorted_sets
+from ._forms.text import json_text, printable
+from ._forms.values import dumps, to_json, with_sorted_sets
 from ._http import escape
 from ._http.polling import Steps, end_of, poll, ready
 from .attempts import Wait
 from .batch.outputs import pieces
 from .errors import Conflict
 from .steps.views import Step, step_of
+from .tasks import Call
 
 if TYPE_CHECKING:
     from datetime import datetime, timedelta
@@ -40,6 +44,9 @@ else:
     from typing import TypeVar
 
     R_co = TypeVar("R_co", covariant=True)
+
+#: The default of an argument for which ``None`` is a value.
+_ABSENT: Any = ...
 
 
 class Task(Generic[R_co]):
@@ -99,6 +106,39 @@ class Task(Generic[R_co]):
         """
         path = f"/v1/tasks/{escape(self.id)}/signals/{escape(name)}"
         self._http.send("POST", path, {"value": with_sorted_sets(dumps(value))}, repeatable=True)
+
+    def send(self, name: str, value: Any = None, *, id: str | None = None) -> None:
+        """Add a signal to the queue of the task. Its waits take the signals of a name in order, each once.
+
+        A repetition with the same name and ``id`` changes nothing.
+        """
+        path = f"/v1/tasks/{escape(self.id)}/signals/{escape(name)}/queue"
+        body = {"value": dumps(value), "id": uuid.uuid4().hex if id is None else id}
+        self._http.send("POST", path, body, repeatable=True)
+
+    def resume(
+        self,
+        *,
+        step: str | None = None,
+        value: Any = _ABSENT,
+        rerun: bool = False,
+        input: Any = _ABSENT,
+        restart: bool = False,
+        result: Any = _ABSENT,
+    ) -> None:
+        """End the pause of the task at once. Raises :class:`Conflict` if it does not pause.
+
+        A ``step`` gets a ``value``, or runs again with ``rerun``. ``input`` replaces the arguments: give the only one,
+        or ``function.with_args(…)``. ``restart`` discards the steps. A ``result`` ends the task, and undoes nothing.
+        """
+        body = {name: it for name, it in (("step", step), ("rerun", rerun), ("restart", restart)) if it}
+        if value is not _ABSENT:
+            body["value"] = json_text(to_json(value, is_exact=True))
+        if input is not _ABSENT:
+            body["input"] = resolve(input, ())[0]["payload_text"] if isinstance(input, Call) else encode([input], {})
+        if result is not _ABSENT:
+            body["result"] = dumps(result)
+        self._http.send("POST", f"/v1/tasks/{escape(self.id)}/resume", body)
 
     def skip(self, name: str) -> None:
         """End the sleep with this name at once, or let the wait for this signal time out, also before it has begun."""

@@ -56,6 +56,16 @@ class Step:
     #: True if that undo task has ended without a result, until a replay of it is done.
     has_failed_undo: bool
     children: StepChildren | None
+    #: The signals and steps for whose first it waits, and the one that has come first.
+    of: tuple[str, ...] = ()
+    winner: str | None = None
+    #: The wait that has taken this signal.
+    taken_by: str | None = None
+    #: The number of failed tries that its own retries have followed, and the error of the last one.
+    tries: int = 0
+    last_error: str | None = None
+    #: True during the backoff before its next try.
+    is_resting: bool = False
 
     @property
     def value(self) -> Any:
@@ -75,5 +85,8 @@ def step_of(view: Mapping[str, Any]) -> Step:
         took=span_of(view.get("took_ms")),
         output=decoded(view, "output"),
         has_failed_undo=view.get("has_failed_undo", False),
+        of=tuple(view.get("of", ())),
+        tries=view.get("tries", 0),
+        is_resting=view.get("is_resting", False),
         children=children and record(StepChildren, children, waiting=children["pending"]),
     )
