@@ -18,7 +18,7 @@ from .._processes.marks import marked, set_mark
 from ..attempts import CURRENT, Stopped
 from . import capture, modules, programs, signals
 from .job import Job
-from .messages import Broken, Channel, Interrupt, Lease, Leftovers, Memory, Message, Outcome, Setup, Start
+from .messages import Broken, Channel, Interrupt, Leftovers, Memory, Message, Outcome, Setup, Start
 from .runner import Runner
 from .work import Work, raise_stopped
 
@@ -57,7 +57,6 @@ class _ProcessRunner(Runner):
         self._setup = setup
         #: The messages that have come with the setup.
         self._orders = orders
-        self._lease = float("inf")
         self._has_gpus = False
         self._selector = selectors.DefaultSelector()
         self._selector.register(channel.socket, selectors.EVENT_READ)
@@ -87,13 +86,11 @@ class _ProcessRunner(Runner):
 
     def _limit(self) -> float:
         """Return the end of the lease, and after it the time by which the next function must have ended."""
-        if now() < self._lease:
-            return self._lease
-        return self._lease + min((job.start.survives for job in self.jobs.copy().values()), default=float("inf"))
+        if now() < (until := self._lease.until):
+            return until
+        return until + min((job.start.survives for job in self.jobs.copy().values()), default=float("inf"))
 
     def handle(self, message: Message) -> None:
-        if isinstance(message, Lease):
-            self._lease = message.until
         if self._setup.mark and isinstance(message, Start) and message.gpu_ids:
             self._has_gpus = True  # Such an attempt is alone in its process.
             _mark_new_programs(self._setup.mark + 1)

@@ -15,11 +15,12 @@ from functools import partial
 from typing import Any
 
 from .._calls.hooks import around, around_async
+from .._calls.results import WAY_OUT, effects_of, output_of
 from .._calls.retries import MESSAGE_MAX, message_of, verdict
+from .._clock import now
 from .._fork import ending_children
 from .._forms.names import names_in
 from .._forms.text import sendable
-from .._forms.values import dumps
 from .._tokens import masked
 from ..attempts import CURRENT, Attempt, Fatal, Settling
 from ..steps.errors import Suspended, pause_for_input
@@ -53,7 +54,9 @@ class Job:
                         result = call()
                     finally:
                         self.thread = None
-                output = output_of(self._await(result, loop()) if inspect.isawaitable(result) else result)
+                if inspect.isawaitable(result):
+                    result = self._await(result, loop())
+                output = output_of(self.attempt, result)
             return self._outcome(output)
         except BaseException as error:
             if self.attempt._steps is not None:
@@ -71,8 +74,8 @@ class Job:
                 with self._until_suspended():
                     call = self._bound()
                     with ending_children():
-                        result = await call()
-                    output = output_of(result)
+                        result = await self.attempt._run_async(call())
+                    output = output_of(self.attempt, result)
             return self._outcome(output)
         except BaseException as error:
             if self.attempt._steps is not None:
@@ -95,6 +98,28 @@ class Job:
         message = message_of(error, is_qualified=self.attempt._qualifies_errors)
         retry, delay_ms = verdict(error, self.function.retry_on if self.function else None)
         return Failed(self.start.fence, message, retry, _trace(error), delay_ms)
+
+    def progress(self) -> dict[str, Any] | None:
+        """Return the last progress in a form that a node accepts. It refuses the whole request otherwise."""
+        if self.attempt.reported is None:
+            return None
+        fraction, text = self.attempt.reported
+        try:
+            part = None if fraction is None else min(1.0, max(0.0, float(fraction)))
+        except (TypeError, ValueError):
+            part = None
+        return {"fraction": part, "text": sendable(str(text)[:MESSAGE_MAX])}
+
+    def is_overdue(self) -> bool:
+        """Return true if a step has ended the attempt, and the time for its code to end has passed."""
+        stop_at = self.attempt._stop_at
+        return stop_at is not None and stop_at <= now() and self.attempt._ending is not None
+
+    def ending(self) -> Outcome:
+        """Return the outcome of an attempt that a step has ended."""
+        ending = self.attempt._ending
+        assert ending is not None
+        return self._suspension(ending) if isinstance(ending, Suspended) else self.failed(ending)
 
     def _until_suspended(self) -> Settling:
         """Return a context manager within the hooks. They get the error of a step, and no error for a suspension."""
@@ -131,35 +156,32 @@ class Job:
         async def call() -> Any:
             async with around_async(self.attempt, only_async=True):
                 with self._until_suspended():
-                    return await result
+                    return await self.attempt._run_async(result)
 
         ended: Future[asyncio.Future[Any]] = Future()
         loop.call_soon_threadsafe(self.spawn, call(), ended.set_result)
         return ended.result().result()
 
-    def _outcome(self, output: bytes) -> Done | Suspension:
-        effects, ending = self.attempt._seal_effects(), self.attempt._ending
-        if isinstance(ending, Suspended):
-            pause = None if ending.pause is None else sendable(masked(ending.pause)[:MESSAGE_MAX])
-            return Suspension(self.start.fence, "".join(ending.step), pause)  # The name may be a member of an enum.
-        if ending is not None:  # A hook or another thread has used a step.
-            raise ending
+    def _outcome(self, output: bytes) -> Outcome:
+        with self._until_suspended():
+            done = Done(self.start.fence, output, effects_of(self.attempt), self.attempt._has_steps)
+        return done if self.attempt._ending is None else self.ending()
+
+    def _suspension(self, ending: Suspended) -> Suspension:
         try:
-            return Done(self.start.fence, output, json.loads(json.dumps(effects)) if effects else [])
-        except Exception as error:
-            raise Fatal(f"the effects cannot be sent: {error}") from error
-
-
-def output_of(result: Any) -> bytes:
-    """Return the output for a result. Raises :class:`Fatal` if the cluster cannot store it."""
-    try:
-        # An empty output stands for no result, as in Rust.
-        output = b"" if result is None else dumps(result).encode()
-    except Exception as error:
-        raise Fatal(f"the result cannot be sent: {error}") from error
-    if len(output) > OUTPUT_MAX:
-        raise Fatal(f"the result has {len(output)} bytes, more than the {OUTPUT_MAX} allowed")
-    return output
+            restart = ending.restart and {**ending.restart, "effects": effects_of(self.attempt)}
+        except Fatal as error:
+            return self._suspension(Suspended("", f"{error}; {WAY_OUT}"))
+        pause = None if ending.pause is None else sendable(masked(ending.pause)[:MESSAGE_MAX])
+        details = {
+            "also": ending.also,
+            "needs_resume": ending.needs_resume,
+            "progress": self.progress(),
+            "restart": restart,
+        }
+        # A name may be a member of an enum, which a message cannot carry.
+        plain = json.loads(json.dumps({name: value for name, value in details.items() if value}))
+        return Suspension(self.start.fence, "".join(ending.step), pause, plain)
 
 
 def _trace(error: BaseException) -> str:
@@ -170,9 +192,6 @@ def _trace(error: BaseException) -> str:
         trace = f"{trace[: TRACE_MAX // 2]}\n…\n{trace[-TRACE_MAX // 2 :]}"
     return sendable(trace)
 
-
-#: Maximum size of a result in bytes. A larger one must be stored elsewhere.
-OUTPUT_MAX = 1024 * 1024
 
 #: Length of the trace of a failure, above which it is cut.
 TRACE_MAX = 64 * 1024

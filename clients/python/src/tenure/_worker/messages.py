@@ -63,12 +63,15 @@ class Start(NamedTuple):
     #: True if a step of its parent has submitted it.
     is_child: bool = False
     undoes_step: bool = False
+    restarts: int = 0
 
 
 class Lease(NamedTuple):
     """Only survivors of outages may run after this time. Asks for the progress and the awaited tasks, too."""
 
     until: float
+    #: True if the worker stops, so that a task with steps should go on at another one.
+    is_draining: bool = False
 
 
 class Stop(NamedTuple):
@@ -167,6 +170,8 @@ class Done(NamedTuple):
     fence: int
     output: bytes
     effects: list[Any]
+    #: True if a failure of the task could undo steps.
+    has_steps: bool = False
 
 
 class Failed(NamedTuple):
@@ -181,12 +186,22 @@ class Failed(NamedTuple):
 
 
 class Suspension(NamedTuple):
-    """A function has stopped, because its task waits for the end of a step, or pauses."""
+    """A function has stopped, because its task waits for the end of a step, pauses or restarts."""
 
     fence: int
     step: str
     #: The obstacle, if it pauses.
     pause: str | None
+    #: The fields of the report that a node of release 0.8.0 lacks.
+    details: dict[str, Any]
+
+
+class Overdue(NamedTuple):
+    """A function or its work goes on, although a step has ended its attempt."""
+
+    fence: int
+    #: The outcome that counts once the function is stopped, in the form of :func:`pack`.
+    outcome: bytes
 
 
 class Leftovers(NamedTuple):
@@ -226,16 +241,26 @@ Message = Union[
     Suspension,
     Memory,
     Leftovers,
+    Overdue,
 ]
 _TYPES: tuple[Any, ...] = Message.__args__  # type: ignore[attr-defined]
 _NUMBERS = {cls: number for number, cls in enumerate(_TYPES)}
 _LENGTH = struct.Struct("I")
 
 
+def pack(message: Message) -> bytes:
+    """Return the bytes of a message. Both sides are the same interpreter, and this format has only plain data."""
+    return marshal.dumps((_NUMBERS[type(message)], *message))
+
+
+def unpack(body: bytes | bytearray) -> Any:
+    number, *fields = marshal.loads(body)
+    return _TYPES[number](*fields)
+
+
 def frames(*messages: Message) -> bytes:
-    """Return the bytes of messages. Both sides are the same interpreter, and this format has only plain data."""
-    bodies = [marshal.dumps((_NUMBERS[type(message)], *message)) for message in messages]
-    return b"".join([_LENGTH.pack(len(body)) + body for body in bodies])
+    """Return the bytes of messages, each after its length."""
+    return b"".join([_LENGTH.pack(len(body)) + body for body in map(pack, messages)])
 
 
 class Channel:
@@ -284,8 +309,7 @@ class Channel:
             end = at + _LENGTH.size + _LENGTH.unpack_from(self._received, at)[0]
             if end > len(self._received):
                 break
-            number, *fields = marshal.loads(self._received[at + _LENGTH.size : end])
-            messages.append(_TYPES[number](*fields))
+            messages.append(unpack(self._received[at + _LENGTH.size : end]))
             at = end
         del self._received[:at]
         return messages

@@ -19,9 +19,9 @@ from .._http import Hangup, HungUp, Transport, may_pass
 from ..errors import NotFound, TenureError
 from .batches import SHORT, WANTED_MAX, Batches, is_short
 from .link import Link
-from .messages import Start
+from .messages import Lease, Start
 from .parents import Parents
-from .pool import Pool, Run
+from .pool import GRACE, Pool, Run
 from .reports import Notes, Reports
 from .waits import Waits
 
@@ -197,6 +197,7 @@ class Registration:
             is_child=given.get("is_child", False),
             undoes_step=given.get("undoes_step", False),
             step_key=given.get("step_key"),
+            restarts=given.get("restarts", 0),
         )
         run = self._held[start.fence] = Run(start, self._reports)
         self._last_fence = max(self._last_fence, start.fence)
@@ -220,6 +221,7 @@ class Registration:
         """End the registration when all attempts have ended."""
         self._is_draining = True
         self._drain()
+        self._pass_lease_on()
         parents, may_poll = Parents(self._notes.event, self.link.is_pending), True
         while self._held and not self._is_lost.is_set():
             with self._changed:
@@ -257,7 +259,11 @@ class Registration:
         with self._changed:
             if not self._is_lost.is_set():
                 self._stop_at = asked + 0.9 * self._ttl - self._margin
-                self._pool.renew(self._stop_at + self._margin)
+                self._pass_lease_on()
+
+    def _pass_lease_on(self) -> None:
+        with self._changed:
+            self._pool.renew(Lease(self._stop_at + self._margin, self._is_draining))
 
     def _keep(self) -> None:
         """Renew the lease until it ends or the worker has left."""
@@ -405,9 +411,6 @@ REPORT_WAIT = 0.1
 
 #: Time in seconds between two looks of a worker that stops.
 DRAIN_WAIT = 0.1
-
-#: Time in seconds from the order to stop a function to the end of its process.
-GRACE = 3.0
 
 #: Time in seconds after its limit at which a survivor is stopped without an order of the node.
 ORDER_TIMEOUT = 1.0

@@ -13,9 +13,12 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from .._calls.results import WAY_OUT
 from .._clock import now
+from .._compat import is_unknown_field
 from .._forms.fields import encoded
 from .._forms.text import sendable
+from .._http import may_pass
 from ..errors import Lost, NotFound, TenureError, Unavailable
 from .batches import Batches
 from .link import Link, Moved
@@ -115,6 +118,7 @@ class Reports:
         if isinstance(outcome, Suspension):
             self._suspend(run, outcome)
             return
+        run.has_steps = outcome.has_steps
         is_plain = not outcome.effects and len(outcome.output) <= PLAIN_MAX and run not in self._logs
         if is_plain and self._link.can_move and not run.is_stopped:
             self._results.add(run, outcome)
@@ -130,12 +134,14 @@ class Reports:
     def _suspend(self, run: Run, suspension: Suspension) -> None:
         name = f"{run.start.attempt} {run.start.kind}"
         report = {"attempt": run.start.attempt, "fence": suspension.fence, "name": suspension.step}
-        if suspension.pause is None:
+        if "restart" in suspension.details:
+            self._notes.routine([f"{name}: restarts"])
+        elif suspension.pause is None:
             self._notes.routine([f"{name}: waits for `{suspension.step}`"])
         else:
             report["pause"] = suspension.pause
             self._notes.event(f"{name}: pauses: {suspension.pause}")
-        self._later(self._report, run, "suspend", report)
+        self._later(self._report, run, "suspend", {**report, **suspension.details})
 
     def _note_done(self, runs: list[Run]) -> None:
         self._notes.routine([f"{run.start.attempt} {run.start.kind}: done after {run.duration:.3f} s" for run in runs])
@@ -233,6 +239,9 @@ class Reports:
             release = {"fence": run.start.fence, "message": "the worker's previous node has stopped it"}
             self._link.insist("release", release, 2 * self._link.ttl, run.start.survives)
         except TenureError as error:
+            if (substitute := _suspension_for(run, verb, report, error)) is not None:
+                self._deliver(run, "suspend", substitute)
+                return
             if verb == "suspend":
                 # A failure could undo the steps. The next attempt comes to the same wait.
                 why = sendable(f"its wait was not recorded: {error}"[:SHORT_MESSAGE_MAX])
@@ -247,6 +256,19 @@ class Reports:
             # A node of release 0.3.0 takes nothing back.
             if verb != "release":
                 raise
+
+
+def _suspension_for(run: Run, verb: str, report: dict[str, Any], error: TenureError) -> dict[str, Any] | None:
+    """Return the suspension that replaces a refused report, if there is one. Nodes of release 0.8.0 accept it."""
+    plain = {name: report[name] for name in ("attempt", "fence", "name", "pause") if name in report}
+    if may_pass(error):
+        return None
+    if "restart" in report and is_unknown_field(error):
+        return {**plain, "pause": "`restart` needs cluster version 9; upgrade the nodes"}
+    if "restart" in report or (verb == "complete" and run.has_steps):
+        why = f"the {'restart' if 'restart' in report else 'result'} was refused: {error}"
+        return {**plain, "name": "", "pause": f"{sendable(why[:SHORT_MESSAGE_MAX])}; {WAY_OUT}"}
+    return plain if verb == "suspend" and plain != report and is_unknown_field(error) else None
 
 
 def _result(run: Run, done: Done) -> dict[str, Any]:

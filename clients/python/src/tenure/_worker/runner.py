@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextvars import Context, copy_context
 from functools import partial
@@ -20,13 +20,11 @@ from queue import SimpleQueue
 from typing import Any
 
 from .._calls.describe import call_of
-from .._calls.retries import MESSAGE_MAX
 from .._calls.undo import record_undo
 from .._clock import now
 from .._find import Place
 from .._fork import process
 from .._forms.fields import date_of, encoded
-from .._forms.text import sendable
 from .._http import Transport
 from ..attempts import RUNNERS, Attempt, Stopped
 from ..errors import TenureError, of_problem
@@ -49,6 +47,7 @@ from .messages import (
     Message,
     Outcome,
     Output,
+    Overdue,
     Progress,
     Ready,
     Request,
@@ -56,6 +55,7 @@ from .messages import (
     Stop,
     Suspended,
     Waiting,
+    pack,
 )
 from .work import Work
 
@@ -73,6 +73,7 @@ class Runner:
         self.channel = channel
         self.jobs: dict[int, Job] = {}
         self._functions = functions
+        self._lease = Lease(float("inf"))
         self._notes: list[str] = []
         self._process = process()
         #: The context variables after the imports and the hooks.
@@ -126,11 +127,9 @@ class Runner:
         elif isinstance(message, Stop) and (job := self.jobs.get(message.fence)):
             job.attempt.stop()
         elif isinstance(message, Lease):
-            reported = [(fence, job.attempt.reported) for fence, job in self.jobs.copy().items()]
-            for fence, progress in reported:
-                if progress is not None:
-                    self.channel.send(Progress(fence, *_plain_progress(*progress)))
-            self._send_awaited()
+            self._lease = message
+            if news := [one for job in self.jobs.copy().values() for one in _news_of(job)]:
+                self.channel.send(*news)
         elif isinstance(message, Answer) and (request := self._requests.pop(message.number, None)):
             if message.problem is None:
                 request.set_result(message.value)
@@ -140,15 +139,6 @@ class Runner:
     def end(self, outcome: Outcome) -> None:
         """Tell the supervisor that a function has ended."""
         self.channel.send(outcome)
-
-    def _send_awaited(self) -> None:
-        changes = []
-        for fence, job in self.jobs.copy().items():
-            if (task := job.attempt._oldest_awaited()) != job.awaited:
-                job.awaited = task
-                changes.append(Awaited(fence, task))
-        if changes:
-            self.channel.send(*changes)
 
     def _call_start_hooks(self) -> str | None:
         """Call the hooks, and return the reason if the child cannot start."""
@@ -260,9 +250,11 @@ class Runner:
             self._lend_awaiting()
 
     def _finish(self, outcome: Outcome) -> None:
-        attempt = self.jobs[outcome.fence].attempt
-        # `gather` and `wait_for` can leave the code of a step running, and its undo task must not overtake it.
-        if attempt.stopped.is_set() or attempt._step or isinstance(attempt._ending, asyncio.CancelledError):
+        job = self.jobs[outcome.fence]
+        attempt = job.attempt
+        # A timeout can leave the code of a step running, and neither its next try nor its undo task may overtake it.
+        may_run_on = attempt._is_in_step or job.is_overdue() or isinstance(attempt._ending, asyncio.CancelledError)
+        if attempt.stopped.is_set() or may_run_on:
             threading.Thread(target=self._await_work, args=(attempt, outcome), name="tenure-stop", daemon=True).start()
         else:
             self._report(outcome)
@@ -270,7 +262,7 @@ class Runner:
     def _await_work(self, attempt: Attempt, outcome: Outcome) -> None:
         """Report the end of an attempt when its work has ended, since the next attempt may then begin."""
         end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
-        while (attempt._step or not Work.of(attempt).has_ended()) and not self._is_ending and now() < end:
+        while (attempt._is_in_step or not Work.of(attempt).has_ended()) and not self._is_ending and now() < end:
             time.sleep(WORK_PAUSE)
         self._report(outcome)
 
@@ -300,13 +292,15 @@ class Runner:
         attempt._on_wait = partial(self._lend, fence)
         attempt._has_steps, attempt._steps_key, attempt._open_steps = start.has_steps, start.step_key, self._workflow
         attempt._is_in_workflow = start.has_steps or start.is_child or start.undoes_step
+        attempt.restarts, attempt._may_repeat = start.restarts, start.may_repeat
+        attempt._function = self._functions.get(start.kind)
+        attempt._has_lease = lambda: now() < self._lease.until + start.survives
+        attempt._must_hand_over = lambda: self._lease.is_draining
         return attempt
 
     def _workflow(self, attempt: Attempt) -> Workflow:
-        function, store = (
-            self._functions.get(attempt.kind),
-            ClusterStore(attempt, partial(self._connect, attempt.fence)),
-        )
+        attempt._tasks = Work.of(attempt).tasks
+        function, store = attempt._function, ClusterStore(attempt, partial(self._connect, attempt.fence))
         return Workflow(attempt, store, function.retry_on if function else None, has_steps=attempt._has_steps)
 
     def _connect(self, fence: int) -> Transport:
@@ -346,19 +340,23 @@ class Runner:
             self.channel.send(Waiting(fence, is_waiting))
 
 
+def _news_of(job: Job) -> Iterator[Message]:
+    """Yield the messages about a job that answer a lease."""
+    fence, attempt = job.start.fence, job.attempt
+    if progress := job.progress():
+        yield Progress(fence, **progress)
+    if (task := attempt._oldest_awaited()) != job.awaited:
+        job.awaited = task
+        yield Awaited(fence, task)
+    if job.is_overdue() and not attempt.stopped.is_set():
+        yield Output(fence, b"[tenure: a step has ended this attempt, but its code goes on; stopping it]\n", None)
+        yield Overdue(fence, pack(job.ending()))
+
+
 def _renew_django_connections() -> None:
     """Register the hooks that renew the connections of Django, if the application uses them."""
     if "django.db" in sys.modules:
         importlib.import_module("tenure.django._connections")
-
-
-def _plain_progress(fraction: Any, text: Any) -> tuple[float | None, str]:
-    """Return a progress that a node accepts. It refuses the whole heartbeat otherwise."""
-    try:
-        part = min(1.0, max(0.0, float(fraction)))
-    except (TypeError, ValueError):
-        part = None
-    return part, sendable(str(text)[:MESSAGE_MAX])
 
 
 #: Time in seconds between two looks at the work of a stopped attempt.

@@ -73,6 +73,11 @@ class Work:
         with self._lock:
             return [part for part in self._parts if isinstance(part, threading.Thread) and part.is_alive()]
 
+    def tasks(self) -> list[asyncio.Task[Any]]:
+        """Return its asyncio tasks that have not ended."""
+        with self._lock:
+            return [part for part in self._parts if isinstance(part, asyncio.Task) and not part.done()]
+
     def has_ended(self) -> bool:
         """Return true if nothing works for the attempt."""
         with self._lock:
@@ -97,9 +102,8 @@ class Work:
             self._is_untraceable = any(map(_exists, self._unmarked))
             for thread in self._calling.copy():
                 raise_stopped(thread)
-            for part in self._parts:
-                if isinstance(part, asyncio.Task):
-                    part.get_loop().call_soon_threadsafe(part.cancel)
+            for task in self.tasks():
+                task.get_loop().call_soon_threadsafe(task.cancel)
 
     def end_programs(self, programs: set[int]) -> None:
         """Ask these programs to end. If one goes on, kill all programs of the attempt."""

@@ -48,7 +48,7 @@ def configured() -> Settings:
     given = getattr(settings, "TENURE", {})
     _check_names("TENURE", given, Settings.__annotations__)
     for pattern, options in given.get("OPTIONS", {}).items():
-        _check_names(f"TENURE['OPTIONS'][{pattern!r}]", options, [*TaskOptions.__annotations__, "retry_on"])
+        _check_names(f"TENURE['OPTIONS'][{pattern!r}]", options, [*TaskOptions.__annotations__, "retry_on", "pause_on"])
     return Settings(**given)
 
 

@@ -20,8 +20,8 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from .._calls.decorators import is_same_code
+from .._calls.results import output_of
 from .._forms.arguments import Parameters
-from .._worker.job import output_of
 from ..attempts import Fatal, Settling, current
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction
@@ -151,7 +151,7 @@ def _call(result: Any) -> Any:
 def _checked_output(task: Any, envelope: Envelope, value: Any) -> dict[str, Any]:
     """Return the output for a return value. One that is too large fails here, before a signal reports a success."""
     output = {"envelope": envelope, "value": interface_of(task).plain(value)}
-    output_of(output)
+    output_of(current(), output)
     return output
 
 

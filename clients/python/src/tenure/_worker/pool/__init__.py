@@ -1,7 +1,7 @@
 """The children of a supervisor and their attempts."""
 
-from .attempts import Pool
+from .attempts import GRACE, Pool
 from .processes import Plan
 from .runs import Run
 
-__all__ = ["Plan", "Pool", "Run"]
+__all__ = ["GRACE", "Plan", "Pool", "Run"]

@@ -32,6 +32,7 @@ from ..messages import (
     Memory,
     Message,
     Output,
+    Overdue,
     Progress,
     Ready,
     Request,
@@ -40,6 +41,7 @@ from ..messages import (
     Suspended,
     Suspension,
     Waiting,
+    unpack,
 )
 from .environments import Environments
 from .processes import LAUNCH_PAUSE, SLOW_START, SPARE_TIME, Plan, Processes, State
@@ -68,7 +70,7 @@ class Pool:
         #: The attempts that must stop, with their children.
         self._stopping: dict[Run, Child] = {}
         self._suspects = Suspects(shares_processes=plan.slots > 1)
-        self._lease = 0.0
+        self._lease = Lease(0.0)
         self._is_open = False
         self._timers = threading.Event()
         self._processes = Processes(plan, self, self._timers)
@@ -130,7 +132,7 @@ class Pool:
         if not state.is_ready and not self._may_await_process(run.start, child):
             state.expected = run.start.task
             return False
-        child.stage(*([] if state.runs else [Lease(self._lease)]), run.start)
+        child.stage(*([] if state.runs else [self._lease]), run.start)
         state.runs[run.start.fence] = run
         state.given += 1
         if state.given == self._plan.max_tasks or (is_suspect and state.env):
@@ -151,12 +153,12 @@ class Pool:
         wait = self._processes.start_time + (0.0 if child.is_admitted else EXIT_TIME)
         return not (start.may_repeat and 0 < start.timeout * NEGLIGIBLE < wait)
 
-    def renew(self, until: float) -> None:
-        """Let functions run until this time."""
-        self._lease = until
+    def renew(self, lease: Lease) -> None:
+        """Pass a new lease on to the functions."""
+        self._lease = lease
         for child, state in self._children.items():
             if state.runs:
-                child.send(Lease(until))
+                child.send(lease)
 
     def stop(self, runs: list[Run], grace: float) -> None:
         """Ask functions to stop, and end them after this many seconds."""
@@ -265,6 +267,9 @@ class Pool:
             state.runs[message.fence].progress = message
         elif isinstance(message, Awaited) and message.fence in state.runs:
             state.runs[message.fence].awaited = message.task
+        elif isinstance(message, Overdue) and (run := state.runs.get(message.fence)) and not run.is_stopped:
+            run.ending = unpack(message.outcome)
+            self.stop([run], GRACE)
         elif isinstance(message, (Waiting, Suspended)) and (run := state.runs.get(message.fence)):
             state.waiting -= run.is_waiting
             if isinstance(message, Waiting):
@@ -335,6 +340,9 @@ class Pool:
                 abandoned.append(run)
         return abandoned
 
+
+#: Time in seconds from the order to stop a function to the end of its process.
+GRACE = 3.0
 
 #: The part of its time limit for which an attempt may wait for the start of a process.
 NEGLIGIBLE = 0.01

@@ -60,6 +60,10 @@ class Run:
     duration: float = 0.0
     #: The outcome that waits for the end of its child and of the programs that it has left.
     withheld: Outcome | None = None
+    #: The outcome with which a step has ended the attempt, if the function had to be stopped after that.
+    ending: Outcome | None = None
+    #: True if it has a result, and a failure in its place could undo steps.
+    has_steps: bool = False
     #: The oldest task that it waited for at the last heartbeat.
     awaited: str | None = None
     #: The times of the next steps against a function that must stop.
@@ -78,6 +82,6 @@ class Run:
     def end(self, outcome: Outcome) -> None:
         """Tell the owner that the function has ended. After a recall, even a result may be partial."""
         if self.recalled is None:
-            self.owner.end(self, outcome)
+            self.owner.end(self, self.ending or outcome)
         else:
             self.owner.hand_back(self, self.recalled)
