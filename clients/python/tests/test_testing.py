@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 import sys
 import tempfile
 import threading
 import unittest
+from contextvars import Context
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
-import tenure.testing
+import tenure
+from tenure import testing
 
 SUITE = """
 import os, tenure.testing
@@ -51,11 +55,97 @@ class Testing(unittest.TestCase):
             begun.set()
             tenure.current().stopped.wait()
 
-        with tenure.testing.cluster(linger) as client:
+        with testing.cluster(linger) as client:
             client.submit(linger)
             assert begun.wait(60)
 
     def test_a_missing_binary_is_named(self) -> None:
         missing = self.assertRaisesRegex(tenure.TenureError, "`no-tenure` was not found")
-        with mock.patch.dict(os.environ, TENURE_BINARY="no-tenure"), missing, tenure.testing.cluster():
+        with mock.patch.dict(os.environ, TENURE_BINARY="no-tenure"), missing, testing.cluster():
             pass
+
+
+@tenure.task
+def chat(messages: list[str]) -> list[str]:
+    run = tenure.current()
+    run.step("think", messages.append, "lost")
+    return [*messages, run.signal("answer")]
+
+
+@tenure.task
+def basket(items: dict[str, str]) -> dict[str, str]:
+    run = tenure.current()
+    won = run.first("next", "item", "checkout")
+    return items if won.name == "checkout" else run.restart({**items, run.key_of("next"): won.value})
+
+
+@tenure.task
+def contest() -> list[Any]:
+    run = tenure.current()
+    late, soon = run.timer("late", 300), run.timer("soon", 200)
+    check = run.start("check", tenure.Call("screen", [2]))
+    waits = [run.first("a", "approve", check, soon), run.first("b", late, soon, timeout=100)]
+    return [[*won] for won in (*waits, run.first("c", "approve", late, soon))]
+
+
+@tenure.task
+async def side_by_side() -> Any:
+    run = tenure.current()
+    child = run.call_async("child", tenure.Call("screen", [2]))
+    return await asyncio.gather(run.step_async("step", int, "1"), child, run.sleep_async("rest", 3600))
+
+
+@tenure.task(retries=0)
+def bookings(count: int) -> None:
+    run = tenure.current()
+    for number in range(count):
+        run.step(f"book-{number}", int, undo=tenure.Call("unbook", [number]))
+    run.call("confirm", tenure.Call("confirm"), retries=1)
+
+
+class WithoutCluster(unittest.TestCase):
+    def test_a_function_starts_from_the_top_with_fresh_arguments(self) -> None:
+        with testing.signals(answer="yes"):
+            assert testing.run(chat.with_args(["well?"])) == ["well?", "yes"]
+
+    def test_a_queue_outlasts_restarts_and_each_round_has_its_keys(self) -> None:
+        with testing.sent("item", "tea", "cups"), testing.sent("checkout"), testing.sent("item", "late"):
+            assert [*testing.run(basket.with_args({})).values()] == ["tea", "cups"]
+            self.assertRaisesRegex(tenure.Fatal, "restart", Context().run, basket, {})
+        self.assertRaisesRegex(tenure.Fatal, "after 9 attempts", testing.run, basket.with_args({}), attempts=9)
+
+    def test_signals_come_before_children_and_those_before_timers(self) -> None:
+        rest, context = [[None, None], ["soon", None]], Context()
+        self.assertRaisesRegex(TypeError, "testing.children", testing.run, contest.with_args())
+        with testing.children({"screen": str}):
+            assert testing.run(contest.with_args()) == context.run(contest) == [["check", "2"], *rest]
+            with testing.signals(approve=True):
+                assert testing.run(contest.with_args()) == [["approve", True], *rest]
+                assert context.run(contest) == context.run(contest) == [["approve", True], *rest]
+
+    def test_a_step_gets_its_own_retries(self) -> None:
+        @tenure.task(retries=0)
+        def poll() -> Any:
+            return tenure.current().with_options(retries=9, backoff=3600).step("ready", lambda: look())
+
+        look = mock.Mock(side_effect=[*[tenure.Retry()] * 9, "url"] * 2)
+        assert testing.run(poll.with_args()) == Context().run(poll) == "url"
+
+    def test_it_runs_within_an_event_loop(self) -> None:
+        async def both() -> list[Any]:
+            return [testing.run(side_by_side.with_args()), await testing.run_async(side_by_side.with_args())]
+
+        with testing.children({"screen": str}):
+            assert asyncio.run(both()) == [[1, "2", None]] * 2
+
+    def test_children_and_undo_tasks_are_retried(self) -> None:
+        confirm, unbook = mock.Mock(side_effect=OSError), mock.Mock(side_effect=[*[OSError] * 9, None])
+        with testing.children({"confirm": confirm, "unbook": unbook}):
+            self.assertRaises(tenure.ChildFailed, testing.run, bookings.with_args(1))
+        assert (confirm.call_count, unbook.call_count) == (2, 10)
+
+    def test_a_limit_and_a_paused_child_undo_nothing(self) -> None:
+        with testing.children({"confirm": lambda: bookings(65), "unbook": (unbook := mock.Mock())}):
+            for count in (1, 65):
+                self.assertRaisesRegex(tenure.Fatal, "pauses.*64 undo", testing.run, bookings.with_args(count))
+        unbook.assert_not_called()

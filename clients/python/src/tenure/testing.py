@@ -9,6 +9,7 @@ There, :meth:`tenure.Task.skip` ends a sleep of a workflow. :func:`run` and :fun
 
 from __future__ import annotations
 
+import asyncio
 import importlib
 import json
 import os
@@ -20,14 +21,16 @@ import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from contextvars import copy_context
 from pathlib import Path
 from types import ModuleType
 from typing import Any, TypeVar, Union
 from unittest import mock
 
+from ._calls.describe import describe
 from ._forms.resources import Resources, amounts_of
 from ._forms.values import dumps
 from ._http import Transport
@@ -35,7 +38,11 @@ from ._processes.lifeline import Tied
 from ._worker.modules import functions_of
 from .client import Client
 from .errors import TenureError
-from .steps import _local
+from .steps import _local_inbox
+from .steps._local import FAKES
+from .steps._local_attempts import ResumingTask
+from .steps._local_inbox import Signal
+from .steps._local_loop import LocalLoop
 from .tasks import Call, TaskFunction, as_task
 from .worker import Worker
 
@@ -87,21 +94,58 @@ def fixture(*tasks: Tasks, scope: str = "function", **options: Any) -> Any:
     return importlib.import_module("pytest").fixture(scope=scope)(tenure_cluster)
 
 
-def run(call: Call[T]) -> T:
-    """Run ``function.with_args(…)`` once in this thread, without a cluster, and return its result or raise its error.
+def run(call: Call[T], *, attempts: int = 100_000) -> T:
+    """Run ``function.with_args(…)`` in this thread, without a cluster, and return its result or raise its error.
 
-    Steps follow the rules of a worker. Sleeps end at once, children run one after the other, and a failure runs the
-    undo tasks of the steps and the hook. A value that would pause the task raises :class:`tenure.Fatal`.
-    Effects change nothing.
+    As on a cluster, a workflow starts from the top after each wait and gets its retries, but no time passes. A failure
+    runs the undo tasks of the steps and the hook. A task without steps runs once. Effects change nothing.
+
+    Raises :class:`tenure.Fatal` if a task would pause, or has not ended after so many ``attempts``.
     """
-    result: T = _local.run_call(call)
+    with closing(LocalLoop()) as loop:
+        result: T = ResumingTask(call, describe(call), loop.finish, attempts=attempts).run()
+        return result
+
+
+async def run_async(call: Call[T], *, attempts: int = 100_000) -> T:
+    """Do the same as :func:`run`, with the ``async`` functions in this event loop and the others in a thread."""
+    loop = asyncio.get_running_loop()
+
+    def finish(coroutine: Coroutine[Any, Any, Any]) -> Any:
+        return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+
+    # Many runs at once would occupy all threads of the loop, which the code of their steps needs.
+    thread = ThreadPoolExecutor(1, thread_name_prefix="tenure-test")
+    running = thread.submit(copy_context().run, ResumingTask(call, describe(call), finish, attempts=attempts).run)
+    thread.shutdown(wait=False)
+    result: T = await asyncio.wrap_future(running)
     return result
 
 
 @contextmanager
 def signals(values: Mapping[str, Any] | None = None, /, **named: Any) -> Iterator[None]:
     """Give these signals to each workflow that runs without a cluster during the block. Its other signals time out."""
-    with mock.patch.dict(_local.SIGNALS, {name: dumps(value) for name, value in {**(values or {}), **named}.items()}):
+    given = {**(values or {}), **named}
+    with mock.patch.dict(_local_inbox.PLAIN, {name: Signal(name, dumps(value)) for name, value in given.items()}):
+        yield
+
+
+@contextmanager
+def sent(name: str, /, *values: Any) -> Iterator[None]:
+    """Queue these signals for each such workflow, as :meth:`tenure.Task.send` does, after those of outer blocks.
+
+    Without values, there is one signal with ``None``.
+    """
+    added = [Signal(name, dumps(value)) for value in values or [None]]
+    with mock.patch.object(_local_inbox, "QUEUED", _local_inbox.QUEUED + added):
+        yield
+
+
+@contextmanager
+def children(fakes: Mapping[Any, Callable[..., Any]], /) -> Iterator[None]:
+    """Let each such workflow call these functions in place of its children and undo tasks, by kind or by function."""
+    by_kind = {kind if isinstance(kind, str) else as_task(kind).kind: fake for kind, fake in fakes.items()}
+    with mock.patch.dict(FAKES, by_kind):
         yield
 
 
@@ -199,4 +243,4 @@ VERSION = 9
 #: Time in seconds in which the cluster must start, and end.
 TIMEOUT = 60.0
 
-__all__ = ["cluster", "fixture", "run", "signals"]
+__all__ = ["children", "cluster", "fixture", "run", "run_async", "sent", "signals"]

@@ -44,7 +44,8 @@ class WithoutCluster(unittest.TestCase):
 
     def test_the_rules_of_a_worker_hold(self) -> None:
         run = tenure.testing.run
-        self.assertRaisesRegex(OSError, "down", run, flows.catch_passing.with_args("a"))
+        assert run(flows.catch_passing.with_args("a")) == 2 and SEEN["a"] == ["charge", "run", "later"]
+        assert run(flows.fail_after_waits.with_args()) == [2, 1]
         self.assertRaisesRegex(tenure.Fatal, "used twice", run, flows.misuse.with_args("twice"))
         with tenure.testing.signals(go="one"):
             self.assertRaisesRegex(tenure.Fatal, "pauses.*expects `int`", run, flows.deployed.with_args("none"))

@@ -18,7 +18,7 @@ from .._forms.text import printable
 from .._http import Transport
 from ..client import Client
 from ..errors import TenureError
-from ..steps._local import run_described
+from ..steps._local import LocalTask
 from ..submitted import Task
 from ..tasks import Call
 from ._commit import on_commit
@@ -92,7 +92,7 @@ def run_here(call: Call[Any], new: Mapping[str, Any]) -> None:
     """Run a described task once in this thread, with the arguments that a worker would get."""
     if isinstance(call.kind, str):
         raise TypeError(f"`{call.kind}` is only a name, and needs a cluster; use tenure.django.testing.cluster()")
-    run_described(call, new, async_to_sync(_wait_for))
+    LocalTask(call, new, async_to_sync(_wait_for)).run()
 
 
 async def _wait_for(result: Awaitable[object]) -> object:

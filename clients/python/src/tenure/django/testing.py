@@ -9,7 +9,7 @@ from .. import testing
 from .._forms.resources import Resources
 from .._worker import modules
 from ..client import Client
-from ..testing import signals
+from ..testing import children, sent, signals
 from ..worker import Worker
 from ._tasks import known_queues, labels_of, make_functions
 
@@ -30,4 +30,4 @@ def cluster(*, slots: int = 1, resources: Resources | None = None) -> Iterator[C
             yield client
 
 
-__all__ = ["cluster", "signals"]
+__all__ = ["children", "cluster", "sent", "signals"]

@@ -1,142 +1,150 @@
-"""Workflows without a cluster, for tests. Nothing waits, and nothing is retried."""
+"""Tasks without a cluster that go through once: direct calls, and Django's immediate mode."""
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import logging
 import traceback
 import uuid
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from contextvars import copy_context
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
+from weakref import WeakKeyDictionary
 
-from .._calls.describe import describe
 from .._calls.retries import message_of
-from .._calls.undo import describe_undo
-from .._forms.fields import value_of
 from .._forms.values import dumps
 from ..attempts import CURRENT, Attempt, Fatal, Settling
-from ..batch.hooks import Failure, NewHook
-from ..batch.uploads import describe_member
-from ..tasks import Call, TaskFunction, as_task
-from ._records import Record
+from ..batch.hooks import Failure
+from ..tasks import Call, as_task
+from ._local_loop import Finish, finish_alone
+from ._local_store import Described, EagerStore
 from ._workflow import Workflow
 from .errors import Suspended
 
-#: A function that returns the value of a coroutine.
-Finish = Callable[[Awaitable[Any]], Any]
+
+class Stuck(Fatal):
+    """A task would not end on a cluster. Neither it nor its parents fail, so nothing is undone."""
 
 
-class LocalStore:
-    """Ends each step at once. The effects of steps join those of the attempt."""
+class NeedsCluster(TypeError):
+    """A test has no function for a task. That is no failure of its parent."""
 
-    def __init__(self, attempt: Attempt) -> None:
-        self._attempt = attempt
-        #: The undo tasks with their descriptions, in the order of their steps.
-        self.undos: list[tuple[Call[Any], Mapping[str, Any]]] = []
 
-    def read(self) -> Iterable[Record]:
-        return ()
+@dataclass
+class LocalTask:
+    """A call with its description. It runs in this thread, with the arguments that a worker would get."""
 
-    def add_undo(self, name: str, undo: Call[Any]) -> Record:
-        self.undos.append((undo, describe_undo(undo)))
-        return _record(name, "pending")
+    call: Call[Any]
+    new: Mapping[str, Any]
+    finish: Finish = finish_alone
+    #: True for the child or the undo task of a step.
+    is_of_step: bool = False
 
-    def save(self, name: str, outcome: dict[str, Any]) -> Record:
-        self._attempt.effects += outcome.get("effects", ())
-        return _record(name, "failed" if "error" in outcome else "done", **outcome)
+    def __post_init__(self) -> None:
+        self._fake = FAKES.get(self.new["kind"]) if self.is_of_step else None
+        self._function = None if isinstance(self.call.kind, str) else as_task(self.call.kind)
+        if self._function is None and self._fake is None:
+            remedy = "use tenure.testing.cluster()" + (" or tenure.testing.children()" if self.is_of_step else "")
+            raise NeedsCluster(f"`{self.call.kind}` is only a name, and needs a cluster; {remedy}")
+        self._retry_on = self._function.retry_on if self._function else None
+        self._once_key = self.new.get("once_key") or uuid.uuid4().hex
+        self._undos: Mapping[str, Described] = {}
 
-    def blame(self, name: str) -> None:
-        """Do nothing, because these steps have no replay."""
+    def run(self) -> Any:
+        """Return the result. After a failure, the undo tasks and the hook run."""
+        try:
+            return self._result()
+        except (Stuck, NeedsCluster):
+            raise
+        except BaseException as error:
+            for call, new in reversed([*self._undos.values()]):
+                self._run_after_failure(call, {"retries": UNDO_RETRIES, **new}, is_undo=True)
+            if (hook := self.new.get("on_failure")) and isinstance(error, Exception):
+                new = {"payload_text": dumps(_failure_of(self.new, error)), **hook}
+                self._run_after_failure(hook.call, new, is_undo=False)
+            raise
 
-    def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
-        has_signal = kind == "signal" and name in SIGNALS
-        return _record(name, "done", output=SIGNALS[name]) if has_signal else _record(name, "elapsed")
+    def status(self) -> Mapping[str, Any]:
+        """Run a child, and return its status."""
+        child = {"id": "t0", "kind": self.new["kind"], "input": self.new["payload_text"]}
+        child["headers"] = self.new.get("headers", {})
+        try:
+            return {**child, "state": "done", "output": dumps(self.run())}
+        except (Stuck, NeedsCluster):
+            raise
+        except Exception as error:
+            return {**child, "state": "failed", "message": message_of(error), "output": traceback.format_exc()}
 
-    def add_children(
-        self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
-    ) -> Record:
-        if undo is not None:
-            self.add_undo(name, undo)
-        return _record(name, "done", ends=[_end_of(call, describe_member(call, (), options)) for call in calls])
+    def _result(self) -> Any:
+        attempt = self._attempt(1)
+        store = EagerStore(_run_child, attempt.effects)
+        attempt._steps, self._undos = Workflow(attempt, store, self._retry_on, has_steps=False), store.undos
+        try:
+            with Settling(attempt):
+                return self._enter(attempt)
+        except Suspended as ending:
+            raise _stuck_at(ending) from ending.__cause__
 
-    def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
-        ends: list[Mapping[str, Any]] = record["ends"]
-        return ends
+    def _attempt(self, number: int, **fields: Any) -> Attempt:
+        attempt = Attempt(
+            task="t0",
+            attempt=f"t0#{number}",
+            fence=0,
+            once_key=self._once_key,
+            kind=self.new["kind"],
+            headers=self.new.get("headers", {}),
+            resources=self.new.get("resources"),
+            **fields,
+        )
+        attempt._function = self._function
+        return attempt
+
+    def _enter(self, attempt: Attempt) -> Any:
+        """Call the function from its top."""
+        context = copy_context()
+        context.run(CURRENT.set, attempt)
+        result = context.run(self._bound())
+        return context.run(self.finish, _within(attempt, result)) if inspect.isawaitable(result) else result
+
+    def _bound(self) -> Callable[[], Any]:
+        if self._function is None:
+            assert self._fake is not None
+            return partial(self._fake, *self.call.args, **self.call.kwargs)
+        args, kwargs = self._function._arguments(self.new["payload_text"].encode())
+        return partial(self._fake or self._function.function, *args, **kwargs)
+
+    def _run_after_failure(self, call: Call[Any], new: Mapping[str, Any], *, is_undo: bool) -> None:
+        try:
+            replace(self, call=call, new=new, is_of_step=is_undo).run()
+        except Exception:
+            role = "undo task" if is_undo else "hook"
+            logging.getLogger("tenure").exception("the %s `%s` has failed", role, new["kind"])
 
 
 class SingleStep(Workflow):
     """One operation of a function that was called directly. Its stand-in outlasts the call, so it keeps no ending."""
 
     def __init__(self, attempt: Attempt) -> None:
-        super().__init__(attempt, LocalStore(attempt), None, has_steps=False)
+        store = _DIRECT.setdefault(attempt, EagerStore(_run_child, attempt.effects))
+        super().__init__(attempt, store, None, has_steps=False)
 
     def _end(self, error: BaseException) -> None:
         if isinstance(error, Suspended):
-            raise Fatal(str(error)) from None
+            raise _stuck_at(error) from None
 
 
-def run_call(call: Call[Any]) -> Any:
-    """Run a call in this thread, and return its result as a client would get it."""
-    return value_of(dumps(run_described(call, describe(call))).encode())
+async def _within(attempt: Attempt, result: Awaitable[Any]) -> Any:
+    return await attempt._run_async(result)
 
 
-def run_described(call: Call[Any], new: Mapping[str, Any], finish: Finish | None = None) -> Any:
-    """Run a described task once in this thread, with the arguments that a worker would get. A failure undoes steps."""
-    function = _function_of(call)
-    args, kwargs = function._arguments(new["payload_text"].encode())
-    attempt = Attempt(
-        task="t0",
-        attempt="t0#1",
-        fence=0,
-        once_key=new.get("once_key") or uuid.uuid4().hex,
-        kind=new["kind"],
-        headers=new.get("headers", {}),
-        resources=new.get("resources"),
-    )
-    store, context = LocalStore(attempt), copy_context()
-    attempt._steps = Workflow(attempt, store, function.retry_on, has_steps=False)
-    context.run(CURRENT.set, attempt)
-    try:
-        with Settling(attempt):
-            result = context.run(function.function, *args, **kwargs)
-            return context.run(finish or _finish, result) if inspect.isawaitable(result) else result
-    except Suspended as pause:
-        raise Fatal(str(pause)) from None
-    except BaseException as error:
-        _undo(store, finish)
-        if "on_failure" in new and isinstance(error, Exception):
-            _tell(new["on_failure"], _failure_of(new, error), finish)
-        raise
+def _run_child(call: Call[Any], new: Mapping[str, Any]) -> Mapping[str, Any]:
+    return LocalTask(call, new, is_of_step=True).status()
 
 
-def _function_of(call: Call[Any]) -> TaskFunction[Any, Any]:
-    if isinstance(call.kind, str):
-        raise TypeError(f"`{call.kind}` is only a name, and needs a cluster; use tenure.testing.cluster()")
-    return as_task(call.kind)
-
-
-def _finish(result: Awaitable[Any]) -> Any:
-    async def wait() -> Any:
-        return await result
-
-    return asyncio.run(wait())
-
-
-def _undo(store: LocalStore, finish: Finish | None) -> None:
-    for call, new in reversed(store.undos):
-        try:
-            run_described(call, new, finish)
-        except Exception:
-            logging.getLogger("tenure").exception("the undo task `%s` has failed", new["kind"])
-
-
-def _tell(hook: NewHook, failure: Failure, finish: Finish | None) -> None:
-    try:
-        run_described(hook.call, {"payload_text": dumps(failure), **hook}, finish)
-    except Exception:
-        logging.getLogger("tenure").exception("the hook `%s` has failed", hook["kind"])
+def _stuck_at(ending: Suspended) -> Stuck:
+    return Stuck("`restart` needs a cluster or tenure.testing.run" if ending.restart else str(ending))
 
 
 def _failure_of(new: Mapping[str, Any], error: Exception) -> Failure:
@@ -161,19 +169,11 @@ def _failure_of(new: Mapping[str, Any], error: Exception) -> Failure:
     )
 
 
-def _end_of(call: Call[Any], new: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Run a child, and return its status."""
-    _function_of(call)  # A mistake of the test is no failure of the child.
-    child = {"id": "t0", "kind": new["kind"], "input": new["payload_text"]}
-    try:
-        return {**child, "state": "done", "output": dumps(run_described(call, new))}
-    except Exception as error:
-        return {**child, "state": "failed", "message": message_of(error), "output": traceback.format_exc()}
+#: The functions that a test has given in place of children and undo tasks, by kind.
+FAKES: dict[str, Callable[..., Any]] = {}
 
+#: The retries of the undo task of a step that has not chosen any (W7 in ``docs/internals/rules.md``).
+UNDO_RETRIES = 100
 
-def _record(name: str, state: str, **fields: Any) -> Record:
-    return {"name": name, "state": state, "is_reached": True, **fields}
-
-
-#: The JSON texts of the signals that a test has given, by name.
-SIGNALS: dict[str, str] = {}
+#: The stores of direct calls, by their stand-ins.
+_DIRECT: WeakKeyDictionary[Attempt, EagerStore] = WeakKeyDictionary()

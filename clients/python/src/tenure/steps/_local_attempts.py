@@ -1,0 +1,106 @@
+"""Tasks without a cluster that get their attempts as on one, but without any delay."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from .._calls.results import effects_of, output_of
+from .._calls.retries import message_of, verdict
+from .._forms.fields import value_of
+from ..attempts import Attempt, Fatal, Mistake, Settling, begun_attempts
+from ..tasks import Call
+from ._local import LocalTask, Stuck
+from ._local_store import EFFECTS_MAX, LocalStore, check_limit
+from ._workflow import Workflow
+from .errors import Suspended
+
+
+@dataclass
+class ResumingTask(LocalTask):
+    """Starts its function again after each wait, restart and passing error."""
+
+    #: The number of attempts after which it counts as endless.
+    attempts: int = 1
+    #: Its level in the tree of tasks.
+    level: int = 1
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self._store = LocalStore(self._run_child, self.level)
+        self._restarts = 0
+        self._previous: dict[str, Any] | None = None
+        self._checkpoint: bytes | None = None
+
+    def _result(self) -> Any:
+        for number in range(1, self.attempts + 1):
+            attempt, self._undos = self._next_attempt(number), self._store.round.undos
+            try:
+                with Settling(attempt):
+                    output = output_of(attempt, self._enter(attempt))
+                    _check_effects(attempt)
+            except Suspended as suspension:
+                ending = suspension
+            except Exception as error:
+                if not self._note_failure(attempt, number, error):
+                    raise
+                continue
+            else:
+                return value_of(output)
+            self._go_on_after(attempt, ending)
+        remedy = "give it the signal that ends it, or more `attempts`"
+        raise Stuck(f"`{self.new['kind']}` has not ended after {self.attempts} attempts; {remedy}")
+
+    def _next_attempt(self, number: int) -> Attempt:
+        attempt = self._attempt(number, previous=self._previous, checkpoint=self._checkpoint, save=self._save)
+        has_steps = bool(self._store.round.steps or self._restarts)
+        attempt._has_steps, attempt._is_in_workflow = has_steps, has_steps or self.is_of_step
+        attempt.restarts = self._restarts
+        attempt._steps_key = f"{self._once_key}/round-{self._restarts}" if self._restarts else None
+        attempt._open_steps = lambda it: Workflow(it, self._store, self._retry_on, has_steps=has_steps)
+        return attempt
+
+    def _save(self, data: bytes) -> None:
+        self._checkpoint = data
+
+    def _note_failure(self, attempt: Attempt, number: int, error: Exception) -> bool:
+        """Count a failed attempt, and return true if another one follows. A task without steps runs once."""
+        self._store.failures += 1
+        skipped = number - 1 - begun_attempts(self._previous)
+        self._previous = {"number": number, "skipped": skipped, "end": "failed", "message": message_of(error)}
+        is_plain = attempt._steps is None and not attempt._is_in_workflow
+        retries: int = 0 if is_plain else self.new.get("retries", RETRIES)
+        return self._store.failures <= retries and verdict(error, self._retry_on)[0]
+
+    def _go_on_after(self, attempt: Attempt, ending: Suspended) -> None:
+        if self.new.get("delivery") == "at-most-once":
+            raise Fatal(f"{ending}, but it runs at most once")
+        if ending.pause is not None:
+            raise Stuck(str(ending)) from ending.__cause__
+        try:
+            if ending.restart is None:
+                self._store.advance([ending.step, *ending.also])
+            else:
+                _check_effects(attempt)
+                self._restart(ending.restart["payload"], ending.restart["headers"])
+        except Mistake as mistake:
+            raise Stuck(f"the task pauses: {mistake}") from None
+
+    def _restart(self, payload: str, headers: Mapping[str, str]) -> None:
+        if self.level > 1 and payload != self.new["payload_text"]:
+            raise Mistake(f"the child `{self.new['kind']}` must keep its input at a restart")
+        self.new = {**self.new, "payload_text": payload, "headers": headers}
+        self._restarts, self._checkpoint = self._restarts + 1, None
+        self._store.restart()
+
+    def _run_child(self, call: Call[Any], new: Mapping[str, Any]) -> Mapping[str, Any]:
+        return replace(self, call=call, new=new, is_of_step=True, level=self.level + 1).status()
+
+
+def _check_effects(attempt: Attempt) -> None:
+    check_limit(len(effects_of(attempt)), EFFECTS_MAX, "effects of a result")
+
+
+#: The retries of a task that has not chosen any.
+RETRIES = 3

@@ -1,0 +1,40 @@
+"""The signals that a test gives to the workflows that run without a cluster."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+
+@dataclass(eq=False)
+class Signal:
+    name: str
+    #: A JSON text.
+    value: str
+
+
+class Inbox:
+    """The signals as one task sees them. It gets a queued one once, and a plain one once in each round."""
+
+    def __init__(self) -> None:
+        self._taken: set[Signal] = set()
+        self._lock = threading.Lock()
+
+    def take(self, wait: str, sources: Sequence[str]) -> dict[str, str] | None:
+        """Return the fields with which the next signal ends a wait. Without ``sources``, it waits for its own name."""
+        with self._lock:
+            left = (it for it in (*QUEUED, *PLAIN.values()) if it.name in (sources or [wait]) and it not in self._taken)
+            # A wait for its own name also gets a plain signal that another wait has taken.
+            signal = next(left, None if sources else PLAIN.get(wait))
+            if signal is None:
+                return None
+            self._taken.add(signal)
+        return {"output": signal.value, **({"winner": signal.name} if sources else {})}
+
+    def restart(self) -> None:
+        self._taken.difference_update(PLAIN.values())
+
+
+QUEUED: list[Signal] = []
+PLAIN: dict[str, Signal] = {}

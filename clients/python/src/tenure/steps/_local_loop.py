@@ -1,0 +1,47 @@
+"""The event loop for the ``async`` functions of tasks without a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from contextvars import copy_context
+from typing import Any
+
+#: A function that returns the value of a coroutine.
+Finish = Callable[[Coroutine[Any, Any, Any]], Any]
+
+
+class LocalLoop:
+    """One loop for all attempts, as in a worker. It runs in the calling thread, unless that has a running loop."""
+
+    def __init__(self) -> None:
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    def finish(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        self._loop = self._loop or asyncio.new_event_loop()
+        if asyncio._get_running_loop() is None:
+            return self._loop.run_until_complete(coroutine)
+        with ThreadPoolExecutor(1, thread_name_prefix="tenure-test") as thread:
+            return thread.submit(copy_context().run, self._loop.run_until_complete, coroutine).result()
+
+    def close(self) -> None:
+        if self._loop is not None:
+            with closing(self._loop):
+                self.finish(_clean_up())
+
+
+def finish_alone(coroutine: Coroutine[Any, Any, Any]) -> Any:
+    """Return the value of a coroutine, from a loop of its own."""
+    with closing(LocalLoop()) as loop:
+        return loop.finish(coroutine)
+
+
+async def _clean_up() -> None:
+    left = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in left:
+        task.cancel()
+    await asyncio.gather(*left, return_exceptions=True)
+    await asyncio.get_running_loop().shutdown_asyncgens()
+    await asyncio.get_running_loop().shutdown_default_executor()

@@ -1,0 +1,262 @@
+"""The steps of a task in memory, for tests.
+
+Events happen only while the task waits: first the signals of the test arrive, then children end, and then the clock
+jumps to the next timer.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from .._calls.undo import describe_undo
+from .._forms.fields import date_of
+from ..attempts import Mistake
+from ..batch.uploads import describe_member
+from ..tasks import Call
+from ._local_inbox import Inbox
+from ._records import CHILDREN_MAX, LEVELS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record
+
+#: A call with the description of its task.
+Described = tuple[Call[Any], Mapping[str, Any]]
+
+#: Runs a described child, and returns its status.
+RunChild = Callable[[Call[Any], Mapping[str, Any]], Mapping[str, Any]]
+
+
+@dataclass
+class _Round:
+    """The part of a store that a restart discards. The keys are names of steps."""
+
+    steps: dict[str, dict[str, Any]] = field(default_factory=dict)
+    undos: dict[str, Described] = field(default_factory=dict)
+    #: The ends of open waits and of backoffs.
+    timers: dict[str, float] = field(default_factory=dict)
+    #: The children that have not run, and the statuses of the others.
+    unstarted: dict[str, list[Described]] = field(default_factory=dict)
+    children: dict[str, list[Mapping[str, Any]]] = field(default_factory=dict)
+    #: The sleeps and the steps with children that have ended, in that order.
+    ended: list[str] = field(default_factory=list)
+    #: The size of all values in bytes.
+    size: int = 0
+
+
+class LocalStore:
+    """The steps of a task at this ``level`` of its tree, with the rules and the limits of a cluster."""
+
+    def __init__(self, run_child: RunChild, level: int) -> None:
+        self.round = _Round()
+        #: The number of failed attempts since the last progress (W2 in ``docs/internals/rules.md``).
+        self.failures = 0
+        self._run_child = run_child
+        self._level = level
+        self._now = time.time()
+        self._inbox = Inbox()
+        self._lock = threading.RLock()
+
+    # ---- during an attempt, in any thread ----
+
+    def read(self) -> Iterable[Record]:
+        with self._lock:
+            return [*map(dict, self.round.steps.values())]
+
+    def add_undo(self, name: str, undo: Call[Any]) -> Record:
+        with self._lock:
+            self._note_undo(name, undo)
+            return dict(self._open(name, "run"))
+
+    def save(self, name: str, outcome: dict[str, Any]) -> Record:
+        with self._lock:
+            check_limit(len(outcome.get("effects", ())), EFFECTS_MAX, f"effects of the step `{name}`")
+            step = self._open(name, "run")
+            self._end(name, "failed" if "error" in outcome else "done", **outcome)
+            return dict(step)
+
+    def retry(self, name: str, tries: int, error: str, pause_ms: int) -> Record:
+        with self._lock:
+            self._open(name, "run").update(tries=tries, last_error=error, is_resting=pause_ms > 0)
+            self.failures = 0
+            if pause_ms:
+                self.round.timers[name] = self._now + pause_ms / 1000
+            return dict(self.round.steps[name])
+
+    def blame(self, name: str) -> None:
+        """Do nothing, because these steps have no replay."""
+
+    def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
+        with self._lock:
+            if name not in self.round.steps:
+                self._begin_wait(name, kind, end)
+            return dict(self.round.steps[name])
+
+    def add_children(
+        self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
+    ) -> Record:
+        check_limit(len(calls), CHILDREN_MAX, f"children of the step `{name}`")
+        check_limit(self._level + 1, LEVELS_MAX, "levels of tasks")
+        children: list[Described] = [(call, describe_member(call, (), options)) for call in calls]
+        with self._lock:
+            if undo is not None:
+                self._note_undo(name, undo)
+            self._open(name, "children")["children"] = {"total": len(calls), "submitted": len(calls)}
+            self.round.unstarted[name] = children
+            return dict(self.round.steps[name])
+
+    def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
+        return self.round.children[record["name"]]
+
+    def _open(self, name: str, kind: str) -> dict[str, Any]:
+        steps = self.round.steps
+        if name not in steps:
+            check_limit(len(steps) + 1, STEPS_MAX, "steps before a `restart`")
+            steps[name] = _record(name, kind, "pending")
+        return steps[name]
+
+    def _note_undo(self, name: str, undo: Call[Any]) -> None:
+        if name not in self.round.undos:
+            check_limit(len(self.round.undos) + 1, UNDOS_MAX, "undo tasks")
+            self.round.undos[name] = undo, describe_undo(undo)
+
+    def _begin_wait(self, name: str, kind: str, end: dict[str, Any]) -> None:
+        seconds = _seconds_until(end, self._now)
+        check_limit(seconds, WAIT_MAX, f"seconds for the wait `{name}`")
+        self._open(name, kind)["of"] = end.get("of", ())
+        self.round.timers[name] = self._now + seconds
+        if not self._take_step(name) and seconds <= 0 and not self._take_signal(name):
+            self._end(name, "elapsed")
+
+    # ---- between attempts ----
+
+    def restart(self) -> None:
+        self.round, self.failures = _Round(), 0
+        self._inbox.restart()
+
+    def advance(self, names: Sequence[str]) -> None:
+        """Let events happen until the task can go on at one of these steps."""
+        timers, unstarted = self.round.timers, self.round.unstarted
+        while not any(_is_ready(self.round.steps[name]) for name in names):
+            if any(map(self._take_step, [*timers])) or any(map(self._take_signal, [*timers])):
+                continue
+            if unstarted:
+                self._join(next(iter(unstarted)))
+            else:
+                self._elapse(min(timers, key=timers.__getitem__))
+
+    def _take_step(self, name: str) -> bool:
+        """End a wait with the first of its sleeps and children that has ended. Returns true if there is one."""
+        sources = self.round.steps[name].get("of", ())
+        winner = next((it for it in self.round.ended if it in sources), None)
+        if winner is not None:
+            self._end(name, "done", winner=winner)
+        return winner is not None
+
+    def _take_signal(self, name: str) -> bool:
+        """End a wait with a signal of the test. Returns true if there is one."""
+        step = self.round.steps[name]
+        signal = self._inbox.take(name, step["of"]) if step["kind"] == "signal" else None
+        if signal is not None:
+            self._end(name, "done", **signal)
+        return signal is not None
+
+    def _join(self, name: str) -> None:
+        self.round.children[name] = [self._run_child(*child) for child in self.round.unstarted.pop(name)]
+        self._end(name, "done")
+
+    def _elapse(self, name: str) -> None:
+        self._now = self.round.timers.pop(name)
+        if not self.round.steps[name].pop("is_resting", False):
+            self._end(name, "elapsed")
+
+    def _end(self, name: str, state: str, **fields: Any) -> None:
+        size = self.round.size + len(fields.get("output", "").encode())
+        check_limit(size, VALUES_MAX, "bytes in the values of all steps")
+        self.round.size, self.failures = size, 0
+        self.round.timers.pop(name, None)
+        self.round.steps[name].update(fields, state=state)
+        if self.round.steps[name]["kind"] in ("sleep", "children"):
+            self.round.ended.append(name)
+
+
+class EagerStore:
+    """Ends each step at once and has no limits, so that a function goes through in one call.
+
+    A name can be used again, because the direct calls of a thread share a store.
+    """
+
+    def __init__(self, run_child: RunChild, effects: list[dict[str, Any]]) -> None:
+        self.undos: dict[str, Described] = {}
+        self._inbox = Inbox()
+        self._run_child = run_child
+        self._effects = effects
+        self._waits: set[str] = set()
+        #: The time in seconds that each sleep would take. Children take none.
+        self._spans: dict[str, float] = {}
+
+    def read(self) -> Iterable[Record]:
+        return ()
+
+    def add_undo(self, name: str, undo: Call[Any]) -> Record:
+        self.undos[name] = undo, describe_undo(undo)
+        return _record(name, "run", "pending")
+
+    def save(self, name: str, outcome: dict[str, Any]) -> Record:
+        self._effects += outcome.get("effects", ())
+        return _record(name, "run", "failed" if "error" in outcome else "done", **outcome)
+
+    def retry(self, name: str, tries: int, error: str, pause_ms: int) -> Record:
+        return _record(name, "run", "pending", tries=tries, last_error=error)
+
+    def blame(self, name: str) -> None:
+        """Do nothing, because these steps have no replay."""
+
+    def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
+        if name in self._waits:  # Another call has begun.
+            self._waits.clear()
+            self._inbox.restart()
+        self._waits.add(name)
+        seconds, sources = _seconds_until(end, time.time()), end.get("of", ())
+        if kind == "sleep":
+            self._spans[name] = seconds
+        elif signal := self._inbox.take(name, sources):
+            return _record(name, kind, "done", of=sources, **signal)
+        elif ended := [it for it in sources if it in self._spans and self._spans[it] <= seconds]:
+            return _record(name, kind, "done", of=sources, winner=min(ended, key=self._spans.__getitem__))
+        return _record(name, kind, "elapsed", of=sources)
+
+    def add_children(
+        self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
+    ) -> Record:
+        if undo is not None:
+            self.add_undo(name, undo)
+        self._spans[name] = 0.0
+        ends = [self._run_child(call, describe_member(call, (), options)) for call in calls]
+        return _record(name, "children", "done", children={"total": len(ends), "submitted": len(ends)}, ends=ends)
+
+    def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
+        ends: list[Mapping[str, Any]] = record["ends"]
+        return ends
+
+
+def check_limit(count: float, most: float, things: str) -> None:
+    if count > most:
+        raise Mistake(f"a cluster allows at most {most:.0f} {things}, not {count:.0f}")
+
+
+def _record(name: str, kind: str, state: str, **fields: Any) -> dict[str, Any]:
+    return {"name": name, "kind": kind, "state": state, "is_reached": True, **fields}
+
+
+def _seconds_until(end: Mapping[str, Any], now: float) -> float:
+    until = date_of(end.get("until"))
+    return until.timestamp() - now if until else float(end.get("timeout_ms", WAIT_MAX * 1000)) / 1000
+
+
+def _is_ready(step: Record) -> bool:
+    return bool(step["state"] != "pending" or (step.get("tries") and not step.get("is_resting")))
+
+
+#: The number of effects of a step or a result.
+EFFECTS_MAX = 128
