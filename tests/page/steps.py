@@ -43,6 +43,7 @@ def check(browser: Browser, node: str) -> None:
     signal(browser, order)
     children(browser, order)
     pause(browser, order)
+    race(browser, order)
     closing(browser, order)
     many(browser, order)
     send(node, "DELETE", order.worker)
@@ -101,12 +102,21 @@ def pause(browser: Browser, order: Workflow) -> None:
     browser.click(f"{order.task} →")
     browser.expect("Why it is paused", MARKUP, "no step is undone", within="main section")
     browser.look("paused-task")
+    browser.click("Resume the task")
+
+
+def race(browser: Browser, order: Workflow) -> None:
+    order.begin()
+    order.step("wait", "answer", of=["accept", "reject"], **{"for": "signal"})
+    order.suspend("answer", progress={"text": "asks a person"})
+    browser.expect("first of accept, reject", "asks a person", "Let it time out")
+    assert "Send the signal" not in browser.text(), browser.text()
 
 
 def closing(browser: Browser, order: Workflow) -> None:
     browser.click("Cancel the task")
     browser.expect("undoes its step charge", "undone by t")
-    assert browser.text(".attempts:not(.steps)").count("suspended") == 4, browser.text()
+    assert browser.text(".attempts:not(.steps)").count("suspended") == 5, browser.text()
     post(order.node, f"/v1/tasks/{browser.text('#steps [data-key=charge] a')}/cancel")
     browser.wait("!document.querySelector('main').textContent.includes('closing')")
     browser.expect("its undo has failed or was cancelled: see t", within="#steps")

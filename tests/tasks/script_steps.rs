@@ -23,6 +23,7 @@ fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
         a_command_that_leaves_its_group_gets_the_signal_of_a_stop_once(&cluster, call, flag);
     }
     a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(&cluster);
+    a_task_begins_anew_with_its_queue_and_is_resumed_after_a_mistake(&cluster);
 }
 
 /// A script whose first attempt is killed in its last step. Each `exit` is a mistake of `tenure step`.
@@ -190,21 +191,55 @@ fn a_command_that_leaves_its_group_gets_the_signal_of_a_stop_once(cluster: &Test
     assert_eq!(events.lines(), ["ready", "signal", "end"], "{call} {flag}");
 }
 
+/// An HTTP worker, with the last attempt that it has fetched.
+struct Worker<'a> {
+    cluster: &'a TestCluster,
+    path: String,
+    polled: Value,
+}
+
+impl<'a> Worker<'a> {
+    fn register(cluster: &'a TestCluster, kind: &str) -> Self {
+        let mut worker = Self { cluster, path: "/v1/workers".to_owned(), polled: Value::Null };
+        let new = json!({ "kinds": [kind], "name": kind, "ttl_ms": 60_000 });
+        let registered = worker.post(worker.path.clone(), &new);
+        worker.path = format!("/v1/workers/{}", registered["worker"].as_str().expect("it has an id"));
+        worker
+    }
+
+    fn poll(&mut self) {
+        let polled = self.post(format!("{}/poll", self.path), &json!({ "wait_ms": 30_000 }));
+        self.polled = polled["tasks"][0].clone();
+    }
+
+    fn step(&self, verb: &str, mut body: Value) -> Value {
+        body["fence"] = self.polled["fence"].clone();
+        let path = format!("/v1/tasks/{}/steps/{verb}", self.polled["id"].as_str().expect("it has an attempt"));
+        self.post(path, &body)["step"].clone()
+    }
+
+    fn suspend(&self, mut body: Value) {
+        (body["attempt"], body["fence"]) = (self.polled["attempt"].clone(), self.polled["fence"].clone());
+        self.post(format!("{}/suspend", self.path), &body);
+    }
+
+    fn post(&self, path: String, body: &Value) -> Value {
+        let node = Cluster::new([self.cluster.processes.https()[0].clone()]).timeout(TIMEOUT);
+        self.cluster.wait(node.post(path, body)).expect("the node accepts it")
+    }
+}
+
 fn a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(cluster: &TestCluster) {
-    let node = Cluster::new([cluster.processes.https()[0].clone()]).timeout(TIMEOUT);
-    let post =
-        |path: String, body: Value| -> Value { cluster.wait(node.post(path, &body)).expect("the node accepts it") };
     let run = |words: &[&str]| out(&ask(cluster, words));
-    let registered = post("/v1/workers".to_owned(), json!({ "kinds": ["order"], "ttl_ms": 60_000 }));
-    let worker = registered["worker"].as_str().expect("it has an id");
+    let mut worker = Worker::register(cluster, "order");
     let task = run(&["submit", "order", "1", "--key", "order-17", "--queue"]);
-    let polled = post(format!("/v1/workers/{worker}/poll"), json!({ "wait_ms": 30_000 }));
-    let (attempt, fence) = (&polled["tasks"][0]["attempt"], &polled["tasks"][0]["fence"]);
-    post(format!("/v1/tasks/{task}/steps/wait"), json!({ "fence": fence, "name": "approval", "for": "signal" }));
-    post(format!("/v1/workers/{worker}/suspend"), json!({ "attempt": attempt, "fence": fence, "name": "approval" }));
+    worker.poll();
+    worker.step("wait", json!({ "name": "approval", "for": "signal" }));
+    worker.suspend(json!({ "name": "approval", "progress": { "text": "asks a person" } }));
 
     for words in [&["task", "get", task.as_str()][..], &["task", "ls", "--kind", "order"]] {
-        assert!(run(words).contains("sleeps until the signal `approval`"), "{}", run(words));
+        let shown = run(words);
+        assert!(shown.contains("sleeps until the signal `approval`") && shown.contains("asks a person"), "{shown}");
     }
     assert!(run(&["task", "get", &task]).contains("; ended to wait"));
     assert!(err(&ask(cluster, &["task", "skip", &task, "rest"])).contains("not reached"));
@@ -212,4 +247,36 @@ fn a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(cluster: &TestCluster)
     assert_eq!(["yes", "\"yes\"", "no"].map(signal), [Some(0), Some(0), Some(6)]);
     let listed: Value = serde_json::from_str(&run(&["task", "steps", &task, "-o", "json"])).expect("it is JSON");
     assert_eq!((&listed["steps"][0]["output"], &listed["steps"][1]["state"]), (&json!("\"yes\""), &json!("elapsed")));
+}
+
+fn a_task_begins_anew_with_its_queue_and_is_resumed_after_a_mistake(cluster: &TestCluster) {
+    let run = |line: &str| ask(cluster, &Vec::from_iter(line.split(' ')));
+    let mut worker = Worker::register(cluster, "cart");
+    let task = out(&run("submit cart 1 --key cart-7 --queue"));
+    for item in ["tea --id a", "tea --id a", "cups"] {
+        assert!(run(&format!("task signal cart-7 item {item} --queue")).status.success());
+    }
+    let next = json!({ "name": "next", "for": "signal", "of": ["item"] });
+    let restart = |effect: Value| json!({ "name": "", "restart": { "payload": "2", "effects": [effect] } });
+    worker.poll();
+    assert_eq!(worker.step("wait", next.clone())["output"], r#""tea""#);
+    worker.suspend(restart(json!({ "put": "cart" })));
+    assert!(out(&run("task get cart-7")).contains("pauses: effect 0"));
+    assert!(run("task resume cart-7").status.success());
+
+    worker.poll();
+    worker.suspend(restart(json!({ "put": "cart", "value": "tea" })));
+    worker.poll();
+    assert_eq!((&worker.polled["payload"], &worker.polled["restarts"]), (&json!("2"), &json!(1)));
+    assert_eq!(cluster.get("cart").as_deref(), Some("tea"));
+    worker.post("/v1/nodes/cart/drain".to_owned(), &json!({}));
+    let taken = worker.step("wait", next);
+    assert_eq!((&taken["output"], &taken["is_draining"]), (&json!(r#""cups""#), &json!(true)));
+
+    worker.suspend(json!({ "name": "", "pause": "no price", "needs_resume": true }));
+    for flags in ["--step a", "--rerun", "--step a --rerun --value 1", "--restart --result 1"] {
+        assert_eq!(run(&format!("task resume cart-7 {flags}")).status.code(), Some(2), "{flags}");
+    }
+    assert!(!run("task resume order-17 cart-7 --result sold").status.success(), "the first one is not paused");
+    assert_eq!(cluster.ended(&task).output.as_deref(), Some(r#""sold""#));
 }

@@ -8,7 +8,7 @@ use crate::endpoint::Route;
 use crate::keys::{folders, kv, tree};
 use crate::tasks::{
     acknowledgements, dead_groups, dead_tasks, description, erasure, held_tasks, jobs, kinds, limits, outputs,
-    schedules, steps, task, workers,
+    schedules, signals, steps, task, workers,
 };
 
 /// Returns the routes of all endpoints.
@@ -29,6 +29,7 @@ const MODULES: &[&[Route]] = &[
     erasure::ROUTES,
     workers::ROUTES,
     steps::ROUTES,
+    signals::ROUTES,
     schedules::ROUTES,
     jobs::ROUTES,
     limits::ROUTES,

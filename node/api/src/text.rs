@@ -6,6 +6,11 @@ pub fn counted(number: impl ToString, noun: &str) -> String {
     format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
 }
 
+/// Returns names for a message, each in backticks, with commas between them.
+pub fn listed(names: &[String]) -> String {
+    Vec::from_iter(names.iter().map(|name| format!("`{}`", name.escape_debug()))).join(", ")
+}
+
 /// Returns a word as a shell accepts it, in quotes if necessary.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@%+=".contains(c);

@@ -49,6 +49,7 @@ pub use crate::tasks::limits::*;
 pub use crate::tasks::policy::*;
 pub use crate::tasks::progress::*;
 pub use crate::tasks::schedules::*;
+pub use crate::tasks::signals::*;
 pub use crate::tasks::steps::*;
 pub use crate::tasks::task::*;
 pub use crate::tasks::workers::*;

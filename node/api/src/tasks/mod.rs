@@ -19,6 +19,7 @@ pub mod parent;
 pub mod policy;
 pub mod progress;
 pub mod schedules;
+pub mod signals;
 pub mod steps;
 pub mod task;
 pub mod workers;

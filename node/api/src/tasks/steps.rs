@@ -1,4 +1,4 @@
-//! The steps of a task: `/v1/tasks/{id}/steps`, and its signals.
+//! The steps of a task: `/v1/tasks/{id}/steps`.
 //!
 //! A request names the task and the fence of its attempt, and no worker. So any node serves it.
 
@@ -13,7 +13,7 @@ use super::definition::date_with_offset;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::endpoint::{Body, Name};
 use crate::parse::date_text;
-use crate::types::{Encoding, NewTask, Schema, decoded, encoded};
+use crate::types::{Encoding, NewTask, Schema, Task, decoded, encoded};
 
 endpoints! {
     group "tasks";
@@ -27,10 +27,13 @@ endpoints! {
     /// Store the value or the error of a step. The first one stays.
     STORE: Endpoint<Name, Body<StoreStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/store", "storeStep", repeatable;
 
+    /// Count a failed try of the code of a step, and let the step rest before the next one.
+    RETRY: Endpoint<Name, Body<RetryStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/retry", "retryStep", repeatable;
+
     /// Name the step that is to blame if the attempt fails now. A replay runs it again.
     BLAME: Endpoint<Name, Body<BlameStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/blame", "blameStep", repeatable;
 
-    /// Begin a sleep, or the wait for a signal. The first request fixes its end.
+    /// Begin a sleep, or the wait for a signal or the first of several events. The first request fixes its end.
     WAIT: Endpoint<Name, Body<NewStepWait>, ChangedStep> =
         POST "/v1/tasks/{id}/steps/wait", "beginStepWait", repeatable;
 
@@ -40,10 +43,6 @@ endpoints! {
 
     /// End a sleep, also before it has begun, or let the wait for a signal time out.
     SKIP: Endpoint<Name, Body<SkipStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/skip", "skipStep", repeatable;
-
-    /// Send a signal, also before the task waits for it; 412 if it has another value or has timed out.
-    SIGNAL: Endpoint<(Name, Name), Body<NewSignal>, ChangedStep> =
-        POST "/v1/tasks/{id}/signals/{name}", "sendSignal", repeatable { .optional_body() };
 }
 
 query! {
@@ -141,6 +140,30 @@ pub struct Step {
     /// Its children.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub children: Option<StepChildren>,
+    /// The signals, sleeps and steps with children, if it waits for the first of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub of: Vec<String>,
+    /// The name in `of` that came first. For a signal, `output` has its value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub winner: Option<String>,
+    /// The wait with `of` that has taken this signal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub taken_by: Option<String>,
+    /// The number of its failed tries, if it has retries of its own and has used any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tries: Option<u32>,
+    /// The error of the last of those tries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
+    /// True if it waits for the time of its next try.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_resting: bool,
+    /// The keys that its effects have put or deleted, each as its 64-bit FNV-1a hash in 16 hexadecimal digits.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub written: Vec<String>,
+    /// True if an operator has drained the worker or its node. Only in the answer to a request with a fence.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_draining: bool,
 }
 
 words! {
@@ -193,18 +216,24 @@ pub struct StepChildren {
     pub done: u64,
     /// The number of those that have ended without a result.
     pub failed: u64,
+    /// The only child as its job lists it, if it has ended and has at most 64 KiB. Only in answers with values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only: Option<Box<Task>>,
 }
 
-/// An obstacle at which a task pauses. The task tries again each minute, without using a retry.
+/// An obstacle at which a task pauses. A pause uses no retry, and undoes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct StepPause {
-    /// The name of the step. It is empty if the input of the task cannot be read.
+    /// The name of the step. It is empty if the obstacle belongs to no step.
     pub step: String,
     /// The obstacle, in words.
     pub why: String,
+    /// True if the task waits until a client resumes it. Otherwise it tries again each minute.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_resume: bool,
 }
 
 /// A task that undoes a step, if the task of that step ends without a result.
@@ -252,6 +281,25 @@ pub struct StoreStep {
     pub took_ms: Option<u64>,
 }
 
+/// A failed try of the code of a step, which another one follows.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RetryStep {
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The name of the step: 1 to 128 bytes, without control characters.
+    pub name: String,
+    /// The number of this try, from 1. It counts only if it is one more than the `tries` of the step.
+    pub tries: u32,
+    /// Its error, whose beginning is kept.
+    pub error: String,
+    /// The time for which the step rests, at most 366 days. The default is 0.
+    #[serde(default)]
+    pub pause_ms: u64,
+}
+
 /// A sleep, or the wait for a signal. It lasts at most 366 days.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -260,11 +308,14 @@ pub struct StoreStep {
 pub struct NewStepWait {
     /// The fence of the attempt.
     pub fence: u64,
-    /// The name of the step: 1 to 128 bytes, without control characters. A signal is sent to this name.
+    /// The name of the step: 1 to 128 bytes, without control characters. Without `of`, also that of its signal.
     pub name: String,
     /// The event for which the step waits.
     #[serde(rename = "for")]
     pub event: AwaitedEvent,
+    /// With `signal`: 1 to 64 names of signals, sleeps and steps with children. The first of them ends the wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub of: Option<Vec<String>>,
     /// The time after which the wait ends. For a signal, the default is 365 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
@@ -326,20 +377,6 @@ pub struct SkipStep {
     pub name: String,
 }
 
-/// The value of a signal.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct NewSignal {
-    /// The value, at most 256 KiB. Handlers in Rust and Python read it as JSON. The default is empty.
-    #[serde(default)]
-    pub value: String,
-    /// The encoding of `value`. The default is `utf-8`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub value_encoding: Option<Encoding>,
-}
-
 impl Step {
     /// Returns the answer for a record, with the dates that the calendar knows.
     #[must_use]
@@ -362,6 +399,14 @@ impl Step {
             undone_by: record.undone_by.map(|task| task.to_string()),
             has_failed_undo: record.has_failed_undo,
             children: StepChildren::of(record),
+            of: record.of.clone(),
+            winner: record.winner.clone(),
+            taken_by: record.taken_by.clone(),
+            tries: (record.tries > 0).then_some(record.tries),
+            last_error: record.last_error.clone(),
+            is_resting: record.is_resting,
+            written: record.written.iter().map(|hash| format!("{hash:016x}")).collect(),
+            is_draining: record.is_draining,
             ..Self::default()
         };
         match &record.outcome {
@@ -394,7 +439,17 @@ impl StepChildren {
             running: counts.running,
             done: counts.done,
             failed: counts.failed + counts.cancelled + counts.lost,
+            only: None,
         })
+    }
+}
+
+impl StepPause {
+    /// Returns the pause of a task, if it has one.
+    #[must_use]
+    pub fn of(task: &state::TaskDetails) -> Option<Self> {
+        let pause = task.pause.as_deref()?;
+        Some(Self { step: pause.step.clone(), why: pause.why.clone(), needs_resume: task.needs_resume })
     }
 }
 
@@ -429,12 +484,6 @@ impl From<&StepOutcome> for StepState {
             StepOutcome::Elapsed => Self::Elapsed,
             _ => Self::default(),
         }
-    }
-}
-
-impl From<&state::StepPause> for StepPause {
-    fn from(pause: &state::StepPause) -> Self {
-        Self { step: pause.step.clone(), why: pause.why.clone() }
     }
 }
 

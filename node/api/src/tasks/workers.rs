@@ -48,7 +48,7 @@ endpoints! {
     /// Report a failure; 409 says why it came too late.
     FAIL: Endpoint<Name, Body<FailAttempt>, RecordedAttempt> = POST "/v1/workers/{id}/fail", "failAttempt", repeatable;
 
-    /// End an attempt that waits at a step, without using a retry; 409 says why it came too late.
+    /// End an attempt that waits, pauses or begins anew, without using a retry; 409 says why it came too late.
     SUSPEND: Endpoint<Name, Body<SuspendAttempt>, RecordedAttempt> =
         POST "/v1/workers/{id}/suspend", "suspendAttempt", repeatable;
 
@@ -309,6 +309,9 @@ pub struct PolledTask {
     /// The beginning of the keys of its steps: the key of one is `STEP_KEY/NAME`, with `%25` for each `%` of the name
     /// and then `%2F` for each `/`. A replay keeps it if it takes the steps over.
     pub step_key: String,
+    /// The number of times that the task has begun anew, if it has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<u32>,
     /// The date (RFC 3339) for which a schedule has submitted the task, if one has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planned_at: Option<String>,
@@ -541,12 +544,43 @@ pub struct SuspendAttempt {
     pub attempt: String,
     /// The fence of the attempt.
     pub fence: u64,
-    /// The name of the step. With `pause`, it is empty if the input of the task cannot be read.
+    /// The name of the step. It is empty with `restart`, and with a `pause` that belongs to no step.
     pub name: String,
+    /// The names of further steps. The next attempt begins when any step has ended, or may be tried again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub also: Vec<String>,
     /// An obstacle that an operator must remove, such as a stored value that the code cannot read. The task is then
     /// shown as a problem, and its next attempt begins after a minute. The first 4 KiB are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<String>,
+    /// With `pause`: true if the next attempt must wait until a client resumes the task.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_resume: bool,
+    /// The last progress of the attempt, which the task shows while it waits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<TaskProgress>,
+    /// The next round, if the task begins anew.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart: Option<NextRound>,
+}
+
+/// A new beginning of a task under its id and its once key. Its steps are removed, and none of them is undone.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NextRound {
+    /// The new input.
+    pub payload: String,
+    /// The encoding of `payload`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload_encoding: Option<Encoding>,
+    /// Headers that replace all those of the task. By default, they stay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headers: Option<BTreeMap<String, String>>,
+    /// Changes that are written together with the restart, in the form of the lines of `TENURE_EFFECTS`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<Value>,
 }
 
 /// The answer to a result that was recorded.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task;
+use api::text::counted;
 use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Step, Task, TaskInput, TaskQuery, TaskState, millis};
 use protocol::TaskId;
 use protocol::state::Resources;
@@ -273,6 +274,12 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
             }
             if let Some(standing) = standing::description(task) {
                 output.line(format!("  {standing}"));
+            }
+            if let Some(restarts) = task.restarts {
+                output.line(format!("  has begun anew {}", counted(restarts, "time")));
+            }
+            if let Some(signals) = task.queued_signals {
+                output.line(format!("  has {} in its queue", counted(signals, "signal")));
             }
             if let Some(progress) = &task.progress {
                 output.line(format!("  progress: {progress}"));

@@ -1,6 +1,6 @@
 //! `tenure task`: the verbs for tasks.
 
-use api::diagnostic::{Code, Diagnostic};
+use api::diagnostic::Diagnostic;
 use api::tasks::task;
 use api::types::CancelTask;
 
@@ -8,10 +8,11 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::unread;
 use crate::tasks::outputs::erase;
-use crate::tasks::steps::{signals, timeline};
+use crate::tasks::steps::{resume, signals, timeline};
 use crate::tasks::task::{Purge, get, purge, show, wait};
 use crate::tasks::task_list::{Filter, list};
 use crate::tasks::task_name::TaskName;
+use crate::tasks::task_name::misses::Misses;
 use crate::tasks::{dead_tasks, held_tasks, past_tasks, task_logs};
 
 /// The verbs under `task`.
@@ -51,9 +52,15 @@ pub enum Verb {
     /// Send a signal to a task, also before it waits for it
     ///
     /// The same signal may be sent again. One with another value, or one after the timeout of its wait, is refused.
+    /// Only a signal at which the task is paused, because it cannot read the value, can be replaced.
     Signal(signals::SignalArgs),
-    /// End a sleep of a task at once, or let its wait for a signal time out; also before the wait has begun
+    /// End a sleep or the rest before a retry of a step, or let a wait for a signal time out; also before the wait has begun
     Skip(signals::SkipArgs),
+    /// Let paused tasks go on at once, if necessary with another value, input or result
+    ///
+    /// A value is JSON, or a text, which is sent as a JSON string. `-` reads stdin and `@FILE` a file. `tenure explain`
+    /// says why a task is paused.
+    Resume(resume::Args),
     /// Cancel tasks that have not ended
     Cancel {
         /// The ids or once keys, in the order in which the tasks are cancelled
@@ -107,6 +114,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Steps(task) => timeline::list(&task, frame).await?,
         Verb::Signal(args) => signals::signal(&args, frame).await?,
         Verb::Skip(args) => signals::skip(&args, frame).await?,
+        Verb::Resume(args) => resume::run(&args, frame).await?,
         Verb::Cancel { tasks, reason } => cancel(&tasks, &CancelTask { reason }, frame).await?,
         Verb::Replay(args) => dead_tasks::replay(args, frame).await?,
         Verb::Purge(conditions) => purge(conditions, frame).await?,
@@ -119,18 +127,13 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// Cancels the tasks one by one. A task that has ended is an error, but spares none of the others.
 async fn cancel(tasks: &[TaskName], request: &CancelTask, frame: &Frame) -> Result<(), Diagnostic> {
-    let (cluster, mut missing) = (frame.cluster()?, None);
+    let (cluster, mut misses) = (frame.cluster()?, Misses::default());
     for task in tasks {
         let cancelled = async { cluster.call(task::CANCEL.document(), &task.id(&cluster).await?, request).await };
         match cancelled.await {
             Ok(cancelled) => show(&cancelled, None, &[], &frame.output),
-            Err(error) if matches!(error.code, Code::NotFound | Code::Ended) => {
-                if let Some(earlier) = missing.replace(error) {
-                    frame.output.error(&earlier);
-                }
-            }
-            Err(error) => return Err(error),
+            Err(error) => misses.add(error, &frame.output)?,
         }
     }
-    missing.map_or(Ok(()), Err)
+    misses.end()
 }

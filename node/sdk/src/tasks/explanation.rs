@@ -20,7 +20,7 @@ use protocol::{ClusterTime, NodeId, TaskId};
 
 pub use self::placement::{closest_first, needs_operator, place_names, shortage};
 use self::steps::StepFacts;
-pub use self::steps::obstacle;
+pub use self::steps::paused_at;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::{details, held_tasks, outside};

@@ -20,7 +20,7 @@ use axum::extract::{FromRequest as _, Request};
 use axum::http::{HeaderMap, StatusCode};
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::completion::Completion;
+pub(crate) use self::completion::{Completion, first_effects};
 use self::shape::Shape;
 
 /// Returns the whole body. The error for a body that is too large differs from the one for an incomplete body, for

@@ -22,17 +22,20 @@ pub(super) async fn add_warnings(client: &Client, tasks: &mut [Task]) -> Result<
 /// Adds the facts that lists show. The task may have changed between the reads of its view and its details.
 pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calendar) {
     task.warning = details.warning.clone().filter(|_| task.is_final);
-    let progress = details.progress.as_ref().filter(|(attempt, _)| task.attempt == Some(attempt.to_string()));
+    let progress = details.progress.as_ref().filter(|_| !task.is_final);
     task.progress = progress.map(|(_, progress)| TaskProgress::new(progress.fraction(), progress.text()));
     if let Some(held) = held_tasks::reason(details) {
         (task.is_held, task.message) = (true, Some(held.into()));
     }
     task.step_count = (details.steps > 0).then_some(details.steps);
+    task.restarts = Some(details.definition.options.restarts).filter(|&restarts| restarts > 0);
+    task.queued_signals = (details.queued_signals > 0).then_some(details.queued_signals);
     task.is_closing = details.is_closing && task.is_final;
     task.is_child = details.definition.options.is_child;
     if task.state == TaskState::Pending {
         task.waits_for = details.awaited_step.as_deref().map(|record| Box::new(Step::new(record, calendar)));
-        task.pause = details.pause.as_deref().map(StepPause::from);
+        task.also_waits_for.clone_from(&details.also_awaited);
+        task.pause = StepPause::of(details);
     }
 }
 

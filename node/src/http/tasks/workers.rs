@@ -22,8 +22,8 @@ use api::types::{
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use protocol::state::bounds::MAX_STEP_NAME;
-use protocol::state::{AttemptReport, Delivery, HistoryEvent, Query, StepQuery, Suspension, TaskState, TaskView};
+use protocol::state::bounds::MAX_EFFECTS;
+use protocol::state::{AttemptReport, Delivery, HistoryEvent, Query, StepQuery, TaskState, TaskView};
 use protocol::{Attempt, Fence};
 use sdk::client::ClientInternals as _;
 use sdk::handler::allocation;
@@ -36,6 +36,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
+use super::steps::SuspensionReport;
 use super::task::task_id;
 use super::task_answer;
 use crate::http::HttpState;
@@ -195,7 +196,7 @@ async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAtt
     state.recorded(&view, attempt, has_failed(&view, attempt))
 }
 
-/// Ends an attempt whose handler has stopped at a step.
+/// Ends an attempt whose handler waits, pauses or begins anew.
 async fn suspend(
     state: HttpState,
     headers: HeaderMap,
@@ -203,15 +204,21 @@ async fn suspend(
     body: Body<SuspendAttempt>,
 ) -> Answer<RecordedAttempt> {
     let refuse = state.refusing(&id, &body.bytes);
-    let SuspendAttempt { attempt, fence, name, pause, .. } =
+    let body = body::counted(body, &shapes::SUSPENSION).inspect_err(&refuse)?.read_as();
+    let report: SuspensionReport =
         read(body, r#"{"attempt": "t42#1", "fence": 7, "name": "approval"}"#).inspect_err(&refuse)?;
-    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
-    let suspension = suspension_of(name, pause.as_deref()).inspect_err(&refuse)?;
+    let (attempt, fence) = (attempt_of(&report.attempt).inspect_err(&refuse)?, Fence(report.fence));
+    let suspension = report.suspension().inspect_err(&refuse)?;
     // A master that knows no steps could not decode the outcome.
     let client = state.client(&headers);
     state.answer(client.require(Query::Steps(StepQuery::new(attempt.task)).since())).await?;
-    let is_new = state.held(&id, attempt, fence).is_some()
-        && state.node.http_workers().finish(&id, fence, Err(TaskError::suspended(suspension)));
+    let is_new = state.held(&id, attempt, fence).is_some_and(|held| {
+        if let Some(TaskProgress { fraction, text }) = &report.progress {
+            held.cx.report_progress(TaskProgress::new(*fraction, text));
+        }
+        let result = add_effects(&held, report.effects()).and(Err(TaskError::suspended(suspension)));
+        state.node.http_workers().finish(&id, fence, result)
+    });
     let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_FAILED)).await?;
     state.node.http_workers().before_answer(&id).await;
     state.recorded(&view, attempt, task_answer::was_suspended(&view, attempt.number))
@@ -388,14 +395,6 @@ fn has_failed(view: &TaskView, attempt: Attempt) -> bool {
     view.history.iter().any(|line| line.attempt == attempt.number && matches!(line.what, HistoryEvent::Failed(_)))
 }
 
-fn suspension_of(name: String, pause: Option<&str>) -> Result<Suspension, Diagnostic> {
-    match pause {
-        Some(why) => Ok(Suspension::pause(&name, why)),
-        None if (1..=MAX_STEP_NAME).contains(&name.len()) => Ok(Suspension::Wait(name)),
-        None => Err(invalid(format!("the name of a step has 1 to {MAX_STEP_NAME} bytes, not {}", name.len()))),
-    }
-}
-
 /// Returns the answer for an attempt, with the end of the previous one and the last checkpoint.
 fn polled(attempt: Outside) -> PolledTask {
     let Outside { cx, kind, payload, delivery, timeout, previous, checkpoint, .. } = attempt;
@@ -417,6 +416,7 @@ fn polled(attempt: Outside) -> PolledTask {
         is_child: cx.is_child(),
         undoes_step: cx.undoes_step(),
         step_key: cx.step_key().to_owned(),
+        restarts: Some(cx.restarts()).filter(|&restarts| restarts > 0),
         at_most_once: delivery == Delivery::AtMostOnce,
         planned_at: cx.planned_at_text(),
         timeout_ms: millis(timeout),
@@ -434,14 +434,19 @@ fn polled(attempt: Outside) -> PolledTask {
 fn add_effects(held: &Outside, effects: &[Box<RawValue>]) -> Result<(), TaskError> {
     let asked = Effects::default();
     gather(effects, &asked)?;
-    admission::allow_effects(&asked.take()).map_err(|why| TaskError::fatal(format!("an effect was refused: {why}")))?;
+    // Writes of one key count once, so a list that was cut while it was read can come this far.
+    if effects.len() > MAX_EFFECTS {
+        return Err(TaskError::mistake(format!("the report has more than {MAX_EFFECTS} effects")));
+    }
+    admission::allow_effects(&asked.take())
+        .map_err(|why| TaskError::mistake(format!("an effect was refused: {why}")))?;
     gather(effects, held.cx.effects())
 }
 
 /// Adds effects in the form of the lines of `TENURE_EFFECTS`.
 pub(super) fn gather(effects: &[Box<RawValue>], into: &Effects) -> Result<(), TaskError> {
     for (place, effect) in effects.iter().enumerate() {
-        let wrong = |why: String| TaskError::fatal(format!("effect {place}: {why}"));
+        let wrong = |why: String| TaskError::mistake(format!("effect {place}: {why}"));
         let line: EffectLine = serde_json::from_str(effect.get()).map_err(|error| wrong(error.to_string()))?;
         line.add_to(into).map_err(wrong)?;
     }

@@ -13,8 +13,8 @@ async fn every_list_and_map_of_a_request_is_counted_while_it_is_read() {
         for (method, operation) in operations.as_object().unwrap() {
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
             for (beginning, entry) in lists(&description, schema, false) {
-                // `Completion` reads these.
-                if beginning == r#"{"effects":["# {
+                // `first_effects` reads these.
+                if beginning.ends_with(r#"{"effects":["#) {
                     continue;
                 }
                 let method = method.to_uppercase().parse().unwrap();

@@ -86,6 +86,9 @@ const REQUESTS: &[(May, &str)] = &[
             "tasks": [], "undo": {"kind": "$pjob"}}"#,
     ),
     (WRITE, r#"POST /v1/tasks/$running/steps/blame {"fence": $fence, "name": "a"}"#),
+    (WRITE, r#"POST /v1/tasks/$running/steps/retry {"fence": $fence, "name": "a", "tries": 1, "error": "no"}"#),
+    (WRITE, r#"POST /v1/tasks/$waiting/signals/a/queue {"value": "yes"}"#),
+    (WRITE, "POST /v1/tasks/$waiting/resume"),
     (WRITE, r#"POST /v1/tasks/$waiting/steps/skip {"name": "a"}"#),
     (WRITE, r#"POST /v1/tasks/$waiting/signals/a {"value": "yes"}"#),
     (WRITE, r#"POST /v1/workers {"kinds": ["@pjob", "$pjob"]}"#),
@@ -316,6 +319,8 @@ async fn expect(teams: &TwoTeams, role: ClientRole, request: &str, is_allowed: b
     let is_impossible = match status {
         // Only some kinds of right can be settled, or have something to forget.
         404 | 422 => request.contains("/settle") || (request.starts_with("DELETE") && request.ends_with(".held")),
+        // No task of a team is paused.
+        412 => request.starts_with("POST /v1/tasks/") && request.ends_with("/resume"),
         // The test node is never ready.
         503 => request.contains("/readyz"),
         _ => false,

@@ -86,7 +86,7 @@ pub struct Task {
     /// The time at which the present attempt was assigned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// The progress of the present attempt, if it reports any.
+    /// The progress of the present attempt, or that with which the last one was suspended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<TaskProgress>,
     /// The id of the oldest task for which the present attempt has waited for some seconds. Not in lists.
@@ -98,6 +98,15 @@ pub struct Task {
     /// The step until whose end the pending task sleeps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<Box<Step>>,
+    /// The names of at most 16 further steps, each of which wakes the task, too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub also_waits_for: Vec<String>,
+    /// The number of times that it has begun anew, if it has. Shown with `options`, `waits_for` and `pause`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<u32>,
+    /// The number of queued signals that it has not taken, if there are any. Shown like `restarts`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queued_signals: Option<u32>,
     /// The obstacle at which the last attempt of the pending task has paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<StepPause>,

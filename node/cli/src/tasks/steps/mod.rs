@@ -1,6 +1,7 @@
-//! The steps of tasks: `tenure step` for shell scripts, the verbs that end a wait, and the views of steps.
+//! The steps of tasks: `tenure step` for shell scripts, the verbs that end a wait or a pause, and the views of steps.
 
 pub(super) mod replays;
+pub mod resume;
 pub mod script;
 pub mod signals;
 pub(super) mod standing;

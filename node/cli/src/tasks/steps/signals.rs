@@ -1,13 +1,14 @@
 //! `tenure task signal` and `tenure task skip`: the verbs that end the wait of a step.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::tasks::steps;
-use api::types::{ChangedStep, Document, NewSignal, SkipStep, StepState};
+use api::tasks::{signals, steps};
+use api::types::{ChangedStep, Document, Encoded, NewSignal, QueueSignal, SkipStep, StepKind, StepState};
 use protocol::state::bounds::MAX_STEP_VALUE;
+use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
@@ -38,6 +39,12 @@ pub struct SignalArgs {
     /// JSON, or a text, which is sent as a JSON string. `-` reads stdin and `@FILE` a file, except after `--` [default:
     /// null]
     value: Option<OsString>,
+    /// Add the signal to a queue. The task takes those of one name in their order, each once
+    #[arg(long)]
+    queue: bool,
+    /// An id of the queued signal, so that a repeated command adds no second one [default: a random one]
+    #[arg(long, requires = "queue")]
+    id: Option<String>,
 }
 
 /// `tenure task skip TASK NAME`
@@ -45,7 +52,7 @@ pub struct SignalArgs {
 pub struct SkipArgs {
     #[command(flatten)]
     task: NamedTask,
-    /// Name of the sleep or the signal
+    /// Name of the step
     #[arg(value_parser = super::parse_name)]
     name: String,
 }
@@ -70,16 +77,21 @@ impl NamedTask {
 
 pub(crate) async fn signal(args: &SignalArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
-    let value = match Source::of(args.value.as_deref(), None, short) {
-        Some(source) => as_json(&source.read_within(MAX_STEP_VALUE)?)?,
-        None => b"null".to_vec(),
-    };
-    let ((text, encoding), mut signal) = (shown(&value), NewSignal::default());
-    (signal.value, signal.value_encoding) = (text.unwrap_or_default(), encoding);
-    let cluster = frame.cluster()?;
+    let (text, encoding) = read_value(args.value.as_deref(), short, MAX_STEP_VALUE)?;
+    let (text, cluster, name) = (text.unwrap_or_default(), frame.cluster()?, &args.name);
     let id = args.task.id(&cluster).await?;
-    let changed = cluster.call(steps::SIGNAL.document(), (&id, &args.name), &signal).await?;
-    confirm(&id, &changed, &format!("has the signal `{}`", args.name), &frame.output);
+    if args.queue {
+        let mut signal = QueueSignal::default();
+        (signal.value, signal.value_encoding, signal.id) = (text, encoding, args.id.clone());
+        signal.identify();
+        let queued = cluster.fetch(signals::QUEUE.document().request((&id, name), &signal).repeatable()).await?;
+        confirm(&id, &queued, &format!("has accepted the signal `{name}`"), &frame.output);
+    } else {
+        let mut signal = NewSignal::default();
+        (signal.value, signal.value_encoding) = (text, encoding);
+        let changed = cluster.call(signals::SIGNAL.document(), (&id, name), &signal).await?;
+        confirm_step(&id, &changed, &format!("has the signal `{name}`"), &frame.output);
+    }
     Ok(())
 }
 
@@ -88,26 +100,42 @@ pub(crate) async fn skip(args: &SkipArgs, frame: &Frame) -> Result<(), Diagnosti
     skip.name.clone_from(&args.name);
     let id = args.task.id(&cluster).await?;
     let changed = cluster.call(steps::SKIP.document(), &id, &skip).await?;
-    let fact = if changed.step.state == StepState::Elapsed { "does not wait at" } else { "already has the signal" };
-    confirm(&id, &changed, &format!("{fact} `{}`", args.name), &frame.output);
+    let is_late = changed.step.kind == StepKind::Signal && changed.step.state != StepState::Elapsed;
+    let fact = if is_late { "already has the signal" } else { "does not wait at" };
+    confirm_step(&id, &changed, &format!("{fact} `{}`", args.name), &frame.output);
     Ok(())
 }
 
-/// Confirms a change. The note about a step that is not reached is the only sign of a misspelled name.
-fn confirm(id: &str, changed: &Document<ChangedStep>, fact: &str, output: &Output) {
+/// Confirms the change of a step. The note about a step that is not reached is the only sign of a misspelled name.
+fn confirm_step(id: &str, changed: &Document<ChangedStep>, fact: &str, output: &Output) {
+    let note = match &changed.step.taken_by {
+        Some(wait) => format!("; its wait `{wait}` has taken it"),
+        None if changed.step.is_reached => String::new(),
+        None => "; it has not reached a step of this name yet".to_owned(),
+    };
+    confirm(id, changed, &format!("{fact}{note}"), output);
+}
+
+/// Confirms the change of the task with this id.
+pub(super) fn confirm(id: &str, answer: &impl Serialize, fact: &str, output: &Output) {
     match output.format() {
-        Format::Json | Format::Jsonl => output.json(changed),
+        Format::Json | Format::Jsonl => output.json(answer),
         Format::Name => output.line(id),
-        Format::Table | Format::Wide => {
-            let early = if changed.step.is_reached { "" } else { "; it has not reached a step of this name yet" };
-            output.note(format!("{id} {fact}{early}"));
-        }
+        Format::Table | Format::Wide => output.note(format!("{id} {fact}")),
     }
+}
+
+/// Reads a value of at most `limit` bytes for a handler, and encodes it for a request. The default is `null`.
+pub(super) fn read_value(word: Option<&OsStr>, short: Short, limit: usize) -> Result<Encoded, Diagnostic> {
+    Ok(match Source::of(word, None, short) {
+        Some(source) => shown(&as_json(&source.read_within(limit)?)?),
+        None => shown(b"null"),
+    })
 }
 
 /// Returns a value as handlers read it: JSON stays, and other text becomes a JSON string without its last line end.
 ///
-/// A signal cannot be changed, so text that begins like JSON must be JSON. Bytes that are not text stay as they are.
+/// The task may act on it at once, so text that begins like JSON must be JSON. Bytes that are not text stay as they are.
 fn as_json(bytes: &[u8]) -> Result<Vec<u8>, Diagnostic> {
     let converted = parse::text_of_file(bytes);
     let Ok(text) = std::str::from_utf8(&converted) else { return Ok(bytes.to_vec()) };

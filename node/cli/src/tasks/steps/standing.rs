@@ -1,6 +1,6 @@
 //! The words for a task that has no attempt because of its steps: it sleeps, pauses or is closing.
 
-use api::text::quoted;
+use api::text::{listed, quoted};
 use api::types::{Step, StepKind, StepPause, Task};
 
 use super::timeline;
@@ -8,18 +8,28 @@ use super::timeline;
 /// Returns the condition of such a task in a few words.
 pub(crate) fn summary(task: &Task) -> Option<String> {
     let closing = || task.is_closing.then(|| "is closing".to_owned());
-    task.waits_for.as_deref().map(sleep).or_else(|| task.pause.as_ref().map(pause)).or_else(closing)
+    let others = &task.also_waits_for;
+    let also = if others.is_empty() { String::new() } else { format!(" (and waits for {})", listed(others)) };
+    task.waits_for
+        .as_deref()
+        .map(|step| sleep(step) + &also)
+        .or_else(|| task.pause.as_ref().map(pause))
+        .or_else(closing)
 }
 
 /// Returns the same with the event that ends it.
 pub(crate) fn description(task: &Task) -> Option<String> {
     let more = match task.waits_for.as_deref() {
+        Some(step) if !step.of.is_empty() => {
+            format!("; `tenure task signal {} NAME VALUE --queue` sends a signal", task.id)
+        }
         Some(step) if step.kind == StepKind::Signal => {
             format!("; `tenure task signal {} {} VALUE` sends it", task.id, quoted(&step.name))
         }
         Some(_) => String::new(),
         None if task.is_closing => ": its children stop, and then the undo tasks of its steps run".to_owned(),
-        None => "; it tries again each minute, and uses no retry".to_owned(),
+        None if task.pause.as_ref()?.needs_resume => format!("; it waits for `tenure task resume {}`", task.id),
+        None => format!("; it tries again each minute or at `tenure task resume {}`, and uses no retry", task.id),
     };
     Some(summary(task)? + &more)
 }
@@ -28,7 +38,9 @@ fn sleep(step: &Step) -> String {
     let name = &step.name;
     match (&step.children, &step.until) {
         (Some(children), _) => format!("sleeps until the children of `{name}` end: {}", timeline::progress(children)),
+        _ if !step.of.is_empty() => format!("sleeps at `{name}` until the first of {}", listed(&step.of)),
         _ if step.kind == StepKind::Signal => format!("sleeps until the signal `{name}`"),
+        (None, Some(date)) if step.is_resting => format!("tries `{name}` again at {date}"),
         (None, Some(date)) => format!("sleeps at `{name}` until {date}"),
         (None, None) => format!("sleeps at `{name}`"),
     }
@@ -54,6 +66,9 @@ mod tests {
         let children = json!({ "name": "pack", "children": { "total": 2, "submitted": 2, "done": 1 } });
         for (fields, expected) in [
             (json!({ "waits_for": { "name": "rest", "until": "DATE" } }), "sleeps at `rest` until DATE"),
+            (json!({ "waits_for": { "name": "a", "of": ["b", "c"] } }), "sleeps at `a` until the first of `b`, `c`"),
+            (json!({ "waits_for": { "name": "a", "until": "DATE", "is_resting": true } }), "tries `a` again at DATE"),
+            (json!({ "waits_for": { "name": "a" }, "also_waits_for": ["b"] }), "sleeps at `a` (and waits for `b`)"),
             (json!({ "waits_for": children }), "sleeps until the children of `pack` end: 1 of 2 done"),
             (json!({ "pause": { "step": "pay", "why": "no JSON" } }), "pauses at `pay`: no JSON"),
             (json!({ "pause": { "step": "", "why": "no JSON" } }), "pauses: no JSON"),

@@ -3,7 +3,7 @@
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::steps;
-use api::text::{counted, truncated};
+use api::text::{counted, listed, truncated};
 use api::types::{Document, Step, StepChildren, StepKind, StepState, StepsQuery, Task};
 use jiff::Timestamp;
 use protocol::sorting::OrderBy as _;
@@ -122,13 +122,18 @@ fn detail(step: &Step, text_max: usize) -> String {
     let has_timed_out = step.kind == StepKind::Signal && step.state == StepState::Elapsed;
     let failure = if step.has_failed_undo { " has failed or was cancelled" } else { "" };
     let undo = step.undone_by.as_ref().map(|task| format!("undo task {task}{failure}"));
+    let sources = (!step.of.is_empty()).then(|| format!("first of {}", truncated(&listed(&step.of), text_max)));
+    let taker = step.taken_by.as_ref().map(|wait| format!("taken by `{wait}`"));
+    let last_error = step.last_error.as_deref().filter(|_| step.state == StepState::Pending);
     let parts = [
+        step.winner.as_ref().map(|winner| format!("`{winner}` came first")).or(sources),
         value,
-        step.error.as_deref().map(|error| truncated(error, text_max)),
+        step.tries.map(|tries| format!("try {}", tries.saturating_add(1))),
+        step.error.as_deref().or(last_error).map(|error| truncated(error, text_max)),
         step.children.as_ref().map(|children| format!("{}; job {}", progress(children), children.job)),
         step.until.as_ref().filter(|_| step.state == StepState::Pending).map(|date| format!("until {date}")),
         has_timed_out.then(|| "timed out".to_owned()),
-        (!step.is_reached).then(|| "not reached".to_owned()),
+        taker.or_else(|| (!step.is_reached).then(|| "not reached".to_owned())),
         undo.or_else(|| step.has_undo.then(|| "with undo".to_owned())),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
@@ -165,6 +170,10 @@ mod tests {
             (json!({ "output": "a\nb\n", "has_undo": true }), r"a\nb; with undo"),
             (json!({ "output": "/w==", "output_encoding": "base64" }), "base64:/w=="),
             (json!({ "output": "" }), "-"),
+            (json!({ "of": ["a", "b"] }), "first of `a`, `b`"),
+            (json!({ "of": ["a", "b"], "winner": "b", "output": "1" }), "`b` came first; 1"),
+            (json!({ "taken_by": "a", "is_reached": false }), "taken by `a`"),
+            (json!({ "state": "pending", "tries": 2, "last_error": "busy" }), "try 3; busy"),
             (json!({ "undone_by": "t9", "has_failed_undo": true }), "undo task t9 has failed or was cancelled"),
             (json!({ "error": "no such card", "has_undo": true, "undone_by": "t9" }), "no such ...; undo task t9"),
             (json!({ "kind": "sleep", "state": "pending", "until": "DATE" }), "until DATE"),

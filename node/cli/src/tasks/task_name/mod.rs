@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod tests;
 
+pub(super) mod misses;
+
 use std::str::FromStr;
 
 use api::client::Cluster;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::parse::duration_text;
-use api::text::{counted, quoted};
+use api::text::{counted, listed, quoted};
 use api::types::{Reason, ReasonCode};
 use protocol::sorting::CollectTree as _;
 use protocol::state::{
@@ -98,9 +98,20 @@ impl Facts {
         let (name, word) = (step.name.escape_debug(), argument(&step.name));
         let end = step.until.map_or_else(|| "at a date".to_owned(), |until| format!("in {}", self.time_until(until)));
         let (code, mut text) = match step.kind {
+            StepKind::Signal if !step.of.is_empty() => {
+                let (sources, send) = (listed(&step.of), format!("`tenure task signal {id} NAME VALUE --queue`"));
+                let text =
+                    format!("its wait `{name}` for the first of {sources} times out {end}; {send} sends a signal");
+                (ReasonCode::Later, text)
+            }
             StepKind::Signal => {
                 let send = format!("send it with `tenure task signal {id} {word} VALUE`");
                 (ReasonCode::Later, format!("it waits for the signal `{name}`, which times out {end}; {send}"))
+            }
+            StepKind::Run => {
+                let (tries, error) = (step.tries, step.last_error.as_deref().unwrap_or_default());
+                let next = format!("the next one begins {end}, or now with `tenure task skip {id} {word}`");
+                (ReasonCode::Later, format!("try {tries} of its step `{name}` has failed: {error}; {next}"))
             }
             StepKind::Children => (ReasonCode::After, format!("it waits for {}", self.children_of(step))),
             _ => {
@@ -108,7 +119,11 @@ impl Facts {
                 (ReasonCode::Later, format!("its sleep `{name}` ends {end}; {skip}"))
             }
         };
-        let deadline = self.details.as_ref().and_then(|known| known.plan.as_ref()?.deadline);
+        let known = self.details.as_ref()?;
+        if !known.also_awaited.is_empty() {
+            text.push_str(&format!("; it also waits for {}", listed(&known.also_awaited)));
+        }
+        let deadline = known.plan.as_ref().and_then(|plan| plan.deadline);
         if let Some(deadline) = deadline.filter(|deadline| step.until.is_none_or(|until| *deadline < until)) {
             text.push_str(&format!("; the task fails at its deadline, in {}", self.time_until(deadline)));
         }
@@ -117,16 +132,19 @@ impl Facts {
 
     /// Returns the cause and the remedy of the pause of the task, if it pauses until `not_before`.
     pub(super) fn paused(&self, not_before: ClusterTime) -> Vec<Reason> {
-        let Some(pause) = self.details.as_ref().and_then(|known| known.pause.as_deref()) else { return Vec::new() };
-        let is_ahead = not_before > self.now && not_before != ClusterTime::NEVER;
-        let next = if is_ahead { format!(", next in {}", self.time_until(not_before)) } else { String::new() };
-        let cause = format!("it is paused at {}: {}", obstacle(&pause.step), pause.why);
-        // A paused undo task has no steps, and its cancellation undoes nothing.
-        let has_steps = self.details.as_ref().is_some_and(|known| known.steps > 0);
-        let result = if has_steps { "undoes its steps" } else { "skips its work" };
+        let Some(known) = &self.details else { return Vec::new() };
+        let Some(pause) = &known.pause else { return Vec::new() };
+        let next = if known.needs_resume {
+            "it waits to be resumed".to_owned()
+        } else if not_before > self.now && not_before != ClusterTime::NEVER {
+            format!("it tries again each minute, next in {}", self.time_until(not_before))
+        } else {
+            "it tries again each minute".to_owned()
+        };
+        let cause = format!("it is {}: {}", paused_at(&pause.step), pause.why);
         let remedy = format!(
-            "no step is undone, and no retry is used: it tries again each minute{next}; remove the cause, or give up \
-             with `tenure task cancel {}`, which {result}",
+            "no step is undone, and no retry is used: {next}; `tenure task resume {}` tries at once, and its options \
+             set a step, the input or the result",
             self.task.id
         );
         vec![reason(ReasonCode::Paused, cause), reason(ReasonCode::Paused, remedy)]
@@ -202,9 +220,9 @@ impl Facts {
     }
 }
 
-/// Names the place at which a task pauses: the step with this name, or its input if the name is empty.
-pub fn obstacle(step: &str) -> String {
-    if step.is_empty() { "its input".to_owned() } else { format!("the step `{}`", step.escape_debug()) }
+/// Returns the words for a task that pauses at this step. The name is empty if the obstacle belongs to no step.
+pub fn paused_at(step: &str) -> String {
+    if step.is_empty() { "paused".to_owned() } else { format!("paused at the step `{}`", step.escape_debug()) }
 }
 
 async fn failed_undos(client: &Client, steps: &[StepRecord]) -> Result<Vec<FailedUndo>, Error> {

@@ -458,21 +458,18 @@ fn a_parent_names_a_child_that_has_not_ended() {
 fn a_pause_has_its_cause_and_its_remedy() {
     let later = TaskState::Pending { not_before: NOW + Duration::from_secs(42) };
     let mut facts = beside_free_slot(later, vec![assigned(1, 1)]);
-    let remedy = "no step is undone, and no retry is used: it tries again each minute, next in 42s; remove the cause, \
-                  or give up with `tenure task cancel t42`, which undoes its steps";
-    facts.details.as_mut().unwrap().steps = 1;
-    for (step, cause) in
-        [("pay", "it is paused at the step `pay`: no number"), ("", "it is paused at its input: no number")]
-    {
+    let remedy = "no step is undone, and no retry is used: it tries again each minute, next in 42s; `tenure task \
+                  resume t42` tries at once, and its options set a step, the input or the result";
+    for (step, cause) in [("pay", "it is paused at the step `pay`: no number"), ("", "it is paused: no number")] {
         let Suspension::Pause(pause) = Suspension::pause(step, "no number") else { panic!("it is a pause") };
         facts.details.as_mut().unwrap().pause = Some(Box::new(pause));
         check(&facts, &[("paused", cause), ("paused", remedy)]);
     }
-    facts.details.as_mut().unwrap().steps = 0;
-    assert!(facts.reasons()[1].text.ends_with("which skips its work"));
     facts.task.state = pending();
     let reasons = facts.reasons();
     assert!(!reasons[1].text.contains("next in") && reasons[2].code == ReasonCode::Soon, "{reasons:?}");
+    facts.details.as_mut().unwrap().needs_resume = true;
+    assert!(!facts.reasons()[1].text.contains("each minute"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-// The steps of a task on a time line, and the actions that end its wait.
+// The steps of a task on a time line, and the actions that end its wait or its pause.
 //
 // A sleep of a year would hide all other steps. So no wait takes more room than the longest code of a step.
 
@@ -14,7 +14,8 @@ import { badge, counted, date, number, relative, shortened, span } from "./words
  *   name: string, kind: string, number: number, state: string, is_reached: boolean, attempt: number,
  *   began_at?: string, ended_at?: string, until?: string, took_ms?: number, output?: string, output_encoding?: string,
  *   output_bytes: number, error?: string, has_undo: boolean, undone_by?: string, has_failed_undo?: boolean,
- *   children?: Children,
+ *   children?: Children, of?: string[], winner?: string, taken_by?: string, tries?: number, last_error?: string,
+ *   is_resting?: boolean,
  * }} Step
  * @typedef {{job: string, total: number, pending: number, running: number, done: number, failed: number}} Children
  * @typedef {{from: number, until: number}} Interval dates in milliseconds
@@ -34,10 +35,14 @@ const BAR_MIN = 0.006;
 
 /** @type {Record<string, string>} The class of a bar, for the states that are not plain waits. */
 const LOOKS = { done: "ok", failed: "fail", running: "run", "timed out": "again", unfinished: "again" };
+/** @type {Record<string, string>} The words for the end of a wait, for the kinds that are not sleeps. */
+const ENDINGS = { signal: "times out", run: "is tried again" };
+/** @type {Record<string, string>} The button that ends such a wait. */
+const SKIPS = { signal: "Let it time out", run: "Try again now" };
 
 /** @type {Cached<Step[]>} A task with many steps is read less often. */
 const listed = new Cached(0, 5000);
-/** @type {Cached<{steps: Step[]}>} The step whose whole value is shown. A value never changes. */
+/** @type {Cached<{steps: Step[]}>} The step whose whole value is shown. A new value has a new end. */
 const opened = new Cached(60_000, 60_000);
 
 /** Returns the section with the steps of a task. @param {Task} task @param {URLSearchParams} query */
@@ -108,10 +113,10 @@ function axisOf(steps, intervals) {
 }
 
 /** Returns the state of a step for people. @param {Step} step @param {Task} task */
-function stateOf({ state, kind }, task) {
+function stateOf({ state, kind, is_resting: isResting }, task) {
   if (state === "elapsed") return kind === "signal" ? "timed out" : "done";
   if (state !== "pending") return state;
-  return task.is_final ? "unfinished" : kind === "run" && task.state === "assigned" ? "running" : "waiting";
+  return task.is_final ? "unfinished" : kind === "run" && !isResting && task.state === "assigned" ? "running" : "waiting";
 }
 
 /** @param {Step} step @param {Task} task @param {Interval | null} interval */
@@ -123,7 +128,8 @@ function title(step, task, interval) {
 
 /** @param {Step} step @param {Task} task @param {Interval | null} interval @param {Axis} axis */
 function bar(step, task, interval, { place, isCut }) {
-  if (!interval) return h("div", { class: "dim" }, !step.is_reached && "A client has ended this wait in advance.");
+  const isEarly = !step.is_reached && step.state !== "pending" && step.kind !== "run" && !step.taken_by;
+  if (!interval) return h("div", { class: "dim" }, isEarly && "A client has ended this wait in advance.");
   const part = Math.max(BAR_MIN, place(interval.until) - place(interval.from));
   const label = `Began ${date(step.began_at ?? "")}`;
   const look = `${LOOKS[stateOf(step, task)] ?? "idle"}${isCut(interval) ? " cut" : ""}`;
@@ -142,11 +148,16 @@ function notes({ kind, state, until, attempt, is_reached: isReached, children, e
     : "undone by ";
   const all = [
     children && childrenOf(children),
-    until && state === "pending" && !task.is_final && [kind === "signal" ? "times out " : "ends ", relative(until)],
+    step.of && [`first of ${step.of.join(", ")}`],
+    step.winner && [`${step.winner} came first`],
+    step.taken_by && [`taken by ${step.taken_by}`],
+    step.tries && [`try ${number(step.tries + 1)}`],
+    until && state === "pending" && !task.is_final && [`${ENDINGS[kind] ?? "ends"} `, relative(until)],
     step.undone_by ? [undone, taskLink(step.undone_by)] : step.has_undo && ["has an undo task"],
     isReached && attempt === 0 && ["taken over from an earlier task"],
   ].flatMap((note) => (note ? [" · ", ...note] : [])).slice(1);
-  return [all.length > 0 && h("small", {}, all), error && h("small", { class: "error" }, error)];
+  const failure = state === "pending" ? step.last_error : error;
+  return [all.length > 0 && h("small", {}, all), failure && h("small", { class: "error" }, failure)];
 }
 
 /** @param {Children} children */
@@ -163,7 +174,8 @@ function childrenOf({ job, total, done, failed, running, pending }) {
  * @param {boolean} isOpen
  * @param {(changed: Record<string, string>) => string} link
  */
-async function value(id, { name, output = "", output_encoding: encoding, output_bytes: bytes }, isOpen, link) {
+async function value(id, step, isOpen, link) {
+  const { name, output = "", output_encoding: encoding, output_bytes: bytes, ended_at: ended } = step;
   if (!bytes) return null;
   const note = (/** @type {string | undefined} */ form) => form === "base64" && "(base64) ";
   if (output && output.length <= VALUE_MAX) return h("small", {}, note(encoding), h("code", {}, output));
@@ -171,7 +183,7 @@ async function value(id, { name, output = "", output_encoding: encoding, output_
     isOpen ? "Hide the value" : `Show the value (${counted(bytes, "byte")})`);
   if (!isOpen) return h("small", {}, toggle, " ", note(encoding), h("code", {}, shortened(output, VALUE_MAX)));
   const { steps: [whole] } =
-    await opened.read(`${id} ${name}`, () => read(`/v1/tasks/${enc(id)}/steps?name=${enc(name)}`));
+    await opened.read(`${id} ${name} ${ended}`, () => read(`/v1/tasks/${enc(id)}/steps?name=${enc(name)}`));
   const text = whole?.output ?? "";
   return h("small", {}, toggle, " ", note(whole?.output_encoding), text.length > TEXT_MAX && "(its beginning)",
     block(`Value of ${name}`, indented(text.slice(0, TEXT_MAX))));
@@ -179,29 +191,34 @@ async function value(id, { name, output = "", output_encoding: encoding, output_
 
 /** Returns the wait or the pause of a task in a few words, if it has one. @param {Task} task */
 export function standing({ waits_for: step, pause }) {
-  if (pause) return [h("span", { class: "odd" }, `❚❚ paused at ${pause.step || "its input"}`)];
+  if (pause) return [h("span", { class: "odd" }, `❚❚ paused${pause.step && ` at ${pause.step}`}`)];
   if (!step) return null;
   const { name, kind, until, children } = step;
   if (children) return [`${name}: ${number(children.done + children.failed)} of ${number(children.total)} ended`];
-  return [`${kind} ${name}`, until && (kind === "signal" ? " times out " : " ends "), until && relative(until)];
+  const what = step.of ? `first of ${shortened(step.of.join(", "), VALUE_MAX)}` : `${kind} ${name}`;
+  return [what, until && ` ${ENDINGS[kind] ?? "ends"} `, until && relative(until)];
 }
 
-/** Returns the actions that end the wait of a task. @param {Task} task @param {Context["act"]} act */
-export function waitActions({ id, waits_for: step }, act) {
-  if (!step || step.children || !may("submitter")) return null;
-  const { name, kind } = step;
+/** Returns the actions that end the wait or the pause of a task. @param {Task} task @param {Context["act"]} act */
+export function waitActions({ id, waits_for: step, pause }, act) {
+  if (!may("submitter")) return null;
   const path = `/v1/tasks/${enc(id)}`;
-  const text = kind === "signal" ? "Let it time out" : "Skip the sleep";
+  const resume = () => confirm(`Resume ${id}? The code of a step without a stored value runs again.`) &&
+    act(`${id} is resumed`, () => change("POST", `${path}/resume`, {}));
+  if (pause) return h("div", { class: "row" }, button("Resume the task", resume));
+  if (!step || step.children) return null;
+  const { name, kind } = step;
+  const text = SKIPS[kind] ?? "Skip the sleep";
   const skip = button(text, () => confirm(`End the wait for ${name} now?`) &&
     act(`the wait for ${name} has ended`, () => change("POST", `${path}/steps/skip`, { name })));
   /** @param {Event} event */
   const send = (event) => {
     const given = field(event, "value");
     const warning = parsed(given) === undefined ? " It is not JSON, which handlers in Rust and Python need." : "";
-    return confirm(`Send the signal ${name}? Its value cannot be changed later.${warning}`) &&
+    return confirm(`Send the signal ${name}? A value that the task has read is final.${warning}`) &&
       act(`the signal ${name} is sent`, () => change("POST", `${path}/signals/${enc(name)}`, { value: given }));
   };
-  if (kind !== "signal" || !fitsPath(name)) return h("div", { class: "row" }, skip);
+  if (kind !== "signal" || step.of || !fitsPath(name)) return h("div", { class: "row" }, skip);
   return h("form", { class: "row", "data-key": name, onsubmit: send },
     h("input", { name: "value", placeholder: 'JSON, such as "yes"', "aria-label": `Value of the signal ${name}` }),
     h("button", {}, "Send the signal"), skip);

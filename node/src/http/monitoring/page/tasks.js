@@ -62,8 +62,8 @@ async function list({ query, now }, state, kind) {
 
 /** Returns the progress of a task, its error, its wait, or the time of its next attempt. @param {Task} task */
 function about(task) {
-  if (task.progress) return progress(task.progress.fraction, task.progress.text);
-  if (task.waits_for || task.pause) return standing(task);
+  const reported = task.progress && progress(task.progress.fraction, task.progress.text);
+  if (reported || task.waits_for || task.pause) return [...standing(task) ?? [], reported];
   if (task.is_closing) return ["closing", task.message && ` · ${shortened(task.message, ERROR_MAX)}`];
   if (task.state !== "pending" || task.is_held) return shortened(task.message ?? "", ERROR_MAX) || "–";
   const error = shortened(attemptsOf(task).at(-1)?.why ?? "", ERROR_MAX);

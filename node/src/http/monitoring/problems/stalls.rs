@@ -10,7 +10,7 @@ use protocol::TaskId;
 use protocol::state::{Deadlock, DeadlockCause, PausedTasks, Query, Stalls, StuckShards};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
-use sdk::tasks::explanation::obstacle;
+use sdk::tasks::explanation::paused_at;
 
 use super::report::{Report, critical_if, warning};
 
@@ -62,13 +62,12 @@ fn blocked((task, kind): &(TaskId, String)) -> ClusterProblem {
 fn paused(PausedTasks { kind, tasks, example, pause, .. }: &PausedTasks) -> ClusterProblem {
     let (tasks, name, why) = (counted(*tasks, "task"), kind.escape_debug(), truncated(&pause.why, CAUSE_MAX));
     let message = format!(
-        "{tasks} of the kind `{name}` cannot go on; {example} is paused at {}: {}",
-        obstacle(&pause.step),
+        "{tasks} of the kind `{name}` cannot go on; {example} is {}: {}",
+        paused_at(&pause.step),
         escaping::line(&why)
     );
     let hint = format!(
-        "deploy code that reads the stored data, or make room if the cluster is full; no step is undone, and each task \
-         tries again within a minute; see `tenure explain {example}`"
+        "no step is undone; remove the cause, or go on with `tenure task resume {example}`; see `tenure explain {example}`"
     );
     ClusterProblem { task: Some(example.to_string()), ..warning(ProblemCode::PausedTasks, kind, message, hint) }
 }
@@ -108,6 +107,6 @@ mod tests {
     #[test]
     fn a_long_cause_is_cut() {
         let message = problem("", &"ü".repeat(2_000)).message;
-        assert!(message.contains("paused at its input: ü") && message.len() < 2 * CAUSE_MAX, "{message}");
+        assert!(message.contains("is paused: ü") && message.len() < 2 * CAUSE_MAX, "{message}");
     }
 }

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 /// A [`CompleteAttempt`](api::types::CompleteAttempt) whose effects are still text.
 ///
-/// Too many effects, or malformed ones, fail the task for good. So the node cannot refuse the request while it reads.
+/// Too many effects, or malformed ones, pause or fail the task. So the node cannot refuse the request while it reads.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Completion {
@@ -25,7 +25,8 @@ pub(crate) struct Completion {
     pub(crate) warning: Option<String>,
 }
 
-fn first_effects<'de, D: Deserializer<'de>>(source: D) -> Result<Vec<Box<RawValue>>, D::Error> {
+/// Reads a list of effects up to the first one beyond the limit.
+pub(crate) fn first_effects<'de, D: Deserializer<'de>>(source: D) -> Result<Vec<Box<RawValue>>, D::Error> {
     source.deserialize_seq(FirstEffects)
 }
 

@@ -5,7 +5,7 @@ use api::types::JobSetting;
 use protocol::state::Resources;
 use protocol::state::bounds::{
     MAX_ACCESS_RULES, MAX_ACTOR_STEPS, MAX_AFTER, MAX_BATCH, MAX_EFFECTS, MAX_HEADERS, MAX_KINDS, MAX_LABELS,
-    MAX_SHARDS, MAX_STEPS, MAX_TASK_LIMITS, MAX_TREE_STEPS,
+    MAX_SHARDS, MAX_SOURCES, MAX_STEPS, MAX_TASK_LIMITS, MAX_TASK_STEPS, MAX_TREE_STEPS,
 };
 
 use super::shape::Count;
@@ -54,6 +54,13 @@ pub(crate) const HELD: Shape =
 pub(crate) const RESULTS: Shape = Object(&[("results", List(Count::new(TASKS_MAX, "results", TooLarge), &Plain))]);
 
 pub(crate) const UNDO: Shape = Object(&[("task", TASK), ("headers", HEADERS), ("resources", RESOURCES)]);
+
+pub(crate) const SUSPENSION: Shape = Object(&[
+    ("also", List(Count::new(MAX_TASK_STEPS, "steps to wait for", Invalid), &Plain)),
+    ("restart", Object(&[("headers", HEADERS)])),
+]);
+
+pub(crate) const STEP_WAIT: Shape = Object(&[("of", List(Count::new(MAX_SOURCES, "names in `of`", Invalid), &Plain))]);
 
 pub(crate) const STEP_UNDO: Shape = Object(&[("task", TASK)]);
 

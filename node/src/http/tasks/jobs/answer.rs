@@ -43,7 +43,7 @@ pub(super) fn job(view: JobView, calendar: &Calendar) -> Job {
     }
 }
 
-pub(super) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar: &Calendar) -> Task {
+pub(crate) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar: &Calendar) -> Task {
     let shown = view.source.as_ref().filter(|_| hooks::sees_inputs());
     let (line_text, line_text_encoding) = shown.map(|line| encoded(&line.text)).unwrap_or_default();
     let mut task = Task {

@@ -1,6 +1,6 @@
 //! The routes under `/v1/jobs`.
 
-mod answer;
+pub(super) mod answer;
 mod members;
 mod outputs;
 mod upload;

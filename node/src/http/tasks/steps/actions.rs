@@ -1,14 +1,14 @@
-//! Conversion of the requests about steps into the actions that the log records.
+//! Conversion of the requests about steps and pauses into the actions that the log records.
 
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::text::truncated;
-use api::types::{AwaitedEvent, Encoding, NewStepChildren, NewStepWait, NewTask, given};
+use api::types::{AwaitedEvent, Encoding, NewStepChildren, NewStepWait, NewTask, ResumeTask, RetryStep, given};
 use bytes::Bytes;
 use protocol::Fence;
 use protocol::state::bounds::SIGNAL_TIMEOUT;
-use protocol::state::{NewChildren, StepAction, When};
+use protocol::state::{NewChildren, Remedy, StepAction, When};
 use sdk::error::Error;
 use sdk::handler::effects::Effects;
 use sdk::step_refusal::StepRefusal;
@@ -56,6 +56,15 @@ pub(super) fn store(report: Report) -> Result<StepAction, Diagnostic> {
     Ok(StepAction::Store { fence, value, effects: effects.take(), took })
 }
 
+/// Returns the action that counts a failed try.
+pub(super) fn retry(failed: &RetryStep) -> Result<StepAction, Diagnostic> {
+    if failed.tries == 0 {
+        return Err(invalid("`tries` is the number of the failed try, counted from 1"));
+    }
+    let (message, pause) = (truncated(&failed.error, ERROR_MAX), Duration::from_millis(failed.pause_ms));
+    Ok(StepAction::Retry { fence: Fence(failed.fence), tries: failed.tries, message, pause })
+}
+
 /// Decodes the value of a step or a signal. One that the log would refuse is not sent there.
 pub(super) fn value(text: String, encoding: Option<&Encoding>) -> Result<Bytes, Diagnostic> {
     let value = given(text, encoding).map_err(invalid)?;
@@ -63,14 +72,19 @@ pub(super) fn value(text: String, encoding: Option<&Encoding>) -> Result<Bytes, 
     Ok(value)
 }
 
-/// Returns the action that begins a sleep, or the wait for a signal.
+/// Returns the action that begins a wait.
 pub(super) fn wait(new: &NewStepWait) -> Result<StepAction, Diagnostic> {
     let fence = Fence(new.fence);
     match (&new.event, new.end()?) {
+        (AwaitedEvent::Time, _) if new.of.is_some() => Err(invalid("only a wait for a `signal` can have `of`")),
         (AwaitedEvent::Time, Some(until)) => Ok(StepAction::Sleep { fence, until }),
         (AwaitedEvent::Time, None) => Err(invalid("a wait for a time needs `timeout_ms` or `until`")),
         (AwaitedEvent::Signal, until) => {
-            Ok(StepAction::AwaitSignal { fence, until: until.unwrap_or(When::In(SIGNAL_TIMEOUT)) })
+            let until = until.unwrap_or(When::In(SIGNAL_TIMEOUT));
+            Ok(match new.of.clone() {
+                Some(of) => StepAction::First { fence, of, until },
+                None => StepAction::AwaitSignal { fence, until },
+            })
         }
         (AwaitedEvent::Other(word), _) => {
             Err(invalid(format!("a step cannot wait for `{}`", word.escape_debug())).hint("use `time` or `signal`"))
@@ -90,7 +104,25 @@ pub(super) fn children(new: &NewStepChildren) -> Result<StepAction, Diagnostic> 
     Ok(StepAction::Children { fence: Fence(new.fence), part: Box::new(part) })
 }
 
-fn invalid(why: impl Into<String>) -> Diagnostic {
+/// Returns the remedy that a request names. Fails if it names several, or a part of one.
+pub(super) fn remedy(wanted: ResumeTask) -> Result<Remedy, Diagnostic> {
+    let encoding = wanted.encoding.as_ref();
+    let bytes = |text: String| given(text, encoding).map_err(invalid);
+    Ok(match (wanted.step, wanted.value, wanted.rerun, wanted.input, wanted.restart, wanted.result) {
+        (None, None, false, None, false, None) => Remedy::Retry,
+        (Some(step), Some(text), false, None, false, None) => Remedy::Value { step, value: value(text, encoding)? },
+        (Some(step), None, true, None, false, None) => Remedy::Rerun { step },
+        (None, None, false, Some(input), false, None) => Remedy::Input(bytes(input)?),
+        (None, None, false, input, true, None) => Remedy::Restart(input.map(bytes).transpose()?),
+        (None, None, false, None, false, Some(result)) => Remedy::Finish(bytes(result)?),
+        _ => {
+            let hint = "give one of: `step` with `value` or `rerun`; `input`, `restart` or both; `result`; nothing";
+            return Err(invalid("the fields do not name one remedy").hint(hint));
+        }
+    })
+}
+
+pub(super) fn invalid(why: impl Into<String>) -> Diagnostic {
     Diagnostic::new(Code::Invalid, why)
 }
 

@@ -1,4 +1,4 @@
-//! The routes under `/v1/tasks/{id}/steps`, and the signals of a task.
+//! The routes under `/v1/tasks/{id}/steps`, the signals of a task, and the end of its pause.
 //!
 //! The log checks the fence of a request, so any node serves it, with or without the attempt.
 //!
@@ -8,13 +8,14 @@
 //! * Children and undo tasks need no worker for their kind. A deployment may stop all of them, and must fail no task.
 
 mod actions;
+mod suspension;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
-use api::tasks::steps;
+use api::tasks::{signals, steps};
 use api::types::{
-    BlameStep, ChangedStep, NewSignal, NewStepChildren, NewStepUndo, NewStepWait, SkipStep, Step, Steps, StepsQuery,
-    StoreStep,
+    BlameStep, ChangedStep, NewSignal, NewStepChildren, NewStepUndo, NewStepWait, QueueSignal, QueuedSignal,
+    ResumeTask, ResumedTask, RetryStep, SkipStep, Step, Steps, StepsQuery, StoreStep,
 };
 use axum::http::HeaderMap;
 use protocol::state::{Calendar, Operation, Query, StepAction, StepPage, StepQuery, StepRecord};
@@ -24,6 +25,8 @@ use sdk::error::Error;
 use sdk::job_refusal::JobRefusal;
 
 use self::actions::Report;
+pub(super) use self::suspension::SuspensionReport;
+use super::jobs::answer::member;
 use super::task::{about, parsed_or_default, task_id};
 use super::workers::read;
 use crate::http::HttpState;
@@ -34,11 +37,14 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(steps::LIST, list);
     routes.add(steps::UNDO, undo);
     routes.add(steps::STORE, store);
+    routes.add(steps::RETRY, retry);
     routes.add(steps::BLAME, blame);
     routes.add(steps::WAIT, wait);
     routes.add(steps::CHILDREN, children);
     routes.add(steps::SKIP, skip);
-    routes.add(steps::SIGNAL, signal);
+    routes.add(signals::SIGNAL, signal);
+    routes.add(signals::QUEUE, queue);
+    routes.add(signals::RESUME, resume);
 }
 
 async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery) -> Answer<Steps> {
@@ -51,8 +57,8 @@ async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery)
     let (found, calendar) = tokio::join!(state.answer(client.read(Query::Steps(wanted))), state.calendar());
     let page = StepPage::try_from(found.map_err(|why| about(task, why))?).map_err(Error::from)?;
     let mut answer = Steps::<Step>::default();
-    answer.steps = page.steps.iter().map(|record| Step::new(record, &calendar)).collect();
     answer.next = page.steps.last().filter(|_| page.has_more).map(|last| last.name.clone());
+    answer.steps = page.steps.into_iter().map(|record| shown(&state, record, &calendar)).collect();
     Ok(answer)
 }
 
@@ -71,12 +77,19 @@ async fn store(state: HttpState, headers: HeaderMap, id: Name, body: Body<StoreS
     for_attempt(&state, &headers, (id, name), action).await
 }
 
+async fn retry(state: HttpState, headers: HeaderMap, id: Name, body: Body<RetryStep>) -> Answer<ChangedStep> {
+    let failed = read(body, r#"{"fence": 7, "name": "mail", "tries": 1, "error": "no answer", "pause_ms": 1000}"#)?;
+    let action = actions::retry(&failed)?;
+    for_attempt(&state, &headers, (id, failed.name), action).await
+}
+
 async fn blame(state: HttpState, headers: HeaderMap, id: Name, body: Body<BlameStep>) -> Answer<ChangedStep> {
     let BlameStep { fence, name, .. } = read(body, r#"{"fence": 7, "name": "charge"}"#)?;
     for_attempt(&state, &headers, (id, name), StepAction::Blame { fence: Fence(fence) }).await
 }
 
 async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStepWait>) -> Answer<ChangedStep> {
+    let body = body::counted(body, &shapes::STEP_WAIT)?;
     let new = read(body, r#"{"fence": 7, "name": "rest", "for": "time", "timeout_ms": 60000}"#)?;
     let action = actions::wait(&new)?;
     for_attempt(&state, &headers, (id, new.name), action).await
@@ -101,9 +114,35 @@ async fn signal(
     body: Body<NewSignal>,
 ) -> Answer<ChangedStep> {
     let NewSignal { value, value_encoding, .. } =
-        parsed_or_default(body).map_err(|why| why.hint(r#"the value is a text, as in {"value": "true"}"#))?;
+        parsed_or_default(body).map_err(|why| why.hint(r#"send for example {"value": true}"#))?;
     let action = StepAction::Signal(actions::value(value, value_encoding.as_ref())?);
     for_client(&state, &headers, step, action).await
+}
+
+async fn queue(
+    state: HttpState,
+    headers: HeaderMap,
+    (id, name): (Name, Name),
+    body: Body<QueueSignal>,
+) -> Answer<QueuedSignal> {
+    let mut signal = parsed_or_default(body).map_err(|why| why.hint(r#"send for example {"value": 7, "id": "a1"}"#))?;
+    let (task, client, mut queued) = (task_id(&id)?, state.client(&headers), QueuedSignal::default());
+    (queued.task, queued.name, queued.id) = (task.to_string(), name, signal.identify().to_owned());
+    let value = actions::value(signal.value, signal.value_encoding.as_ref())?;
+    state
+        .answer(client.send_signal_raw(task, &queued.name, &queued.id, value))
+        .await
+        .map_err(|why| about(task, why))?;
+    Ok(queued)
+}
+
+async fn resume(state: HttpState, headers: HeaderMap, id: Name, body: Body<ResumeTask>) -> Answer<ResumedTask> {
+    let hint = r#"values are texts, as in {"step": "charge", "value": "42"}"#;
+    let remedy = actions::remedy(parsed_or_default(body).map_err(|why| why.hint(hint))?)?;
+    let (task, mut resumed) = (task_id(&id)?, ResumedTask::default());
+    state.answer(state.client(&headers).resume_task(task, remedy)).await.map_err(|why| about(task, why))?;
+    resumed.task = task.to_string();
+    Ok(resumed)
 }
 
 /// Changes a step, and answers without dates. A node without the log would need a further round trip for them.
@@ -114,7 +153,7 @@ async fn for_attempt(
     action: StepAction,
 ) -> Answer<ChangedStep> {
     let record = change(state, headers, step, action).await?;
-    Ok(changed(&record, &Calendar::default()))
+    Ok(changed(state, record, &Calendar::default()))
 }
 
 /// Changes a step, and answers with dates.
@@ -125,7 +164,7 @@ async fn for_client(
     action: StepAction,
 ) -> Answer<ChangedStep> {
     let record = change(state, headers, step, action).await?;
-    Ok(changed(&record, &state.calendar().await))
+    Ok(changed(state, record, &state.calendar().await))
 }
 
 /// Changes the step with this name of the task with this id, and returns its record.
@@ -159,8 +198,17 @@ fn reworded(task: TaskId, error: &Error) -> Option<Diagnostic> {
     Some(Diagnostic::new(Code::Conflict, why).hint("each attempt must send the same children in the same order"))
 }
 
-fn changed(record: &StepRecord, calendar: &Calendar) -> ChangedStep {
+fn changed(state: &HttpState, record: StepRecord, calendar: &Calendar) -> ChangedStep {
     let mut answer = ChangedStep::default();
-    answer.step = Step::new(record, calendar);
+    answer.step = shown(state, record, calendar);
     answer
+}
+
+/// Returns the answer for a record, with its only child.
+fn shown(state: &HttpState, record: StepRecord, calendar: &Calendar) -> Step {
+    let mut step = Step::new(&record, calendar);
+    if let Some((children, only)) = step.children.as_mut().zip(record.only_child) {
+        children.only = Some(Box::new(member(*only, &children.job, &*state.node, calendar)));
+    }
+    step
 }

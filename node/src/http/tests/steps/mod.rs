@@ -1,5 +1,6 @@
 //! Tests of the routes with which a worker runs a task with steps.
 
+mod events;
 mod refusals;
 
 use protocol::UnixTime;

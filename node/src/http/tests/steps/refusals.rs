@@ -43,6 +43,9 @@ async fn an_invalid_request_is_refused_with_its_reason() {
         ("wait", json!({ "name": "a", "for": "time", "until": "2027-02-01T00:00" }), "with an offset"),
         ("wait", json!({ "name": "a", "for": "time", "until": "", "timeout_ms": 1 }), "only one"),
         ("wait", json!({ "name": "a", "for": "signal", "timeout_ms": u64::MAX }), "366 days"),
+        ("wait", json!({ "name": "a", "for": "time", "timeout_ms": 1, "of": ["b"] }), "can have `of`"),
+        ("wait", json!({ "name": "a", "for": "signal", "of": [] }), "64"),
+        ("retry", json!({ "name": "a", "tries": 0, "error": "no" }), "from 1"),
         ("undo", json!({ "name": "a", "task": { "kind": "refund", "once_key": "a" } }), "once key"),
         ("children", child(json!({ "kind": "resize", "delivery": "twice" })), "child 1: unknown delivery"),
     ] {
@@ -51,7 +54,19 @@ async fn an_invalid_request_is_refused_with_its_reason() {
     }
     assert_eq!(flow.step("wait", json!({ "name": "code", "for": "signal" })).await.unwrap_err().code, Code::Conflict);
     assert_eq!(flow.signal("code", "yes").await.unwrap_err().code, Code::Conflict);
-    assert_eq!(flow.suspend("").await.unwrap_err().code, Code::Invalid);
+    for report in [
+        json!({ "name": "" }),
+        json!({ "name": "a", "also": [""] }),
+        json!({ "name": "a", "also": ["b"], "pause": "no" }),
+        json!({ "name": "a", "needs_resume": true }),
+        json!({ "name": "a", "restart": { "payload": "" } }),
+    ] {
+        assert_eq!(flow.report("suspend", report).await.unwrap_err().code, Code::Invalid);
+    }
+    for remedy in [json!({ "step": "a" }), json!({ "rerun": true }), json!({ "restart": true, "result": "1" })] {
+        assert_eq!(flow.send("resume", remedy).await.unwrap_err().code, Code::Invalid);
+    }
+    assert_eq!(flow.send("resume", json!({})).await.unwrap_err().code, Code::Conflict);
     assert_eq!(flow.get("").await["step_count"], 1);
 
     flow.report("complete", json!({})).await.unwrap();
@@ -96,4 +111,12 @@ async fn an_old_cluster_gets_neither_a_step_nor_a_suspension() {
         let early = fixture.post(path, body).await.unwrap_err();
         assert!(early.message.contains("needs cluster version 8"), "{path}: {early:?}");
     }
+}
+
+#[tokio::test]
+async fn too_many_writes_of_one_key_are_not_applied_in_part() {
+    let flow = Workflow::start().await;
+    let effects: Value = (0..200).map(|number| json!({ "put": "key", "value": number.to_string() })).collect();
+    let refused = flow.report("complete", json!({ "effects": effects })).await.unwrap_err();
+    assert!(refused.message.contains("more than 128 effects"), "{refused:?}");
 }

@@ -1,0 +1,70 @@
+//! `tenure task resume`: the ways out of a pause.
+
+use std::ffi::OsString;
+
+use api::diagnostic::Diagnostic;
+use api::tasks::signals;
+use api::types::ResumeTask;
+use protocol::wire::MAX_VALUE;
+
+use super::signals::{confirm, read_value};
+use crate::shell::frame::Frame;
+use crate::shell::value::Short;
+use crate::tasks::task_name::TaskName;
+use crate::tasks::task_name::misses::Misses;
+
+/// `tenure task resume TASK...`
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("change").requires("step").conflicts_with_all(["input", "restart", "result"]))]
+pub struct Args {
+    /// The ids of the tasks, or their once keys
+    #[arg(required = true, value_name = "TASK")]
+    tasks: Vec<TaskName>,
+    /// The step for --value or --rerun
+    #[arg(long, value_name = "NAME", value_parser = super::parse_name, requires = "change")]
+    step: Option<String>,
+    /// Store this value for the step, whose code then does not run
+    #[arg(long, group = "change")]
+    value: Option<OsString>,
+    /// Forget the outcome of the step, so that it runs again
+    #[arg(long, group = "change")]
+    rerun: bool,
+    /// Replace the input of the task
+    #[arg(long, value_name = "VALUE")]
+    input: Option<OsString>,
+    /// Begin anew: the steps are removed, and none is undone
+    #[arg(long)]
+    restart: bool,
+    /// End the task with this result; no step is undone
+    #[arg(long, value_name = "VALUE", conflicts_with_all = ["input", "restart"])]
+    result: Option<OsString>,
+}
+
+impl Args {
+    fn request(&self) -> Result<ResumeTask, Diagnostic> {
+        let mut request = ResumeTask::default();
+        (request.step, request.rerun, request.restart) = (self.step.clone(), self.rerun, self.restart);
+        for (word, text) in
+            [(&self.value, &mut request.value), (&self.input, &mut request.input), (&self.result, &mut request.result)]
+        {
+            if word.is_some() {
+                (*text, request.encoding) = read_value(word.as_deref(), Short::StdinAndFile, MAX_VALUE)?;
+            }
+        }
+        Ok(request)
+    }
+}
+
+/// Resumes the tasks one by one. A task that is not paused is an error, but holds up none of the others.
+pub(crate) async fn run(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
+    let (request, cluster, mut misses) = (args.request()?, frame.cluster()?, Misses::default());
+    let fact = if args.result.is_some() { "is done" } else { "goes on" };
+    for task in &args.tasks {
+        let resumed = async { cluster.call(signals::RESUME.document(), &task.id(&cluster).await?, &request).await };
+        match resumed.await {
+            Ok(resumed) => confirm(&resumed.task, &resumed, fact, &frame.output),
+            Err(error) => misses.add(error, &frame.output)?,
+        }
+    }
+    misses.end()
+}

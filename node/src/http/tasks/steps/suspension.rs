@@ -1,0 +1,75 @@
+//! The report with which a worker suspends an attempt, as the node reads it.
+
+use std::collections::BTreeMap;
+
+use api::diagnostic::Diagnostic;
+use api::types::{Encoding, TaskProgress, given};
+use protocol::state::bounds::MAX_STEP_NAME;
+use protocol::state::{Restart, Suspension};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::actions::invalid;
+use crate::http::server::body::first_effects;
+
+/// A [`SuspendAttempt`](api::types::SuspendAttempt) whose effects are still text.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SuspensionReport {
+    pub(crate) attempt: String,
+    pub(crate) fence: u64,
+    name: String,
+    #[serde(default)]
+    also: Vec<String>,
+    pause: Option<String>,
+    #[serde(default)]
+    needs_resume: bool,
+    pub(crate) progress: Option<TaskProgress>,
+    restart: Option<NextRound>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NextRound {
+    payload: String,
+    payload_encoding: Option<Encoding>,
+    headers: Option<BTreeMap<String, String>>,
+    #[serde(default, deserialize_with = "first_effects")]
+    effects: Vec<Box<RawValue>>,
+}
+
+impl SuspensionReport {
+    /// Returns the suspension without its effects. Fails if fields contradict each other.
+    pub(crate) fn suspension(&self) -> Result<Suspension, Diagnostic> {
+        let Self { name, also, .. } = self;
+        match (&self.restart, &self.pause, self.needs_resume) {
+            (None, None, false) => wait(std::iter::once(name).chain(also).cloned().collect()),
+            (_, None, true) => Err(invalid("`needs_resume` needs a `pause`")),
+            _ if !also.is_empty() => Err(invalid("`also` cannot be combined with `pause` or `restart`")),
+            (None, Some(why), false) => Ok(Suspension::pause(name, why)),
+            (None, Some(why), true) => Ok(Suspension::hold(name, why)),
+            (Some(round), None, false) if name.is_empty() => round.suspension(),
+            (Some(_), ..) => Err(invalid("a `restart` has an empty `name`, and no `pause`")),
+        }
+    }
+
+    /// Returns the effects of a restart.
+    pub(crate) fn effects(&self) -> &[Box<RawValue>] {
+        self.restart.as_ref().map(|round| round.effects.as_slice()).unwrap_or_default()
+    }
+}
+
+impl NextRound {
+    fn suspension(&self) -> Result<Suspension, Diagnostic> {
+        let mut restart = Restart::new(given(self.payload.clone(), self.payload_encoding.as_ref()).map_err(invalid)?);
+        restart.headers.clone_from(&self.headers);
+        Ok(Suspension::Restart(Box::new(restart)))
+    }
+}
+
+fn wait(names: Vec<String>) -> Result<Suspension, Diagnostic> {
+    if let Some(bytes) = names.iter().map(String::len).find(|bytes| !(1..=MAX_STEP_NAME).contains(bytes)) {
+        return Err(invalid(format!("the name of a step has 1 to {MAX_STEP_NAME} bytes, not {bytes}")));
+    }
+    Ok(Suspension::any(names))
+}
