@@ -1,9 +1,8 @@
 //! A task as users name it: by its id, or by the once key of its work.
 
+pub(super) mod misses;
 #[cfg(test)]
 mod tests;
-
-pub(super) mod misses;
 
 use std::str::FromStr;
 

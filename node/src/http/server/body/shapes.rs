@@ -56,7 +56,7 @@ pub(crate) const RESULTS: Shape = Object(&[("results", List(Count::new(TASKS_MAX
 pub(crate) const UNDO: Shape = Object(&[("task", TASK), ("headers", HEADERS), ("resources", RESOURCES)]);
 
 pub(crate) const SUSPENSION: Shape = Object(&[
-    ("also", List(Count::new(MAX_TASK_STEPS, "steps to wait for", Invalid), &Plain)),
+    ("also", List(Count::new(MAX_TASK_STEPS as usize, "steps to wait for", Invalid), &Plain)),
     ("restart", Object(&[("headers", HEADERS)])),
 ]);
 
