@@ -26,7 +26,7 @@ async fn main() -> Outcome {
     }
     let folder = tempfile::tempdir()?;
     let node = Node::builder("workflows").ephemeral().start().await?;
-    node.seated().await;
+    node.ready().await;
     let client = node.client();
 
     tokio::select! {
