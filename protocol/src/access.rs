@@ -254,6 +254,8 @@ impl Judge<'_> {
                 plans.values().flat_map(|plan| &plan.after).try_for_each(|task| self.task(Observer, *task))
             }
             Operation::Cancel { task, .. } | Operation::Report { task, .. } => self.task(Submitter, *task),
+            // The state gives no other input to a command, which only an operator may choose.
+            Operation::Remedy { task, .. } => self.task(Submitter, *task),
             Operation::AddUndo { task, by, .. } => self.task(Submitter, *task).and_then(|()| self.stored_task(by)),
             Operation::Undo { task, by, .. } => {
                 self.task(Submitter, *task)?;

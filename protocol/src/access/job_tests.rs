@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::team_tests::{read, state_after, team};
 use super::*;
 use crate::state::{
-    JobQuery, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewChildren, NewJob, SourceLine,
-    StepAction, StepQuery, Timing, replay_key,
+    Answer, JobQuery, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewChildren, NewJob, Remedy,
+    SourceLine, StepAction, StepKind, StepPage, StepQuery, StepRecord, Timing, replay_key,
 };
 use crate::types::{Fence, UnixTime};
 
@@ -79,10 +79,13 @@ fn a_step_submits_and_writes_only_what_its_client_may() {
 fn a_team_signals_and_reads_the_steps_of_its_own_tasks_only() {
     let task = TaskId(7);
     let looked_up = Ok(vec![Unnamed::Task(task)]);
-    for action in [StepAction::Signal("yes".into()), StepAction::Skip] {
+    for action in
+        [StepAction::Signal("yes".into()), StepAction::Skip, StepAction::Send { id: "1".into(), value: "yes".into() }]
+    {
         let operation = Operation::Step { task, name: "any".into(), action };
         assert_eq!(judge(&team("a/"), Request::Write(&operation)), looked_up);
     }
+    assert_eq!(judge(&team("a/"), Request::Write(&Operation::Remedy { task, remedy: Remedy::Retry })), looked_up);
     assert_eq!(judge(&team("a/"), Request::Read(&Query::Steps(StepQuery::new(task)))), looked_up);
 }
 
@@ -126,6 +129,24 @@ fn a_summary_stands_for_the_input_only_if_it_is_equal_and_visible() {
         let (answer, _) = read(&state, &Access { role, prefix: prefix.into() }, query.clone());
         let (_, members) = <(JobView, Vec<MemberView>)>::try_from(answer).unwrap();
         assert_eq!(Vec::from_iter(members.iter().map(|it| it.summary_is_input)), [is_visible, false]);
+    }
+}
+
+#[test]
+fn a_step_shows_no_more_of_its_child_than_the_job_does() {
+    let state = state_after([on("job", JobAction::Open(Box::new(NewJob::new()))), on("job", add("b/x"))]);
+    let query = Query::Jobs(JobQuery::Members(JobRef::new("job", None), MemberRange::new(1, 1, MemberFilter::All)));
+    let members = state.query(&query);
+    let step_with = |members: Answer| {
+        let only_child = <(JobView, Vec<MemberView>)>::try_from(members).unwrap().1.pop().map(Box::new);
+        StepRecord { only_child, ..StepRecord::new("pack".into(), StepKind::Children, 1) }
+    };
+    let answers = |step: StepRecord| {
+        [Answer::Step(Box::new(step.clone())), Answer::Steps(StepPage { steps: vec![step], has_more: false })]
+    };
+    for access in [team(""), team("a/"), Access { role: ClientRole::Observer, prefix: String::new() }] {
+        let seen = answers(step_with(members.clone())).map(|answer| access.visible(answer));
+        assert_eq!(seen, answers(step_with(access.visible(members.clone()))));
     }
 }
 

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 136] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 140] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -77,6 +77,10 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 136] = [
     ("RequestBody::Write::Step::AwaitSignal", Submitter, LookedUp),
     ("RequestBody::Write::Step::Signal", Submitter, LookedUp),
     ("RequestBody::Write::Step::Skip", Submitter, LookedUp),
+    ("RequestBody::Write::Step::First", Submitter, LookedUp),
+    ("RequestBody::Write::Step::Send", Submitter, LookedUp),
+    ("RequestBody::Write::Step::Retry", Submitter, LookedUp),
+    ("RequestBody::Write::Remedy", Submitter, LookedUp),
     ("RequestBody::Write::Schedule", Operator, Refused),
     ("RequestBody::Write::Schedule::Tick", Admin, Refused),
     ("RequestBody::Write::Limit", Operator, Refused),

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use super::{Access, ClientRole};
 use crate::state::{
-    Answer, Deadlock, DeadlockCause, Description, JobAnswer, JobView, LimitWait, ScheduleView, TaskDefinition,
-    TaskDetails, TaskLimits, TaskView, WorkerOffer,
+    Answer, Deadlock, DeadlockCause, Description, JobAnswer, JobView, LimitWait, MemberView, ScheduleView, StepRecord,
+    TaskDefinition, TaskDetails, TaskLimits, TaskView, WorkerOffer,
 };
 use crate::task_history::PastTask;
 
@@ -51,6 +51,8 @@ impl Access {
                 waits.iter_mut().for_each(|wait| wait.hide_blockers(|kind| self.covers(kind)));
             }
             Answer::Jobs(found) => self.hide_in_jobs(found),
+            Answer::Step(step) => self.hide_in_members(only_child(step)),
+            Answer::Steps(page) => self.hide_in_members(page.steps.iter_mut().filter_map(only_child)),
             Answer::TaskHistory(page) => {
                 page.tasks.retain(|task| self.covers(&task.kind));
                 page.tasks.iter_mut().for_each(|task| self.hide_in_past_task(task));
@@ -80,8 +82,6 @@ impl Access {
             | Answer::Tokens(_)
             | Answer::Progress(_)
             | Answer::Runners(_)
-            | Answer::Step(_)
-            | Answer::Steps(_)
             | Answer::Replayed(_)
             | Answer::Shards(_)
             | Answer::Actors(_)
@@ -177,10 +177,14 @@ impl Access {
             JobAnswer::Jobs(jobs) => jobs.iter_mut().for_each(|job| self.hide_in_job(job)),
             JobAnswer::Members(job, members) => {
                 self.hide_in_job(job);
-                members.iter_mut().filter(|it| !self.covers(&it.task.kind)).for_each(|it| it.redact(HIDDEN));
+                self.hide_in_members(members);
             }
             JobAnswer::Retried(_) => {}
         }
+    }
+
+    fn hide_in_members<'a>(&self, members: impl IntoIterator<Item = &'a mut MemberView>) {
+        members.into_iter().filter(|it| !self.covers(&it.task.kind)).for_each(|it| it.redact(HIDDEN));
     }
 
     fn hide_in_job(&self, job: &mut JobView) {
@@ -266,13 +270,23 @@ fn clear_inputs(answer: &mut Answer) {
         Answer::Jobs(JobAnswer::Jobs(jobs)) => jobs.iter_mut().for_each(clear_inputs_of_job),
         Answer::Jobs(JobAnswer::Members(job, members)) => {
             clear_inputs_of_job(job);
-            for member in members {
-                (member.summary, member.summary_is_input) = (String::new(), false);
-                member.source.iter_mut().for_each(|line| line.text.clear());
-            }
+            clear_inputs_of_members(members);
         }
+        Answer::Step(step) => clear_inputs_of_members(only_child(step)),
+        Answer::Steps(page) => clear_inputs_of_members(page.steps.iter_mut().filter_map(only_child)),
         _ => {}
     }
+}
+
+fn clear_inputs_of_members<'a>(members: impl IntoIterator<Item = &'a mut MemberView>) {
+    for member in members {
+        (member.summary, member.summary_is_input) = (String::new(), false);
+        member.source.iter_mut().for_each(|line| line.text.clear());
+    }
+}
+
+fn only_child(step: &mut StepRecord) -> Option<&mut MemberView> {
+    step.only_child.as_deref_mut()
 }
 
 fn clear_inputs_of_job(job: &mut JobView) {

@@ -359,6 +359,8 @@ impl Master {
                 self.live_tasks.remove(task);
             }
             ClusterChange::Undone(task) => {
+                // A grant may be in flight if a client ends a pause just before its time.
+                self.end_grant(task.id, effects);
                 // A new master may not have read the task yet, and would then find its old record.
                 self.live_tasks.remove(task.id);
                 self.faults.recall(&task, self.clock.time(now));

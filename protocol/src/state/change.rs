@@ -178,7 +178,7 @@ pub enum ClusterChange {
     NextExpiry(ClusterTime),
     /// A task that was held back by its plan or by a limit waits for a worker from now on.
     Due(TaskId),
-    /// An attempt has stopped, or its undo tasks have ended. The time of the task's next attempt has changed.
+    /// An attempt has stopped, or its undo tasks or its pause have ended. The time of the next attempt has changed.
     Undone(Box<LiveTask>),
     /// A pending task sleeps, or a limit holds it back. It must not be placed until it is readmitted or due.
     HeldBack(TaskId),

@@ -605,7 +605,7 @@ fn is_large(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Done { output, effects } => output.len() + effects.iter().map(TaskEffect::size).sum::<usize>() > LARGE,
         Outcome::Failed { output, .. } => output.len() > LARGE,
-        Outcome::Suspended(_) => false,
+        Outcome::Suspended(suspension) => suspension.size() > LARGE,
     }
 }
 

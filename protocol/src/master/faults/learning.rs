@@ -13,9 +13,12 @@ impl Master {
         let Some((task, grant, _)) = self.live_tasks.granted(task) else { return };
         let site = site_of(task, grant.node);
         match outcome {
-            Outcome::Done { .. } | Outcome::Suspended(Suspension::Wait(_)) => self.faults.on_done(task, site),
+            Outcome::Done { .. }
+            | Outcome::Suspended(Suspension::Wait(_) | Suspension::Any(_) | Suspension::Restart(_)) => {
+                self.faults.on_done(task, site)
+            }
             // The obstacle may be the same at every worker.
-            Outcome::Suspended(Suspension::Pause(_)) => {}
+            Outcome::Suspended(Suspension::Pause(_) | Suspension::Hold(_)) => {}
             Outcome::Failed { message, .. } => self.faults.on_failed(task, site, message, now),
         }
         self.has_faults_to_note |= !self.faults.is_empty();

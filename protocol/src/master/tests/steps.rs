@@ -1,7 +1,7 @@
 //! Tests of attempts that are suspended at a step.
 
 use super::*;
-use crate::state::{StepAction, Suspension, TaskStage, When, WorkerOffer};
+use crate::state::{Remedy, StepAction, Suspension, TaskStage, When, WorkerOffer};
 use crate::version::{Build, Version};
 
 fn report(bench: &mut Bench, task: TaskId, outcome: Outcome) {
@@ -14,15 +14,34 @@ fn suspended() -> Outcome {
     Outcome::Suspended(Suspension::Wait("go".into()))
 }
 
-#[test]
-fn a_sleeper_leaves_its_slot_and_is_placed_when_it_wakes() {
+/// Returns a cluster of this version, with one slot.
+fn bench_of(version: Version) -> Bench {
     let mut bench = Bench::new();
-    let raises: Vec<Command> = (2..=Version::V8.0).map(|next| Command::Raise { version: Version(next) }).collect();
+    let raises: Vec<Command> = (2..=version.0).map(|next| Command::Raise { version: Version(next) }).collect();
     bench.commit(&raises);
-    let build = Some(Build { speaks: Version::V8, release: "1".into() });
+    let build = Some(Build { speaks: version, release: "1".into() });
     let offer = WorkerOffer { slots: 1, kinds: [echo().kind].into(), build, ..WorkerOffer::default() };
     bench.hello_offering(B, Offer::from(offer), &[]);
     bench.settle();
+    bench
+}
+
+#[test]
+fn a_paused_task_is_placed_at_once_after_a_remedy() {
+    let mut bench = bench_of(Version::V9);
+    let task = bench.submit(echo());
+    bench.settle();
+    report(&mut bench, task, Outcome::Suspended(Suspension::hold("", "why")));
+    assert!(!bench.is_granted(task));
+
+    bench.operate(Operation::Remedy { task, remedy: Remedy::Retry });
+    bench.settle();
+    assert_eq!(bench.grant(task).1.attempt.number, 2);
+}
+
+#[test]
+fn a_sleeper_leaves_its_slot_and_is_placed_when_it_wakes() {
+    let mut bench = bench_of(Version::V8);
     let [sleeper, other] = [(); 2].map(|()| bench.submit(echo()));
     bench.settle();
 

@@ -4,7 +4,8 @@
 
 use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::state::{
-    ActorAction, Command, HostWork, JobAction, MasterCommand, Operation, Outcome, RosterChange, State, TreeOperation,
+    ActorAction, Command, HostWork, JobAction, MasterCommand, Operation, Outcome, Remedy, RosterChange, State,
+    Suspension, TreeOperation,
 };
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 
@@ -49,6 +50,7 @@ impl State {
             Operation::Job(_, JobAction::Add { tasks, .. }) => 2 * tasks.len(),
             Operation::Job(_, JobAction::Retry(_)) | Operation::Replay(_) => 4 * PAGE,
             Operation::Step { action, .. } => 2 * action.tasks().len() + action.effects().len(),
+            Operation::Remedy { task, remedy: Remedy::Restart(_) } => self.tasks.count_steps(*task) as usize,
             Operation::Right(operation) => self.rights.cost(operation),
             Operation::Shards(operation) => {
                 SEVERAL + self.rights.shards.sets().get(&operation.set).map_or(0, |set| set.members.len()) / MEMBERS
@@ -79,6 +81,9 @@ impl State {
             MasterCommand::EndReleased(host) => self.cost_of_processes(host.node, |run| run <= host.incarnation),
             MasterCommand::EndNode { session, .. } => self.cost_of_end(*session),
             MasterCommand::Finish { outcome: Outcome::Done { effects, .. }, .. } => effects.len(),
+            MasterCommand::Finish { task, outcome: Outcome::Suspended(Suspension::Restart(restart)), .. } => {
+                restart.effects.len() + self.tasks.count_steps(*task) as usize
+            }
             _ => 0,
         }
     }

@@ -64,7 +64,11 @@ impl AttemptPolicy {
     /// Returns the policy of a task: the submitter's choices, then the worker's defaults, then the standard (D34).
     pub(in crate::state) fn of(spec: &TaskSpec, options: &Options) -> Self {
         let chosen = PolicyChoices::of_submitter(spec, options);
-        let defaults = options.defaults.as_deref().cloned().unwrap_or_default();
+        let mut defaults = options.defaults.as_deref().cloned().unwrap_or_default();
+        if options.is_patient && chosen.retries.or(defaults.retries).is_none() {
+            defaults.retries = Some(PATIENT_RETRIES);
+            defaults.backoff_max.get_or_insert(PATIENT_BACKOFF_MAX.max(defaults.backoff.unwrap_or_default()));
+        }
         // The maximum of a worker must not shorten the backoff that the submitter has chosen.
         let default_max = defaults.backoff_max.map(|longest| longest.max(chosen.backoff.unwrap_or_default()));
         Self {
@@ -157,6 +161,12 @@ impl TaskDefinition {
         self.options.chosen = stored.into_option();
     }
 }
+
+/// The default retries of the undo task of a step. With their pauses, they outlast an outage of about eight hours.
+const PATIENT_RETRIES: u32 = 100;
+
+/// The longest of those pauses.
+const PATIENT_BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 
 #[cfg(test)]
 mod tests {

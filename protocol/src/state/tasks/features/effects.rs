@@ -3,7 +3,7 @@
 //! An attempt reports its effects with its result. Both are judged only by task and fence (F13). The effects are
 //! applied in the step that records the result. That happens at most once per task, so the effects are applied once
 //! even if several attempts ran to completion. If one effect is refused, none is applied and the task fails without a
-//! retry, because another attempt would produce the same effects (F9).
+//! retry, because another attempt would produce the same effects (F9). A task with steps pauses instead (W10).
 //!
 //! # Invariants
 //!
@@ -108,6 +108,15 @@ pub(in crate::state) struct Metadata<'a> {
 }
 
 impl Metadata<'_> {
+    /// Does the same as [`Self::perform`] at the end of an attempt. The state stores the error, so it never changes.
+    pub(in crate::state) fn perform_at_end(
+        &mut self,
+        effects: &[TaskEffect],
+        step: &mut Step<'_>,
+    ) -> Result<(), String> {
+        self.perform(effects, step).map_err(|why| format!("an effect was refused: {}", self.quota.named_in(why)))
+    }
+
     /// Applies all effects or none. The caller has checked them with [`check_result`].
     pub(in crate::state) fn perform(&mut self, effects: &[TaskEffect], step: &mut Step<'_>) -> Result<(), Refused> {
         if effects.is_empty() {

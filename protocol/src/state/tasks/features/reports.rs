@@ -4,9 +4,9 @@
 //!
 //! * A report counts only if its fence is that of the task's live or stopping attempt. So an attempt that was replaced
 //!   overwrites no report of its successor (D15). The output of a cancelled task needs the fence of its last attempt.
-//! * A checkpoint stays until its task is done or its record is removed.
+//! * A checkpoint stays until its task is done or restarts, or its record is removed.
 //! * The other reports end with the grant of their attempt. Only the warning about a result stays with that result,
-//!   and the output of a cancelled task with its record.
+//!   and the output of a cancelled task with its record. The progress outlasts a suspension.
 
 use std::time::Duration;
 
@@ -122,7 +122,7 @@ impl Progress {
 }
 
 impl Reports {
-    /// Removes the reports that end with an attempt. Its task is in this stage afterwards.
+    /// Removes the reports that end with an attempt or with its task. The task is in this stage afterwards.
     pub(in crate::state::tasks) fn end_attempt(&mut self, task: TaskId, stage: TaskStage) {
         self.forget_progress(task);
         self.set_notes(task, self.notes_of(task).kept_in(stage));
@@ -169,7 +169,7 @@ impl Reports {
         }
     }
 
-    fn forget_checkpoint(&mut self, task: TaskId) {
+    pub(super) fn forget_checkpoint(&mut self, task: TaskId) {
         if let Some((revision, state)) = self.checkpoints.remove(&task) {
             self.bytes -= weight(state.len());
             self.digest.remove(fingerprint(Tag::Report, &(task, revision, &state)));
@@ -208,7 +208,7 @@ impl Reports {
         self.checkpoints.insert(task, (revision, state));
     }
 
-    fn set_progress(&mut self, task: TaskId, progress: Progress) {
+    pub(super) fn set_progress(&mut self, task: TaskId, progress: Progress) {
         self.forget_progress(task);
         self.bytes += weight(progress.text.len());
         self.digest.add(fingerprint(Tag::Report, &(task, &progress)));
@@ -284,7 +284,7 @@ impl Tasks {
         Some(Value { value, created: revision, modified: revision, owner: None, expires: None })
     }
 
-    /// Returns the live attempts of these tasks that have reported a progress.
+    /// Returns the last attempts of those of these tasks that have a progress.
     pub(in crate::state) fn progress_of(&self, tasks: &[TaskId]) -> Vec<(Attempt, Progress)> {
         let known = tasks.iter().take(MAX_PAGE).filter_map(|&task| {
             let progress = self.reports.progress.get(&task)?.clone();
@@ -305,7 +305,7 @@ impl Tasks {
 
     /// Adds a progress from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(in crate::state::tasks) fn restore_progress(&mut self, id: TaskId, progress: Progress) -> bool {
-        let is_new = self.stage(id) == Some(TaskStage::Assigned) && !self.reports.progress.contains_key(&id);
+        let is_new = self.stage(id).is_some_and(|stage| !stage.is_final()) && !self.reports.progress.contains_key(&id);
         let is_sound = is_new && progress.text.len() <= TEXT_MAX;
         if is_sound {
             self.reports.set_progress(id, progress);

@@ -96,6 +96,14 @@ impl Undo {
         while self.pop(task).is_some() {}
     }
 
+    /// Sets the earliest time of the next attempt of a task whose last one is being undone.
+    pub(super) fn set_next_attempt(&mut self, task: TaskId, not_before: ClusterTime) {
+        if let Some(by) = self.task_of(task) {
+            self.end(by);
+            self.begin(task, Undoing { by, not_before });
+        }
+    }
+
     /// Returns all records of a snapshot image. They come after the tasks.
     pub(in crate::state::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
         let Self { records, running, .. } = self;

@@ -25,7 +25,7 @@ use crate::state::tasks::records::record::{Fate, Record, kept_line, kept_text};
 use crate::state::tasks::{Doubt, Tasks};
 use crate::state::{
     Answer, Assigned, ClusterChange, Delivery, GpuSet, HistoryEvent, KindDefaults, Options, Outcome, Refused,
-    ReleaseCause, Step, TaskState, WorkerOffer,
+    ReleaseCause, Step, StepPause, Suspension, TaskState, WorkerOffer,
 };
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
@@ -225,6 +225,12 @@ impl Tasks {
         self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
     }
 
+    /// Ends a pending task with a result that a client has chosen.
+    pub(in crate::state::tasks) fn end_with_result(&mut self, id: TaskId, output: Bytes, step: &mut Step<'_>) {
+        self.records.open(id, None).expect("the task is pending").note(step.time, 0, HistoryEvent::Done);
+        self.end(id, None, TaskState::Done { output, at: step.time }, Ender::Cluster(Process::Over), step);
+    }
+
     /// Returns true if the task may have run without a record of that.
     fn is_in_doubt(&self, id: TaskId) -> bool {
         self.doubts.is_held(id) || self.doubts.has(Doubt::Attempt, id)
@@ -246,19 +252,22 @@ impl Tasks {
         // A result that cannot be stored fails the task without a retry, because another attempt would produce the same result.
         let (message, retry, output) = match outcome {
             _ if is_overdue => ("its deadline has passed".into(), false, Bytes::new()),
-            Outcome::Done { output, .. } if full && !output.is_empty() => {
-                (NO_ROOM_FOR_RESULT.into(), false, Bytes::new())
-            }
             Outcome::Done { output, effects } => {
-                let performed = check_result(output, effects).and_then(|()| {
-                    let performed = metadata.perform(effects, step);
-                    performed.map_err(|why| format!("an effect was refused: {}", metadata.quota.named_in(why)))
-                });
+                let performed = if full && !output.is_empty() {
+                    Err(NO_ROOM_FOR_RESULT.into())
+                } else {
+                    check_result(output, effects).and_then(|()| metadata.perform_at_end(effects, step))
+                };
+                let may_pause = record.options.has_steps() && record.spec().delivery != Delivery::AtMostOnce;
                 match performed {
                     Ok(()) => {
                         record.note(step.time, grant.number, HistoryEvent::Done);
                         let state = TaskState::Done { output: output.clone(), at: step.time };
                         return self.end(id, Some(grant), state, Ender::Worker, step);
+                    }
+                    // A failure would undo the steps of work that has succeeded (W10).
+                    Err(why) if may_pause && self.version >= Version::V9 => {
+                        return self.suspend(id, grant, &Suspension::Pause(StepPause::at_result(&why)), metadata, step);
                     }
                     Err(why) => (kept_text(&why), false, Bytes::new()),
                 }
@@ -268,7 +277,7 @@ impl Tasks {
             }
             Outcome::Suspended(suspension) => {
                 record.failures += u32::from(is_on(Bug::SuspensionsUseRetries));
-                return self.suspend(id, grant, suspension, step);
+                return self.suspend(id, grant, suspension, metadata, step);
             }
             Outcome::Failed { message, retry, output } => {
                 let room = if full { 0 } else { MAX_VALUE };

@@ -58,7 +58,7 @@ impl Tasks {
         let stage = state.stage();
         let (end, is_replayable) = self.records.set_state(id, state, |record, old| {
             self.queues.leave(record, old);
-            if old.stage() == TaskStage::Assigned {
+            if old.stage() == TaskStage::Assigned || stage.is_final() {
                 self.reports.end_attempt(id, stage);
             }
             if let Some(grant) = record.grant() {
@@ -85,8 +85,8 @@ impl Tasks {
         }
     }
 
-    /// Gives a pending task the time of its next attempt, after the last one has stopped or was undone. Returns the change
-    /// for the master, unless a hold hides the task.
+    /// Gives a pending task the time of its next attempt, after the last one has stopped, was undone or has paused.
+    /// Returns the change for the master, unless a hold hides the task.
     pub(super) fn resume_at(&mut self, id: TaskId, not_before: ClusterTime) -> Option<ClusterChange> {
         self.records.open(id, None).expect("the task is pending");
         self.transit(id, TaskState::Pending { not_before });

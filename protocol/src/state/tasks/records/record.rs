@@ -116,12 +116,17 @@ impl Record {
         if matches!(state, TaskState::Done { .. }) && self.options.job().is_none() {
             // The input of a successful task is never needed again. The input of a failed task is kept, because a later
             // version may run the task again. So is that of a member of a job, for a retry and a resumed upload.
-            Arc::make_mut(&mut self.spec).payload = Bytes::new();
+            self.set_input(Bytes::new());
             self.options.clear_headers();
-            self.spec_digest = fingerprint(Tag::Spec, &*self.spec);
         }
         self.state_digest = fingerprint(Tag::Standing, &state);
         std::mem::replace(&mut self.state, state)
+    }
+
+    /// Replaces the input.
+    pub(in crate::state::tasks) fn set_input(&mut self, input: Bytes) {
+        Arc::make_mut(&mut self.spec).payload = input;
+        self.spec_digest = fingerprint(Tag::Spec, &*self.spec);
     }
 
     /// Sets the time for which the record stays after the end of the task.
@@ -378,9 +383,9 @@ impl Record {
         }
     }
 
-    /// Returns the spec with the defaults of the last worker.
+    /// Returns the spec with the defaults of the last worker, and those of an undo task.
     fn spec_in_force(&self) -> Arc<TaskSpec> {
-        if self.options.defaults().is_none() {
+        if self.options.defaults().is_none() && !self.options.undoes_step() {
             return self.spec.clone();
         }
         let AttemptPolicy { retries, timeout, backoff, .. } = self.policy();

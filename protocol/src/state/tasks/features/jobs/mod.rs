@@ -58,6 +58,8 @@ pub(in crate::state::tasks) struct Jobs {
     names: OrdMap<Arc<str>, JobId>,
     /// The same for the jobs of steps.
     owned: OrdMap<Arc<str>, JobId>,
+    /// The jobs of removed steps that have not ended, by their owners.
+    leftovers: OrdSet<(TaskId, JobId)>,
     by_task: OrdMap<TaskId, (MemberKey, Phase)>,
     by_phase: OrdSet<(JobId, Phase, u64)>,
     /// The jobs by the time of their next chore.
@@ -242,6 +244,9 @@ impl Jobs {
             self.due.remove(&(time, id));
         }
         self.room.remove(&id);
+        if let Some(leftover) = self.leftover(id, &status) {
+            self.leftovers.remove(&leftover);
+        }
         status
     }
 
@@ -253,6 +258,7 @@ impl Jobs {
         if let Some(room) = status.room(settings).filter(|_| !is_on(Bug::IgnoresJobRoom)) {
             self.room.insert(id, room);
         }
+        self.leftovers.extend(self.leftover(id, &status));
         self.statuses.insert(&id, status);
         self.changed.insert(id);
     }

@@ -88,6 +88,16 @@ impl Jobs {
         }
     }
 
+    /// Returns true if children from before a restart of this task have not ended and stopped.
+    pub(in crate::state::tasks) fn has_leftovers(&self, owner: TaskId) -> bool {
+        self.leftovers.get_next(&(owner, JobId(0))).is_some_and(|(found, _)| *found == owner)
+    }
+
+    /// Returns the entry of a job with this status among the leftovers.
+    pub(super) fn leftover(&self, id: JobId, status: &Status) -> Option<(TaskId, JobId)> {
+        if status.is_removed && status.ended.is_none() { Some((self.owner(id)?, id)) } else { None }
+    }
+
     /// Gives a job to another owner.
     pub(in crate::state::tasks) fn pass_on(&mut self, id: JobId, owner: TaskId) {
         self.redefine(id, Job { owner: Some(owner), ..Job::clone(&self.records[&id]) });

@@ -36,6 +36,12 @@ impl Tasks {
         fitting_page(members, |(_, bytes)| *bytes).map(|(member, _)| member).collect()
     }
 
+    /// Returns the first member of a job with its output, if it takes at most so many bytes of an answer.
+    pub(in crate::state::tasks) fn first_member(&self, id: JobId, most: usize) -> Option<MemberView> {
+        let (member, bytes) = self.jobs.members.contains_key(&(id, 1)).then(|| self.member_view((id, 1), true))?;
+        (bytes <= most).then_some(member)
+    }
+
     /// Returns a member, and an upper bound of its size in an answer.
     fn member_view(&self, key: MemberKey, with_output: bool) -> (MemberView, usize) {
         let record = self.record_of_member(key);

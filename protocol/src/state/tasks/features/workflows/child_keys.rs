@@ -2,7 +2,7 @@
 //!
 //! The **place** of a child is a hash of its parent's key, its step, its number, its kind and its input. Its key is its
 //! place and its **round**: the number of earlier children at that place whose steps were undone. The keys of its own
-//! children follow from both, so a new round renews them, too.
+//! children follow from both, so a new round renews them, too. So does a restart of the parent.
 //!
 //! A replay may fail before it comes to the children, and the earlier records may be removed by then. So the rounds
 //! belong to a **line**: the root of a tree, and all replays that have its keys.
@@ -70,7 +70,11 @@ impl Tasks {
     /// Gives keys to the members of a job from the number `first` on, if a step owns the job.
     pub(in crate::state::tasks) fn give_child_keys(&self, (job, first): (JobId, u64), members: &mut [TaskDefinition]) {
         let Some(owner) = self.jobs.owner(job) else { return };
-        let parent = key_of_parent(&self.records[&owner].record());
+        let record = self.records[&owner].record();
+        let (mut parent, restarts) = (key_of_parent(&record), record.options.unpack().restarts);
+        if restarts > 0 && !is_on(Bug::RestartKeepsKeys) {
+            parent.place = place_of(&(parent.place, restarts));
+        }
         let name: &str = &self.workflows.open_jobs[&(owner, job)];
         for (number, TaskDefinition { spec, options, .. }) in (first..).zip(members) {
             let place = place_of(&(&spec.payload, &spec.kind, name, number, parent.place, parent.round));

@@ -64,11 +64,12 @@ impl Tasks {
         require(part.first == 1, RefusalCode::JOB_GAP, 1)?;
         require(part.total <= MAX_CHILDREN, RefusalCode::MANY_CHILDREN, part.total)?;
         require(self.path_to_root(target.task).count() < MAX_TREE_LEVELS, RefusalCode::DEEP_TREE, 0)?;
-        part.undo.iter().try_for_each(|by| self.check_step_undo(target, by))?;
+        let undo = part.undo.as_ref().filter(|_| !stored.record.has_undo);
+        undo.iter().try_for_each(|by| self.check_step_undo(target, by))?;
         self.workflows.admit(target, &stored.record)?;
         let job = self.jobs.create_owned(target.task, &name, part, target.allowance, step)?;
         stored.record.children = Some(StepChildren { job, name, total: part.total });
-        self.workflows.put_with_undo(target.task, stored, part.undo.as_ref());
+        self.workflows.put_with_undo(target.task, stored, undo);
         self.note_steps(target.task, true);
         Ok(job)
     }
@@ -82,13 +83,15 @@ impl Tasks {
 
     /// Ends the step whose children have all ended and stopped.
     pub(in crate::state::tasks) fn on_children_ended(&mut self, parent: TaskId, job: JobId, step: &mut Step<'_>) {
-        let Some(name) = self.workflows.open_jobs.get(&(parent, job)).cloned() else { return };
+        let Some(name) = self.workflows.open_jobs.get(&(parent, job)).cloned() else {
+            return self.go_on_closing(parent, step);
+        };
         let done = self.jobs.counts(job).map_or(0, |counts| counts.done);
         self.workflows.edit(parent, &name, |stored| {
             let total = stored.record.children.as_ref().map_or(0, |children| children.total);
             stored.record.end(StepOutcome::Joined { failed: total.saturating_sub(done) }, step.time);
         });
-        self.wake(parent, &name, step);
+        self.on_wait_ended(parent, &name, step);
         self.go_on_closing(parent, step);
     }
 
@@ -99,9 +102,9 @@ impl Tasks {
         path.take(MAX_TREE_LEVELS).any(|task| self.workflows.has_undos(task))
     }
 
-    /// Returns a child for whose end a task sleeps.
-    pub(in crate::state::tasks) fn awaited_child(&self, id: TaskId) -> Option<TaskId> {
-        self.jobs.first_unfinished((self.workflows.awaited_by(id)?.open_job()?, 1))
+    /// Returns an unfinished child of each step for whose end a task sleeps.
+    pub(in crate::state::tasks) fn awaited_children(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
+        self.workflows.awaited_by(id).filter_map(|stored| self.jobs.first_unfinished((stored.open_job()?, 1)))
     }
 
     /// Returns a task and its ancestors. It reads their records, because a new child is in no job yet.

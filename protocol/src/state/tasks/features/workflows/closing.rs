@@ -14,6 +14,7 @@ use crate::state::Step;
 use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::state::tasks::Tasks;
 use crate::types::{ClusterTime, JobId, TaskId};
+use crate::version::Version;
 
 impl Tasks {
     /// Prepares the end of a task, before its state changes. It is closing from then on, if anything is left to do.
@@ -24,7 +25,8 @@ impl Tasks {
         } else if let Some(undone) = self.undo.undone_by(id) {
             self.note_failed_undo(undone, id);
         }
-        if !self.workflows.has_steps(id) && self.jobs.parent_of(id).is_none() {
+        let has_leftovers = self.jobs.has_leftovers(id);
+        if !self.workflows.has_steps(id) && !has_leftovers && self.jobs.parent_of(id).is_none() {
             return;
         }
         if has_result {
@@ -35,7 +37,7 @@ impl Tasks {
             self.jobs.stop_owned(job);
         }
         let is_undone = !has_result && (self.has_undo_records(id) || self.undo.task_of(id).is_some());
-        if is_undone || !jobs.is_empty() {
+        if is_undone || has_leftovers || !jobs.is_empty() {
             self.workflows.set_standing(id, Standing::Closing);
         }
     }
@@ -45,7 +47,8 @@ impl Tasks {
         if !self.workflows.is_closing(id) || self.stopping.has(id) || self.undo.task_of(id).is_some() {
             return;
         }
-        let has_children = self.workflows.open_jobs_of(id).next().is_some() && !is_on(Bug::UndoesBesideChildren);
+        let has_jobs = self.workflows.open_jobs_of(id).next().is_some() || self.jobs.has_leftovers(id);
+        let has_children = has_jobs && !is_on(Bug::UndoesBesideChildren);
         // The undo records of the last attempt are younger than all steps.
         if has_children || self.undo_next(id, ClusterTime::NEVER, Duration::ZERO, step) || self.undo_step(id, step) {
             return;
@@ -82,6 +85,7 @@ impl Tasks {
         let mut undo = Arc::unwrap_or_clone(by);
         // Its worker then pauses it at an unreadable input. A failure would leave the work of the step in place (W10).
         undo.options.undoes_step = true;
+        undo.options.is_patient = self.version >= Version::V9;
         let by = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), step);
         self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(by));
         true
@@ -95,20 +99,29 @@ impl Tasks {
         }
     }
 
-    /// Removes a limited number of the steps of removed tasks, and begins to remove their children.
+    /// Removes a limited number of the steps and queued signals of removed tasks.
     pub(in crate::state) fn discard_steps(&mut self) {
         let mut bytes = 0;
         for _ in 0..MAX_EXPIRED_AT_ONCE {
             let Some(&task) = self.workflows.discarded.get_min().filter(|_| bytes < MAX_STEP_VALUES) else { break };
-            let stored = self.workflows.steps_after(task, "").next().cloned().expect("it has steps while it is listed");
-            self.workflows.remove(&(task, Arc::from(stored.record.name.as_str())));
-            if !self.workflows.has_steps(task) {
+            let first = self.workflows.steps_after(task, "").next().cloned();
+            if let Some(stored) = first {
+                self.discard_step(task, &stored.record);
+                bytes += stored.record.outcome_bytes();
+            } else {
+                bytes += self.workflows.inbox.discard_one(task).expect("it has rows while it is listed");
+            }
+            if !self.workflows.has_rows(task) {
                 self.workflows.discarded.remove(&task);
             }
-            if let Some(children) = &stored.record.children {
-                self.jobs.remove_owned(children.job, task);
-            }
-            bytes += stored.record.outcome_bytes();
+        }
+    }
+
+    /// Removes a step, and begins to remove its children.
+    pub(super) fn discard_step(&mut self, task: TaskId, record: &StepRecord) {
+        self.workflows.remove(&(task, Arc::from(record.name.as_str())));
+        if let Some(children) = &record.children {
+            self.jobs.remove_owned(children.job, task);
         }
     }
 }
@@ -121,7 +134,7 @@ impl Workflows {
         }
     }
 
-    fn pop_undo(&mut self, task: TaskId) -> Option<StepUndo> {
+    pub(super) fn pop_undo(&mut self, task: TaskId) -> Option<StepUndo> {
         let key =
             if is_on(Bug::UndoesStepsForwards) { self.undos_of(task).next() } else { self.undos_of(task).next_back() }?;
         self.undos.remove(&key)

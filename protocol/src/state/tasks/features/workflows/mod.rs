@@ -4,14 +4,23 @@
 //! and the task **sleeps** until the log has decided the wait. A task that has ended is **closing** until its children
 //! have stopped and its steps are undone.
 //!
-//! This file has the tables and their indexes, `records` their rows, and `requests` what clients send. `steps` stores
-//! values, `waits` has sleeps, signals and suspensions, `children` the jobs of steps, `closing` the end of a task,
-//! `replays` the steps that a new task takes over, `child_keys` the once keys of children, `retired_keys` those of
-//! undone work, and `queries` the answers.
+//! This file has the tables and their indexes.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `records`, `requests`, `queries` | the rows, what clients send, and the answers |
+//! | `steps`, `tries` | the values and errors of code, and its retries |
+//! | `waits`, `inbox`, `first` | sleeps and signals, queued signals, and races |
+//! | `children` | the jobs of steps |
+//! | `suspensions`, `restarts` | the end of an attempt whose task goes on |
+//! | `unread`, `remedies` | the ways out of a pause |
+//! | `closing`, `replays` | the end of a task, and the steps that a new task takes over |
+//! | `child_keys`, `retired_keys`, `serial_runs` | the keys of children, of undone work and of schedules |
 //!
 //! # Invariants
 //!
 //! * The outcome of a step never changes, and only the live attempt stores one (W1 in `docs/internals/rules.md`).
+//!   The exceptions are `restarts`, `unread` and `remedies`.
 //! * A sleeping task is in no queue of the master, and has no permits (W4).
 //! * The record of a closing task stays. The rows of a removed task are removed in portions.
 //! * Sizes and indexes follow from the rows and the tasks, so a snapshot does not store them.
@@ -20,13 +29,20 @@ pub(in crate::state) mod bounds;
 mod child_keys;
 mod children;
 mod closing;
+mod first;
+mod inbox;
 mod queries;
 mod records;
+mod remedies;
 mod replays;
 mod requests;
+mod restarts;
 mod retired_keys;
 mod serial_runs;
 mod steps;
+mod suspensions;
+mod tries;
+mod unread;
 mod waits;
 
 use std::ops::Bound;
@@ -36,6 +52,7 @@ use imbl::{OrdMap, OrdSet};
 
 pub use self::child_keys::ChildKey;
 use self::child_keys::Lines;
+use self::inbox::Inbox;
 pub use self::queries::{PausedTasks, StepPage};
 pub(in crate::state) use self::records::WorkflowItem;
 use self::records::{STEP_BYTES, Standing, StepKey, StepUndo, StoredStep};
@@ -56,9 +73,12 @@ pub(in crate::state::tasks) struct Workflows {
     /// The undo tasks that have not begun, by the numbers of their steps.
     undos: Table<StepUndo>,
     standings: Table<Standing>,
+    inbox: Inbox,
     sizes: OrdMap<TaskId, Size>,
     /// The waits that are not decided, by the time at which they end.
     timers: OrdSet<(Moment, StepKey)>,
+    /// The names of the open races, by each of their sources.
+    listeners: OrdSet<(StepKey, Arc<str>)>,
     /// The names of the steps whose jobs have not ended.
     open_jobs: OrdMap<(TaskId, JobId), Arc<str>>,
     /// The steps whose undo has failed, by [`StepRecord::failed_undo`].
@@ -68,7 +88,7 @@ pub(in crate::state::tasks) struct Workflows {
     asleep: u64,
     /// The number of attempts that were suspended since the cluster was created.
     suspensions: u64,
-    /// The tasks that have steps and no record.
+    /// The tasks that have steps or queued signals, and no record.
     discarded: OrdSet<TaskId>,
     lines: Lines,
 }
@@ -84,7 +104,7 @@ impl Workflows {
     /// Returns the size of all rows, in bytes.
     pub(in crate::state::tasks) fn bytes(&self) -> u64 {
         let keys = self.lines.rounds.bytes() + self.lines.retired.rows.bytes();
-        self.steps.bytes() + self.undos.bytes() + self.standings.bytes() + keys
+        self.steps.bytes() + self.undos.bytes() + self.standings.bytes() + self.inbox.rows.bytes() + keys
     }
 
     /// Returns the hash of all rows. It is zero if there are none, as in builds without steps.
@@ -94,6 +114,7 @@ impl Workflows {
             self.steps.digest(),
             self.undos.digest(),
             self.standings.digest(),
+            self.inbox.rows.digest(),
             self.lines.rounds.digest(),
             self.lines.retired.rows.digest(),
         ]
@@ -110,11 +131,20 @@ impl Workflows {
         let retired = self.lines.retired.rows.into_rows().map(|(key, row)| WorkflowItem::RetiredKey(key, row));
         let rounds =
             self.lines.rounds.into_rows().map(|((line, place), next)| WorkflowItem::Round(line, place, next.0));
-        steps.chain(undos).chain(standings).chain(suspensions).chain(retired).chain(rounds).map(Item::Workflow)
+        let signals =
+            self.inbox.rows.into_rows().map(|((task, number), signal)| WorkflowItem::Signal(task, number, signal));
+        steps
+            .chain(undos)
+            .chain(standings)
+            .chain(suspensions)
+            .chain(retired)
+            .chain(rounds)
+            .chain(signals)
+            .map(Item::Workflow)
     }
 
     pub(in crate::state::tasks) fn is_asleep(&self, task: TaskId) -> bool {
-        matches!(self.standings.get(&task), Some(Standing::Asleep(_)))
+        self.standings.get(&task).is_some_and(Standing::is_asleep)
     }
 
     pub(in crate::state::tasks) fn is_closing(&self, task: TaskId) -> bool {
@@ -152,19 +182,23 @@ impl Workflows {
 
     /// Notes that the record of a task was removed.
     pub(in crate::state::tasks) fn forget(&mut self, task: TaskId) {
-        if self.has_steps(task) {
+        if self.has_rows(task) {
             self.discarded.insert(task);
         }
     }
 
-    /// Returns the size of the steps of a task, in bytes. Their names are not included.
+    /// Returns the size of the steps and the queued signals of a task, in bytes. Their names are not included.
     pub(in crate::state::tasks) fn bytes_of(&self, task: TaskId) -> usize {
         let Size { steps, bytes } = self.size(task);
-        steps as usize * STEP_BYTES + bytes
+        steps as usize * STEP_BYTES + bytes + self.inbox.bytes_of(task)
     }
 
     pub(in crate::state::tasks) fn has_steps(&self, task: TaskId) -> bool {
         self.sizes.contains_key(&task)
+    }
+
+    fn has_rows(&self, task: TaskId) -> bool {
+        self.has_steps(task) || self.inbox.has(task)
     }
 
     /// Returns true if a step of a task has or had an undo task.
@@ -180,9 +214,18 @@ impl Workflows {
         self.steps.get(&(task, Arc::from(name)))
     }
 
-    /// Returns the step until whose end a task sleeps.
-    fn awaited_by(&self, task: TaskId) -> Option<&Arc<StoredStep>> {
-        if let Standing::Asleep(name) = self.standings.get(&task)? { self.step(task, name) } else { None }
+    /// Returns the names of the steps that end the sleep of a task.
+    fn awaited_names(&self, task: TaskId) -> &[Arc<str>] {
+        self.standings.get(&task).map_or(&[], Standing::awaited)
+    }
+
+    /// Returns those steps.
+    fn awaited_by(&self, task: TaskId) -> impl Iterator<Item = &Arc<StoredStep>> {
+        self.awaited_names(task).iter().filter_map(move |name| self.step(task, name))
+    }
+
+    fn pause_of(&self, task: TaskId) -> Option<&StepPause> {
+        self.standings.get(&task)?.pause().map(|(_, pause)| pause)
     }
 
     /// Returns the steps of a task whose names follow this one.
@@ -206,6 +249,7 @@ impl Workflows {
         let size = self.sizes.entry(task).or_default();
         (size.steps, size.bytes) = (size.steps + 1, size.bytes + step.record.outcome_bytes());
         self.timers.extend(step.timer().map(|moment| (moment, key.clone())));
+        self.listeners.extend(step.open_sources().map(|source| ((task, source), key.1.clone())));
         self.open_jobs.extend(step.open_job().map(|job| ((task, job), key.1.clone())));
         self.failed_undos.extend(step.record.failed_undo().map(|by| (by, key.clone())));
         self.steps.insert(&key, Arc::new(step));
@@ -221,6 +265,9 @@ impl Workflows {
         };
         if let Some(moment) = step.timer() {
             self.timers.remove(&(moment, key.clone()));
+        }
+        for source in step.open_sources() {
+            self.listeners.remove(&((key.0, source), key.1.clone()));
         }
         if let Some(by) = step.record.failed_undo() {
             self.failed_undos.remove(&by);
@@ -238,16 +285,16 @@ impl Workflows {
     }
 
     fn set_standing(&mut self, task: TaskId, standing: Standing) {
-        if matches!(standing, Standing::Paused { .. }) {
+        if standing.pause().is_some() {
             self.paused.insert(task);
         }
-        self.asleep += u64::from(matches!(standing, Standing::Asleep(_)));
+        self.asleep += u64::from(standing.is_asleep());
         self.standings.insert(&task, standing);
     }
 
     fn take_standing(&mut self, task: TaskId) -> Option<Standing> {
         // A removal copies a path of the map even if the key is missing.
-        self.asleep -= u64::from(matches!(self.standings.get(&task)?, Standing::Asleep(_)));
+        self.asleep -= u64::from(self.standings.get(&task)?.is_asleep());
         self.paused.remove(&task);
         self.standings.remove(&task)
     }
@@ -265,6 +312,11 @@ impl Tasks {
                     self.workflows.put(task, Arc::unwrap_or_clone(step));
                     self.workflows.discarded.extend(self.stage(task).is_none().then_some(task));
                 }
+                is_sound
+            }
+            WorkflowItem::Signal(task, number, signal) => {
+                let is_sound = task <= self.records.last_id() && self.workflows.inbox.restore(task, number, signal);
+                self.workflows.discarded.extend((is_sound && self.stage(task).is_none()).then_some(task));
                 is_sound
             }
             WorkflowItem::Undo(task, undo) => {
@@ -287,11 +339,13 @@ impl Tasks {
     fn restore_standing(&mut self, task: TaskId, standing: Standing) -> bool {
         let is_sound = !self.workflows.has_standing(task)
             && match &standing {
-                Standing::Asleep(name) => {
-                    let is_open = self.workflows.step(task, name).is_some_and(|step| step.record.outcome.is_none());
-                    is_open && !self.stopping.has(task) && self.queues.returned().contains(&task)
+                Standing::Asleep(_) | Standing::AsleepAny(_) => {
+                    let is_open =
+                        |name: &Arc<str>| self.workflows.step(task, name).is_some_and(|step| !step.is_ready());
+                    let waits = standing.is_asleep() && standing.awaited().iter().all(is_open);
+                    waits && !self.stopping.has(task) && self.queues.returned().contains(&task)
                 }
-                Standing::Paused { .. } => self.stage(task) == Some(TaskStage::Pending),
+                Standing::Paused { .. } | Standing::Halted { .. } => self.stage(task) == Some(TaskStage::Pending),
                 Standing::Closing => self.stage(task).is_some_and(TaskStage::is_final),
             };
         if is_sound {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::bounds::MAX_INLINE_CHILD;
 use super::records::{Standing, StoredStep};
 use super::{StepOutcome, StepPause, StepQuery, StepRecord};
 use crate::state::bounds::{MAX_PAGE, Quota, fitting_page};
@@ -11,6 +12,7 @@ use crate::state::tasks::Tasks;
 use crate::state::tasks::views::survey::VISITED_MAX;
 use crate::state::{Capacity, Refused, Resource, State, TaskDetails};
 use crate::types::TaskId;
+use crate::version::Version;
 
 /// Some steps of a task, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -66,8 +68,13 @@ impl Tasks {
         let mut record = StepRecord {
             until: stored.until.and_then(|until| self.plans.cluster_time(until)),
             counts: stored.record.children.as_ref().and_then(|children| self.jobs.counts(children.job)),
+            is_resting: stored.is_resting(),
             ..stored.record.clone()
         };
+        if with_value && record.outcome.is_some() && self.version >= Version::V9 {
+            let single = record.children.as_ref().filter(|children| children.total == 1);
+            record.only_child = single.and_then(|it| self.first_member(it.job, MAX_INLINE_CHILD)).map(Box::new);
+        }
         record.error_detail.take_if(|_| !with_value);
         if let Some(StepOutcome::Value(value)) = &mut record.outcome {
             record.value_bytes = value.len() as u64;
@@ -80,14 +87,19 @@ impl Tasks {
 
     /// Adds the facts about the steps of a task.
     pub(in crate::state::tasks) fn with_steps(&self, mut details: TaskDetails) -> TaskDetails {
-        details.steps = self.workflows.size(details.task).steps;
-        let awaited = self.workflows.awaited_by(details.task);
-        details.awaited_step = awaited.map(|stored| Box::new(self.view_of_step(stored, false)));
+        details.steps = self.count_steps(details.task);
+        details.queued_signals = self.workflows.inbox.queued(details.task);
+        let mut awaited = self.workflows.awaited_by(details.task);
+        details.awaited_step = awaited.next().map(|stored| Box::new(self.view_of_step(stored, false)));
+        details.also_awaited = awaited.take(ALSO_AWAITED_MAX).map(|stored| stored.record.name.clone()).collect();
         details.is_closing = self.workflows.is_closing(details.task);
-        if let Some(Standing::Paused { pause, .. }) = self.workflows.standings.get(&details.task) {
-            details.pause = Some(Box::new(StepPause::clone(pause)));
-        }
+        details.pause = self.workflows.pause_of(details.task).cloned().map(Box::new);
+        details.needs_resume = matches!(self.workflows.standings.get(&details.task), Some(Standing::Halted { .. }));
         details
+    }
+
+    pub(in crate::state) fn count_steps(&self, task: TaskId) -> u32 {
+        self.workflows.size(task).steps
     }
 
     /// Returns the number of tasks that sleep.
@@ -104,11 +116,10 @@ impl Tasks {
     pub(in crate::state) fn paused_tasks(&self, prefix: &str) -> (Vec<PausedTasks>, bool) {
         let mut by_kind = BTreeMap::new();
         for &example in self.workflows.paused.iter().take(VISITED_MAX) {
-            if let Standing::Paused { kind, pause } = &self.workflows.standings[&example]
+            if let Some((kind, pause)) = self.workflows.standings[&example].pause()
                 && kind.starts_with(prefix)
             {
-                let first =
-                    || PausedTasks { kind: kind.to_string(), tasks: 0, example, pause: StepPause::clone(pause) };
+                let first = || PausedTasks { kind: kind.to_owned(), tasks: 0, example, pause: pause.clone() };
                 by_kind.entry(kind).or_insert_with(first).tasks += 1;
             }
         }
@@ -116,6 +127,9 @@ impl Tasks {
         (by_kind.into_values().take(KINDS_MAX).collect(), is_cut)
     }
 }
+
+/// The number of names in [`TaskDetails::also_awaited`].
+const ALSO_AWAITED_MAX: usize = 16;
 
 /// The number of kinds with pauses in one answer. Each can take 5 KiB.
 const KINDS_MAX: usize = MAX_PAGE / 16;

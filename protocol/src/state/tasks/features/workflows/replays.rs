@@ -3,6 +3,8 @@
 //! A replay must take the branches that its original has taken. So it keeps an error or a timeout if the task went on
 //! to another step, unless the last attempt has blamed that step for its failure.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::records::StoredStep;
@@ -47,12 +49,14 @@ impl Tasks {
         self.workflows.edit_failed_undo(dead, |step| step.undo_replay = Some(id));
         let original = self.records[&dead].record().options();
         let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
-        self.pass_steps(dead, id, Options { replayed_schedule, undoes_step: original.undoes_step, ..options })
+        let Options { undoes_step, is_patient, .. } = original;
+        self.pass_steps(dead, id, Options { replayed_schedule, undoes_step, is_patient, ..options })
     }
 
     /// Returns an upper bound of the size of the steps that these new tasks take over, in bytes.
     pub(in crate::state) fn bytes_to_inherit(&self, specs: &[TaskSpec]) -> usize {
-        let specs = specs.iter().take_while(|_| !self.workflows.sizes.is_empty()).filter(|spec| self.is_fresh(spec));
+        let has_rows = !self.workflows.steps.is_empty() || !self.workflows.inbox.rows.is_empty();
+        let specs = specs.iter().take_while(|_| has_rows).filter(|spec| self.is_fresh(spec));
         specs.filter_map(|spec| self.replayed_by(spec)).map(|dead| self.workflows.bytes_of(dead)).sum()
     }
 
@@ -66,17 +70,19 @@ impl Tasks {
         if is_undone || !stage.is_final() || stage == TaskStage::Done {
             return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
-        let (first, key_round) = (Resumed::of(&record), record.options.unpack().key_round);
+        let (first, Options { key_round, restarts, .. }) = (Resumed::of(&record), record.options.unpack());
         let steps = self.kept_steps(&record, first_step.as_deref());
-        let has_steps = !steps.is_empty();
+        let has_steps = !steps.is_empty() || restarts > 0;
+        self.workflows.inbox.copy(from, to);
         for (number, StoredStep { record, until }) in (1..).zip(steps) {
             if let Some(children) = &record.children {
                 self.jobs.pass_on(children.job, to);
             }
-            let record = StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, ..record };
+            let record =
+                StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, unread_by: None, ..record };
             self.workflows.put(to, StoredStep { record, until });
         }
-        Options { has_steps, resumes: Some(Box::new(first)), key_round, ..options }
+        Options { has_steps, resumes: Some(Box::new(first)), key_round, restarts, ..options }
     }
 
     /// Returns the steps that the replay of a task takes over, in their order. They all come before `first_step`.
@@ -104,6 +110,9 @@ impl Tasks {
             }
             _ => step.kind == StepKind::Sleep || is_decision(step),
         });
+        let kept = BTreeSet::from_iter(steps.iter().map(|stored| stored.record.name.clone()));
+        let lacks_taker = |step: &StepRecord| step.taken_by.as_ref().is_some_and(|wait| !kept.contains(wait));
+        steps.retain(|stored| stored.record.began.is_some() || !lacks_taker(&stored.record));
         steps
     }
 }

@@ -370,7 +370,7 @@ impl StepPause {
     }
 
     /// Returns the pause after a result that was refused. The state stores the text, so it never changes.
-    pub(crate) fn at_result(why: &str) -> Self {
+    pub(in crate::state::tasks) fn at_result(why: &str) -> Self {
         Self::new("", &format!("{why}; remove the cause, or end the task with `tenure task resume --result`"))
     }
 

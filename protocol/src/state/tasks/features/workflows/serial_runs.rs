@@ -25,8 +25,14 @@ impl Tasks {
         schedule.is_some_and(|name| self.path_to_root(id).last().is_some_and(|root| self.is_begun_run(root, name)))
     }
 
+    /// Returns true if an attempt of a task has changed a step, or if it is a run that had begun before a restart.
+    pub(super) fn has_begun(&self, id: TaskId) -> bool {
+        self.workflows.steps_after(id, "").any(|stored| stored.record.attempt > 0)
+            || self.records.get(&id).is_some_and(|stored| stored.record().options.unpack().is_begun_run)
+    }
+
     fn is_begun_run(&self, id: TaskId, schedule: &str) -> bool {
-        let has_begun = self.workflows.steps_after(id, "").any(|stored| stored.record.attempt > 0);
+        let has_begun = self.has_begun(id);
         let Some(run) = self.records.get(&id).filter(|_| has_begun).map(|stored| stored.record()) else { return false };
         // Other runs never sleep, and must not stop their schedule while a restore holds them.
         let may_wait = run.spec().delivery != Delivery::AtMostOnce;

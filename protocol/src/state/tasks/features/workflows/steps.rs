@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::bounds::{MAX_ERROR_DETAIL, MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS};
+use super::first::check_sources;
 use super::records::{StepUndo, StoredStep};
-use super::{StepAction, StepKind, StepOutcome, StepRecord, Workflows};
+use super::{StepAction, StepKind, StepOutcome, StepRecord, Workflows, key_hash};
 use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
 use crate::state::answer::require;
@@ -33,6 +34,13 @@ pub(super) struct Target<'a> {
     pub(super) allowance: Allowance<'a>,
 }
 
+impl Target<'_> {
+    /// Refuses a growth by so many bytes, unless it has room.
+    pub(super) fn check_room(&self, bytes: usize) -> Result<(), Refused> {
+        if self.allowance.share.has_room(bytes as u64) { Ok(()) } else { Err(full()) }
+    }
+}
+
 impl State {
     /// Executes a client's operation on a step.
     pub(in crate::state) fn change_step(
@@ -44,11 +52,12 @@ impl State {
         check_name(name)?;
         let begins_tree = matches!(action, StepAction::Children { .. }) && self.tasks.jobs.parent_of(task).is_none();
         let quota = Quota(if begins_tree { self.quota.0 / 2 * 3 } else { self.quota.with_results() });
-        let taken = self.tasks.bytes();
-        let share = Shares::of(quota, self.version, taken, 0).tasks;
         // A kind that drains waits for its parents, so it accepts their children.
         let pauses = &Pauses::default();
-        let target = Target { task, name, allowance: Allowance { quota, taken, share, pauses, tokens: None } };
+        let target = Target { task, name, allowance: self.allowance_for_steps(quota, pauses) };
+        let is_draining = !matches!(action, StepAction::Signal(_) | StepAction::Skip) && self.is_draining(task);
+        // A queued signal has no step. The wait that has taken it answers for its replacement.
+        let unread = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
         let (tasks, mut metadata, mut step) = self.for_effects(changes);
         let step = &mut step;
         match action {
@@ -67,14 +76,37 @@ impl State {
                 tasks.store_step(target, (*fence, *took), outcome, (&[], &mut metadata), step)
             }
             StepAction::Blame { fence } => tasks.blame(target, *fence, step.time),
-            &StepAction::Sleep { fence, until } => tasks.begin_wait(target, fence, StepKind::Sleep, until, step),
-            &StepAction::AwaitSignal { fence, until } => tasks.begin_wait(target, fence, StepKind::Signal, until, step),
+            &StepAction::Sleep { fence, until } => tasks.begin_wait(target, fence, (StepKind::Sleep, &[]), until, step),
+            &StepAction::AwaitSignal { fence, until } => {
+                tasks.begin_wait(target, fence, (StepKind::Signal, &[]), until, step)
+            }
+            StepAction::First { fence, of, until } => {
+                check_sources(name, of)?;
+                tasks.begin_wait(target, *fence, (StepKind::Signal, of), *until, step)
+            }
+            StepAction::Retry { fence, tries, message, pause } => {
+                tasks.count_try(target, *fence, (*tries, message), *pause, step.time)
+            }
+            StepAction::Send { id, value } => return tasks.send(target, id, value, step).map(|()| Answer::Ok),
             StepAction::Children { fence, part } => tasks.add_children(target, *fence, part, step),
             StepAction::Signal(value) => tasks.signal(target, value, step),
             StepAction::Skip => tasks.skip(target, step),
         }?;
-        let stored = tasks.workflows.step(task, name).expect("an operation that is not refused leaves its step");
-        Ok(Answer::Step(Box::new(tasks.view_of_step(stored, true))))
+        let stored = tasks.workflows.step(task, name).or_else(|| tasks.workflows.step(task, &unread?));
+        let view = tasks.view_of_step(stored.ok_or(Refused::NotFound)?, true);
+        Ok(Answer::Step(Box::new(StepRecord { is_draining, ..view })))
+    }
+
+    pub(super) fn allowance_for_steps<'a>(&self, quota: Quota, pauses: &'a Pauses) -> Allowance<'a> {
+        let taken = self.tasks.bytes();
+        Allowance { quota, taken, share: Shares::of(quota, self.version, taken, 0).tasks, pauses, tokens: None }
+    }
+
+    /// Returns true if an operator has drained the worker that runs a task.
+    fn is_draining(&self, task: TaskId) -> bool {
+        let grant = self.tasks.records.get(&task).and_then(|stored| stored.record().grant());
+        let session = grant.and_then(|grant| self.nodes.sessions().get(grant.session));
+        self.version >= Version::V9 && session.is_some_and(|session| self.is_drained(&session.holder))
     }
 }
 
@@ -119,6 +151,10 @@ impl Tasks {
         stored.record.began.get_or_insert(ClusterTime(step.time.0.saturating_sub(took_ms)));
         (stored.record.attempt, stored.record.error_detail, stored.record.blamed_by) = (attempt, error_detail, None);
         stored.record.end(outcome, step.time);
+        stored.until = None;
+        if self.version >= Version::V9 {
+            stored.record.written = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
+        }
         self.workflows.admit(target, &stored.record)?;
         check_result(&[], effects).map_err(Refused::Invalid)?;
         metadata.perform(effects, step)?;
@@ -149,7 +185,7 @@ impl Tasks {
         let mut record = match early.map(|stored| &stored.record) {
             None => return self.workflows.open(target, kind),
             Some(early) if early.kind == kind => early.clone(),
-            Some(early) => StepRecord::new(early.name.clone(), kind, early.number),
+            Some(early) => early.blank(kind),
         };
         if self.version >= Version::V9 {
             let begun = self.workflows.steps_after(target.task, "").filter(|stored| stored.record.began.is_some());
@@ -175,7 +211,7 @@ impl Tasks {
         self.check_undo_of(target.task, by)?;
         let count = self.workflows.undos_of(target.task).count();
         require(count < MAX_UNDO as usize, RefusalCode::MANY_STEP_UNDOS, 0)?;
-        if target.allowance.share.has_room(undo::weight(by)) { Ok(()) } else { Err(full()) }
+        target.check_room(undo::weight(by) as usize)
     }
 
     /// Records that the live attempt has changed a step. Progress gives the task all its retries again (W2).
@@ -214,7 +250,7 @@ impl Workflows {
     pub(super) fn admit(&self, target: Target<'_>, record: &StepRecord) -> Result<(), Refused> {
         self.check_step(target.task, record)?;
         let known = self.step(target.task, target.name).map_or(0, |stored| stored.record.size());
-        if target.allowance.share.has_room(record.size().saturating_sub(known) as u64) { Ok(()) } else { Err(full()) }
+        target.check_room(record.size().saturating_sub(known))
     }
 
     /// Refuses a new or changed step that exceeds a limit.
@@ -225,7 +261,12 @@ impl Workflows {
         let known = self.step(task, &record.name).map(|stored| stored.record.outcome_bytes());
         require(known.is_some() || size.steps < MAX_TASK_STEPS, RefusalCode::MANY_STEPS, 0)?;
         require(bytes <= MAX_STEP_VALUE, RefusalCode::LARGE_STEP, bytes as u64)?;
-        let all = size.bytes - known.unwrap_or(0) + bytes;
+        self.check_values(task, bytes.saturating_sub(known.unwrap_or(0)))
+    }
+
+    /// Refuses so many further bytes of values, if the steps of a task would have too many.
+    pub(super) fn check_values(&self, task: TaskId, added: usize) -> Result<(), Refused> {
+        let all = self.size(task).bytes + added;
         require(all <= MAX_STEP_VALUES, RefusalCode::LARGE_STEPS, all as u64)
     }
 
@@ -239,7 +280,7 @@ impl Workflows {
     }
 }
 
-fn check_name(name: &str) -> Result<(), Refused> {
+pub(super) fn check_name(name: &str) -> Result<(), Refused> {
     let is_valid = (1..=MAX_STEP_NAME).contains(&name.len()) && !name.contains(char::is_control);
     require(is_valid, RefusalCode::STEP_NAME, 0)
 }

@@ -1,32 +1,28 @@
-//! Sleeps and signals, and the suspension of a task until a wait has ended (W3, W4, W5).
-//!
-//! An attempt first stores its wait, then stops its handler, and then reports [`Suspension::Wait`]. The wait may end at
-//! any time in between. So the report looks at the step: the task sleeps only if the step has not ended.
+//! Sleeps and signals, and the timers that end them (W3, W5).
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::bounds::{MAX_WAIT, STEP_PAUSE};
-use super::records::{Standing, StepKey, StoredStep};
+use super::bounds::MAX_WAIT;
+use super::records::{StepKey, StoredStep};
 use super::steps::Target;
-use super::{StepKind, StepOutcome, Suspension};
+use super::{StepKind, StepOutcome};
 use crate::mutants::{Bug, is_on};
 use crate::state::answer::require;
 use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::state::tasks::Tasks;
 use crate::state::tasks::features::plans::Moment;
-use crate::state::tasks::features::stopping::Process;
-use crate::state::{Assigned, Delivery, RefusalCode, Refused, Step, TaskStage, When, earliest};
+use crate::state::{Delivery, RefusalCode, Refused, Step, TaskStage, When, earliest};
 use crate::types::{ClusterTime, Fence, TaskId, UnixTime};
 
 impl Tasks {
-    /// Begins a sleep or the wait for a signal. The first request fixes its end.
+    /// Begins a sleep, or a wait for a signal or for the first `of` some sources. The first request fixes its end.
     pub(super) fn begin_wait(
         &mut self,
         target: Target<'_>,
         fence: Fence,
-        kind: StepKind,
+        (kind, of): (StepKind, &[String]),
         until: When,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
@@ -42,17 +38,22 @@ impl Tasks {
         let until = Moment::of(until, step.time);
         let end = self.plans.cluster_time(until);
         require(end.is_none_or(|end| end <= step.time + MAX_WAIT), RefusalCode::LONG_WAIT, 0)?;
-        if is_on(Bug::MissesEarlySignals) {
-            stored.record.outcome = None;
+        // A race has no signal of its own.
+        if (!of.is_empty() && !is_skipped) || is_on(Bug::MissesEarlySignals) {
+            (stored.record.outcome, stored.record.ended, stored.record.taken_by) = (None, None, None);
         }
         (stored.record.kind, stored.record.attempt, stored.record.began) = (kind, attempt, Some(step.time));
-        stored.until = Some(until);
+        (stored.until, stored.record.of) = (Some(until), of.to_vec());
+        self.workflows.admit(target, &stored.record)?;
+        if kind == StepKind::Signal && stored.record.outcome.is_none() {
+            self.workflows.decide(target.task, &mut stored.record, step.time)?;
+        }
         if self.is_due(&stored, step.time) {
             stored.record.end(StepOutcome::Elapsed, step.time);
         }
-        self.workflows.admit(target, &stored.record)?;
         self.workflows.put(target.task, stored);
         self.note_steps(target.task, true);
+        self.offer(target.task, target.name, step);
         Ok(())
     }
 
@@ -61,9 +62,18 @@ impl Tasks {
         require(self.records[&id].record().spec().delivery != Delivery::AtMostOnce, RefusalCode::WAITING_ONCE, 0)
     }
 
+    /// Refuses a new signal or a skip that no attempt would ever see.
+    pub(super) fn check_may_receive(&self, id: TaskId) -> Result<(), Refused> {
+        if self.stage(id).ok_or(Refused::NotFound)?.is_final() { Err(Refused::Ended) } else { self.check_may_wait(id) }
+    }
+
     pub(super) fn signal(&mut self, target: Target<'_>, value: &Bytes, step: &mut Step<'_>) -> Result<(), Refused> {
-        let stage = self.stage(target.task).ok_or(Refused::NotFound)?;
+        self.stage(target.task).ok_or(Refused::NotFound)?;
+        if let Some(wait) = self.unread_wait(target.task, target.name) {
+            return self.replace_unread(target, wait, value, step);
+        }
         let stored = self.workflows.open(target, StepKind::Signal)?;
+        require(stored.record.of.is_empty(), RefusalCode::STEP_KIND, 0)?;
         let outcome = StepOutcome::Value(value.clone());
         match &stored.record.outcome {
             Some(known) if *known == outcome => return Ok(()),
@@ -73,39 +83,57 @@ impl Tasks {
                 require(known.is_none() && !self.is_due(&stored, step.time), RefusalCode::SIGNAL_LATE, 0)?;
             }
         }
-        self.end_wait_for_client(target, stage, stored, outcome, step)
+        self.end_wait_for_client(target, stored, outcome, step)
     }
 
     pub(super) fn skip(&mut self, target: Target<'_>, step: &mut Step<'_>) -> Result<(), Refused> {
         let stage = self.stage(target.task).ok_or(Refused::NotFound)?;
-        let stored = self.workflows.open(target, StepKind::Signal);
-        let stored = match stored {
-            Ok(stored) if stored.record.began.is_some() || stored.record.outcome.is_some() => stored,
+        if let Some(wait) = self.unread_wait(target.task, target.name) {
+            self.workflows.drop_unread(target.task, &wait.record.name, step.time);
+            self.end_pause(target.task, step);
+            return Ok(());
+        }
+        let stored = match self.workflows.step(target.task, target.name) {
+            Some(stored) if stored.is_resting() && stage.is_final() => return Err(Refused::Ended),
+            Some(stored) if stored.is_resting() => {
+                self.end_rest(target.task, target.name, step);
+                return Ok(());
+            }
+            // The rest is over, so this may be a repetition.
+            Some(stored) if stored.record.tries > 0 => return Ok(()),
+            Some(stored) if stored.record.kind == StepKind::Signal => StoredStep::clone(stored),
             _ => self.workflows.open(target, StepKind::Sleep)?,
         };
         if stored.record.outcome.is_some() {
             return Ok(());
         }
-        self.end_wait_for_client(target, stage, stored, StepOutcome::Elapsed, step)
+        self.end_wait_for_client(target, stored, StepOutcome::Elapsed, step)
     }
 
     fn end_wait_for_client(
         &mut self,
         target: Target<'_>,
-        stage: TaskStage,
         mut stored: StoredStep,
         outcome: StepOutcome,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
-        if stage.is_final() {
-            return Err(Refused::Ended);
-        }
-        self.check_may_wait(target.task)?;
+        self.check_may_receive(target.task)?;
         stored.record.end(outcome, step.time);
         self.workflows.admit(target, &stored.record)?;
+        if let Some(value) = stored.record.untaken_signal()
+            && self.has_taker(target.task, target.name, step.time)
+        {
+            self.workflows.check_values(target.task, 2 * value.len())?;
+        }
         self.workflows.put(target.task, stored);
-        self.wake(target.task, target.name, step);
+        self.on_wait_ended(target.task, target.name, step);
         Ok(())
+    }
+
+    /// Tells the races and the sleeping task that a step has ended.
+    pub(super) fn on_wait_ended(&mut self, task: TaskId, name: &str, step: &mut Step<'_>) {
+        self.offer(task, name, step);
+        self.wake(task, name, step);
     }
 
     /// Ends a limited number of the waits whose time has come.
@@ -114,9 +142,11 @@ impl Tasks {
             let Some((_, (task, name))) = self.first_timer().filter(|(time, _)| *time <= now) else { break };
             if self.stage(task).is_none_or(TaskStage::is_final) {
                 self.workflows.edit(task, &name, |stored| stored.until = None);
+            } else if self.workflows.step(task, &name).is_some_and(|stored| stored.is_resting()) {
+                self.end_rest(task, &name, step);
             } else {
                 self.workflows.edit(task, &name, |stored| stored.record.end(StepOutcome::Elapsed, step.time));
-                self.wake(task, &name, step);
+                self.on_wait_ended(task, &name, step);
             }
         }
     }
@@ -130,48 +160,7 @@ impl Tasks {
         }
     }
 
-    /// Ends an attempt whose handler has stopped to wait.
-    pub(in crate::state::tasks) fn suspend(
-        &mut self,
-        id: TaskId,
-        grant: Assigned,
-        suspension: &Suspension,
-        step: &mut Step<'_>,
-    ) {
-        let not_before = match suspension.bounded() {
-            Suspension::Wait(name) => match self.workflows.step(id, &name) {
-                Some(stored) if stored.record.outcome.is_some() && !is_on(Bug::SleepsPastTheEnd) => step.time,
-                Some(stored) if self.will_end(stored) && !self.undo.has_records(id) => {
-                    self.workflows.set_standing(id, Standing::Asleep(name.into()));
-                    step.time
-                }
-                // The worker has broken the protocol. The task must neither sleep for ever nor spin.
-                _ => step.time + STEP_PAUSE,
-            },
-            Suspension::Pause(pause) => {
-                let kind = self.records[&id].record().spec().kind.as_str().into();
-                self.workflows.set_standing(id, Standing::Paused { kind, pause: Arc::new(pause) });
-                step.time + STEP_PAUSE
-            }
-        };
-        self.workflows.suspensions += 1;
-        self.wait(id, grant, not_before, Process::Over, step);
-    }
-
-    /// Lets a task run again, if it sleeps until the end of this step.
-    pub(super) fn wake(&mut self, id: TaskId, name: &str, step: &mut Step<'_>) {
-        if matches!(self.workflows.standings.get(&id), Some(Standing::Asleep(awaited)) if **awaited == *name) {
-            self.workflows.take_standing(id);
-            step.changes.extend(self.settle(id));
-        }
-    }
-
-    /// Returns true if a step ends without a further attempt.
-    fn will_end(&self, stored: &StoredStep) -> bool {
-        stored.until.is_some() || stored.record.children.as_ref().is_some_and(|it| self.jobs.is_closed(it.job))
-    }
-
-    fn is_due(&self, stored: &StoredStep, now: ClusterTime) -> bool {
+    pub(super) fn is_due(&self, stored: &StoredStep, now: ClusterTime) -> bool {
         stored.timer().and_then(|until| self.plans.cluster_time(until)).is_some_and(|end| end <= now)
     }
 

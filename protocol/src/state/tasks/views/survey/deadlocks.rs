@@ -148,8 +148,13 @@ impl Tasks {
     pub(super) fn obstacles(&self, task: TaskId) -> Vec<Vertex<'_>> {
         let earlier = self.plan_of(task).into_iter().flat_map(|plan| plan.after);
         let earlier = earlier.map(|id| self.undo.task_of(id).filter(|_| self.workflows.is_closing(id)).unwrap_or(id));
-        let tasks =
-            self.reports.awaited_by(task).into_iter().chain(earlier).chain(self.awaited_child(task)).map(Vertex::Task);
+        let tasks = self
+            .reports
+            .awaited_by(task)
+            .into_iter()
+            .chain(earlier)
+            .chain(self.awaited_children(task))
+            .map(Vertex::Task);
         let job = self.jobs.reached_limit(task).and(self.jobs.of(task)).map(Vertex::Job);
         tasks.chain(self.permits.obstacles(task)).chain(job).collect()
     }
