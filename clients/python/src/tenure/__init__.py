@@ -18,6 +18,8 @@ from .schedules import Schedule, Schedules
 from .sessions import Guard, Session
 from .shards import Shard, ShardHolder, ShardMembership, Shards, ShardSetRow
 from .steps.errors import ChildFailed, StepAborted, StepFailed, Suspended
+from .steps.methods import StepRunner
+from .steps.races import First, Started
 from .steps.views import Step, StepChildren
 from .submitted import Task
 from .tasks import Call, TaskFunction, on_process_start, task
@@ -42,6 +44,7 @@ __all__ = [
     "Executor",
     "Failure",
     "Fatal",
+    "First",
     "Guard",
     "Held",
     "History",
@@ -65,10 +68,12 @@ __all__ = [
     "ShardSetRow",
     "Shards",
     "Singleton",
+    "Started",
     "Step",
     "StepAborted",
     "StepChildren",
     "StepFailed",
+    "StepRunner",
     "Stopped",
     "Submission",
     "Suspended",

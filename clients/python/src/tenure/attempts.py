@@ -6,9 +6,9 @@ import asyncio
 import json
 import os
 import threading
-import time
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -38,6 +38,13 @@ class Fatal(TenureError):
         super().__init__(message, code="invalid")
 
 
+class Mistake(Fatal):
+    """The program has met a limit or broken a rule. That pauses a task whose failure would undo steps."""
+
+    #: The step whose code has run, and whose outcome was refused.
+    unstored = ""
+
+
 class Stopped(TenureError):
     """The attempt has lost its right to run. A child process raises this in a function that goes on."""
 
@@ -49,15 +56,16 @@ class SavesCheckpoints(Protocol):
     def __call__(self, data: bytes) -> None: ...
 
 
-@dataclass
+@dataclass(eq=False)
 class RunningStep:
-    """A step whose code runs, and then the outcome of that code."""
+    """A step whose code runs."""
 
     name: str
-    since: float = field(default_factory=time.monotonic)
+    #: The thread that has begun it.
+    thread: int = field(default_factory=threading.get_ident)
     effects: list[dict[str, Any]] = field(default_factory=list)
-    value: Any = None
-    error: Exception | None = None
+    #: A rule that its code has broken. The step then stores nothing.
+    mistake: Mistake | None = None
 
 
 class Attempt(StepMethods):
@@ -100,6 +108,8 @@ class Attempt(StepMethods):
         self.gpu_ids = list(gpu_ids)
         #: A number that is larger than that of every earlier attempt. A storage system can refuse lower ones.
         self.fence = fence
+        #: The number of times that the task has begun anew: see :meth:`restart`.
+        self.restarts = 0
         self._once_key = once_key
         #: The ``number``, ``end``, ``node`` and ``message`` of the last attempt that may have begun, if there is one.
         self.previous = previous
@@ -128,16 +138,29 @@ class Attempt(StepMethods):
         self._qualifies_errors = False
         #: The process that may add effects. There is none once the result is made.
         self._collector: tuple[int, int] | None = process()
-        #: True if the task had steps when the attempt began.
+        #: True if the task has a stored step.
         self._has_steps = False
-        #: True if the task had steps then, or is the child of a step.
+        #: True if the task had steps when the attempt began, or is the child of a step.
         self._is_in_workflow = False
         #: The beginning of the keys of its steps, unless that is the once key.
         self._steps_key: str | None = None
         #: Its steps. A worker gives a function that makes them at the first use, so that other tasks pay nothing.
         self._steps: Workflow | None = None
         self._open_steps: Callable[[Attempt], Workflow] | None = None
-        self._step: RunningStep | None = None
+        #: The steps whose code runs, once for each block of :meth:`_within`.
+        self._running: list[RunningStep] = []
+        #: The keys that its effects have named.
+        self._keys: set[str] = set()
+        self._function: TaskFunction[Any, Any] | None = None
+        #: The asyncio task of an ``async`` function, and those that it has started.
+        self._root: asyncio.Task[Any] | None = None
+        self._tasks: Callable[[], Iterable[asyncio.Task[Any]]] = tuple
+        self._has_lease: Callable[[], bool] = lambda: True
+        #: Returns true if the worker drains. Only a task that may repeat can go on elsewhere.
+        self._must_hand_over: Callable[[], bool] = lambda: False
+        self._may_repeat = False
+        #: The time of the lease clock at which the worker stops a function that goes on after its ending.
+        self._stop_at: float | None = None
         #: The exception with which a step has ended the attempt. It replaces the outcome of the function.
         self._ending: BaseException | None = None
 
@@ -164,7 +187,7 @@ class Attempt(StepMethods):
     @property
     def step_key(self) -> str:
         """A key that is the same in all runs of the present step, for systems that refuse a second write."""
-        step = self._step
+        step = self._present_step()
         if step is None:
             raise TenureError("no step is running", code="usage", hint="outside of a step, use `key_of(name)`")
         return self.key_of(step.name)
@@ -176,7 +199,7 @@ class Attempt(StepMethods):
 
     @property
     def is_suspended(self) -> bool:
-        """True once the attempt ends because its task waits or pauses. A hook can tell that from a result."""
+        """True once the attempt ends because its task waits, pauses or restarts. A hook can tell that from a result."""
         from .steps.errors import Suspended
 
         return isinstance(self._ending, Suspended)
@@ -277,7 +300,12 @@ class Attempt(StepMethods):
             if self.fence and (self._has_ended or self._collector != process()):
                 hint = "add effects in the process of the function, before it returns"
                 raise TenureError(f"this effect cannot reach the result of {self.attempt}", code="usage", hint=hint)
-            (self.effects if self._step is None else self._step.effects).append(effect)
+            effects = (self._present_step() or self).effects
+            if key := key_of_effect(effect):
+                if key in self._keys:
+                    effects[:] = [other for other in effects if key_of_effect(other) != key]
+                self._keys.add(key)
+            effects.append(effect)
 
     def _seal_effects(self) -> list[dict[str, Any]]:
         """Return the effects, and refuse further ones."""
@@ -296,9 +324,51 @@ class Attempt(StepMethods):
 
         return SingleStep(self)
 
-    def _leave_step(self) -> None:
-        with self._counting.get():
-            self._step = None
+    @property
+    def _is_in_step(self) -> bool:
+        """True while the code of a step runs, or is being stored."""
+        return bool(self._running or (self._steps and self._steps.operations.active))
+
+    @property
+    def _pauses_at_mistakes(self) -> bool:
+        return self._has_steps or self._is_in_workflow
+
+    @contextmanager
+    def _within(self, step: RunningStep) -> Iterator[None]:
+        outer = STEP.set(step)
+        self._running.append(step)
+        try:
+            yield
+        finally:
+            with self._counting.get():
+                self._running.remove(step)
+            STEP.reset(outer)
+
+    def _present_step(self) -> RunningStep | None:
+        """Return the step of the calling code. A thread without a context belongs to the only one that runs."""
+        try:
+            return step if (step := STEP.get()) in self._running else None
+        except LookupError:
+            steps = {step for step in self._running.copy() if step.thread != threading.get_ident()}
+        if len(steps) > 1:
+            mistake = Mistake(
+                "several steps run, and this thread belongs to none; "
+                "start it with `asyncio.to_thread` or `contextvars.copy_context().run`"
+            )
+            for step in steps:
+                step.mistake = mistake
+            raise mistake
+        return next(iter(steps), None)
+
+    async def _run_async(self, function: Awaitable[T]) -> T:
+        """Await the call of an ``async`` function, and then the steps that still run beside it."""
+        self._root, has_failed = asyncio.current_task(), True
+        try:
+            result, has_failed = await function, False
+            return result
+        finally:
+            if self._steps is not None:
+                await self._steps.operations.close(has_failed=has_failed)
 
     def _end_with(self, ending: BaseException) -> None:
         """Note the exception with which the attempt ends, unless it has one."""
@@ -310,7 +380,7 @@ class Attempt(StepMethods):
 class Settling:
     """Surrounds a function, and raises the ending of its attempt in place of any other outcome.
 
-    After an ending of the class ``absorbs``, the block ends without an error.
+    A mistake becomes a pause. After an ending of the class ``absorbs``, the block ends without an error.
     """
 
     __slots__ = ("_absorbs", "_attempt")
@@ -320,10 +390,14 @@ class Settling:
         self._absorbs = absorbs
 
     def __enter__(self) -> None:
-        pass
+        STEP.set(STEP.get(None))  # This tells the context of the function from that of a new thread.
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> bool | None:
         ending = self._attempt._ending
+        if isinstance(cause := error if ending is None else ending, Exception):
+            from .steps._mistakes import pause_for  # That module needs this one.
+
+            ending = self._attempt._ending = pause_for(self._attempt, cause, is_of_step=cause is ending) or ending
         if ending is None or isinstance(ending, self._absorbs):
             return ending is not None
         if ending is error:
@@ -337,6 +411,9 @@ class Settling:
 
 CURRENT: ContextVar[Attempt | None] = ContextVar("tenure_attempt")
 
+#: The step in whose code the context was made, or ``None`` in the rest of the function.
+STEP: ContextVar[RunningStep | None] = ContextVar("tenure_step")
+
 #: The runners of functions in this process. True for one that has the process to itself.
 RUNNERS: dict[object, bool] = {}
 
@@ -345,6 +422,12 @@ STARTED_BY = "_TENURE_STARTED_BY"
 
 #: Its ``starter`` is the attempt that has started the calling thread.
 THREAD = threading.local()
+
+
+def key_of_effect(effect: Mapping[str, Any]) -> str | None:
+    """Return the key that an effect sets or removes."""
+    key = effect.get("put", effect.get("delete"))
+    return key if isinstance(key, str) else None
 
 
 def begun_attempts(previous: Mapping[str, Any] | None) -> int:

@@ -46,6 +46,7 @@ class TaskFunction(Generic[P, R]):
         *,
         name: str | None = None,
         retry_on: Errors | None = None,
+        pause_on: Errors = (),
         **options: Unpack[TaskOptions],
     ) -> None:
         check_options(options, TaskOptions)
@@ -59,6 +60,8 @@ class TaskFunction(Generic[P, R]):
         self.timeout = options.get("timeout")
         #: The errors after which the task is tried again. ``None`` stands for all.
         self.retry_on = None if retry_on is None else classes_of(retry_on)
+        #: The errors that pause the task in place of failing its attempt.
+        self.pause_on = classes_of(pause_on, "pause_on")
         self._set_function(function)
         # `functools.wraps` copies the attributes of an object to a decorator above it, but not its methods.
         vars(self)["with_args"] = type(self).with_args.__get__(self)
@@ -190,7 +193,7 @@ def task(function: Callable[P, R]) -> TaskFunction[P, R]: ...
 
 @overload
 def task(
-    *, name: str | None = None, retry_on: Errors | None = None, **options: Unpack[TaskOptions]
+    *, name: str | None = None, retry_on: Errors | None = None, pause_on: Errors = (), **options: Unpack[TaskOptions]
 ) -> Callable[[Callable[P, R]], TaskFunction[P, R]]: ...
 
 
@@ -200,16 +203,18 @@ def task(
     *,
     name: str | None = None,
     retry_on: Errors | None = None,
+    pause_on: Errors = (),
     **options: Unpack[TaskOptions],
 ) -> TaskFunction[P, R] | Callable[[Callable[P, R]], TaskFunction[P, R]]:
     """Mark a function, also an ``async`` one, as a task that workers can run.
 
     ``name`` is its kind in the cluster. With ``retry_on``, only these errors and :class:`tenure.Retry` are followed by
-    another attempt. The options are defaults for those of :meth:`tenure.Client.submit`.
+    another attempt. The errors in ``pause_on`` pause the task, so that it uses no retry and undoes nothing.
+    The options are defaults for those of :meth:`tenure.Client.submit`.
     """
 
     def mark(function: Callable[P, R]) -> TaskFunction[P, R]:
-        return TaskFunction(function, name=name, retry_on=retry_on, **options)
+        return TaskFunction(function, name=name, retry_on=retry_on, pause_on=pause_on, **options)
 
     return mark if function is None else mark(function)
 

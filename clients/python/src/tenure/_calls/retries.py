@@ -37,11 +37,11 @@ class Retry(Exception):
         self.after = None if seconds is None else min(max(0.0, seconds), DELAY_MAX)
 
 
-def classes_of(errors: Errors) -> tuple[type[BaseException], ...]:
-    """Return the classes in the option ``retry_on``. Raises :class:`TypeError` for anything else."""
+def classes_of(errors: Errors, option: str = "retry_on") -> tuple[type[BaseException], ...]:
+    """Return the classes in an option. Raises :class:`TypeError` for anything else."""
     classes = tuple(errors) if isinstance(errors, Iterable) else (errors,)
     if not all(isinstance(cls, type) and issubclass(cls, BaseException) for cls in classes):
-        raise TypeError(f"`retry_on` takes classes of exceptions, not {errors!r}")
+        raise TypeError(f"`{option}` takes classes of exceptions, not {errors!r}")
     return classes
 
 
@@ -51,17 +51,17 @@ def verdict(error: BaseException, retry_on: tuple[type[BaseException], ...] | No
     A group of exceptions allows another attempt if each of its members does, and asks for their longest delay.
     """
     is_named = retry_on is not None and isinstance(error, retry_on)
-    verdicts = [_single_verdict(member, None if is_named else retry_on) for member in _members_of(error)]
+    verdicts = [_single_verdict(member, None if is_named else retry_on) for member in members_of(error)]
     if not all(may_retry for may_retry, _ in verdicts):
         return False, None
     return True, max((delay for _, delay in verdicts if delay is not None), default=None)
 
 
 def _single_verdict(error: BaseException, retry_on: tuple[type[BaseException], ...] | None) -> tuple[bool, int | None]:
+    if isinstance(error, Fatal):  # The stored failure of a step may also be a `Retry`.
+        return False, None
     if isinstance(error, Retry):
         return True, None if error.after is None else millis(error.after)
-    if isinstance(error, Fatal):
-        return False, None
     # A stop is no error of the function.
     return retry_on is None or isinstance(error, (*retry_on, Stopped, asyncio.CancelledError)), None
 
@@ -75,13 +75,13 @@ def message_of(error: BaseException, *, is_qualified: bool = False) -> str:
         if isinstance(error, Fatal):
             message = getattr(error, "message", message)  # A dataclass does not call the constructor of its base.
     # The text of a group only counts its members. A fatal one decides about the task, so it comes first.
-    cause = min(_members_of(error), key=lambda member: not isinstance(member, Fatal))
+    cause = min(members_of(error), key=lambda member: not isinstance(member, Fatal))
     if cause is not error:
         message = f"{message}: {message_of(cause)}"
     return sendable(masked(message)[:MESSAGE_MAX])
 
 
-def _members_of(error: BaseException) -> Iterator[BaseException]:
+def members_of(error: BaseException) -> Iterator[BaseException]:
     """Yield the exceptions in a group and in its inner groups, or else the error itself."""
     left: list[Any] = [error]
     while left:

@@ -15,7 +15,7 @@ from .._forms.text import printable
 from ..errors import TaskFailed
 from ..tasks import Call
 from ._inputs import in_fixed_order, places_of
-from ._records import ANNOTATION, Record, Store, as_type, checked, has_ended, reading, unless_pending
+from ._records import ANNOTATION, Record, Store, as_type, checked, has_ended, reading, rerun
 from .errors import ChildFailed, Suspended
 
 #: The status of a child, as a node describes it.
@@ -23,47 +23,49 @@ Child = Mapping[str, Any]
 
 
 class Children:
-    """A step with children. ``record`` is what earlier attempts have stored of it."""
+    """A step with a child of one ``kind`` for each input. Without ``inputs``, ``kind`` has the calls."""
 
-    def __init__(self, store: Store, name: str, record: Record | None) -> None:
+    def __init__(self, store: Store, name: str, kind: Any, inputs: Any) -> None:
         self._store = store
         self._name = name
-        self._record = record
+        self._calls = _calls_of(kind, inputs)
+        self._is_set = isinstance(kind if inputs is None else inputs, (set, frozenset))
 
-    def map(self, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
-        """Return for each input the outcome of its own child."""
-        calls = _calls_of(kind, inputs)
+    def submit(self, record: Record | None, undo: Call[Any] | None, options: Mapping[str, Any]) -> Record:
+        """Submit the children that the record of earlier attempts lacks, and return the new record."""
+        check_options(options, TaskOptions)
+        if options.get("keep") is not None:
+            warnings.warn("`keep` has no effect: a child stays as long as its parent", RuntimeWarning, stacklevel=2)
+        if record and (total := record["children"]["total"]) != len(self._calls):
+            raise self._other_children(f"{total} children, and the code now gives {len(self._calls)}")
+        if record and (has_ended(record) or record["children"]["submitted"] == len(self._calls)):
+            return record
         # The once key of a child has its position.
-        is_set = isinstance(kind if inputs is None else inputs, (set, frozenset))
-        children = self._join(in_fixed_order(calls) if is_set else calls, undo, options)
-        by_place = dict(zip(self._places(children, calls), children))
-        return [_child_outcome(self._name, by_place[place], call.kind) for place, call in enumerate(calls)]
+        calls = in_fixed_order(self._calls) if self._is_set else self._calls
+        taken = set(self._places(list(self._store.children(record)), calls) if record else ())
+        missing = [call for place, call in enumerate(calls) if place not in taken]
+        undo = None if undo is None else checked(undo, "`undo`")
+        return self._store.add_children(self._name, missing, len(taken), undo, given(options))
 
-    def call(self, call: Call[Any], undo: Call[Any] | None, options: Mapping[str, Any]) -> Any:
-        """Return the result of one child. The name identifies it, so its input may have the current time."""
-        (child,) = self._join([checked(call, "a child")], undo, options)
-        if places_of([child], [call]) == [None]:
+    def outcomes(self, record: Record) -> list[Any]:
+        """Return for each input the outcome of its own child."""
+        if "only" in record.get("children", ()):  # It may lack the input.
+            record = {**record, "children": {**record["children"], "only": None}}
+        children = list(self._store.children(record))
+        by_place = dict(zip(self._places(children, self._calls), children))
+        return [_child_outcome(self._name, by_place[place], call.kind) for place, call in enumerate(self._calls)]
+
+    def result(self, record: Record) -> Any:
+        """Return the result of the only child. The name identifies it, so its input may have the current time."""
+        (child,), (call,) = self._store.children(record), self._calls
+        # Without the headers, the names of the stored arguments are unknown.
+        if "input" in child and ("headers" in child or not call.kwargs) and places_of([child], [call]) == [None]:
             text = "the step `%s` returns the outcome of %s, although the code now gives another child"
             logging.getLogger("tenure").warning(text, self._name, _shown(child))
         outcome = _child_outcome(self._name, child, call.kind)
         if isinstance(outcome, ChildFailed):
             raise outcome
         return outcome
-
-    def _join(self, calls: list[Call[Any]], undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Child]:
-        """Submit the children that the step lacks, and return all when they have ended."""
-        check_options(options, TaskOptions)
-        if options.get("keep") is not None:
-            warnings.warn("`keep` has no effect: a child stays as long as its parent", RuntimeWarning, stacklevel=2)
-        record = self._record
-        if record and (total := record["children"]["total"]) != len(calls):
-            raise self._other_children(f"{total} children, and the code now gives {len(calls)}")
-        if record is None or (not has_ended(record) and record["children"]["submitted"] < len(calls)):
-            taken = set(self._places(list(self._store.children(record)), calls) if record else ())
-            missing = [call for place, call in enumerate(calls) if place not in taken]
-            undo = None if undo is None else checked(undo, "`undo`")
-            record = self._store.add_children(self._name, missing, len(taken), undo, given(options))
-        return list(self._store.children(unless_pending(record)))
 
     def _places(self, children: Sequence[Child], calls: Sequence[Call[Any]]) -> list[int | None]:
         """Return the position of the call of each child. The task pauses if a child has none."""
@@ -73,7 +75,7 @@ class Children:
         return places
 
     def _other_children(self, difference: str) -> Suspended:
-        remedy = "give it the same inputs in each attempt, or cancel the task"
+        remedy = f"give it the same inputs in each attempt, or {rerun(self._name)}"
         return Suspended(self._name, f"the step `{self._name}` has begun with {difference}; {remedy}")
 
 

@@ -15,13 +15,13 @@ from typing import Any
 from .._calls.undo import describe_undo
 from .._compat import is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._http import Transport, escape, may_pass, with_query
-from ..attempts import Attempt, Fatal, Stopped
+from ..attempts import Attempt, Mistake, Stopped
 from ..batch.jobs import PAGE
 from ..batch.uploads import describe_member, parts_of
 from ..errors import Conflict, Lost, TenureError, Unavailable
 from ..tasks import Call
 from ._commands import with_whole_outputs
-from ._records import Record, check_kind, has_ended
+from ._records import Record, blamed, check_kind, has_ended
 from .errors import Suspended
 
 
@@ -38,7 +38,7 @@ class ClusterStore:
     def read(self) -> Iterator[Record]:
         after = ""
         while after is not None:
-            page = self._get("", with_query(self._path, {"after": after or None}))
+            page = self._get(with_query(self._path, {"after": after or None}))
             yield from page["steps"]
             after = page.get("next")
 
@@ -47,6 +47,9 @@ class ClusterStore:
 
     def save(self, name: str, outcome: dict[str, Any]) -> Record:
         return self._change(name, "run", "store", outcome)
+
+    def retry(self, name: str, tries: int, error: str, pause_ms: int) -> Record:
+        return self._change(name, "run", "retry", {"tries": tries, "error": error, "pause_ms": pause_ms})
 
     def blame(self, name: str) -> None:
         # An older cluster refuses this, and its replays run all failed steps again.
@@ -71,7 +74,8 @@ class ClusterStore:
         return record
 
     def children(self, record: Record) -> Iterator[Mapping[str, Any]]:
-        members = self._members(record["children"])
+        only = record["children"].get("only")
+        members = [only] if only else self._members(record["children"])
         try:
             yield from with_whole_outputs(self._connect(), members) if has_ended(record) else members
         except TenureError as error:
@@ -99,11 +103,11 @@ class ClusterStore:
             return child
         return {**child, **self._insist("GET", f"/v1/tasks/{child['id']}/input", None)}
 
-    def _get(self, name: str, path: str) -> Any:
+    def _get(self, path: str) -> Any:
         try:
             return self._insist("GET", path, None)
         except TenureError as error:
-            raise _pause(name, "the steps cannot be read", error) from None
+            raise _pause("", "the steps cannot be read", error) from None
 
     def _change(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
         try:
@@ -114,11 +118,14 @@ class ClusterStore:
             # A node of release 0.8.0 refuses this field.
             if "error_detail" in fields and is_unknown_field(error):
                 return self._change(name, kind, verb, {key: it for key, it in fields.items() if key != "error_detail"})
+            if _needs_version_9(fields) and (needs_upgrade(error) or is_unknown_field(error)):
+                why = f"the step `{name}` needs cluster version 9; the task goes on after the upgrade of all nodes"
+                raise Suspended(blamed(name, kind), why) from None
             # Another process of the attempt may have used this name since the steps were read.
             if isinstance(error, Conflict):
-                for known in self._get(name, with_query(self._path, {"name": name, "values": "false"}))["steps"]:
+                for known in self._get(with_query(self._path, {"name": name, "values": "false"}))["steps"]:
                     check_kind(known, kind)
-            raise _ending(name, error) from None
+            raise _ending(name, kind, error) from None
         return record
 
     def _insist(self, method: str, path: str, body: dict[str, Any] | None, *, held: str | None = None) -> Any:
@@ -134,7 +141,7 @@ class ClusterStore:
                 return self._connect().send(method, path, body, repeatable=True, once=True).json()
             except TenureError as error:
                 note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
-                if needs_upgrade(error):
+                if needs_upgrade(error) and not _needs_version_9(body or {}):
                     note = "the step waits for an upgrade"
                 elif held is not None and error.code == "quota":
                     note, shortest, longest = f"the step `{held}` waits for room", ROOM_PAUSE_MIN, ROOM_PAUSE_MAX
@@ -151,11 +158,15 @@ class ClusterStore:
                 raise Stopped
 
 
-def _ending(name: str, error: TenureError) -> BaseException:
-    """Return the ending of an attempt whose change has failed. Only a verdict on the step itself fails the task."""
+def _needs_version_9(fields: Mapping[str, Any]) -> bool:
+    return "of" in fields or "tries" in fields
+
+
+def _ending(name: str, kind: str, error: TenureError) -> BaseException:
+    """Return the ending of an attempt whose change has failed. Only a verdict on the step itself is a mistake."""
     if isinstance(error, (Lost, Stopped)) or may_pass(error) or error.code in ("quota", "unauthorized", "config"):
-        return _pause(name, f"the step `{name}` cannot be stored", error)
-    return Fatal(f"the step `{name}` was refused: {error}")
+        return _pause(blamed(name, kind), f"the step `{name}` cannot be stored", error)
+    return Mistake(f"the step `{name}` was refused: {error}")
 
 
 def _pause(name: str, trouble: str, error: TenureError) -> BaseException:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import threading
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Protocol
 
 from .._forms.annotations import fitted
+from ..attempts import Attempt, Mistake
 from ..errors import Invalid
 from ..tasks import Call
 from .errors import Suspended
@@ -27,11 +29,14 @@ class Store(Protocol):
     def save(self, name: str, outcome: dict[str, Any]) -> Record:
         """Store the output and the effects of a step's code, or its error."""
 
+    def retry(self, name: str, tries: int, error: str, pause_ms: int) -> Record:
+        """Record that the try with this number has failed, and let the step rest."""
+
     def blame(self, name: str) -> None:
         """Name the step that a replay runs again if the attempt fails now."""
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
-        """Begin a ``sleep`` or the wait for a ``signal``."""
+        """Begin a ``sleep`` or the wait for a ``signal``. ``end`` may name the sources of that, in ``of``."""
 
     def add_children(
         self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
@@ -42,24 +47,91 @@ class Store(Protocol):
         """Return the status of each child, with its input and headers. After the step's end, outputs are whole."""
 
 
+class Records:
+    """The reached steps, as an attempt has last seen them."""
+
+    def __init__(self, attempt: Attempt, store: Store) -> None:
+        self._attempt = attempt
+        self._store = store
+        self._by_name: dict[str, Record] = {}
+        self._reading = threading.Lock()
+        self.is_read = not attempt._has_steps
+        #: True if an answer has said that an operator drains the worker.
+        self.is_draining = False
+
+    def __getitem__(self, name: str) -> Record:
+        return self._by_name[name]
+
+    def read(self) -> None:
+        """Read the steps of earlier attempts, once."""
+        with self._reading:
+            if not self.is_read:
+                # Only the cluster can tell what becomes of an early signal or skip.
+                self._by_name = {record["name"]: record for record in self._store.read() if record["is_reached"]}
+                self.is_read = True
+
+    def refresh(self, names: Collection[str]) -> None:
+        self._by_name.update({record["name"]: record for record in self._store.read() if record["name"] in names})
+
+    def find(self, name: str, kind: str) -> Record | None:
+        if record := self._by_name.get(name):
+            check_kind(record, kind)
+        return record
+
+    def note(self, record: Record) -> Record:
+        """Keep the answer to a change, and return it."""
+        self._by_name[record["name"]] = record
+        self._attempt._has_steps = True
+        self.is_draining |= record.get("is_draining", False)
+        return record
+
+
+def check_name(name: object) -> None:
+    """Refuse a name before the code of its step runs."""
+    is_valid = isinstance(name, str) and 0 < len(name.encode("utf-8", "replace")) <= NAME_MAX
+    if not is_valid or any(map(_is_forbidden, "" if str(name).isprintable() else str(name))):
+        raise Mistake(f"the name of a step has 1 to {NAME_MAX} bytes of text without control characters, not {name!r}")
+
+
+def _is_forbidden(sign: str) -> bool:
+    return sign < " " or "\x7f" <= sign <= "\x9f" or "\ud800" <= sign <= "\udfff"
+
+
 def check_kind(record: Record, kind: str) -> None:
     """Pause the task if a step is stored with another kind. An early signal or skip gives way to any step."""
     if record["is_reached"] and record["kind"] != kind:
         raise Suspended(
-            record["name"],
+            blamed(record["name"], record["kind"]),
             f"the step `{record['name']}` is stored as `{record['kind']}`, and the code uses it as `{kind}`; "
-            "give the step in the code another name",
+            "give the step in the code another name, or begin anew with `tenure task resume TASK --restart`",
         )
+
+
+def blamed(name: str, kind: str) -> str:
+    """Return the step that a pause names. The name of a signal would mark its value as unreadable."""
+    return "" if kind == "signal" else name
 
 
 def has_ended(record: Record) -> bool:
     return bool(record["is_reached"] and record["state"] != "pending")
 
 
-def unless_pending(record: Record) -> Record:
-    if record["state"] == "pending":
-        raise Suspended(record["name"])
-    return record
+def is_ready(record: Record) -> bool:
+    """Return true if a step has ended, or if its next try may begin."""
+    return record["state"] != "pending" or bool(record.get("tries") and not record.get("is_resting"))
+
+
+def key_hash(key: str) -> str:
+    """Return the form in which a record lists a key that its step has written: FNV-1a with 64 bits."""
+    state = 0xCBF29CE484222325
+    for byte in key.encode("utf-8", "replace"):
+        state = (state ^ byte) * 0x100000001B3 % 2**64
+    return f"{state:016x}"
+
+
+def rerun(name: str) -> str:
+    """Return the way out of a pause that fits every step."""
+    return f"run the step again with `tenure task resume TASK --step {name} --rerun`"
 
 
 def checked(call: object, role: str) -> Call[Any]:
@@ -69,23 +141,37 @@ def checked(call: object, role: str) -> Call[Any]:
 
 
 @contextmanager
-def reading(name: str, subject: str) -> Iterator[None]:
+def reading(name: str, subject: str, remedy: str = "") -> Iterator[None]:
     """Pause the task if the block cannot decode a stored value."""
     try:
         yield
     except ValueError as error:
         cause = error.__cause__ if isinstance(error, Invalid) else error
-        why = f"{subject} cannot be read: {cause}; deploy code that reads it, or cancel the task"
+        why = f"{subject} cannot be read: {cause}; deploy code that reads it, or {remedy or rerun(name)}"
         raise Suspended(name, why) from error
 
 
-def as_type(name: str, subject: str, value: Any, wanted: Any, source: str) -> Any:
+def as_type(name: str, subject: str, value: Any, wanted: Any, source: str, remedy: str = "") -> Any:
     """Return a stored value as a type, or pause the task. An annotation may be wrong since the first run."""
     try:
         return fitted(value, wanted)
     except ValueError as error:
-        remedy = "correct or remove that, and the task goes on with the stored value"
+        remedy = f"correct or remove that to go on with the stored value, or {remedy or rerun(name)}"
         raise Suspended(name, f"{subject} does not fit {source}: {error}; {remedy}") from error
 
 
 ANNOTATION = "the return annotation of its function"
+
+#: The longest name and the largest value of a step, and the size of all values of a task, in bytes.
+NAME_MAX = 128
+VALUE_MAX = 256 * 1024
+VALUES_MAX = 4 * 1024 * 1024
+
+#: The steps and the undo tasks of a task, the children of a step, and the levels of a tree of children.
+STEPS_MAX = 1000
+UNDOS_MAX = 64
+CHILDREN_MAX = 100_000
+LEVELS_MAX = 16
+
+#: The longest wait, in seconds.
+WAIT_MAX = 366 * 24 * 3600

@@ -1,342 +1,278 @@
-"""The steps of one attempt, and the rules that hold wherever they are stored.
+"""The operations of one attempt, wherever its steps are stored.
 
-An operation returns a stored outcome, or raises a stored failure. Anything else that leaves it becomes the *ending* of
-the attempt. The attempt is then reported with that ending, whatever its function does, and further steps are refused.
+Each is written once, as a coroutine. Without ``is_async`` it blocks in place of yielding, and needs no event loop.
 """
 
 from __future__ import annotations
 
 import asyncio
-import inspect
-import json
-import logging
-import sys
-import threading
-import time
-from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
-from contextvars import copy_context
-from datetime import datetime, timedelta
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
-from .._calls.retries import message_of, verdict
-from .._fork import PerProcess
+from .._calls.describe import resolve
+from .._calls.retries import members_of, message_of, verdict
 from .._forms.annotations import returned_by
-from .._forms.fields import decoded, millis, moment, value_of
-from .._forms.results import retyped
-from .._forms.text import json_text
-from .._forms.values import to_json
-from ..attempts import Attempt, Fatal, RunningStep, Stopped
+from .._forms.fields import decoded, value_of
+from ..attempts import Attempt, Mistake, Stopped, key_of_effect
 from ..tasks import Call
 from ._children import Children
-from ._failures import error_fields, failure_of
-from ._records import ANNOTATION, Record, Store, as_type, check_kind, checked, has_ended, reading, unless_pending
-from .errors import StepAborted, StepFailed, Suspended
+from ._code import CodeRun, check_code
+from ._coroutines import in_thread
+from ._failures import failure_of
+from ._mistakes import pause_for
+from ._operations import Operation, Operations
+from ._records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
+from ._tries import Tries
+from ._waits import end_fields, signal_value, source_fields, winner_of
+from ._watcher import Watcher
+from .errors import StepFailed, Suspended
+from .races import First, Started
 
 T = TypeVar("T")
+Named = Mapping[str, Any]
 
 
 class Workflow:
-    """The operations on the steps of an attempt. The ``async`` ones use the store in other threads."""
+    """The operations on the steps of an attempt."""
 
     def __init__(
         self, attempt: Attempt, store: Store, retry_on: tuple[type[BaseException], ...] | None, *, has_steps: bool
     ) -> None:
+        attempt._has_steps = has_steps
         self._attempt = attempt
         self._store = store
         self._retry_on = retry_on
-        #: The steps of earlier attempts by name. ``None`` until they are read.
-        self._records: dict[str, Record] | None = None if has_steps else {}
-        self._names: set[str] = set()
-        #: The name of the operation in progress.
-        self._open: str | None = None
-        self._opening = threading.Lock()
-        #: The number of imported modules when the code of the last step began.
-        self._module_count = 0
-        #: True if a step has had an error, a timeout or a failed child, and no code of a step has begun since.
-        self._has_setback = False
+        self._records = Records(attempt, store)
+        self.operations = Operations(attempt, self._end)
+        self._watcher = Watcher(self.operations, self._records)
+        #: The last step whose outcome this attempt has stored.
+        self._last_saved: str | None = None
 
     # ---- code ----
 
-    def step(self, name: str, function: Any, args: Any, kwargs: Any, undo: Call[Any] | None) -> Any:
-        with self._operation(name):
-            record, raised = self._finished(name, "run") or self._announce(name, undo), None
-            if record is None:
-                with self._running(name) as step:
-                    step.value = function(*args, **kwargs)
-                record, raised = self._store.save(name, self._outcome(step)), step.error
-            return _step_value(record, function, raised)
+    async def step(
+        self, name: str, function: Any, args: Any, kwargs: Named, undo: Any, options: Named, *, is_async: bool = False
+    ) -> Any:
+        async with Operation(self.operations, name, is_async) as operation:
+            record, run = await self._known(operation, "run"), None
+            while record is None or not has_ended(record):
+                if record and record.get("is_resting"):
+                    record = await self._ready(operation, name)
+                    continue
+                code = partial(function, *args, **kwargs)
+                tries = Tries(**{"retry_on": self._retry_on, **options}) if options else None
+                if run is None:
+                    check_code(self._attempt, name, function, kwargs, options)
+                else:
+                    operation.refuse_if_late()
+                if (record := await self._announce(operation, record, undo)) and has_ended(record):
+                    break
+                run = await self._run(operation, code, tries)
+                if run.error is not None and tries is None and verdict(run.error, self._retry_on)[0]:
+                    raise run.error
+                record = await self._record_try(operation, run, tries, (record or {}).get("tries", 0) + 1)
+            if run is None:
+                self._drop_effects(record.get("written", ()))
+            return _step_value(record, function, operation.raised)
 
-    async def step_async(self, name: str, function: Any, args: Any, kwargs: Any, undo: Call[Any] | None) -> Any:
-        with self._operation(name):
-            record, raised = await self._finished_async(name, "run"), None
-            if record is None and (undo is not None or self._has_setback):
-                record = await _in_thread(self._announce, name, undo)
-            if record is None:
-                with self._running(name) as step:
-                    step.value = await _awaited(partial(function, *args, **kwargs))
-                record, raised = await _in_thread(self._store.save, name, self._outcome(step)), step.error
-            return _step_value(record, function, raised)
+    async def _announce(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
+        """Hand the task over if the worker drains. Otherwise record an undo task, or a step that follows a setback."""
+        attempt = self._attempt
+        if self._last_saved and attempt._may_repeat and (self._records.is_draining or attempt._must_hand_over()):
+            raise Suspended(self._last_saved)  # That step has ended, so the task wakes at once.
+        if undo is not None:
+            record = await self._change(operation, self._store.add_undo, checked(undo, "`undo`"))
+        elif self.operations.has_setback and record is None:
+            await operation.request(self._store.blame, operation.name)
+        self.operations.has_setback = False
+        return record
 
-    def _announce(self, name: str, undo: Call[Any] | None) -> Record | None:
-        """Record an undo task, or that the function went on after a setback. Returns the step if it has ended."""
-        if self._has_setback and undo is None and name not in self._read():
-            self._store.blame(name)
-        self._has_setback = False
-        record = None if undo is None else self._store.add_undo(name, checked(undo, "`undo`"))
-        return record if record and has_ended(record) else None
+    async def _run(self, operation: Operation, code: Callable[[], Any], tries: Tries | None) -> CodeRun:
+        self.operations.refuse_after_stop()
+        while not self._attempt._has_lease():
+            await operation.request(self._attempt.stopped.wait, LEASE_PAUSE)
+            self.operations.refuse_after_stop()
+        run = CodeRun(self._attempt, operation.name, code, tries.timeout if tries else None)
+        await run.run(operation.is_async)
+        operation.raised = run.error
+        return run
 
-    @contextmanager
-    def _running(self, name: str) -> Iterator[RunningStep]:
-        """Surround the code of a step. An error that allows no retry becomes its outcome."""
-        step = self._attempt._step = RunningStep(name)
-        self._module_count = len(sys.modules)
-        try:
-            yield step
-        except Exception as error:
-            if verdict(error, self._retry_on)[0]:
-                raise
-            step.error = error
-        finally:
-            self._attempt._leave_step()
-
-    def _outcome(self, step: RunningStep) -> dict[str, Any]:
-        """Return the fields that store the end of a step's code."""
-        self._refuse_after_ending()
+    async def _record_try(self, operation: Operation, run: CodeRun, tries: Tries | None, number: int) -> Record:
         # The code may have ended early because of the stop, and the fence of a recalled attempt is still valid.
-        if self._attempt.stopped.is_set():
-            raise Stopped
-        took = {"took_ms": int((time.monotonic() - step.since) * 1000)}
-        texts = {"output": _output_of(step)} if step.error is None else error_fields(step.error)
-        if len(sys.modules) > self._module_count:
-            _warn_of_imports(step.name, [*sys.modules][self._module_count :], "".join(texts.values()))
-        return {**texts, **({"effects": _effects_of(step)} if step.effects and step.error is None else {}), **took}
+        self.operations.refuse_after_stop()
+        error = run.error
+        if tries and error and (pause_ms := tries.pause_ms(number, None if run.has_timed_out else error)) is not None:
+            record = await self._change(operation, self._store.retry, number, message_of(error), pause_ms)
+        else:
+            record = await self._save(operation, run)
+        if run.is_abandoned and self._attempt.fence:
+            # Only the worker can end the code, and nothing may follow before that.
+            self.operations.grace = 0
+            raise self.operations.suspension(operation.name)
+        return record
+
+    async def _save(self, operation: Operation, run: CodeRun) -> Record:
+        try:
+            outcome = run.outcome()
+            self._drop_effects({key_hash(key) for key in map(key_of_effect, outcome.get("effects", ())) if key})
+            record = await self._change(operation, self._store.save, outcome)
+        except Mistake as mistake:
+            mistake.unstored = operation.name
+            raise
+        self._last_saved = operation.name
+        return record
+
+    def _drop_effects(self, written: Collection[str]) -> None:
+        """Drop the earlier writes outside of steps to the keys with these hashes. They would be applied last."""
+        if written:
+            with self._attempt._counting.get():
+                effects = self._attempt.effects
+                effects[:] = [it for it in effects if not (key := key_of_effect(it)) or key_hash(key) not in written]
 
     # ---- waits ----
 
-    def sleep(self, name: str, end: float | timedelta | datetime) -> None:
-        with self._operation(name):
-            if not self._finished(name, "sleep"):
-                self._wait(name, "sleep", end)
+    async def sleep(self, name: str, end: Any, *, is_async: bool = False) -> None:
+        async with Operation(self.operations, name, is_async) as operation:
+            await self._begin_wait(operation, "sleep", end, {})
+            await self._ready(operation, name)
 
-    async def sleep_async(self, name: str, end: float | timedelta | datetime) -> None:
-        with self._operation(name):
-            if not await self._finished_async(name, "sleep"):
-                await _in_thread(self._wait, name, "sleep", end)
+    async def timer(self, name: str, end: Any, *, is_async: bool = False) -> Started[None]:
+        async with Operation(self.operations, name, is_async) as operation:
+            await self._begin_wait(operation, "sleep", end, {})
+            return Started(name, self, lambda _: None)
 
-    def signal(self, name: str, timeout: float | timedelta | None, wanted: Any, default: Any) -> Any:
-        with self._operation(name):
-            record = self._finished(name, "signal") or self._wait(name, "signal", timeout)
-            self._has_setback = record["state"] == "elapsed"
-            return _signal_value(record, wanted, default)
+    async def signal(
+        self, name: str, of: str | None, timeout: Any, wanted: Any, default: Any, *, is_async: bool = False
+    ) -> Any:
+        async with Operation(self.operations, name, is_async) as operation:
+            fields = {} if of is None or of == name else source_fields(name, [of], {})
+            record = await self._signalled(operation, timeout, fields)
+            return signal_value(record, wanted) if winner_of(record, [name, of or name]) else default
 
-    async def signal_async(self, name: str, timeout: float | timedelta | None, wanted: Any, default: Any) -> Any:
-        with self._operation(name):
-            record = await self._finished_async(name, "signal") or await _in_thread(self._wait, name, "signal", timeout)
-            self._has_setback = record["state"] == "elapsed"
-            return _signal_value(record, wanted, default)
+    async def first(
+        self, name: str, sources: Sequence[str | Started[Any]], timeout: Any, types: Named, *, is_async: bool = False
+    ) -> First:
+        async with Operation(self.operations, name, is_async) as operation:
+            names = [source.name if isinstance(source, Started) else source for source in sources]
+            record = await self._signalled(operation, timeout, source_fields(name, names, types))
+            if (winner := winner_of(record, names)) is None:
+                return First(None, None)
+            if isinstance(source := sources[names.index(winner)], Started):
+                return First(winner, await source._workflow._result(operation, source))
+            return First(winner, signal_value(record, types.get(winner, Any)))
 
-    def _wait(self, name: str, kind: str, end: float | timedelta | datetime | None) -> Record:
-        return unless_pending(self._store.wait(name, kind, _end_fields(end)))
+    async def _signalled(self, operation: Operation, timeout: Any, fields: Named) -> Record:
+        await self._begin_wait(operation, "signal", timeout, fields)
+        record = await self._ready(operation, operation.name)
+        self.operations.has_setback |= record["state"] == "elapsed"
+        return record
+
+    async def _begin_wait(self, operation: Operation, kind: str, end: Any, fields: Named) -> None:
+        if await self._known(operation, kind) is None:
+            await self._change(operation, self._store.wait, kind, {**end_fields(end), **fields})
 
     # ---- children ----
 
-    def call(self, name: str, child: Call[Any], undo: Call[Any] | None, options: Mapping[str, Any]) -> Any:
-        with self._operation(name):
-            return self._children(name).call(child, undo, options)
+    async def call(self, name: str, child: Call[T], undo: Any, options: Named, *, is_async: bool = False) -> T:
+        async with Operation(self.operations, name, is_async) as operation:
+            return await self._result(operation, await self._start(operation, child, undo, options))
 
-    async def call_async(self, name: str, child: Call[Any], undo: Call[Any] | None, options: Mapping[str, Any]) -> Any:
-        with self._operation(name):
-            return await _in_thread(lambda: self._children(name).call(child, undo, options))
+    async def start(
+        self, name: str, child: Call[T], undo: Any, options: Named, *, is_async: bool = False
+    ) -> Started[T]:
+        async with Operation(self.operations, name, is_async) as operation:
+            return await self._start(operation, child, undo, options)
 
-    def map(self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
-        with self._operation(name):
-            return self._map(name, kind, inputs, undo, options)
+    async def result(self, started: Started[T], *, is_async: bool = False) -> T:
+        async with Operation(self.operations, started.name, is_async, is_new=False) as operation:
+            return await self._result(operation, started)
 
-    async def map_async(
-        self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]
+    async def map(
+        self, name: str, kind: Any, inputs: Any, undo: Any, options: Named, *, is_async: bool = False
     ) -> list[Any]:
-        with self._operation(name):
-            return await _in_thread(self._map, name, kind, inputs, undo, options)
+        async with Operation(self.operations, name, is_async) as operation:
+            children = await operation.request(Children, self._store, name, kind, inputs)
+            await self._submit(operation, children, undo, options)
+            outcomes = await operation.request(children.outcomes, await self._ready(operation, name))
+            self.operations.has_setback |= any(isinstance(outcome, StepFailed) for outcome in outcomes)
+            return outcomes
 
-    def _map(self, name: str, kind: Any, inputs: Any, undo: Call[Any] | None, options: Mapping[str, Any]) -> list[Any]:
-        outcomes = self._children(name).map(kind, inputs, undo, options)
-        self._has_setback = any(isinstance(outcome, StepFailed) for outcome in outcomes)
-        return outcomes
+    async def _start(self, operation: Operation, child: Call[T], undo: Any, options: Named) -> Started[T]:
+        children = Children(self._store, operation.name, [child], None)
+        await self._submit(operation, children, undo, options)
+        return Started(operation.name, self, children.result)
 
-    def _children(self, name: str) -> Children:
-        return Children(self._store, name, self._known(name, "children"))
+    async def _submit(self, operation: Operation, children: Children, undo: Any, options: Named) -> None:
+        known = await self._known(operation, "children")
+        self._records.note(await operation.request(children.submit, known, undo, options))
 
-    # ---- all operations ----
+    async def _result(self, operation: Operation, started: Started[T]) -> T:
+        return await operation.request(started._read, await self._ready(operation, started.name))
+
+    # ---- the end of the attempt ----
+
+    async def restart(self, args: Sequence[Any], kwargs: Named) -> NoReturn:
+        async with Operation(self.operations, "", False, is_new=False) as operation:
+            if others := {*self.operations.active, *self.operations.parked} - {operation}:
+                raise Mistake(f"the task restarts during the step `{min(it.name for it in others)}`; await that first")
+            new, _ = resolve(Call(self._attempt._function or self._attempt.kind, args, kwargs), ())
+            headers = {**self._attempt.headers, **new.get("headers", {})}
+            raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
 
     def blame_for(self, error: BaseException) -> None:
-        """Name the step whose stored error ends the attempt, by itself or as the cause of another error."""
-        if (name := self._source_of(error)) is not None:
+        """Name the steps whose stored errors end the attempt, and those that have failed beside them."""
+        for name in self._sources_of(error):
             self._store.blame(name)
 
     async def blame_for_async(self, error: BaseException) -> None:
-        if (name := self._source_of(error)) is not None:
+        if self._sources_of(error):
             # The error must be reported even if the attempt is stopped meanwhile.
             with suppress(asyncio.CancelledError):
-                await _in_thread(self._store.blame, name)
+                await in_thread(self.blame_for, error)
 
-    def _source_of(self, error: BaseException) -> str | None:
-        failure = error if isinstance(error, StepFailed) else error.__cause__
-        return failure.step if isinstance(failure, StepFailed) and failure.step in self._names else None
-
-    @contextmanager
-    def _operation(self, name: str) -> Iterator[None]:
-        self._refuse_after_ending()
-        try:
-            self._begin(name)
-            try:
-                yield
-            finally:
-                self._open = None
-        except StepFailed:
-            self._has_setback = True
-            raise
-        except BaseException as error:
-            self._end(error)
-            raise
-
-    def _begin(self, name: str) -> None:
-        if self._attempt.stopped.is_set() or self._attempt._has_ended:
-            raise Stopped
-        _check_name(name)
-        with self._opening:
-            if self._open is not None:
-                raise Fatal(
-                    f"the step `{name}` began during the step `{self._open}`; "
-                    "run steps one after the other, and use `map` for work in parallel"
-                )
-            if name in self._names:
-                raise Fatal(f'the step `{name}` is used twice; number the steps of a loop, as in f"{name}-{{number}}"')
-            self._names.add(name)
-            self._open = name
+    def _sources_of(self, error: BaseException) -> list[str]:
+        causes = (it if isinstance(it, StepFailed) else it.__cause__ or it for it in members_of(error))
+        names = {it.step for cause in causes for it in members_of(cause) if isinstance(it, StepFailed)}
+        return sorted(names.union(*map(self.operations.failed_beside, names)) & self.operations.names)
 
     def _end(self, error: BaseException) -> None:
         """Note the ending of the attempt. Raises an exception in place of an error that the function might catch."""
-        self._attempt._end_with(error)
+        if self._attempt._ending is None:
+            self._attempt._end_with(pause_for(self._attempt, error, is_of_step=True) or error)
         if isinstance(error, Exception) and not isinstance(error, Stopped):
-            raise StepAborted(message_of(error)) from error
+            self.operations.refuse_after_ending()
 
-    def _refuse_after_ending(self) -> None:
-        ending = self._attempt._ending
-        if isinstance(ending, Suspended):
-            raise Suspended(ending.step, ending.pause)
-        if ending is not None:
-            raise StepAborted(message_of(ending)) from ending
+    # ---- records ----
 
-    def _known(self, name: str, kind: str) -> Record | None:
-        """Return a step that an earlier attempt has reached."""
-        record = self._read().get(name)
-        if record is not None:
-            check_kind(record, kind)
-        return record
+    async def _known(self, operation: Operation, kind: str) -> Record | None:
+        """Return the step of an operation, if an earlier attempt has reached it."""
+        if not self._records.is_read:
+            await operation.request(self._records.read)
+        return self._records.find(operation.name, kind)
 
-    def _finished(self, name: str, kind: str) -> Record | None:
-        record = self._known(name, kind)
-        return record if record and has_ended(record) else None
+    async def _change(self, operation: Operation, change: Callable[..., Record], *args: Any) -> Record:
+        return self._records.note(await operation.request(change, operation.name, *args))
 
-    async def _finished_async(self, name: str, kind: str) -> Record | None:
-        if self._records is None:
-            await _in_thread(self._read)
-        return self._finished(name, kind)
-
-    def _read(self) -> dict[str, Record]:
-        if self._records is None:
-            # Only the cluster can tell what becomes of an early signal or skip.
-            self._records = {record["name"]: record for record in self._store.read() if record["is_reached"]}
-        return self._records
-
-
-def _check_name(name: object) -> None:
-    """Refuse a name before the code of its step runs."""
-    is_valid = isinstance(name, str) and 0 < len(name.encode("utf-8", "replace")) <= NAME_MAX
-    if not is_valid or any(map(_is_forbidden, "" if str(name).isprintable() else str(name))):
-        raise Fatal(f"the name of a step has 1 to {NAME_MAX} bytes of text without control characters, not {name!r}")
-
-
-def _is_forbidden(sign: str) -> bool:
-    return sign < " " or "\x7f" <= sign <= "\x9f" or "\ud800" <= sign <= "\udfff"
-
-
-def _end_fields(end: float | timedelta | datetime | None) -> dict[str, Any]:
-    """Return the fields for the end of a wait. A duration that was computed from a past date counts as zero."""
-    if isinstance(end, datetime):
-        return {"until": moment("until", end)["until_at"]}
-    seconds = end.total_seconds() if isinstance(end, timedelta) else end
-    return {} if seconds is None else {"timeout_ms": millis(max(seconds, 0))}
-
-
-def _output_of(step: RunningStep) -> str:
-    if inspect.iscoroutine(step.value):
-        step.value.close()
-        raise Fatal(f"the code of the step `{step.name}` is `async`; run it with `await step_async(…)`")
-    try:
-        output = "" if step.value is None else json_text(to_json(step.value, is_exact=True))
-    except Exception as error:
-        raise Fatal(f"the value of the step `{step.name}` cannot be stored: {error}") from error
-    if (size := len(output.encode())) > VALUE_MAX:
-        raise Fatal(
-            f"the value of the step `{step.name}` has {size} bytes, and a step can have at most {VALUE_MAX >> 10} KiB; "
-            "store it elsewhere and pass a reference"
-        )
-    return output
-
-
-def _effects_of(step: RunningStep) -> Any:
-    try:
-        return json.loads(json.dumps(step.effects))
-    except Exception as error:
-        raise Fatal(f"the effects of the step `{step.name}` cannot be sent: {error}") from error
-
-
-def _warn_of_imports(name: str, modules: list[str], stored: str) -> None:
-    """Warn of a stored class whose module only the step has imported. A later process skips that code."""
-    for module in modules:
-        if f'["{module}:' in stored:
-            text = "the step `%s` imports `%s` and stores one of its classes; import it at the top, for later attempts"
-            logging.getLogger("tenure").warning(text, name, module)
+    async def _ready(self, operation: Operation, name: str) -> Record:
+        while not is_ready(self._records[name]):
+            if operation.is_async:
+                self._watcher.start()
+            await operation.park(name)
+        return self._records[name]
 
 
 def _step_value(record: Record, function: object, raised: Exception | None) -> Any:
     if record["state"] == "failed":
         raise failure_of(record, raised)
-    subject = f"the value of the step `{record['name']}`"
-    with reading(record["name"], subject):
+    name = record["name"]
+    subject = f"the value of the step `{name}`"
+    remedy = f"replace it with `tenure task resume TASK --step {name} --value VALUE`"
+    with reading(name, subject, remedy):
         value = value_of(decoded(record, "output"))
-    return as_type(record["name"], subject, value, returned_by(function), ANNOTATION)
+    return as_type(name, subject, value, returned_by(function), ANNOTATION, remedy)
 
 
-def _signal_value(record: Record, wanted: Any, default: Any) -> Any:
-    if record["state"] == "elapsed":
-        return default
-    subject = f"the signal `{record['name']}`"
-    with reading(record["name"], subject):
-        value = value_of(decoded(record, "output"))
-    return as_type(record["name"], subject, retyped(value, wanted), wanted, "its `type`")
-
-
-async def _awaited(code: Callable[[], Any]) -> Any:
-    """Return the value of a step's code. A plain function may block, or may hide an ``async`` one."""
-    value = code() if inspect.iscoroutinefunction(code) else await asyncio.to_thread(code)
-    return await value if inspect.isawaitable(value) else value
-
-
-async def _in_thread(function: Callable[..., T], /, *args: Any) -> T:
-    # The threads are not those of the loop, which the code of steps may occupy.
-    return await asyncio.wrap_future(_THREADS.get().submit(copy_context().run, function, *args))
-
-
-#: The longest name and the largest value of a step, in bytes.
-NAME_MAX = 128
-VALUE_MAX = 256 * 1024
-
-#: The number of requests that the ``async`` functions of one process have in flight.
-REQUESTS_MAX = 64
-
-_THREADS = PerProcess(lambda: ThreadPoolExecutor(REQUESTS_MAX, thread_name_prefix="tenure-steps"))
+#: The time in seconds between two looks at a lease that has expired.
+LEASE_PAUSE = 0.05

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Any
+
 from ..attempts import Attempt, Fatal
 from ..errors import TaskFailed
 
@@ -28,14 +31,29 @@ class ChildFailed(TaskFailed, StepFailed):
 
 
 class Suspended(BaseException):
-    """Ends an attempt whose task waits or pauses. Catching it changes nothing, but ``finally`` blocks run."""
+    """Ends an attempt whose task waits, pauses or restarts. Catching it changes nothing, but ``finally`` blocks run."""
 
-    def __init__(self, step: str, pause: str | None = None) -> None:
-        super().__init__(f"the task waits for `{step}`" if pause is None else f"the task pauses: {pause}")
-        #: The name of the step. It is empty if the input of the task cannot be read.
+    def __init__(
+        self,
+        step: str,
+        pause: str | None = None,
+        *,
+        also: Sequence[str] = (),
+        needs_resume: bool = False,
+        restart: dict[str, Any] | None = None,
+    ) -> None:
+        event = "restarts" if restart else f"waits for `{step}`" if pause is None else f"pauses: {pause}"
+        super().__init__(f"the task {event}")
+        #: The name of the step. It is empty if no step is the reason.
         self.step = step
         #: The obstacle, if the task pauses.
         self.pause = pause
+        #: The further steps of which each wakes the task.
+        self.also = also
+        #: True if the paused task does not try again by itself.
+        self.needs_resume = needs_resume
+        #: The new ``payload`` and ``headers``, if the task restarts.
+        self.restart = restart
 
 
 class StepAborted(BaseException):
@@ -48,6 +66,7 @@ class StepAborted(BaseException):
 def pause_for_input(attempt: Attempt, error: Exception) -> None:
     """Pause a task with steps, or a child, whose input this code cannot take. A failure would undo steps."""
     if attempt._is_in_workflow:
-        pause = Suspended("", f"{error}; deploy code that takes the input, or cancel the task")
+        remedy = f"deploy code that takes it, or run `tenure task resume {attempt.task}` with `--input` or `--result`"
+        pause = Suspended("", f"{error}; {remedy}")
         attempt._end_with(pause)
         raise pause from error

@@ -1,0 +1,153 @@
+"""One run of the code of a step, and the fields that store its outcome."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+import logging
+import sys
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import suppress
+from contextvars import copy_context
+from typing import Any, Optional
+
+from .._fork import ending_children
+from .._forms.arguments import Parameters
+from .._forms.fields import value_of
+from .._forms.text import json_text
+from .._forms.values import to_json
+from ..attempts import Attempt, Mistake, RunningStep
+from ..tasks import task_of
+from ._failures import error_fields
+from ._mistakes import warn
+from ._records import VALUE_MAX
+from ._tries import OPTIONS
+
+#: The value and the error of the code.
+End = tuple[Any, Optional[Exception]]
+
+
+class CodeRun:
+    """Runs code once, for at most ``timeout`` seconds."""
+
+    def __init__(self, attempt: Attempt, name: str, code: Callable[[], Any], timeout: float | None) -> None:
+        self._attempt = attempt
+        self._code = code
+        self._timeout = timeout
+        self._since = time.monotonic()
+        self._module_count = len(sys.modules)
+        self._thread: Future[End] | None = None
+        self._value: Any = None
+        self.step = RunningStep(name)
+        self.error: Exception | None = None
+        self.has_timed_out = False
+
+    @property
+    def is_abandoned(self) -> bool:
+        """True if a thread is still in the code after the time limit."""
+        return self._thread is not None and not self._thread.done()
+
+    async def run(self, is_async: bool) -> None:
+        try:
+            with self._attempt._within(self.step):
+                self._value, self.error = (
+                    await asyncio.wait_for(self._awaited(), self._timeout) if is_async else self._blocking()
+                )
+        except asyncio.TimeoutError:
+            self.has_timed_out = True
+            self.error = TimeoutError(f"the step `{self.step.name}` has exceeded its time limit of {self._timeout:g} s")
+        if isinstance(mistake := self.step.mistake or self.error, Mistake):
+            raise mistake
+        if inspect.iscoroutine(self._value):
+            self._value.close()
+            raise Mistake(f"the code of the step `{self.step.name}` is `async`; run it with `await step_async(…)`")
+
+    def outcome(self) -> dict[str, Any]:
+        """Return the fields that store the end of the code."""
+        step, took = self.step, {"took_ms": int((time.monotonic() - self._since) * 1000)}
+        texts = {"output": _output_of(step.name, self._value)} if self.error is None else error_fields(self.error)
+        if len(sys.modules) > self._module_count:
+            _warn_of_imports(step.name, [*sys.modules][self._module_count :], "".join(texts.values()))
+        return {**texts, **({"effects": _effects_of(step)} if step.effects and self.error is None else {}), **took}
+
+    def _blocking(self) -> End:
+        if self._timeout is None:
+            return self._called()
+        if not wait([thread := self._start_thread()], self._timeout).done:
+            raise asyncio.TimeoutError
+        return thread.result()
+
+    async def _awaited(self) -> End:
+        # A plain function may block, or may hide an `async` one.
+        if inspect.iscoroutinefunction(self._code):
+            value, error = self._called()
+        elif self._timeout is None:
+            value, error = await asyncio.to_thread(self._called)
+        else:
+            value, error = await asyncio.wrap_future(self._start_thread())
+        try:
+            return await value if inspect.isawaitable(value) else value, error
+        except Exception as raised:
+            return None, raised
+
+    def _called(self) -> End:
+        try:
+            # A thread stays in the step after a timeout or a cancellation.
+            with self._attempt._within(self.step), ending_children():
+                return self._code(), None
+        except Exception as error:
+            return None, error
+
+    def _start_thread(self) -> Future[End]:
+        # A worker can interrupt a call in a pool. In a shared pool, the time in its queue would count.
+        pool = ThreadPoolExecutor(1, thread_name_prefix="step")
+        self._thread = pool.submit(copy_context().run, self._called)
+        pool.shutdown(wait=False)
+        return self._thread
+
+
+def check_code(attempt: Attempt, name: str, function: Any, kwargs: Mapping[str, Any], own: Mapping[str, Any]) -> None:
+    """Object to options that would not apply to a step. ``own`` has those that do."""
+    for option in sorted(OPTIONS & kwargs.keys()):
+        with suppress(ValueError):  # A built-in function may have no signature.
+            if not Parameters(function).takes_name(option):
+                raise Mistake(
+                    f"the code of the step `{name}` takes no `{option}`; use with_options({option}=…).step(…)"
+                )
+    if task := task_of(function):
+        declared = {**task._declared, "retry_on": task.retry_on, "pause_on": task.pause_on or None}
+        if lost := ", ".join(option for option, it in declared.items() if it is not None and option not in own):
+            remedy = "run it as a child with `call`, or give the step its own options with `with_options`"
+            warn(attempt, f"the step `{name}` runs `{task.kind}` without the {lost} of its decorator; {remedy}")
+
+
+def _output_of(name: str, value: Any) -> str:
+    try:
+        output = "" if value is None else json_text(to_json(value, is_exact=True))
+        value_of(output.encode())
+    except Exception as error:
+        raise Mistake(f"the value of the step `{name}` cannot be stored: {error}") from error
+    if (size := len(output.encode())) > VALUE_MAX:
+        raise Mistake(
+            f"the value of the step `{name}` has {size} bytes, and a step can have at most {VALUE_MAX >> 10} KiB; "
+            "store it elsewhere and pass a reference"
+        )
+    return output
+
+
+def _effects_of(step: RunningStep) -> Any:
+    try:
+        return json.loads(json.dumps(step.effects))
+    except Exception as error:
+        raise Mistake(f"the effects of the step `{step.name}` cannot be sent: {error}") from error
+
+
+def _warn_of_imports(name: str, modules: list[str], stored: str) -> None:
+    """Warn of a stored class whose module only the step has imported. A later process skips that code."""
+    for module in modules:
+        if f'["{module}:' in stored:
+            text = "the step `%s` imports `%s` and stores one of its classes; import it at the top, for later attempts"
+            logging.getLogger("tenure").warning(text, name, module)

@@ -1,0 +1,66 @@
+"""Bridges between threads and coroutines, so that one implementation serves functions with and without ``async``."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from contextvars import copy_context
+from typing import Any, TypeVar
+
+from .._fork import PerProcess
+
+T = TypeVar("T")
+
+
+def blocking(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Return the value of a coroutine that blocks its thread and needs no event loop."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        value: T = end.value
+        return value
+    raise AssertionError("a blocking operation has used the event loop")
+
+
+async def in_thread(function: Callable[..., T], /, *args: Any) -> T:
+    # The threads are not those of the loop, which the code of steps may occupy.
+    return await asyncio.wrap_future(_THREADS.get().submit(copy_context().run, function, *args))
+
+
+async def pass_turns() -> None:
+    """Let the event loop carry results and cancellations through nested tasks."""
+    for _ in range(TURNS):
+        await asyncio.sleep(0)
+
+
+class Notifier:
+    """Lets coroutines of any loop wait for a condition that any thread may change."""
+
+    def __init__(self) -> None:
+        self._waiters: dict[asyncio.Event, asyncio.AbstractEventLoop] = {}
+
+    def notify(self) -> None:
+        for event, loop in self._waiters.copy().items():
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(event.set)
+
+    async def until(self, condition: Callable[[], object]) -> None:
+        event = asyncio.Event()
+        self._waiters[event] = asyncio.get_running_loop()
+        try:
+            while not condition():
+                await event.wait()
+                event.clear()
+        finally:
+            del self._waiters[event]
+
+
+#: A level of ``gather`` or ``TaskGroup`` takes two turns of the loop.
+TURNS = 16
+
+#: The number of requests that the ``async`` functions of one process have in flight.
+REQUESTS_MAX = 64
+
+_THREADS = PerProcess(lambda: ThreadPoolExecutor(REQUESTS_MAX, thread_name_prefix="tenure-steps"))

@@ -1,0 +1,250 @@
+"""The open operations of an attempt: its steps, waits and children, of which any number may run side by side.
+
+An operation is *active* while its code or a request runs, and *parked* while its stored step is not ready. It returns a
+stored outcome, or raises a stored failure. Anything else that leaves it becomes the *ending* of the attempt.
+
+* The first ending is reported, whatever the function does. No operation begins after it.
+* An ``async`` operation raises an ending only when no sibling is active, because a ``TaskGroup`` would cancel that.
+* The order of completion is not stored. So a function that cancels the loser of a race must not go on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from .._calls.retries import message_of
+from .._clock import now
+from ..attempts import STEP, Attempt, Mistake, Stopped
+from ._coroutines import Notifier, in_thread, pass_turns
+from ._event_loop import is_racing
+from ._mistakes import SLIPS, warn
+from ._records import check_name
+from .errors import StepAborted, StepFailed, Suspended
+
+T = TypeVar("T")
+
+
+class Operations:
+    """The state that the operations of an attempt share. ``end`` notes an ending. Any thread may use it."""
+
+    def __init__(self, attempt: Attempt, end: Callable[[BaseException], None]) -> None:
+        self.attempt = attempt
+        self.end = end
+        self.names: set[str] = set()
+        self.active: set[Operation] = set()
+        #: The parked operations, each with the step that it awaits.
+        self.parked: dict[Operation, str] = {}
+        #: Notified when no operation is active.
+        self.idle = Notifier()
+        #: The number of changes to these two collections. It serves as a logical clock.
+        self.changes = 0
+        self.last_return = 0
+        #: The times between which each failed step was open.
+        self.failures: dict[str, tuple[int, int]] = {}
+        #: True if a step has had an error, a timeout or a failed child, and no code of a step has begun since.
+        self.has_setback = False
+        #: The name of an operation that was cancelled after a sibling had returned.
+        self.loser: str | None = None
+        #: True once the ``async`` function has ended, and true if it has raised an error.
+        self.is_closed = self.has_failed = False
+        #: The time in seconds that the function gets after its ending.
+        self.grace = GRACE
+        self._lock = threading.RLock()
+
+    def claim(self, name: str) -> None:
+        check_name(name)
+        with self._lock:
+            if name in self.names:
+                raise Mistake(
+                    f'the step `{name}` is used twice; number the steps of a loop, as in f"{name}-{{number}}"'
+                )
+            self.names.add(name)
+
+    def move(self, operation: Operation, *, is_active: bool = False, awaits: str | None = None) -> None:
+        """Make an operation active, park it, or else remove it."""
+        with self._lock:
+            self.changes += 1
+            (self.active.add if is_active else self.active.discard)(operation)
+            self.parked.pop(operation, None)
+            if awaits is not None:
+                self.parked[operation] = awaits
+            if not self.active:
+                self.idle.notify()
+                if self.attempt._ending is not None:
+                    self.attempt._stop_at = min(self.attempt._stop_at or float("inf"), now() + self.grace)
+
+    def wake(self, *operations: Operation) -> None:
+        with self._lock:
+            for operation in filter(self.parked.__contains__, operations):
+                self.move(operation, is_active=True)
+                operation.woken.notify()
+
+    def suspension(self, *names: str) -> Suspended:
+        """Return the ending that waits for these steps and for all parked ones."""
+        parked = sorted(self.parked.copy().items(), key=lambda item: item[0].began)
+        first, *others = dict.fromkeys([*names, *(name for _, name in parked)])
+        return Suspended(first, also=others)
+
+    def refuse_after_ending(self) -> None:
+        ending = self.attempt._ending
+        if isinstance(ending, Suspended):
+            raise Suspended(**{name: getattr(ending, name) for name in _SUSPENSION})
+        if ending is not None:
+            raise StepAborted(message_of(ending)) from ending
+
+    def refuse_after_stop(self) -> None:
+        if self.attempt.stopped.is_set() or self.attempt._has_ended:
+            raise Stopped
+
+    def refuse_after_race(self) -> None:
+        if self.loser is not None:
+            raise Mistake(f"the function goes on although it has cancelled the step `{self.loser}`; {_RACES}")
+
+    def failed_beside(self, name: str) -> list[str]:
+        """Return the failed steps that were open together with this one."""
+        began, ended = self.failures.get(name, (0, 0))
+        return [other for other, (start, end) in self.failures.copy().items() if start <= ended and began <= end]
+
+    async def close(self, *, has_failed: bool) -> None:
+        """End the parked operations that an ``async`` function has left behind, and wait for the active ones."""
+        self.is_closed, self.has_failed = True, has_failed
+        try:
+            if self.parked:
+                await pass_turns()  # The function may have cancelled them just now.
+        finally:
+            self.wake(*self.parked)
+        await self.until_idle()
+        if not has_failed:
+            self.refuse_after_race()
+
+    async def until_idle(self) -> None:
+        await self.idle.until(lambda: not self.active or self.attempt.stopped.is_set())
+
+
+class Operation:
+    """The context manager around one operation. Unless it ``is_async``, its coroutines block and never yield."""
+
+    def __init__(self, operations: Operations, name: str, is_async: bool, *, is_new: bool = True) -> None:
+        self._all = operations
+        self._attempt = operations.attempt
+        self._is_new = is_new
+        self._outer = step if (step := STEP.get(None)) in self._attempt._running else None
+        self.name = name
+        self.is_async = is_async
+        self.task = asyncio.current_task() if is_async else None
+        self.began = operations.changes + 1
+        self.woken = Notifier()
+        #: The error that the code of its step has raised.
+        self.raised: Exception | None = None
+
+    async def __aenter__(self) -> Operation:
+        try:
+            self._enter()
+            if self.is_async:
+                await asyncio.sleep(0)  # Its siblings enter before it returns, also if it is stored.
+                if is_racing(self.task):
+                    warn(self._attempt, f"the step `{self.name}` is in a race of asyncio; {_RACES}")
+            self._all.refuse_after_race()
+        except BaseException as error:
+            await self.__aexit__(None, error, None)
+            raise
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if error is None or isinstance(error, StepFailed):
+            self._all.last_return = self._all.changes
+            if error is not None:
+                self._all.has_setback, self._all.failures[error.step] = True, (self.began, self._all.changes)
+            self._all.move(self)
+            return
+        try:
+            # The error of a function stands, whatever becomes of the branches that it has left behind.
+            if not isinstance(error, _LeftBehind) and not (self._is_left_behind() and self._all.has_failed):
+                self._end(error)
+        finally:
+            if self._attempt._ending is not None:
+                self._all.wake(*self._all.parked)
+            self._all.move(self)
+            if self.task and not self._outer and not isinstance(error, (asyncio.CancelledError, GeneratorExit)):
+                # The attempt reports the ending, so asyncio need not log it.
+                self.task.add_done_callback(lambda task: task.cancelled() or task.exception())
+                await self._all.until_idle()
+
+    async def request(self, function: Callable[..., T], /, *args: Any) -> T:
+        """Call a function that blocks."""
+        return await in_thread(function, *args) if self.is_async else function(*args)
+
+    async def park(self, name: str) -> None:
+        """Wait until a step is ready, or raise the ending of the attempt."""
+        self.refuse_if_late()
+        if not self.is_async:
+            raise self._all.suspension(name)
+        self._all.move(self, awaits=name)
+        await self.woken.until(lambda: self not in self._all.parked or self._attempt._ending is not None)
+        self.refuse_if_late()
+
+    def refuse_if_late(self) -> None:
+        self._all.refuse_after_ending()
+        self._all.refuse_after_stop()
+        if self._is_left_behind():
+            raise _LeftBehind
+
+    def _is_left_behind(self) -> bool:
+        return self._all.is_closed and self.task not in (None, self._attempt._root)
+
+    def _enter(self) -> None:
+        if self._outer:
+            what = f"the step `{self.name}`" if self.name else "a restart"
+            self._outer.mistake = Mistake(f"{what} began inside the step `{self._outer.name}`; move it out of that")
+            raise self._outer.mistake
+        if self._attempt._stop_at is not None:
+            self._all.grace = min(self._all.grace, SHORT_GRACE)
+        self.refuse_if_late()
+        if self._is_new:
+            self._all.claim(self.name)
+        self._all.move(self, is_active=True)
+
+    def _end(self, error: BaseException) -> None:
+        attempt = self._attempt
+        if isinstance(error, asyncio.CancelledError) and attempt._ending is None and not attempt.stopped.is_set():
+            self._note_cancellation()
+        elif error is not self.raised and isinstance(error, _WRONG_ARGUMENTS) and attempt._pauses_at_mistakes:
+            mistake = Mistake(message_of(error))
+            mistake.__cause__ = error
+            self._all.end(mistake)
+        else:
+            self._all.end(error)
+
+    def _note_cancellation(self) -> None:
+        if self._all.last_return >= self.began:
+            self._all.loser = self.name
+        elif self in self._all.parked:
+            warn_of_foreign_work(self._attempt, self.name)
+            self._all.end(self._all.suspension())
+        else:
+            remedy = "for a time limit, use `with_options(timeout=…)`, or the `timeout` of a wait"
+            self._all.end(asyncio.CancelledError(f"the step `{self.name}` was cancelled; {remedy}"))
+
+
+class _LeftBehind(asyncio.CancelledError):
+    """Ends a branch whose function has ended."""
+
+
+def warn_of_foreign_work(attempt: Attempt, name: str) -> None:
+    warn(
+        attempt,
+        f"the wait `{name}` ends this attempt, and with it any timeout or other work around it; "
+        "give the wait its own `timeout`, use `first`, or put the work into a step",
+    )
+
+
+#: The time in seconds from an ending until the worker stops the function, and the same if that tries further steps.
+GRACE = 30.0
+SHORT_GRACE = 2.0
+
+_SUSPENSION = ("step", "pause", "also", "needs_resume", "restart")
+_WRONG_ARGUMENTS = (TypeError, ValueError, OverflowError, *SLIPS)
+_RACES = "the next attempt may see another order, so decide a race with `first`, and await all steps with `gather`"

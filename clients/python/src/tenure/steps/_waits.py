@@ -1,0 +1,56 @@
+"""The fields that begin a wait, and the outcome in its record."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import Any
+
+from .._forms.fields import decoded, millis, moment, value_of
+from .._forms.results import retyped
+from ..attempts import Mistake
+from ._records import Record, as_type, check_name, reading
+from .errors import Suspended
+
+
+def end_fields(end: float | timedelta | datetime | None) -> dict[str, Any]:
+    """Return the fields for the end of a wait. A duration that was computed from a past date counts as zero."""
+    if isinstance(end, datetime):
+        return {"until": moment("until", end)["until_at"]}
+    seconds = end.total_seconds() if isinstance(end, timedelta) else end
+    return {} if seconds is None else {"timeout_ms": millis(max(seconds, 0))}
+
+
+def source_fields(name: str, sources: Sequence[str], types: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the field with the names of the signals and steps that can end a wait."""
+    for source in sources:
+        check_name(source)
+    if not 0 < len(sources) <= SOURCES_MAX or len({name, *sources}) <= len(sources):
+        raise Mistake(f"the wait `{name}` needs 1 to {SOURCES_MAX} different names beside its own, not {sources}")
+    if unknown := types.keys() - set(sources):
+        raise Mistake(f"the wait `{name}` has a type for `{min(unknown)}`, but does not wait for it")
+    return {"of": sources}
+
+
+def winner_of(record: Record, sources: Collection[str]) -> str | None:
+    """Return the source that has ended a wait, or ``None`` after a timeout. An unknown one pauses the task."""
+    if record["state"] == "elapsed":
+        return None
+    name = record["name"]
+    winner: str = record.get("winner") or name
+    if winner not in sources:
+        remedy = f"name it again, or wait anew with `tenure task resume TASK --step {name} --rerun`"
+        raise Suspended("", f"`{winner}` has ended the wait `{name}`, and the code does not name it; {remedy}")
+    return winner
+
+
+def signal_value(record: Record, wanted: Any) -> Any:
+    name = record["name"]
+    signal = record.get("winner") or name
+    subject, remedy = f"the signal `{signal}`", f"replace it with `tenure task signal TASK {signal} VALUE`"
+    with reading(name, subject, remedy):
+        value = value_of(decoded(record, "output"))
+    return as_type(name, subject, retyped(value, wanted), wanted, "its `type`", remedy)
+
+
+SOURCES_MAX = 64
