@@ -91,8 +91,11 @@ def contest() -> list[Any]:
 @tenure.task
 async def side_by_side() -> Any:
     run = tenure.current()
-    child = run.call_async("child", tenure.Call("screen", [2]))
-    return await asyncio.gather(run.step_async("step", int, "1"), child, run.sleep_async("rest", 3600))
+
+    async def branch() -> Any:
+        return await run.call_async("child", await asyncio.to_thread(tenure.Call, "screen", [2]))
+
+    return await asyncio.gather(run.step_async("step", int, "1"), branch(), run.sleep_async("rest", 3600))
 
 
 @tenure.task(retries=0)

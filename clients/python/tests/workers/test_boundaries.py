@@ -7,6 +7,7 @@ import subprocess
 import unittest
 
 from real_cluster import RealCluster
+
 from tenure._clock import now
 from tenure._worker.messages import Channel, Lease, Start
 from tenure._worker.runner import Runner

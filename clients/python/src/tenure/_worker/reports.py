@@ -260,7 +260,7 @@ class Reports:
 
 def _suspension_for(run: Run, verb: str, report: dict[str, Any], error: TenureError) -> dict[str, Any] | None:
     """Return the suspension that replaces a refused report, if there is one. Nodes of release 0.8.0 accept it."""
-    plain = {name: report[name] for name in ("attempt", "fence", "name", "pause") if name in report}
+    plain: dict[str, Any] = {name: report[name] for name in ("attempt", "fence", "name", "pause") if name in report}
     if may_pass(error):
         return None
     if "restart" in report and is_unknown_field(error):

@@ -7,10 +7,10 @@ import os
 import socket
 import sys
 import traceback
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from types import ModuleType
-from typing import Any
+from typing import Any, NoReturn
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
@@ -22,7 +22,7 @@ from django.utils.module_loading import autodiscover_modules
 from .._calls.decorators import is_same_code
 from .._calls.results import output_of
 from .._forms.arguments import Parameters
-from ..attempts import Fatal, Settling, current
+from ..attempts import Attempt, Fatal, Mistake, Settling, current
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction
 from ._interfaces import INTERFACES, interface_of
@@ -113,7 +113,7 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
         result = await sync_to_async(_start)(task, envelope)
         try:
             with Settling(current()):
-                output = _checked_output(task, envelope, await _call(result))
+                output = _checked_output(task, envelope, await current()._run_async(_call(result)))
         except Suspended:
             raise
         except BaseException as error:
@@ -131,6 +131,7 @@ def _start(task: Any, envelope: Envelope) -> Any:
         raise Fatal(f"`{task.module_path}` is a task of Django; submit it with `enqueue`")
     attempt, interface, now = current(), interface_of(task), timezone.now()
     attempt._qualifies_errors = True
+    vars(attempt)["restart"] = partial(_restart, attempt, task, envelope)
     result = new_result(task, envelope)
     workers = [""] * attempt.repeats + [f"{socket.gethostname()}:{os.getpid()}"]
     update(result, status=interface.Status.RUNNING, started_at=now, last_attempted_at=now, worker_ids=workers)
@@ -148,9 +149,24 @@ def _call(result: Any) -> Any:
     return result.task.func(*context, *result.args, **result.kwargs)
 
 
+def _restart(attempt: Attempt, task: Any, envelope: Envelope, /, *args: Any, **kwargs: Any) -> NoReturn:
+    """Begin anew with other arguments in the same envelope."""
+    Attempt.restart(attempt, {**envelope, "args": _plain(task, args), "kwargs": _plain(task, kwargs)})
+
+
+def _plain(task: Any, value: Any) -> Any:
+    """Return a value as JSON data. If it has no such form, a task with steps pauses."""
+    try:
+        return interface_of(task).plain(value)
+    except (TypeError, ValueError) as error:
+        if current()._has_steps:
+            raise Mistake(f"a value of `{task.module_path}` cannot be sent: {error}") from error
+        raise
+
+
 def _checked_output(task: Any, envelope: Envelope, value: Any) -> dict[str, Any]:
     """Return the output for a return value. One that is too large fails here, before a signal reports a success."""
-    output = {"envelope": envelope, "value": interface_of(task).plain(value)}
+    output = {"envelope": envelope, "value": _plain(task, value)}
     output_of(current(), output)
     return output
 

@@ -6,7 +6,7 @@ import inspect
 import logging
 import traceback
 import uuid
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from contextvars import copy_context
 from dataclasses import dataclass, replace
 from functools import partial
@@ -106,7 +106,7 @@ class LocalTask:
         context = copy_context()
         context.run(CURRENT.set, attempt)
         result = context.run(self._bound())
-        return context.run(self.finish, _within(attempt, result)) if inspect.isawaitable(result) else result
+        return context.run(self.finish, attempt._run_async(result)) if inspect.isawaitable(result) else result
 
     def _bound(self) -> Callable[[], Any]:
         if self._function is None:
@@ -133,10 +133,6 @@ class SingleStep(Workflow):
     def _end(self, error: BaseException) -> None:
         if isinstance(error, Suspended):
             raise _stuck_at(error) from None
-
-
-async def _within(attempt: Attempt, result: Awaitable[Any]) -> Any:
-    return await attempt._run_async(result)
 
 
 def _run_child(call: Call[Any], new: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -12,6 +12,7 @@ from .._forms.fields import value_of
 from ..attempts import Attempt, Fatal, Mistake, Settling, begun_attempts
 from ..tasks import Call
 from ._local import LocalTask, Stuck
+from ._local_loop import waiting_tasks
 from ._local_store import EFFECTS_MAX, LocalStore, check_limit
 from ._workflow import Workflow
 from .errors import Suspended
@@ -56,7 +57,7 @@ class ResumingTask(LocalTask):
         attempt = self._attempt(number, previous=self._previous, checkpoint=self._checkpoint, save=self._save)
         has_steps = bool(self._store.round.steps or self._restarts)
         attempt._has_steps, attempt._is_in_workflow = has_steps, has_steps or self.is_of_step
-        attempt.restarts = self._restarts
+        attempt.restarts, attempt._tasks = self._restarts, lambda: waiting_tasks(attempt)
         attempt._steps_key = f"{self._once_key}/round-{self._restarts}" if self._restarts else None
         attempt._open_steps = lambda it: Workflow(it, self._store, self._retry_on, has_steps=has_steps)
         return attempt

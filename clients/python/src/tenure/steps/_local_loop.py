@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from contextvars import copy_context
 from typing import Any
+
+from ..attempts import CURRENT, Attempt
+from ._event_loop import _callbacks
 
 #: A function that returns the value of a coroutine.
 Finish = Callable[[Coroutine[Any, Any, Any]], Any]
@@ -36,6 +39,13 @@ def finish_alone(coroutine: Coroutine[Any, Any, Any]) -> Any:
     """Return the value of a coroutine, from a loop of its own."""
     with closing(LocalLoop()) as loop:
         return loop.finish(coroutine)
+
+
+def waiting_tasks(attempt: Attempt) -> Iterator[asyncio.Task[Any]]:
+    """Yield the asyncio tasks that wait in the context of an attempt. The loop may also have those of the test."""
+    for task in asyncio.all_tasks():
+        if any(context.get(CURRENT) is attempt for _, context in _callbacks(getattr(task, "_fut_waiter", None))):
+            yield task
 
 
 async def _clean_up() -> None:

@@ -18,7 +18,7 @@ from ..attempts import Mistake
 from ..batch.uploads import describe_member
 from ..tasks import Call
 from ._local_inbox import Inbox
-from ._records import CHILDREN_MAX, LEVELS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record
+from ._records import CHILDREN_MAX, LEVELS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
 
 #: A call with the description of its task.
 Described = tuple[Call[Any], Mapping[str, Any]]
@@ -137,7 +137,7 @@ class LocalStore:
     def advance(self, names: Sequence[str]) -> None:
         """Let events happen until the task can go on at one of these steps."""
         timers, unstarted = self.round.timers, self.round.unstarted
-        while not any(_is_ready(self.round.steps[name]) for name in names):
+        while not any(is_ready(self.round.steps[name]) for name in names):
             if any(map(self._take_step, [*timers])) or any(map(self._take_signal, [*timers])):
                 continue
             if unstarted:
@@ -252,10 +252,6 @@ def _record(name: str, kind: str, state: str, **fields: Any) -> dict[str, Any]:
 def _seconds_until(end: Mapping[str, Any], now: float) -> float:
     until = date_of(end.get("until"))
     return until.timestamp() - now if until else float(end.get("timeout_ms", WAIT_MAX * 1000)) / 1000
-
-
-def _is_ready(step: Record) -> bool:
-    return bool(step["state"] != "pending" or (step.get("tries") and not step.get("is_resting")))
 
 
 #: The number of effects of a step or a result.

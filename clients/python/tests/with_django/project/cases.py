@@ -244,6 +244,9 @@ class WithCluster(TransactionTestCase):
             self.assertEqual((finished(result).return_value, result.attempts, result.errors), (value, 1, []))
         self.assertEqual((states, tasks.seen), ([INTERFACE.SUCCESSFUL] * 2, ["asked"]))
 
+    def test_a_restart_keeps_the_id_of_the_result(self):
+        self.assertEqual(finished(tasks.count_down.enqueue(2)).return_value, 2)
+
     def test_a_cancelled_task_has_failed(self):
         result = tasks.echo.using(run_after=timezone.now() + timedelta(days=1)).enqueue(7)
         self.assertEqual(tasks.echo.get_result(result.id).status, "READY")

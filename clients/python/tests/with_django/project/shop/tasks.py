@@ -69,5 +69,11 @@ async def approve_async():
 
 
 @interface.task
+def count_down(left):
+    run = tenure.current()
+    return run.restart(left=left - 1) if left else run.restarts
+
+
+@interface.task
 def leave():
     raise SystemExit(3)
