@@ -165,6 +165,11 @@ const OF_STEPS: &[(Bug, &str, &str)] = &[
     (Bug::ReusesUndoneKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
     (Bug::RenewsChildKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
     (Bug::RunsBesideSleepingRun, "W13", include_str!("scripts/steps/w13_a_run_keeps_the_key_of_its_schedule.txt")),
+    (Bug::WakesOnlyForFirst, "W16", include_str!("scripts/events/w16_any_step_wakes_its_task.txt")),
+    (Bug::LoserTakesSignal, "W17", include_str!("scripts/events/w17_the_first_source_wins.txt")),
+    (Bug::TakesSignalTwice, "W17", include_str!("scripts/events/w17_the_first_source_wins.txt")),
+    (Bug::RestartDropsSignals, "W19", include_str!("scripts/events/w19_a_restart_loses_no_signal.txt")),
+    (Bug::RestartKeepsKeys, "W19", include_str!("scripts/events/w19_a_restart_makes_work_final.txt")),
 ];
 
 /// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans

@@ -6,15 +6,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use protocol::state::{
     Answer, ClusterChange, Command, Counted, Delivery, HeldQuery, JobTask, MasterCommand, NewChildren, Operation,
-    Outcome, Purge, Query, RefusalCode, Refused, ReleaseCause, Replay, ReplayChoice, Replayed, ScheduleDefinition,
-    ScheduleOperation, Stalls, State, StepAction, StepOutcome, StepRecord, Suspension, TaskFilter, Timing, When,
+    Outcome, Purge, Query, RefusalCode, Refused, ReleaseCause, Remedy, Replay, ReplayChoice, Replayed,
+    ScheduleDefinition, ScheduleOperation, Stalls, State, StepAction, StepOutcome, StepRecord, Suspension, TaskFilter,
+    Timing, When,
 };
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Seq, SessionId, TaskId, UnixTime};
 
 use super::laws::{Laws, records};
-use super::programs::{COUNTER, KIND, LIMIT, failure, set_limit, store, store_error, undo_task, undone_step, workflow};
+use super::programs::{
+    COUNTER, KIND, LIMIT, failure, restart, retry, set_limit, store, store_error, undo_task, undone_step, workflow,
+};
 use crate::bare_state::{BareState, restored, successor};
 use crate::checks::dates::content;
 use crate::checks::hooks::details;
@@ -126,7 +130,9 @@ impl BareWorkflows {
             }
             "finish" => finish(Outcome::done("")),
             "fail" => finish(failure(!words.plain.contains(&"fatal"))),
-            "suspend" => finish(Outcome::Suspended(Suspension::Wait(words.plain[2].to_owned()))),
+            "suspend" => finish(Outcome::Suspended(Suspension::any(names(&words.plain[2..])))),
+            "restart" => finish(restart(bytes_in(words, "input").unwrap_or_default())),
+            "hold" => finish(Outcome::Suspended(Suspension::hold(words.plain[2], "it cannot be stored"))),
             "pause" => finish(Outcome::Suspended(Suspension::pause(words.plain[2], "it cannot be read"))),
             "lose" => MasterCommand::Release { task, fence, cause: ReleaseCause::Evidence },
             "stop" => MasterCommand::Stopped { task, fence },
@@ -148,6 +154,7 @@ impl BareWorkflows {
             }
             "run" => Operation::Schedule(ScheduleOperation::Run(words.plain[1].to_owned())),
             "cancel" => Operation::Cancel { task: task_in(words), reason: String::new() },
+            "resume" => Operation::Remedy { task: task_in(words), remedy: remedy(words) },
             "purge" => {
                 let filter = TaskFilter::default();
                 Operation::Purge(Purge { filter, after: TaskId(0), before: None, reason: String::new() })
@@ -179,6 +186,12 @@ impl BareWorkflows {
             "sleep" => StepAction::Sleep { fence, until: When::In(time(words.plain[3])) },
             "await" => StepAction::AwaitSignal { fence, until: When::In(time(words.plain[3])) },
             "signal" => StepAction::Signal(words.plain[3].to_owned().into()),
+            "first" => StepAction::First { fence, of: names(&words.plain[4..]), until: When::In(time(words.plain[3])) },
+            "send" => {
+                let id = words.named.get("id").copied().unwrap_or(words.plain[3]).to_owned();
+                StepAction::Send { id, value: words.plain[3].to_owned().into() }
+            }
+            "retry" => retry(fence, words.number("try", 1) as u32, time(words.plain[3])),
             "blame" => StepAction::Blame { fence },
             "skip" => StepAction::Skip,
             "children" => {
@@ -206,6 +219,12 @@ impl BareWorkflows {
         let Some(found) = details(&self.state, task) else { return self.told.push("no record".into()) };
         let mut facts = vec![format!("{:?}", found.stage), format!("{} retries used", found.failures)];
         facts.extend(found.awaited_step.map(|step| format!("sleeps for {}", step.name)));
+        facts.extend(found.also_awaited.iter().map(|name| format!("or {name}")));
+        facts.extend((found.queued_signals > 0).then(|| format!("{} queued", found.queued_signals)));
+        let restarts = found.definition.options.restarts;
+        facts.extend((restarts > 0).then(|| format!("after restart {restarts}")));
+        let input = definition(&self.state, task).map(|it| it.spec.payload).filter(|input| !input.is_empty());
+        facts.extend(input.map(|input| format!("input {}", String::from_utf8_lossy(&input))));
         facts.extend(found.is_closing.then(|| "closing".to_owned()));
         facts.extend(found.definition.options.resumes.map(|first| format!("has the keys of {}", first.task)));
         let round = found.definition.options.key_round;
@@ -232,6 +251,26 @@ fn submission(words: &Words) -> Operation {
     Operation::submit(vec![task])
 }
 
+fn remedy(words: &Words) -> Remedy {
+    match words.plain[2..] {
+        [] => Remedy::Retry,
+        ["value", step, value] => Remedy::Value { step: step.to_owned(), value: value.to_owned().into() },
+        ["rerun", step] => Remedy::Rerun { step: step.to_owned() },
+        ["input", input] => Remedy::Input(input.to_owned().into()),
+        ["restart"] => Remedy::Restart(bytes_in(words, "input")),
+        ["finish"] => Remedy::Finish(Bytes::new()),
+        _ => panic!("unknown remedy {:?}", words.plain),
+    }
+}
+
+fn names(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| (*word).to_owned()).collect()
+}
+
+fn bytes_in(words: &Words, name: &str) -> Option<Bytes> {
+    words.named.get(name).map(|text| (*text).to_owned().into())
+}
+
 fn task_in(words: &Words) -> TaskId {
     TaskId(words.plain[1][1..].parse().expect("a task"))
 }
@@ -253,6 +292,9 @@ fn answer_in_words(answer: &Answer) -> Option<String> {
         Answer::Refused(Refused::Coded(refusal)) => match refusal.code {
             RefusalCode::SIGNAL_DIFFERS => "the signal has another value".into(),
             RefusalCode::SIGNAL_LATE => "the wait has timed out".into(),
+            RefusalCode::NOT_PAUSED => "it is not paused".into(),
+            RefusalCode::UNFIT_REMEDY => "the remedy does not fit the step".into(),
+            RefusalCode::MEMBER_INPUT => "a member keeps its input".into(),
             RefusalCode::NOT_DEAD => "it is not dead".into(),
             RefusalCode::REPLAYED_CHILD => "it is a child".into(),
             RefusalCode::REPLAYED_STEP => "it has not come to that step".into(),
@@ -267,6 +309,7 @@ fn answer_in_words(answer: &Answer) -> Option<String> {
 
 fn step_in_words(step: &StepRecord) -> String {
     let state = match (&step.outcome, step.until, step.counts) {
+        (Some(StepOutcome::Value(value)), ..) if value.is_empty() => "has ended".to_owned(),
         (Some(StepOutcome::Value(value)), ..) => format!("is {}", String::from_utf8_lossy(value)),
         (Some(StepOutcome::Error(message)), ..) => format!("has failed: {message}"),
         (Some(StepOutcome::Joined { failed }), ..) => format!("is joined, {failed} without a result"),
@@ -275,7 +318,11 @@ fn step_in_words(step: &StepRecord) -> String {
         (None, _, Some(counts)) => format!("waits for {} of {} children", counts.unfinished(), counts.total()),
         (None, ..) => "has begun".to_owned(),
     };
-    format!("{} {state}", step.name)
+    let mut facts = vec![format!("{} {state}", step.name)];
+    facts.extend(step.winner.as_ref().map(|winner| format!("won by {winner}")));
+    facts.extend(step.taken_by.as_ref().map(|wait| format!("taken by {wait}")));
+    facts.extend((step.tries > 0).then(|| format!("try {} has failed", step.tries)));
+    facts.join(", ")
 }
 
 fn change_in_words(change: &ClusterChange, state: &State) -> Option<String> {

@@ -1,15 +1,16 @@
-//! The random calls of clients: they submit workflows, signal and skip their waits, cancel them and replay them.
+//! The random calls of clients: they submit workflows, signal and skip their waits, and cancel, resume and replay them.
 
 use std::time::Duration;
 
 use protocol::TaskId;
 use protocol::client::Work;
 use protocol::state::bounds::MIN_KEEP;
-use protocol::state::{Operation, Replay, ReplayChoice, StepAction, TaskStage, When};
+use protocol::state::{Operation, Remedy, Replay, ReplayChoice, StepAction, TaskStage, When};
 use protocol::version::Version;
 
 use super::laws::records;
-use super::programs::{Action, KIND, Program, draw_workflow, set_limit};
+use super::programs::{Action, KIND, Program, SIGNALS, draw_workflow, set_limit};
+use crate::checks::hooks::details;
 use crate::jobs::laws::definition;
 use crate::world::World;
 
@@ -21,11 +22,12 @@ impl World {
             return;
         }
         let has_room = self.laws().open.len() < OPEN_MAX;
-        let operation = match self.dice.between(0, 99) {
+        let operation = match self.dice.between(0, 129) {
             0..35 if has_room => Some(self.draw_root()),
             35..55 if has_room => self.draw_replay(),
             55..63 => self.draw_open_task().map(|task| Operation::Cancel { task, reason: "no use".into() }),
             63..66 => Some(set_limit(self.dice.pick(&[1, 2]))),
+            66..71 => self.draw_remedy(),
             _ => self.draw_signal(),
         };
         if let Some(operation) = operation {
@@ -64,18 +66,40 @@ impl World {
         Some(Operation::Replay(Box::new(request)))
     }
 
-    /// Draws a signal or a skip for any wait of a program, so it may be early, late or different.
+    /// Draws a signal or a skip for any wait of a program, so it may be early, late, repeated or different.
     fn draw_signal(&mut self) -> Option<Operation> {
         let task = self.draw_open_task()?;
         let mut waits = Program::of(&definition(&self.check.oracle.state, task)?.options).steps;
-        waits.retain(|step| matches!(step.action, Action::Sleep(_) | Action::Signal(_)));
+        waits.retain(|step| !matches!(step.action, Action::Children(_)));
         let place = self.dice.between(0, waits.len().checked_sub(1)? as u64);
         let step = waits.remove(place as usize)?;
-        let action = match step.action {
-            Action::Signal(_) if self.dice.happens(850) => StepAction::Signal(self.dice.pick(&["yes", "no"]).into()),
-            _ => StepAction::Skip,
+        let name = match step.action {
+            Action::First(..) if self.dice.happens(800) => self.dice.pick(&SIGNALS).to_owned(),
+            Action::Signal(_) | Action::First(..) if self.dice.happens(850) => step.name,
+            _ => return Some(Operation::Step { task, name: step.name, action: StepAction::Skip }),
         };
-        Some(Operation::Step { task, name: step.name, action })
+        let action = if self.dice.happens(500) {
+            let id = self.dice.between(1, 5).to_string();
+            StepAction::Send { value: id.clone().into(), id }
+        } else {
+            StepAction::Signal(self.dice.pick(&["yes", "no"]).into())
+        };
+        Some(Operation::Step { task, name, action })
+    }
+
+    /// Draws a remedy for a paused task. Without one, it is for another task, and must be refused.
+    fn draw_remedy(&mut self) -> Option<Operation> {
+        let is_paused = |id: &TaskId| details(&self.check.oracle.state, *id).is_some_and(|it| it.pause.is_some());
+        let paused = self.laws().open.iter().copied().find(is_paused);
+        let task = paused.or_else(|| self.draw_open_task())?;
+        let step = format!("run{}", self.dice.between(0, 2));
+        let remedy = match self.dice.between(0, 3) {
+            0 => Remedy::Retry,
+            1 => Remedy::Value { step, value: "given".into() },
+            2 => Remedy::Restart(None),
+            _ => Remedy::Finish("".into()),
+        };
+        Some(Operation::Remedy { task, remedy })
     }
 
     /// Draws a root, a child or an undo task whose work is not over.

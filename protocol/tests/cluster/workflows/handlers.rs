@@ -1,4 +1,5 @@
 //! The handlers of workflows. Each runs its program from the top, and passes the finished steps.
+//! It parks a step that waits, begins those beside it, and then suspends with the names of all parked ones.
 //!
 //! A handler that was told to stop goes on until it returns, so the log also gets the requests of replaced attempts.
 
@@ -14,7 +15,7 @@ use protocol::worker::Run;
 use protocol::{Fence, TaskId};
 
 use super::ToWorkflows;
-use super::programs::{Action, Instruction, Program, failure, store, store_error, undo_task};
+use super::programs::{Action, Instruction, Program, failure, retry, store, store_error, undo_task};
 use crate::host::KINDS;
 use crate::options::{MS, SECOND};
 use crate::world::{Happening, World};
@@ -27,6 +28,8 @@ pub struct Handler {
     program: Program,
     /// The records that it has read, or got as answers.
     known: BTreeMap<String, StepRecord>,
+    /// The names of the steps that it has left waiting.
+    parked: Vec<String>,
 }
 
 /// The first step that a handler has not passed.
@@ -37,17 +40,27 @@ struct Position {
     step: Instruction,
     /// The number of its children that the log has.
     submitted: u64,
+    /// The number of its failed tries.
+    tries: u32,
+    is_resting: bool,
 }
 
 impl Handler {
-    /// Passes the finished steps. Returns the next one, or the outcome if the program has ended.
+    /// Passes the finished steps. Returns the next one, or the outcome if the attempt has ended.
     fn advance(&mut self, fence: Fence) -> Result<Position, Outcome> {
         while let Some(step) = self.program.steps.front().cloned() {
+            if let Action::First(of, _) = &step.action {
+                self.parked.retain(|name| !of.contains(name));
+            }
+            if !step.is_beside && !self.parked.is_empty() {
+                break;
+            }
             let record = self.known.get(&step.name).filter(|record| record.began.is_some());
             match record.and_then(|record| record.outcome.as_ref()) {
                 None => {
                     let submitted = record.and_then(|record| record.counts).map_or(0, |counts| counts.total());
-                    return Ok(Position { at: self.at, task: self.task, fence, step, submitted });
+                    let (tries, is_resting) = record.map_or((0, false), |record| (record.tries, record.is_resting));
+                    return Ok(Position { at: self.at, task: self.task, fence, step, submitted, tries, is_resting });
                 }
                 Some(StepOutcome::Error(_) | StepOutcome::Joined { failed: 1.. }) if !step.is_caught => {
                     return Err(failure(false));
@@ -56,7 +69,11 @@ impl Handler {
             }
             self.program.steps.pop_front();
         }
-        Err(if self.program.fails { failure(false) } else { Outcome::done("") })
+        if self.parked.is_empty() {
+            Err(self.program.outcome())
+        } else {
+            Err(Outcome::Suspended(Suspension::any(self.parked.clone())))
+        }
     }
 }
 
@@ -64,11 +81,15 @@ impl World {
     /// Starts the handler of a workflow.
     pub fn begin_workflow(&mut self, at: usize, run: &Run) {
         let (task, fence) = (run.grant.attempt.task, run.grant.fence);
+        let verdict = self.laws().may_begin(task, fence, run.options.restarts);
+        self.judge(verdict);
         let mut program = Program::of(&run.options);
         if self.is_unlucky(150) {
             program.change(&mut self.dice);
         }
-        self.workflows.handlers.insert(fence, Handler { at, task, program, known: BTreeMap::new() });
+        self.workflows
+            .handlers
+            .insert(fence, Handler { at, task, program, known: BTreeMap::new(), parked: Vec::new() });
         if run.options.has_steps {
             let read = Work::Read(Query::Steps(StepQuery::new(task)), Consistency::Linearizable);
             self.call_for_workflow(at, Some(fence), read);
@@ -108,7 +129,7 @@ impl World {
         }
     }
 
-    /// Lets the code of a step return a value, a fatal error or another one.
+    /// Lets the code of a step return a value, a fatal error, or one that fails the try or the attempt.
     pub(super) fn end_code(&mut self, fence: Fence) {
         let Some(Ok(position)) = self.running_handler(fence).map(|handler| handler.advance(fence)) else { return };
         if self.is_unlucky(80) {
@@ -117,7 +138,13 @@ impl World {
             self.call_for_workflow(position.at, None, Work::Write(blame));
             return self.end_handler(fence, failure(true));
         }
-        let action = if self.is_unlucky(80) { store_error(fence) } else { store(fence, fence.to_string()) };
+        let action = if self.is_unlucky(80) {
+            store_error(fence)
+        } else if self.is_unlucky(200) {
+            retry(fence, position.tries + 1, Duration::from_millis(self.dice.pick(&[0, 10, 600])))
+        } else {
+            store(fence, fence.to_string())
+        };
         self.send_step(&position, action);
     }
 
@@ -126,7 +153,7 @@ impl World {
         let handler = self.workflows.handlers.get_mut(&fence).expect("the handler runs");
         handler.known.insert(record.name.clone(), record.clone());
         let task = handler.task;
-        let verdict = self.laws().may_see(task, record);
+        let verdict = self.laws().may_see(task, self.options.is_clock_bound_kept.then_some(fence), record);
         self.judge(verdict);
     }
 
@@ -150,18 +177,28 @@ impl World {
     fn take_step(&mut self, position: &Position, is_answered: bool) {
         let (fence, step) = (position.fence, &position.step);
         let action = match &step.action {
+            Action::Run if position.is_resting => return self.park_step(fence),
             Action::Run if step.has_undo && !is_answered => {
                 StepAction::Undo { fence, by: Box::new(self.draw_undo_task(position)) }
             }
             Action::Run => return self.begin_code(position),
             Action::Sleep(span) if !is_answered => StepAction::Sleep { fence, until: When::In(*span) },
             Action::Signal(span) if !is_answered => StepAction::AwaitSignal { fence, until: When::In(*span) },
+            Action::First(of, span) if !is_answered => {
+                StepAction::First { fence, of: of.clone(), until: When::In(*span) }
+            }
             Action::Children(tasks) if !is_answered || position.submitted < tasks.len() as u64 => {
                 StepAction::Children { fence, part: Box::new(self.next_children(position, tasks)) }
             }
-            _ => return self.end_handler(fence, Outcome::Suspended(Suspension::Wait(step.name.clone()))),
+            _ => return self.park_step(fence),
         };
         self.send_step(position, action);
+    }
+
+    fn park_step(&mut self, fence: Fence) {
+        let handler = self.workflows.handlers.get_mut(&fence).expect("the handler runs");
+        handler.parked.extend(handler.program.steps.pop_front().map(|step| step.name));
+        self.go_on(fence, None);
     }
 
     fn begin_code(&mut self, position: &Position) {

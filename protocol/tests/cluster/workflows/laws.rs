@@ -1,14 +1,13 @@
-//! The laws of workflows (W1 to W15). They follow the log, and compare the state with `model` after each command.
+//! The laws of workflows (W1 to W22). They follow the log, and compare the state with `model` after each command.
 //!
 //! The work of a task is **over** when it has ended and stopped, its steps are undone, and the work of its children is
 //! over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::state::bounds::STEP_PAUSE;
 use protocol::state::{
-    Answer, ClusterChange, Command, Counted, Delivery, JobQuery, JobRef, LimitView, Operation, Query, Refused, State,
-    StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskStage,
+    Answer, ClusterChange, Command, Counted, Delivery, JobQuery, JobRef, LimitView, Operation, Query, Refused, Remedy,
+    State, StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskStage,
 };
 use protocol::{ClusterTime, Fence, TaskId};
 
@@ -48,6 +47,7 @@ pub struct Laws {
 struct Place {
     first_root: TaskId,
     parent_key: Option<String>,
+    parent_round: u32,
     step: String,
     number: usize,
     input: Vec<u8>,
@@ -61,6 +61,10 @@ impl Laws {
             _ => Vec::new(),
         };
         let mut is_concerned = false;
+        if let Command::Client { operation: Operation::Remedy { task, remedy }, .. } = command {
+            self.follow_remedy(*task, remedy, answer, state)?;
+            is_concerned = true;
+        }
         for change in changes {
             is_concerned |= self.follow_change(command, change, state)?;
         }
@@ -79,7 +83,8 @@ impl Laws {
             _ if !is_concerned => return Ok(()),
             _ => {}
         }
-        self.join();
+        self.join(state.time());
+        self.end_races(state);
         self.open.iter().try_for_each(|id| self.compare(*id, state))?;
         self.open = self.open.iter().copied().filter(|id| !self.is_over(*id)).collect();
         self.sleepers_hold_no_permits(state)?;
@@ -93,17 +98,28 @@ impl Laws {
         self.inherited.extend(self.tasks.keys());
     }
 
-    /// Checks that a handler gets no other outcome than the one that the log has decided.
-    pub fn may_see(&self, id: TaskId, record: &StepRecord) -> Verdict {
-        let step = &self.tasks[&id].steps[&record.name];
-        let is_right = record.outcome.is_none() || record.outcome == step.outcome;
+    /// Checks that a handler gets no other outcome than the one that the log has decided. If outcomes were rewritten, that
+    /// holds only for the live attempt. `fence` is `None` if a former leader may have answered.
+    pub fn may_see(&self, id: TaskId, fence: Option<Fence>, record: &StepRecord) -> Verdict {
+        let task = &self.tasks[&id];
+        if task.is_rewritten && (fence.is_none() || fence != task.fence) {
+            return Ok(());
+        }
+        let step = &task.steps[&record.name];
+        let is_right = record.began.is_none() || record.outcome.is_none() || record.outcome == step.outcome;
         require(is_right, || format!("{} a handler of {id} sees {record:?}, not {step:?}", step.rule()))
+    }
+
+    /// Checks that the worker of the live attempt is told the present round (W19).
+    pub fn may_begin(&self, id: TaskId, fence: Fence, restarts: u32) -> Verdict {
+        let task = &self.tasks[&id];
+        require(task.restarts == restarts || task.fence != Some(fence), || format!("W19 {id} repeats round {restarts}"))
     }
 
     /// Checks that the live attempt does not run the code of a stored step (W1).
     pub fn may_run(&self, id: TaskId, fence: Fence, name: &str) -> Verdict {
         let task = &self.tasks[&id];
-        let is_stored = task.steps.get(name).is_some_and(|step| step.outcome.is_some());
+        let is_stored = task.steps.get(name).is_some_and(|step| step.has_begun && step.outcome.is_some());
         require(!is_stored || task.fence != Some(fence), || format!("W1 {id} runs its stored step {name} again"))
     }
 
@@ -138,15 +154,15 @@ impl Laws {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(false) };
         match change {
             ClusterChange::Assigned(granted) => {
-                require(task.sleeps_for().is_none(), || format!("W4 {id} was granted while it slept"))?;
+                require(task.sleeps_for().is_empty(), || format!("W4 {id} was granted while it slept"))?;
                 require(!is_orphan, || format!("W8 {id} was granted after the end of its parent"))?;
                 task.blamed.clear();
-                self.woken += u64::from(task.awaits.take().is_some());
-                (task.fence, task.is_paused) = (granted.assigned.map(|grant| grant.fence), false);
+                self.woken += u64::from(!std::mem::take(&mut task.awaits).is_empty());
+                (task.fence, task.pause) = (granted.assigned.map(|grant| grant.fence), None);
             }
             ClusterChange::Pending { not_before, .. } => {
-                task.end_attempt(command);
-                let is_right = !task.is_paused || *not_before == state.time() + STEP_PAUSE;
+                task.end_attempt(command, state.time());
+                let is_right = task.pause.as_ref().is_none_or(|pause| pause.until == *not_before);
                 require(is_right, || format!("W10 {id} pauses until {not_before}"))?;
             }
             ClusterChange::Stopping(stopping) => task.stopping = Some(stopping.fence),
@@ -187,7 +203,8 @@ impl Laws {
             require(is_held == is_irreversible, || format!("W15 {id} is held: {is_held}"))?;
         }
         let schedule = options.schedule.clone().or_else(|| self.tasks.get(&dead?)?.schedule.clone());
-        self.tasks.insert(id, Task { parent, key, resumes, schedule, limits: found.plan.limits.clone(), ..task });
+        let (input, limits) = (found.spec.payload.clone(), found.plan.limits.clone());
+        self.tasks.insert(id, Task { parent, key, resumes, schedule, input, limits, ..task });
         self.open.insert(id);
         if let Some(dead) = dead {
             require(!self.is_replayed(dead), || format!("D45 {id} replays {dead} once more"))?;
@@ -232,7 +249,7 @@ impl Laws {
         answer: &Answer,
         state: &State,
     ) -> Verdict {
-        if matches!(answer, Answer::Refused(Refused::Busy | Refused::SessionExpired | Refused::Stale(_))) {
+        if !is_executed(answer) {
             return Ok(());
         }
         let task = self.tasks.get_mut(&id).filter(|_| state.task_stage(id).is_some());
@@ -240,9 +257,20 @@ impl Laws {
         self.effects += effects.unwrap_or(0);
         // A task whose work is over is compared once more.
         self.open.insert(id);
-        let rule = if matches!(action, StepAction::Signal(_) | StepAction::Skip) { "W5" } else { "W1" };
-        let is_right = effects.is_some() == matches!(answer, Answer::Step(_));
+        let rule = match action {
+            StepAction::Signal(_) | StepAction::Skip => "W5",
+            StepAction::Send { .. } => "W18",
+            _ => "W1",
+        };
+        let is_right = effects.is_some() == matches!(answer, Answer::Step(_) | Answer::Ok);
         require(is_right, || format!("{rule} {action:?} for {name} of {id} got {answer:?}"))
+    }
+
+    /// Checks that the state accepts a remedy exactly if the model does (W22).
+    fn follow_remedy(&mut self, id: TaskId, remedy: &Remedy, answer: &Answer, state: &State) -> Verdict {
+        let Some(task) = self.tasks.get_mut(&id).filter(|_| is_executed(answer)) else { return Ok(()) };
+        let is_right = task.remedy(remedy, state.time()).is_some() == (*answer == Answer::Ok);
+        require(is_right, || format!("W22 {remedy:?} for {id} got {answer:?}"))
     }
 
     /// Checks that a part submits exactly the children that its step lacks (W6).
@@ -267,7 +295,8 @@ impl Laws {
         require(step.children.len() == expected, || format!("W6 {id} has {step:?} after {part:?}"))
     }
 
-    /// Checks that a new child has the key of an earlier one at its place, unless that key was undone (W12).
+    /// Checks that a new child has the key of an earlier one at its place, unless that key was undone (W12). No child of
+    /// another round has it (W19).
     fn children_have_their_keys(
         &mut self,
         (id, name): (TaskId, &str),
@@ -281,8 +310,11 @@ impl Laws {
             |child: TaskId| changes.iter().any(|it| matches!(it, ClusterChange::Submitted(new) if *new == child));
         for (number, &child) in step.children.iter().enumerate().filter(|it| is_new(*it.1)) {
             let input = definition(state, child).ok_or("I4 a new task has no record")?.spec.payload.to_vec();
-            let place =
-                Place { first_root, parent_key: self.tasks[&id].key.clone(), step: name.to_owned(), number, input };
+            let (parent_key, parent_round) = (self.tasks[&id].key.clone(), self.tasks[&id].restarts);
+            let is_fresh =
+                self.tasks[&id].former_children.iter().all(|it| self.tasks[it].key != self.tasks[&child].key);
+            require(is_fresh, || format!("W19 {child} has a key of an earlier round"))?;
+            let place = Place { first_root, parent_key, parent_round, step: name.to_owned(), number, input };
             let (key, earlier) = (&self.tasks[&child].key, self.places.entry(place).or_default());
             let undone_with = |key: &Option<String>| {
                 earlier.iter().find(|it| self.tasks[*it].is_undone() && self.tasks[*it].key == *key)
@@ -298,22 +330,32 @@ impl Laws {
         Ok(())
     }
 
-    /// Ends the waits whose time has come. The same command may end their task before or after them.
+    /// Ends the waits whose time has come. The same command may end their task or a source of them first.
     fn end_waits(&mut self, time: ClusterTime, state: &State) {
-        for id in &self.open {
-            let task = self.tasks.get_mut(id).expect("an open task is known");
+        for (id, task) in &mut self.tasks {
             let has_ended = task.end.is_some();
             for (name, step) in task.steps.iter_mut().filter(|it| it.1.is_due(time)) {
-                let has_elapsed = |it: &StepRecord| it.name == *name && it.outcome == Some(StepOutcome::Elapsed);
-                if !has_ended || records(state, *id).iter().any(has_elapsed) {
-                    step.outcome = Some(StepOutcome::Elapsed);
+                let has_elapsed = |it: &StepRecord| {
+                    if has_ended { it.outcome == Some(StepOutcome::Elapsed) } else { it.winner.is_none() }
+                };
+                if step.is_resting() || records(state, *id).iter().any(|it| it.name == *name && has_elapsed(it)) {
+                    step.elapse(state.time());
                 }
             }
         }
     }
 
+    /// Ends the races of which this command has ended a source.
+    fn end_races(&mut self, state: &State) {
+        for id in &self.open {
+            let task = self.tasks.get_mut(id).expect("an open task is known");
+            records(state, *id).iter().for_each(|record| task.accept_winner(record, state.time()));
+            task.decide_all(state.time());
+        }
+    }
+
     /// Ends each step that gets no further children, if the work of all its children is over.
-    fn join(&mut self) {
+    fn join(&mut self, now: ClusterTime) {
         let mut joined = Vec::new();
         for id in &self.open {
             let task = &self.tasks[id];
@@ -328,7 +370,7 @@ impl Laws {
         }
         for (id, name, failed) in joined {
             let step = self.tasks.get_mut(&id).and_then(|task| task.steps.get_mut(&name));
-            step.expect("it was found above").outcome = Some(StepOutcome::Joined { failed });
+            step.expect("it was found above").finish(StepOutcome::Joined { failed }, now);
         }
     }
 
@@ -338,15 +380,18 @@ impl Laws {
         let Some(found) = details(state, id) else {
             return require(self.is_over(id), || format!("W8 the record of {id} is removed before its work is over"));
         };
+        let (task, queued, restarts) = (&self.tasks[&id], found.queued_signals, found.definition.options.restarts);
+        require(restarts == task.restarts, || format!("W19 {id} has restarted {restarts} times: {task:?}"))?;
+        require(queued as usize == task.queued(), || format!("W17, W18, W19 {id} has {queued} of {:?}", task.sent))?;
         self.compare_steps(id, state)?;
-        if self.tasks[&id].end.is_some() { self.compare_closing(&found) } else { self.compare_standing(&found, state) }
+        if task.end.is_some() { self.compare_closing(&found) } else { self.compare_standing(&found, state) }
     }
 
     /// Checks that the state has exactly the steps of the model. So no outcome changes, and no wait moves.
     fn compare_steps(&self, id: TaskId, state: &State) -> Verdict {
         let (task, records) = (&self.tasks[&id], records(state, id));
         let has_names = records.iter().map(|record| &record.name).eq(task.steps.keys());
-        require(has_names, || format!("W1 {id} has {records:?}, not {:?}", task.steps))?;
+        require(has_names, || format!("W1, W19 {id} has {records:?}, not {:?}", task.steps))?;
         for (record, step) in records.iter().zip(task.steps.values()) {
             // The state drops the timers of a task that has ended.
             let is_same = step.agrees_with(record) && (task.end.is_some() || record.until == step.until);
@@ -362,12 +407,13 @@ impl Laws {
         // Each death from the third on is a failure, too (D47).
         let expected = task.failures + found.deaths.saturating_sub(2);
         require(failures == expected, || format!("W2, W4 {id} has used {failures} retries: {task:?}"))?;
-        require(found.pause.is_some() == task.is_paused, || format!("W10 {id} has {:?}: {task:?}", found.pause))?;
-        let awaited = found.awaited_step.as_ref().map(|step| step.name.as_str());
-        require(awaited == task.sleeps_for(), || format!("W4 {id} sleeps for {awaited:?}: {task:?}"))?;
+        require(found.pause.is_some() == task.pause.is_some(), || format!("W10 {id} has {:?}: {task:?}", found.pause))?;
+        let awaited =
+            Vec::from_iter(found.awaited_step.iter().map(|step| &step.name).chain(&found.also_awaited).cloned());
+        require(awaited == task.sleeps_for(), || format!("W4, W16 {id} sleeps for {awaited:?}: {task:?}"))?;
         let is_queued = state.is_queued(id);
         let may_be_absent = task.fence.is_some() || task.stopping.is_some() || !task.limits.is_empty();
-        let is_right = if awaited.is_some() || found.is_held { !is_queued } else { is_queued || may_be_absent };
+        let is_right = if !awaited.is_empty() || found.is_held { !is_queued } else { is_queued || may_be_absent };
         require(is_right, || format!("W4 the master has {id}: {is_queued}, for {task:?}"))
     }
 
@@ -445,18 +491,26 @@ impl Laws {
 
     /// Returns true if the work of all children of a task is over, and that of its last undo task.
     fn is_quiet(&self, task: &Task) -> bool {
-        task.children().chain(task.undone_by).all(|other| self.is_over(other))
+        task.children()
+            .chain(task.former_children.iter().copied())
+            .chain(task.undone_by)
+            .all(|other| self.is_over(other))
     }
 
-    /// Returns true if a task is the child of one that has ended.
+    /// Returns true if a task is the child of one that has ended or restarted.
     fn is_orphan(&self, id: TaskId) -> bool {
-        self.tasks.get(&id).and_then(|task| task.parent).is_some_and(|parent| self.tasks[&parent].end.is_some())
+        let parent = self.tasks.get(&id).and_then(|task| self.tasks.get(&task.parent?));
+        parent.is_some_and(|parent| parent.end.is_some() || parent.former_children.contains(&id))
     }
 }
 
 /// Returns the steps of a task in the order of their names, or none if it has no record.
 pub fn records(state: &State, id: TaskId) -> Vec<StepRecord> {
     StepPage::try_from(state.query(&Query::Steps(StepQuery::new(id)))).map(|page| page.steps).unwrap_or_default()
+}
+
+fn is_executed(answer: &Answer) -> bool {
+    !matches!(answer, Answer::Refused(Refused::Busy | Refused::SessionExpired | Refused::Stale(_)))
 }
 
 fn require(is_met: bool, why: impl FnOnce() -> String) -> Verdict {

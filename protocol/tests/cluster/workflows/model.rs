@@ -1,12 +1,20 @@
 //! A simple second implementation of the steps of one task. It uses only the commands of the log.
 
-use std::collections::BTreeMap;
+mod races;
+mod suspensions;
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
 use protocol::state::{
     Command, MasterCommand, NewChildren, Outcome, ReleaseCause, StepAction, StepKind, StepOutcome, StepRecord,
-    Suspension, TaskLimits, TaskStage, When,
+    TaskLimits, TaskStage, When,
 };
 use protocol::{ClusterTime, Fence, TaskId};
+
+use self::races::Sent;
+use self::suspensions::Pause;
 
 /// A workflow, or a task that undoes a step.
 #[derive(Debug, Default)]
@@ -27,9 +35,17 @@ pub struct Task {
     pub undos: BTreeMap<u32, String>,
     /// The last undo task that was submitted.
     pub undone_by: Option<TaskId>,
-    /// The step at which its last attempt was suspended.
-    pub awaits: Option<String>,
-    pub is_paused: bool,
+    /// The steps at which its last attempt was suspended.
+    pub awaits: Vec<String>,
+    pub pause: Option<Pause>,
+    /// All signals that its queue has accepted, in their order.
+    pub sent: Vec<Sent>,
+    pub input: Bytes,
+    pub restarts: u32,
+    /// The children of its earlier rounds.
+    pub former_children: Vec<TaskId>,
+    /// True if a restart or a client may have changed or removed an outcome.
+    pub is_rewritten: bool,
     pub schedule: Option<String>,
     pub parent: Option<TaskId>,
     /// The task whose keys its steps have, if that is another one.
@@ -45,13 +61,23 @@ pub struct Step {
     kind: StepKind,
     number: u32,
     /// False if only a client has named it.
-    has_begun: bool,
+    pub has_begun: bool,
     has_undo: bool,
     is_taken_over: bool,
     /// True if its task has ended before it.
     is_cut_short: bool,
     pub outcome: Option<StepOutcome>,
+    /// The time of its outcome, if it has one.
+    ended: ClusterTime,
+    /// The end of its wait or its rest.
     pub until: Option<ClusterTime>,
+    /// The fence of the first attempt that went on from its outcome.
+    passed_under: Option<Fence>,
+    tries: u32,
+    /// Its sources, if it is a race.
+    of: Vec<String>,
+    winner: Option<String>,
+    taken_by: Option<String>,
     /// The number of all its children, unless a replay has taken them over.
     pub total: Option<u64>,
     pub children: Vec<TaskId>,
@@ -62,48 +88,53 @@ impl Task {
     pub fn execute(&mut self, name: &str, action: &StepAction, now: ClusterTime) -> Option<usize> {
         match action {
             StepAction::Undo { fence, .. } => {
-                if self.reach(name, *fence, StepKind::Run)?.outcome.is_none() {
+                let step = self.reach(name, *fence, StepKind::Run)?;
+                if step.outcome.is_none() && !step.has_undo {
                     self.add_undo(name);
                 }
             }
             StepAction::Store { fence, value, effects, .. } => {
-                let is_new = self.store(name, *fence, StepOutcome::Value(value.clone()))?;
+                let is_new = self.store(name, *fence, StepOutcome::Value(value.clone()), now)?;
                 return Some(if is_new { effects.len() } else { 0 });
             }
             StepAction::Fail { fence, message, .. } => {
-                self.store(name, *fence, StepOutcome::Error(message.clone()))?;
+                self.store(name, *fence, StepOutcome::Error(message.clone()), now)?;
             }
-            &StepAction::Sleep { fence, until } => self.wait(name, fence, StepKind::Sleep, until, now)?,
-            &StepAction::AwaitSignal { fence, until } => self.wait(name, fence, StepKind::Signal, until, now)?,
+            &StepAction::Sleep { fence, until } => self.wait(name, fence, (StepKind::Sleep, &[]), until, now)?,
+            &StepAction::AwaitSignal { fence, until } => self.wait(name, fence, (StepKind::Signal, &[]), until, now)?,
+            StepAction::First { fence, of, until } => {
+                self.wait(name, *fence, (StepKind::Signal, of.as_slice()), *until, now)?
+            }
+            &StepAction::Retry { fence, tries, pause, .. } => self.retry(name, fence, tries, pause, now)?,
+            StepAction::Send { id, value } => self.send(name, id, value, now)?,
             StepAction::Children { fence, part } => self.begin_children(name, *fence, part)?,
             StepAction::Signal(value) => self.signal(name, StepOutcome::Value(value.clone()), now)?,
-            StepAction::Skip => self.skip(name)?,
+            StepAction::Skip => self.skip(name, now)?,
             StepAction::Blame { fence } => self.blame(name, *fence)?,
             other => panic!("no simulated client sends {other:?}"),
         }
+        self.decide_all(now);
         Some(0)
     }
 
     /// Follows the command after which the task is pending again.
-    pub fn end_attempt(&mut self, command: &Command) {
-        self.fence = None;
-        let Command::Master(decision) = command else { return };
-        match decision {
-            MasterCommand::Finish { outcome: Outcome::Suspended(Suspension::Wait(name)), .. } => {
-                self.awaits = Some(name.clone());
-            }
-            MasterCommand::Finish { outcome: Outcome::Suspended(_), .. } => self.is_paused = true,
-            MasterCommand::Finish { .. } | MasterCommand::Release { cause: ReleaseCause::TimedOut, .. } => {
+    pub fn end_attempt(&mut self, command: &Command, now: ClusterTime) {
+        match command {
+            Command::Master(MasterCommand::Finish { outcome: Outcome::Suspended(why), .. }) => self.suspend(why, now),
+            Command::Master(
+                MasterCommand::Finish { .. } | MasterCommand::Release { cause: ReleaseCause::TimedOut, .. },
+            ) => {
                 self.failures += 1;
             }
             _ => {}
         }
+        self.fence = None;
     }
 
     /// Follows the end of the task. A result discards its undo tasks.
     pub fn finish(&mut self, stage: TaskStage) {
-        (self.end, self.fence, self.is_paused) = (Some(stage), None, false);
-        self.awaits = None;
+        (self.end, self.fence, self.pause) = (Some(stage), None, None);
+        self.awaits.clear();
         self.steps.values_mut().for_each(|step| step.is_cut_short = step.outcome.is_none());
         if stage == TaskStage::Done {
             self.undos.clear();
@@ -118,10 +149,12 @@ impl Task {
         let begun: Vec<&String> = self.path.iter().filter(|name| self.steps[*name].has_begun).collect();
         let repeated: Vec<_> = begun.iter().copied().skip_while(|name| Some(name.as_str()) != from_step).collect();
         let mut replay = Self { resumes: self.resumes.or(Some(id)), ..Self::default() };
+        (replay.sent, replay.restarts) = (self.sent.clone(), self.restarts);
+        let has_taker = |wait: &String| !repeated.contains(&wait);
         for name in self.path.iter().filter(|name| !repeated.contains(name)) {
             let step = self.steps.get_mut(name).expect("the path names steps");
             let is_decision = (step.is_taken_over || begun.last() != Some(&name)) && !self.blamed.contains(name);
-            if step.is_kept(is_decision) {
+            if step.is_kept(is_decision) && step.taken_by.as_ref().is_none_or(has_taker) {
                 replay.path.push(name.clone());
                 let (total, children) = (step.total.take(), std::mem::take(&mut step.children));
                 let (number, is_taken_over) = (replay.path.len() as u32, step.has_begun);
@@ -129,11 +162,6 @@ impl Task {
             }
         }
         replay
-    }
-
-    /// Returns the name of the step until whose end it sleeps.
-    pub fn sleeps_for(&self) -> Option<&str> {
-        self.awaits.as_deref().filter(|name| self.steps[*name].outcome.is_none())
     }
 
     /// Returns true if it has ended, and no attempt of it may run.
@@ -163,6 +191,8 @@ impl Task {
             return None;
         }
         if !self.step(name, kind).has_begun {
+            let ended = self.steps.values_mut().filter(|step| step.has_begun && step.outcome.is_some());
+            ended.for_each(|step| step.passed_under = step.passed_under.or(Some(fence)));
             self.path.retain(|known| known != name);
             self.path.push(name.to_owned());
         }
@@ -198,24 +228,49 @@ impl Task {
     }
 
     /// Returns true if the step had no outcome.
-    fn store(&mut self, name: &str, fence: Fence, outcome: StepOutcome) -> Option<bool> {
+    fn store(&mut self, name: &str, fence: Fence, outcome: StepOutcome, now: ClusterTime) -> Option<bool> {
         let step = self.reach(name, fence, StepKind::Run)?;
         let is_new = step.outcome.is_none();
         if is_new {
-            (step.has_begun, step.outcome) = (true, Some(outcome));
+            (step.has_begun, step.until) = (true, None);
+            step.finish(outcome, now);
             self.blamed.retain(|blamed| blamed != name);
             self.failures = 0;
         }
         Some(is_new)
     }
 
-    fn wait(&mut self, name: &str, fence: Fence, kind: StepKind, until: When, now: ClusterTime) -> Option<()> {
+    fn retry(&mut self, name: &str, fence: Fence, tries: u32, pause: Duration, now: ClusterTime) -> Option<()> {
+        let known = self.steps.get(name).filter(|step| step.has_begun);
+        if known.is_none() && tries != 1 {
+            return (self.fence == Some(fence) && self.steps.contains_key(name)).then_some(());
+        }
+        let step = self.reach(name, fence, StepKind::Run)?;
+        if step.outcome.is_none() && tries == step.tries + 1 {
+            (step.has_begun, step.tries, step.until) = (true, tries, (!pause.is_zero()).then(|| now + pause));
+            self.failures = 0;
+        }
+        Some(())
+    }
+
+    fn wait(
+        &mut self,
+        name: &str,
+        fence: Fence,
+        (kind, of): (StepKind, &[String]),
+        until: When,
+        now: ClusterTime,
+    ) -> Option<()> {
         let When::In(span) = until else { panic!("no simulated handler waits for a date") };
         let step = self.reach(name, fence, kind)?;
         if !step.has_begun {
-            (step.has_begun, step.until) = (true, Some(now + span));
+            (step.has_begun, step.until, step.of) = (true, Some(now + span), of.to_vec());
+            // A signal with the name of a race gives way.
+            step.outcome.take_if(|early| !of.is_empty() && *early != StepOutcome::Elapsed);
+            self.decide(name, now);
+            let step = self.step(name, kind);
             if step.is_due(now) {
-                step.outcome = Some(StepOutcome::Elapsed);
+                step.elapse(now);
             }
             self.failures = 0;
         }
@@ -235,27 +290,26 @@ impl Task {
     }
 
     fn signal(&mut self, name: &str, value: StepOutcome, now: ClusterTime) -> Option<()> {
+        if self.replace_unread(name, &value, now).is_some() {
+            return Some(());
+        }
         match self.steps.get(name) {
-            Some(step) if step.kind != StepKind::Signal || step.is_due(now) => None,
+            Some(step) if step.kind != StepKind::Signal || !step.of.is_empty() || step.is_due(now) => None,
             Some(Step { outcome: Some(known), .. }) => (*known == value).then_some(()),
-            _ => self.end_wait(name, StepKind::Signal, value),
+            _ => self.end.is_none().then(|| self.step(name, StepKind::Signal).finish(value, now)),
         }
     }
 
-    fn skip(&mut self, name: &str) -> Option<()> {
+    fn skip(&mut self, name: &str, now: ClusterTime) -> Option<()> {
+        if self.replace_unread(name, &StepOutcome::Elapsed, now).is_some() {
+            return Some(());
+        }
         match self.steps.get(name) {
-            Some(Step { kind: StepKind::Run | StepKind::Children, .. }) => None,
+            Some(Step { tries: 1.., until: None, .. }) => Some(()),
+            Some(Step { kind: StepKind::Run | StepKind::Children, until: None, .. }) => None,
             Some(Step { outcome: Some(_), .. }) => Some(()),
-            _ => self.end_wait(name, StepKind::Sleep, StepOutcome::Elapsed),
+            _ => self.end.is_none().then(|| self.step(name, StepKind::Sleep).elapse(now)),
         }
-    }
-
-    fn end_wait(&mut self, name: &str, kind: StepKind, outcome: StepOutcome) -> Option<()> {
-        if self.end.is_some() {
-            return None;
-        }
-        self.step(name, kind).outcome = Some(outcome);
-        Some(())
     }
 }
 
@@ -270,9 +324,32 @@ impl Step {
             is_taken_over: false,
             is_cut_short: false,
             outcome: None,
+            ended: ClusterTime(0),
             until: None,
+            passed_under: None,
+            tries: 0,
+            of: Vec::new(),
+            winner: None,
+            taken_by: None,
             total: None,
             children,
+        }
+    }
+
+    pub fn finish(&mut self, outcome: StepOutcome, now: ClusterTime) {
+        (self.outcome, self.ended) = (Some(outcome), now);
+    }
+
+    pub fn is_resting(&self) -> bool {
+        self.kind == StepKind::Run && self.until.is_some()
+    }
+
+    /// Ends its wait or its rest.
+    pub fn elapse(&mut self, now: ClusterTime) {
+        if self.is_resting() {
+            self.until = None;
+        } else {
+            self.finish(StepOutcome::Elapsed, now);
         }
     }
 
@@ -285,11 +362,15 @@ impl Step {
     pub fn agrees_with(&self, record: &StepRecord) -> bool {
         (self.kind, self.number, self.has_begun, self.has_undo, &self.outcome)
             == (record.kind, record.number, record.began.is_some(), record.has_undo, &record.outcome)
+            && (self.tries, &self.of, &self.winner, &self.taken_by)
+                == (record.tries, &record.of, &record.winner, &record.taken_by)
     }
 
     /// Returns the rule that decides its outcome.
     pub fn rule(&self) -> &'static str {
         match (self.kind, &self.outcome) {
+            _ if !self.of.is_empty() || self.taken_by.is_some() => "W17",
+            (StepKind::Run, None) if self.tries > 0 => "W20",
             (StepKind::Run, Some(StepOutcome::Error(_))) => "W2",
             (StepKind::Run, _) => "W1",
             (StepKind::Signal, Some(StepOutcome::Value(_))) => "W5",

@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::state::bounds::MIN_KEEP;
 use protocol::state::{
-    Limit, LimitOperation, Operation, Options, Outcome, State, StepAction, TaskDefinition, TaskEffect, TaskSpec,
+    Limit, LimitOperation, Operation, Options, Outcome, Restart, State, StepAction, Suspension, TaskDefinition,
+    TaskEffect, TaskSpec,
 };
 use protocol::{Fence, TaskId};
 
@@ -21,7 +22,9 @@ use crate::jobs::laws::definition;
 pub struct Program {
     pub steps: VecDeque<Instruction>,
     /// True if the task fails for good after its last step.
-    pub fails: bool,
+    fails: bool,
+    /// The number of restarts that come before its end.
+    restarts_left: u32,
 }
 
 /// One step of a program.
@@ -33,6 +36,8 @@ pub struct Instruction {
     pub has_undo: bool,
     /// True if the program goes on after a stored error, or after a child without a result.
     pub is_caught: bool,
+    /// True if it begins although earlier steps still wait.
+    pub is_beside: bool,
 }
 
 /// The kind of an instruction.
@@ -43,6 +48,8 @@ pub enum Action {
     /// A wait for a signal, with its timeout.
     Signal(Duration),
     Children(Vec<TaskDefinition>),
+    /// A wait for the first of these sources, with its timeout. The program does not wait for the losers.
+    First(Vec<String>, Duration),
 }
 
 impl Program {
@@ -50,7 +57,9 @@ impl Program {
     pub fn of(options: &Options) -> Self {
         let text = options.headers.get(PROGRAM).map_or("", String::as_str);
         match text.split_once('/') {
-            Some((level, seed)) => Self::draw(level.parse().expect("a level"), seed.parse().expect("a seed")),
+            Some((level, seed)) => {
+                Self::draw(level.parse().expect("a level"), seed.parse().expect("a seed"), options.restarts)
+            }
             None if text == "order" => Self::order(),
             None => Self::default(),
         }
@@ -66,6 +75,15 @@ impl Program {
         }
     }
 
+    /// Returns the outcome of an attempt that has passed all steps.
+    pub fn outcome(&self) -> Outcome {
+        match self.restarts_left {
+            0 if self.fails => failure(false),
+            0 => Outcome::done(""),
+            _ => restart(Bytes::new()),
+        }
+    }
+
     fn order() -> Self {
         let steps = [
             Instruction { has_undo: true, ..Instruction::new("charge", Action::Run) },
@@ -74,33 +92,44 @@ impl Program {
             Instruction::new("rest", Action::Sleep(Duration::from_secs(1))),
             Instruction::new("ship", Action::Run),
         ];
-        Self { steps: steps.into(), fails: false }
+        Self { steps: steps.into(), ..Self::default() }
     }
 
-    fn draw(level: u64, seed: u64) -> Self {
+    fn draw(level: u64, seed: u64, restarts: u32) -> Self {
         let dice = &mut Dice(seed);
         let count = if level == 0 { dice.between(1, 5) } else { dice.between(0, 2) };
-        let steps = (0..count).map(|number| Instruction::draw(level, number, dice)).collect();
-        Self { steps, fails: dice.happens(200) }
+        let mut steps = Vec::new();
+        for _ in 0..count {
+            steps.push(Instruction::draw(level, &steps, dice));
+        }
+        let all_restarts = if dice.happens(250) { dice.between(0, LAST_LEVEL - level) as u32 } else { 0 };
+        Self { steps: steps.into(), fails: dice.happens(200), restarts_left: all_restarts.saturating_sub(restarts) }
     }
 }
 
 impl Instruction {
     fn new(name: &str, action: Action) -> Self {
-        Self { name: name.to_owned(), action, has_undo: false, is_caught: false }
+        Self { name: name.to_owned(), action, has_undo: false, is_caught: false, is_beside: false }
     }
 
-    fn draw(level: u64, number: u64, dice: &mut Dice) -> Self {
+    fn draw(level: u64, earlier: &[Self], dice: &mut Dice) -> Self {
         let (name, action) = match dice.between(0, 99) {
             0..15 => ("sleep", Action::Sleep(Duration::from_millis(dice.pick(&[0, 10, 400, 2_000])))),
-            15..35 => ("signal", Action::Signal(Duration::from_millis(dice.pick(&[100, 800, 2_500])))),
-            35..60 if level < LAST_LEVEL => {
+            15..30 => {
+                let waits = earlier.iter().filter(|step| matches!(step.action, Action::Sleep(_) | Action::Children(_)));
+                let of = waits.map(|step| step.name.clone()).chain(SIGNALS.map(str::to_owned)).collect();
+                ("first", Action::First(of, Duration::from_millis(dice.pick(&[0, 400, 2_500]))))
+            }
+            30..42 => ("signal", Action::Signal(Duration::from_millis(dice.pick(&[100, 800, 2_500])))),
+            42..64 if level < LAST_LEVEL => {
                 let total = dice.between(0, 4 - 2 * level);
                 ("children", Action::Children((0..total).map(|_| draw_workflow(level + 1, dice)).collect()))
             }
             _ => ("run", Action::Run),
         };
-        Self { name: format!("{name}{number}"), action, has_undo: dice.happens(400), is_caught: dice.happens(600) }
+        let is_beside = dice.happens(400);
+        let name = format!("{name}{}", earlier.len());
+        Self { name, action, has_undo: dice.happens(400), is_caught: dice.happens(600), is_beside }
     }
 }
 
@@ -149,6 +178,16 @@ pub fn store_error(fence: Fence) -> StepAction {
     StepAction::Fail { fence, message: "declined".into(), took: Duration::ZERO }
 }
 
+/// Returns the request that counts a failed try.
+pub fn retry(fence: Fence, tries: u32, pause: Duration) -> StepAction {
+    StepAction::Retry { fence, tries, message: "busy".into(), pause }
+}
+
+/// Returns the outcome of an attempt after which its task begins anew.
+pub fn restart(input: Bytes) -> Outcome {
+    Outcome::Suspended(Suspension::Restart(Box::new(Restart::new(input))))
+}
+
 /// Returns the outcome of an attempt that has failed.
 pub fn failure(retry: bool) -> Outcome {
     Outcome::Failed { message: "it went wrong".into(), retry, output: Bytes::new() }
@@ -175,6 +214,9 @@ pub const LIMIT: &str = "workflows";
 
 /// The counter of the stored values.
 pub const COUNTER: &str = "stored steps";
+
+/// The signals for which all races wait.
+pub const SIGNALS: [&str; 2] = ["item", "vote"];
 
 /// The header with the program of a workflow.
 const PROGRAM: &str = "program";
