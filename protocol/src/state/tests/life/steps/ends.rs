@@ -243,3 +243,23 @@ fn a_cancelled_undo_task_outlasts_a_purge_and_can_be_replayed_before_its_stop() 
         assert!(!world.steps(id)[0].has_failed_undo);
     }
 }
+
+#[test]
+fn the_undo_task_of_a_step_tries_for_hours_unless_it_has_chosen_its_retries() {
+    for (spec, attempts, hours) in [(task(), 101, 7), (TaskSpec { retries: 1, ..task() }, 2, 0)] {
+        let mut world = limited();
+        let (id, fence) = world.start();
+        world.step(id, "charge", undoing(fence, spec));
+        world.finish(id, fence, failed("no", false));
+        let (by, began) = (world.submitted()[0], world.now);
+        for _ in 0..attempts {
+            let TaskState::Pending { not_before } = world.view(by).state else { panic!("it has given up") };
+            world.now = world.now.max(not_before);
+            world.apply(Command::Renew { sessions: vec![world.worker] });
+            let (_, fence) = world.grant_next(by);
+            world.finish(by, fence, failed("no", true));
+        }
+        assert_eq!(world.state.task_stage(by), Some(TaskStage::Failed));
+        assert_eq!(world.now.since(began).as_secs() / 3600, hours);
+    }
+}

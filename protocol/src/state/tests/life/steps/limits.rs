@@ -16,15 +16,20 @@ impl World {
     }
 
     #[track_caller]
-    fn refusal_code(&mut self, id: TaskId, name: &str, action: StepAction) -> RefusalCode {
+    pub(super) fn refusal_code(&mut self, id: TaskId, name: &str, action: StepAction) -> RefusalCode {
         code_of(Answer::Refused(self.refusal(id, name, action)))
     }
 }
 
 /// Returns each action of an attempt that begins a wait.
-fn waits(fence: Fence) -> [StepAction; 3] {
+fn waits(fence: Fence) -> [StepAction; 4] {
     let until = When::In(SECOND);
-    [StepAction::Sleep { fence, until }, StepAction::AwaitSignal { fence, until }, children(fence, part(1, 1, 1))]
+    [
+        StepAction::Sleep { fence, until },
+        StepAction::AwaitSignal { fence, until },
+        racing(fence, &["item"]),
+        children(fence, part(1, 1, 1)),
+    ]
 }
 
 /// Returns each action of a client that ends a wait.
@@ -39,7 +44,9 @@ fn only_the_live_attempt_changes_a_step() {
     world.release(id, fence, ReleaseCause::NotHeld);
     let (_, current) = world.grant_next(id);
     let error = StepAction::Fail { fence, message: "no".into(), took: Duration::ZERO };
-    for action in waits(fence).into_iter().chain([storing(fence, ""), undoing(fence, task()), error]) {
+    for action in
+        waits(fence).into_iter().chain([storing(fence, ""), undoing(fence, task()), retrying(fence, 1, SECOND), error])
+    {
         assert_eq!(world.refusal(id, "a", action), Refused::NotHeld { current });
     }
 }
@@ -184,7 +191,7 @@ fn a_task_that_runs_at_most_once_stores_steps_but_never_waits() {
     let id = world.submit(once("a"));
     let (_, fence) = world.grant_next(id);
     world.store((id, fence), "a");
-    for action in waits(fence).into_iter().chain(signals()) {
+    for action in waits(fence).into_iter().chain(signals()).chain([sending(1, ""), retrying(fence, 1, SECOND)]) {
         assert_eq!(world.refusal_code(id, "b", action), RefusalCode::WAITING_ONCE);
     }
     world.finish(id, fence, Outcome::Suspended(Suspension::pause("a", "unreadable")));
@@ -295,4 +302,8 @@ fn accepted_work_goes_on_in_a_full_cluster_up_to_twice_the_quota() {
     fill(&mut world, 25);
     assert!(world.state.capacity_for_steps().is_exhausted());
     assert!(matches!(world.try_step(id, "c", storing(fence, "")), Answer::Refused(Refused::Quota(_))));
+    assert!(matches!(world.try_step(id, "c", sending(1, "")), Answer::Refused(Refused::Quota(_))));
+    fill(&mut world, 10);
+    world.finish(id, fence, restarting(Restart::new(large.payload.clone())));
+    assert!(world.details(id).pause.is_some());
 }

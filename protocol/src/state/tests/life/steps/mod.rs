@@ -1,12 +1,14 @@
-//! Tests of the steps of tasks (W1 to W15). Golden scripts show the rules, and these tests have their edges.
+//! Tests of the steps of tasks (W1 to W22). Golden scripts show the rules, and these tests have their edges.
 
 mod child_keys;
 mod crowds;
 mod ends;
+mod events;
 mod inherited;
 mod limits;
 mod random;
 mod replays;
+mod restarts;
 mod serial_runs;
 mod waits;
 
@@ -57,6 +59,27 @@ impl World {
         self.submitted()
     }
 
+    /// Queues a signal `item` whose id is its value.
+    fn queue_item(&mut self, id: TaskId, value: &'static str) {
+        assert_eq!(self.try_step(id, "item", sending(value, value)), Answer::Ok);
+    }
+
+    /// Begins a wait for the signal `item`, and returns its value if it has one.
+    fn take_item(&mut self, (id, fence): Live, name: &str) -> Option<Bytes> {
+        let outcome = self.step(id, name, racing(fence, &["item"])).outcome?;
+        if let StepOutcome::Value(value) = outcome { Some(value) } else { None }
+    }
+
+    /// Restarts a task, and grants its next attempt.
+    fn begin_round(&mut self, (id, fence): Live, input: &'static str) -> Live {
+        self.finish(id, fence, restarting(Restart::new(input.into())));
+        self.grant_next(id)
+    }
+
+    fn input_of(&self, id: TaskId) -> Bytes {
+        self.state.tasks.details(&[id], TaskPart::Input, self.state.time).remove(0).unwrap().definition.spec.payload
+    }
+
     /// Returns the tasks that the last command has submitted.
     fn submitted(&self) -> Vec<TaskId> {
         self.changes
@@ -95,6 +118,22 @@ fn storing(fence: Fence, value: impl Into<Bytes>) -> StepAction {
 
 fn undoing(fence: Fence, by: TaskSpec) -> StepAction {
     StepAction::Undo { fence, by: Box::new(by.into()) }
+}
+
+fn racing(fence: Fence, of: &[&str]) -> StepAction {
+    StepAction::First { fence, of: of.iter().map(|name| (*name).to_owned()).collect(), until: When::In(SECOND) }
+}
+
+fn sending(id: impl std::fmt::Display, value: impl Into<Bytes>) -> StepAction {
+    StepAction::Send { id: format!("{id}"), value: value.into() }
+}
+
+fn retrying(fence: Fence, tries: u32, pause: Duration) -> StepAction {
+    StepAction::Retry { fence, tries, message: "busy".into(), pause }
+}
+
+fn restarting(restart: Restart) -> Outcome {
+    Outcome::Suspended(Suspension::Restart(Box::new(restart)))
 }
 
 fn children(fence: Fence, part: NewChildren) -> StepAction {

@@ -50,7 +50,7 @@ fn act(world: &mut World, dice: &mut Dice) {
             world.expire();
         }
         (6, _) | (_, None) => drop(world.client(Operation::submit(vec![draw_task(dice)]))),
-        (7..=9, Some(view)) => {
+        (7..=13, Some(view)) => {
             let order = draw_order(world, view.id, dice);
             world.client(order);
         }
@@ -61,16 +61,30 @@ fn act(world: &mut World, dice: &mut Dice) {
 /// Draws an operation of a client about a task.
 fn draw_order(world: &World, id: TaskId, dice: &mut Dice) -> Operation {
     let step = |name: &str, action| Operation::Step { task: id, name: name.into(), action };
-    match dice.below(6) {
+    match dice.below(12) {
         0 => Operation::Cancel { task: id, reason: String::new() },
         1 if id.0.is_multiple_of(2) => Operation::Erase(vec![id]),
         1 => Operation::ForgetTasks(vec![id]),
         2 => step(draw_name(dice), StepAction::Skip),
-        3 => step(draw_name(dice), StepAction::Signal("yes".into())),
+        3 => step(draw_name(dice), StepAction::Signal(draw_name(dice).into())),
+        4..=5 => step(draw_name(dice), sending(dice.below(4), "yes")),
+        6..=9 => Operation::Remedy { task: id, remedy: draw_remedy(dice) },
         _ => {
             let found = world.state.tasks.details(&[id], TaskPart::Input, world.state.time).remove(0).unwrap();
             Operation::submit(vec![found.definition.into_replay(id)])
         }
+    }
+}
+
+fn draw_remedy(dice: &mut Dice) -> Remedy {
+    let step = draw_name(dice).to_owned();
+    match dice.below(6) {
+        0 => Remedy::Retry,
+        1 => Remedy::Value { step, value: "given".into() },
+        2 => Remedy::Rerun { step },
+        3 => Remedy::Input("mended".into()),
+        4 => Remedy::Restart(None),
+        _ => Remedy::Finish("given".into()),
     }
 }
 
@@ -98,22 +112,27 @@ fn work(world: &mut World, view: &TaskView, dice: &mut Dice) {
 }
 
 fn draw_outcome(name: &str, dice: &mut Dice) -> Outcome {
-    match dice.below(10) {
+    match dice.below(15) {
         0..=1 => done(""),
         2..=4 => failed("no", dice.below(2) == 0),
         5 => Outcome::Suspended(Suspension::pause(name, "unreadable")),
+        6 => Outcome::Suspended(Suspension::hold(name, "unreadable")),
+        7..=8 => restarting(Restart::new(vec![7; 100 * dice.below(2) as usize].into())),
+        9..=10 => Outcome::Suspended(Suspension::any(vec![name.into(), draw_name(dice).into()])),
         _ => waiting_for(name),
     }
 }
 
 fn draw_action(fence: Fence, dice: &mut Dice) -> StepAction {
     let until = When::In(Duration::from_millis(dice.below(4_000)));
-    match dice.below(8) {
+    match dice.below(11) {
         0..=1 => undoing(fence, brief()),
         2 => storing(fence, "value"),
         3 => StepAction::Fail { fence, message: "no".into(), took: SECOND },
         4 => StepAction::Sleep { fence, until },
         5 => StepAction::AwaitSignal { fence, until },
+        6..=7 => racing(fence, &[draw_name(dice), "other"]),
+        8 => retrying(fence, 1 + dice.below(2) as u32, Duration::from_secs(dice.below(3))),
         _ => {
             let tasks = (0..dice.below(3)).map(|_| JobTask::new(draw_task(dice), "")).collect();
             let undo = (dice.below(3) == 0).then(|| brief().into());
