@@ -47,7 +47,7 @@ pub use node_runtime::{
 pub use remote::{Remote, RemoteSettings};
 pub use task_history::HistorySettings;
 pub use tree_feed::TreeFeed;
-pub use worker::{Done, Executor};
+pub use worker::{Done, Executor, WorkerLease};
 
 #[cfg(test)]
 mod tests;

@@ -2,13 +2,15 @@
 //! them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::effects::{Event, Local};
 use protocol::state::Outcome;
 use protocol::worker::{AbortCause, Address, Input, Loan, News, Run, Workers as Machine};
-use protocol::{Fence, SessionId};
+use protocol::{Fence, Nanos, SessionId};
 use tokio::sync::watch;
 
+use crate::clock::Clock;
 use crate::links::Credit;
 use crate::machine_driver::MachineDriver;
 use crate::mailbox::Recipient;
@@ -25,6 +27,25 @@ pub trait Executor: Send + Sync + 'static {
     fn relay(&self, _worker: Address, _run: Run, _done: Done) {}
     /// Handles other news of an outside worker.
     fn hear(&self, _worker: Address, _news: News) {}
+    /// Notes the present lease of the node's own worker.
+    fn note_lease(&self, _lease: WorkerLease) {}
+}
+
+/// The right of a worker to run attempts. After a freeze, a handler may run before the worker can stop it.
+#[derive(Clone, Debug)]
+pub struct WorkerLease {
+    clock: Clock,
+    end: Nanos,
+    /// True if the node shuts down.
+    pub is_leaving: bool,
+}
+
+impl WorkerLease {
+    /// Returns true if the lease has expired at least this long ago.
+    #[must_use]
+    pub fn is_expired_for(&self, time: Duration) -> bool {
+        self.end + time <= self.clock.now()
+    }
 }
 
 /// Reports the result of one attempt. If it is dropped without a result, the attempt has failed.
@@ -119,6 +140,10 @@ impl Recipient for Worker {
 
     fn end_batch(&mut self) {
         self.driver.end_batch();
+        if let Some(end) = self.driver.machine.session_end() {
+            let (clock, is_leaving) = (self.driver.outbound.clock().clone(), self.driver.machine.is_leaving());
+            self.executor.note_lease(WorkerLease { clock, end, is_leaving });
+        }
         let now = Duty { session: self.driver.machine.session(), running: self.driver.machine.running() };
         self.duty.send_if_modified(|known| std::mem::replace(known, now) != now);
     }

@@ -97,6 +97,18 @@ impl Workers {
         self.own.session()
     }
 
+    /// Returns the end of that session, by the same clock.
+    #[must_use]
+    pub fn session_end(&self) -> Option<Nanos> {
+        self.own.session_end()
+    }
+
+    /// Returns true if the node shuts down.
+    #[must_use]
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving
+    }
+
     /// Gives an input to the node's own worker, and tells the others what concerns them, too.
     fn step_own(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         let for_all = match input {
