@@ -195,7 +195,7 @@ pub use protocol::profile::Profile;
 pub use protocol::state::bounds::Quota;
 pub use protocol::state::{
     Delivery, Expect, Holding, Jitter, JobCounts, JobPace, JobSettings, JobStop, JobView, KindPause, KindView, Limit,
-    LimitView, Missed, NodeView, Offer, Overlap, PauseView, Rate, ReleaseCause, Resources, RightId, RightKind,
+    LimitView, Missed, NodeView, Offer, Overlap, PauseView, Rate, ReleaseCause, Remedy, Resources, RightId, RightKind,
     RightLine, Room, Schedule, ScheduleView, SessionView, SetLine, ShardGrant, ShardMember, ShardSet, StepChildren,
     StepKind, StepOutcome, StepRecord, Submitted, TaskChanges, TaskLimits, TaskPlan, TaskSpec, TaskStage, TaskState,
     TaskView, Timing, TokenView, When,
@@ -225,7 +225,7 @@ pub use sdk::keys::kv::Kv;
 pub use sdk::keys::{kv, tree};
 pub use sdk::remote::ClientSettings;
 pub use sdk::step_refusal::StepRefusal;
-pub use sdk::steps::{Child, ChildError, Children, Signal, Step};
+pub use sdk::steps::{Child, ChildError, Children, First, Signal, Started, Step};
 pub use sdk::tasks::dead_tasks::DeadTasks;
 pub use sdk::tasks::hooks::{Failure, Hook};
 pub use sdk::tasks::jobs::{Job, JobOptions, JobResult};

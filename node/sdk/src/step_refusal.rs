@@ -3,7 +3,9 @@
 use std::fmt;
 
 use api::diagnostic::Code;
-use protocol::state::bounds::{MAX_CHILDREN, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS, MAX_UNDO};
+use protocol::state::bounds::{
+    MAX_CHILDREN, MAX_QUEUED_SIGNALS, MAX_SOURCES, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS, MAX_UNDO,
+};
 use protocol::state::{Refusal, RefusalCode};
 
 /// The reason why the cluster has refused a step or a signal.
@@ -36,6 +38,16 @@ pub enum StepRefusal {
     ManyUndos,
     /// The step would have this number of children, which is too high.
     ManyChildren(u64),
+    /// A wait names no event, too many, one twice, or itself.
+    Sources,
+    /// The queue of the task's signals is full.
+    ManySignals,
+    /// The task cannot be resumed, because it is not paused.
+    NotPaused,
+    /// The remedy does not fit the step that it names.
+    UnfitRemedy,
+    /// A member of a job, or a child, would get another input.
+    MemberInput,
 }
 
 impl StepRefusal {
@@ -50,6 +62,11 @@ impl StepRefusal {
             RefusalCode::LARGE_STEPS => Self::LargeValues(refusal.number),
             RefusalCode::MANY_STEP_UNDOS => Self::ManyUndos,
             RefusalCode::MANY_CHILDREN => Self::ManyChildren(refusal.number),
+            RefusalCode::STEP_SOURCES => Self::Sources,
+            RefusalCode::MANY_SIGNALS => Self::ManySignals,
+            RefusalCode::NOT_PAUSED => Self::NotPaused,
+            RefusalCode::UNFIT_REMEDY => Self::UnfitRemedy,
+            RefusalCode::MEMBER_INPUT => Self::MemberInput,
             _ => return None,
         })
     }
@@ -62,10 +79,14 @@ impl StepRefusal {
 
     pub(crate) fn code(self) -> Code {
         match self {
-            Self::OtherKind | Self::SignalDiffers | Self::SignalLate => Code::Conflict,
-            Self::ManySteps | Self::LargeValue(_) | Self::LargeValues(_) | Self::ManyUndos | Self::ManyChildren(_) => {
-                Code::TooLarge
-            }
+            Self::OtherKind | Self::SignalDiffers | Self::SignalLate | Self::NotPaused => Code::Conflict,
+            Self::Sources | Self::UnfitRemedy | Self::MemberInput => Code::Invalid,
+            Self::ManySteps
+            | Self::LargeValue(_)
+            | Self::LargeValues(_)
+            | Self::ManyUndos
+            | Self::ManyChildren(_)
+            | Self::ManySignals => Code::TooLarge,
         }
     }
 }
@@ -77,10 +98,9 @@ impl fmt::Display for StepRefusal {
             Self::OtherKind => write!(f, "the task has a step of another kind with this name"),
             Self::SignalDiffers => write!(f, "the signal was sent before, with another value"),
             Self::SignalLate => write!(f, "the wait for the signal has timed out"),
-            Self::ManySteps => write!(
-                f,
-                "a task can have at most {MAX_TASK_STEPS} steps; for an endless loop, use a schedule or an actor"
-            ),
+            Self::ManySteps => {
+                write!(f, "a task can have at most {MAX_TASK_STEPS} steps; let a long loop begin anew with `restart`")
+            }
             Self::LargeValue(bytes) => write!(
                 f,
                 "the value has {bytes} bytes, and a step or signal can have at most {} KiB; store it elsewhere and pass \
@@ -96,12 +116,27 @@ impl fmt::Display for StepRefusal {
             Self::ManyUndos => {
                 write!(
                     f,
-                    "the steps of a task can have at most {MAX_UNDO} undo tasks; let one of them undo several steps"
+                    "the steps of a task can have at most {MAX_UNDO} undo tasks; let one of them undo several steps, \
+                     or begin anew with `restart`"
                 )
             }
             Self::ManyChildren(count) => {
                 write!(f, "a step can have at most {MAX_CHILDREN} children, not {count}; give each child several items")
             }
+            Self::Sources => write!(f, "a wait needs 1 to {MAX_SOURCES} different names of events, and not its own"),
+            Self::ManySignals => write!(
+                f,
+                "a task can have at most {MAX_QUEUED_SIGNALS} queued signals, with {} MiB together; send again when it \
+                 has taken some",
+                MAX_STEP_VALUES >> 20
+            ),
+            Self::NotPaused => write!(f, "the task is not paused"),
+            Self::UnfitRemedy => write!(
+                f,
+                "the remedy does not fit the step: a value is for code or a received signal, and a rerun for a stored \
+                 step without running children"
+            ),
+            Self::MemberInput => write!(f, "a child or a member of a job must keep its input"),
         }
     }
 }
@@ -122,11 +157,16 @@ mod tests {
             (RefusalCode::STEP_KIND, Code::Conflict, "another kind"),
             (RefusalCode::SIGNAL_DIFFERS, Code::Conflict, "another value"),
             (RefusalCode::SIGNAL_LATE, Code::Conflict, "timed out"),
-            (RefusalCode::MANY_STEPS, Code::TooLarge, "a schedule or an actor"),
+            (RefusalCode::MANY_STEPS, Code::TooLarge, "`restart`"),
             (RefusalCode::LARGE_STEP, Code::TooLarge, "256 KiB"),
             (RefusalCode::LARGE_STEPS, Code::TooLarge, "4 MiB"),
             (RefusalCode::MANY_STEP_UNDOS, Code::TooLarge, "64 undo tasks"),
             (RefusalCode::MANY_CHILDREN, Code::TooLarge, "100000 children"),
+            (RefusalCode::STEP_SOURCES, Code::Invalid, "1 to 64"),
+            (RefusalCode::MANY_SIGNALS, Code::TooLarge, "1000 queued signals"),
+            (RefusalCode::NOT_PAUSED, Code::Conflict, "not paused"),
+            (RefusalCode::UNFIT_REMEDY, Code::Invalid, "does not fit"),
+            (RefusalCode::MEMBER_INPUT, Code::Invalid, "keep its input"),
             (RefusalCode::STEP_NAME, Code::Invalid, "1 to 128 bytes"),
             (RefusalCode::STEP_AFTER_UNDO, Code::Invalid, "undo task"),
             (RefusalCode::LONG_WAIT, Code::Invalid, "366 days"),

@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * Every attempt that ends by itself is reported exactly once. A panic is a failure like any other.
+//! * Every attempt that ends by itself is reported exactly once. That includes a panic.
 //! * An attempt that lost its right to run is first cancelled and dropped a moment later. If it still succeeds, the
 //!   success is reported, and the log decides on it. A failure is not reported, because the cancellation caused it.
 //! * A command gets more time, unless another node may begin the task by then. During a graceful shutdown no other node
@@ -22,20 +22,18 @@
 //! * No function here blocks the caller, which is the control plane.
 
 use std::collections::{BTreeMap, HashMap};
-use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use protocol::Fence;
 use protocol::state::{Outcome, Parent};
 use protocol::wire::MAX_VALUE;
 use protocol::worker::{AbortCause, Address, GRACE, News, Run};
 use sdk::client::Client;
 use sdk::handler::exec;
-use sdk::handler::journal::until_halted;
+use sdk::handler::lease::SharedLease;
 use sdk::handler::reports::{Reports, store_delay};
 use sdk::handler::slot::Slot;
 use sdk::handler::task::RawHandler;
@@ -66,6 +64,7 @@ pub(crate) struct Handlers {
     cancel: CancellationToken,
     client: ClientPlace,
     files: FilesPlace,
+    lease: SharedLease,
     /// Watches the clients of attached tasks.
     attachments: Option<Arc<Attachments>>,
     /// The programs that run all other kinds.
@@ -116,6 +115,7 @@ impl Handlers {
             cancel,
             client,
             files: Arc::default(),
+            lease: SharedLease::default(),
             attachments: None,
             http_workers: None,
             logs: None,
@@ -188,6 +188,7 @@ impl Handlers {
         let reports = Reports::new(log.unwrap_or_default());
         let until_end = reports.until_end();
         let (files, began, is_relayed) = (self.files(), Instant::now(), work.pace.is_some());
+        let lease = self.lease.clone();
         let runtime = if is_relayed { &self.relay_runtime } else { &self.runtime };
         runtime.spawn(async move {
             // The program of an outside worker may have the attempt already, so only its handler can tell of the end.
@@ -204,7 +205,10 @@ impl Handlers {
             } else {
                 AttemptSpan::default()
             };
-            let cx = TaskCx::new(&run, &cluster, ending, client).reporting_to(reports).in_trace(span.exported());
+            let cx = TaskCx::new(&run, &cluster, ending, client)
+                .under(lease)
+                .reporting_to(reports)
+                .in_trace(span.exported());
             let end = {
                 let is_brought = work.is_brought;
                 // Each future that takes the work by value would make this task larger by the size of the work.
@@ -270,14 +274,7 @@ async fn attend(
     limit: Duration,
     at_once: CancellationToken,
 ) -> End {
-    let handle = async {
-        let returned = until_halted(cx, handler.run(cx, payload)).await;
-        if let Err(error) = &returned {
-            sdk::steps::blame_for(cx, error).await;
-        }
-        returned
-    };
-    let work = AssertUnwindSafe(slot.clone().scope(handle)).catch_unwind();
+    let work = slot.clone().scope(sdk::steps::run_handler(&*handler, cx, payload, pace.is_some()));
     let deadline = async {
         cx.cancelled().await;
         let hurry = async {
@@ -326,30 +323,22 @@ async fn attend(
     };
     if is_late {
         let output = match result {
-            Some(Ok(Ok(output))) => output,
-            Some(Ok(Err(error))) => error.into_output(),
-            _ => Bytes::new(),
+            Some(Ok(output)) => output,
+            Some(Err(error)) => error.into_output(),
+            None => Bytes::new(),
         };
         return End::Reported(failed(TaskError::retry(format!("timed out after {limit:?}")).with_output(output)));
     }
     End::Reported(match result {
         None => return End::Stopped(Bytes::new()),
-        Some(Ok(Err(error))) if cx.is_cancelled() => return End::Stopped(error.into_output()),
-        Some(Err(_)) if cx.is_cancelled() => return End::Stopped(Bytes::new()),
-        Some(Ok(Ok(output))) if output.len() > MAX_VALUE => failed(TaskError::fatal(format!(
-            "the output has {} bytes, more than the {MAX_VALUE} allowed; store it elsewhere and return a reference",
-            output.len()
-        ))),
-        Some(Ok(Ok(output))) => Outcome::Done { output, effects: cx.take_effects() },
-        Some(Ok(Err(error))) => {
+        Some(Err(error)) if cx.is_cancelled() => return End::Stopped(error.into_output()),
+        Some(Ok(output)) => Outcome::Done { output, effects: cx.take_effects() },
+        Some(Err(error)) => {
             // The encoding of an outcome has no room for the delay, so the log gets it first.
             if let Some(delay) = error.delay() {
                 Box::pin(store_delay(cx, delay)).await;
             }
             failed(error)
-        }
-        Some(Err(panic)) => {
-            failed(TaskError::retry(format!("the handler panicked: {}", actors::panic_message(&*panic))))
         }
     })
 }
@@ -424,6 +413,10 @@ impl actors::Executor for Handlers {
         self.http_workers.iter().for_each(|workers| workers.hear(worker, news.clone()));
     }
 
+    fn note_lease(&self, lease: actors::WorkerLease) {
+        self.lease.set(lease);
+    }
+
     fn abort(&self, fence: Fence, why: AbortCause) {
         Self::abort(self, fence, why);
     }
@@ -448,6 +441,7 @@ const MESSAGE_MAX: usize = 8 * 1024;
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use futures_util::FutureExt as _;
     use futures_util::future::BoxFuture;
     use protocol::master::Grant;
     use protocol::state::{Delivery, TaskEffect};

@@ -16,7 +16,7 @@ use protocol::linearizability::{
 };
 use protocol::state::{
     Answer, Delivery, HistoryEvent, KeyOperation, Operation, Outcome, Put, Query, Refused, StepAction, Submitted,
-    TaskEffect, TaskState, TaskView,
+    Suspension, TaskEffect, TaskState, TaskView,
 };
 use protocol::{Attempt, Epoch, Fence, NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
@@ -311,9 +311,12 @@ impl Unjudged {
     fn of(seen: &Seen) -> Self {
         let mut unjudged = Self::default();
         for finish in &seen.finishes {
-            if let Outcome::Done { effects, .. } = &finish.outcome {
-                unjudged.keys.extend(effects.iter().filter_map(TaskEffect::key).map(str::to_owned));
-            }
+            let effects = match &finish.outcome {
+                Outcome::Done { effects, .. } => effects,
+                Outcome::Suspended(Suspension::Restart(restart)) => &restart.effects,
+                _ => continue,
+            };
+            unjudged.keys.extend(effects.iter().filter_map(TaskEffect::key).map(str::to_owned));
         }
         for call in &seen.calls {
             match &call.work {

@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use actors::{Done, Executor, KeptSession, KnownMaster};
+use actors::{Done, Executor, KeptSession, KnownMaster, WorkerLease};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::client::{Consistency, Work};
@@ -165,6 +165,10 @@ impl Executor for Recorded<Handlers> {
             recorder.lock().finishes.push(finish);
             done.finish(outcome);
         });
+    }
+
+    fn note_lease(&self, lease: WorkerLease) {
+        self.inner.note_lease(lease);
     }
 
     fn abort(&self, fence: Fence, why: AbortCause) {

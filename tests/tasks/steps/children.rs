@@ -2,10 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
+use tenure::Remedy;
 use tenure::builtin::exec::{Cut, Report};
 use tenure::prelude::*;
 
-use super::{CALM, DAY, details, in_turn, note, notes, ready, until, until_asleep, unwind, with_one_slot};
+use super::{
+    CALM, DAY, details, in_turn, note, notes, ready, until, until_asleep, until_paused, unwind, with_one_slot,
+};
 
 #[test]
 fn a_tree_of_tasks_needs_only_one_slot() {
@@ -149,6 +152,8 @@ async fn interrupted(cx: &TaskCx, count: usize) -> Result<Vec<u8>, TaskError> {
 
 async fn an_interrupted_upload_goes_on(client: &Client) {
     let task = client.submit::<interrupted>(5).await.unwrap();
+    until_paused(client, task.id()).await;
+    client.resume_task(task.id(), Remedy::Retry).await.unwrap();
     assert_eq!(task.result().await.unwrap(), b"6449362516");
 }
 

@@ -5,18 +5,29 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenure::prelude::*;
 use tenure::testing::Builder;
-use tenure::{StepOutcome, TaskStage};
+use tenure::{Remedy, StepOutcome, TaskStage};
 
-use super::{DAY, details, note, notes, until, until_asleep, unwind, with_one_slot};
+use super::{DAY, details, note, notes, until, until_asleep, until_paused, unwind, with_one_slot};
 
 #[test]
 fn a_task_goes_on_after_its_stored_steps() {
     with_one_slot(
-        |node| node.task::<order>().task::<pay>().task::<misuse>().task::<deployed>().task::<retyped>(),
+        |node| {
+            node.task::<order>()
+                .task::<pay>()
+                .task::<misuse>()
+                .task::<deployed>()
+                .task::<retyped>()
+                .task::<mean>()
+                .task::<flaky>()
+        },
         async |client| {
             values_errors_and_effects_are_stored_once(client).await;
             a_replay_keeps_the_steps_and_their_keys(client).await;
-            a_handler_cannot_catch_a_limit_or_a_misuse(client).await;
+            a_mistake_pauses_and_undoes_nothing(client).await;
+            code_that_panics_or_is_dropped_fails_the_attempt(client).await;
+            a_value_that_cannot_be_read_back_is_not_stored(client).await;
+            a_step_has_its_own_retries_and_time_limit(client).await;
             changed_code_pauses_and_undoes_nothing(client).await;
             an_input_that_new_code_cannot_read_pauses(client).await;
         },
@@ -78,7 +89,7 @@ async fn a_replay_keeps_the_steps_and_their_keys(client: &Client) {
 /// Breaks a rule, and tries to succeed nevertheless.
 #[task]
 async fn misuse(cx: &TaskCx, how: String) -> Result<(), TaskError> {
-    cx.step("first", |_| async { Ok(()) }).await?;
+    cx.step("first", |_| async { Ok(()) }).undo::<unwind>((format!("misuse {how}"), "first".into())).await?;
     let _caught = match how.as_str() {
         "large" => cx.step("large", |_| async { Ok("x".repeat(300 * 1024)) }).await.map(drop),
         "long" => cx.sleep("long", 400 * DAY).await,
@@ -86,6 +97,19 @@ async fn misuse(cx: &TaskCx, how: String) -> Result<(), TaskError> {
         "twice" => cx.step("first", |_| async { Ok(()) }).await,
         "nested" => cx.step("outer", |_| cx.sleep("inner", Duration::ZERO)).await,
         "panic" => cx.step("panic", |_| explode()).await,
+        "bug" => explode().await,
+        "effect" => {
+            cx.step("effect", |step| async { step.effects().add("", 1).map(drop).map_err(TaskError::from) }).await
+        }
+        "chosen" => {
+            cx.pause_on_errors();
+            cx.step("chosen", |_| explode()).await
+        }
+        "race" => tokio::select! {
+            slept = cx.sleep("slow", DAY) => slept,
+            slept = cx.sleep("fast", Duration::ZERO) => slept,
+        },
+        "restart" => tokio::join!(cx.restart::<()>("again"), cx.sleep("open", DAY)).0,
         "dropped" => {
             let endless = cx.step("endless", |_| std::future::pending::<Result<(), TaskError>>());
             tokio::time::timeout(Duration::from_millis(1), endless).await.unwrap_or(Ok(()))
@@ -102,24 +126,75 @@ async fn explode() -> Result<(), TaskError> {
     panic!("a step panics on purpose")
 }
 
-async fn a_handler_cannot_catch_a_limit_or_a_misuse(client: &Client) {
-    for (how, words, attempts) in [
-        ("large", "at most 256 KiB", 1),
-        ("long", "at most 366 days", 1),
-        ("unnamed", "1 to 128 bytes", 1),
-        ("twice", "add a number", 1),
-        ("nested", "`inner` began during the step `outer`", 1),
-        ("spawned", "not a spawned task", 1),
-        ("panic", "the handler panicked", 2),
-        ("dropped", "`endless` was dropped", 2),
+async fn a_mistake_pauses_and_undoes_nothing(client: &Client) {
+    for (how, words) in [
+        ("large", "at most 256 KiB"),
+        ("effect", "must not be empty"),
+        ("long", "at most 366 days"),
+        ("unnamed", "1 to 128 bytes"),
+        ("twice", "add a number"),
+        ("nested", "`inner` began inside the step `outer`"),
+        ("spawned", "not a spawned task"),
+        ("bug", "the handler panicked"),
+        ("chosen", "the handler panicked"),
+        ("race", "use `first`"),
+        ("restart", "during the step `open`"),
     ] {
+        let task = client.submit::<misuse>(how.into()).retries(0).await.unwrap();
+        let why = until_paused(client, task.id()).await.why;
+        assert!(why.contains(words) && why.contains("tenure task resume"), "{how}: {why}");
+        assert_eq!(details(client, task.id()).await.needs_resume, matches!(how, "large" | "effect"), "{how}");
+        client.resume_task(task.id(), Remedy::Finish("null".into())).await.unwrap();
+        task.result().await.unwrap();
+        assert!(notes(&format!("misuse {how}")).is_empty(), "{how}");
+    }
+    assert!(notes("misuse").is_empty(), "no code runs whose value cannot be stored");
+}
+
+async fn code_that_panics_or_is_dropped_fails_the_attempt(client: &Client) {
+    for (how, words) in [("panic", "the handler panicked"), ("dropped", "`endless` was dropped")] {
         let task = client.submit::<misuse>(how.into()).retries(1).backoff(Duration::from_millis(1)).await.unwrap();
         let error = task.result().await.expect_err(how).to_string();
         assert!(error.contains(words), "{how}: {error}");
-        assert_eq!(task.view().await.unwrap().attempts, attempts, "{how}");
-        assert_eq!(client.steps(task.id()).await.unwrap().len(), 1, "{how}: its first step is kept");
+        assert_eq!(task.view().await.unwrap().attempts, 2, "{how}");
     }
-    assert!(notes("misuse").is_empty(), "no code runs whose value cannot be stored");
+}
+
+#[task]
+async fn mean(cx: &TaskCx, has_step: bool) -> Result<f64, TaskError> {
+    if has_step {
+        cx.step("first", |_| async { Ok(()) }).await?;
+    }
+    cx.step("mean", |_| async { Ok(f64::NAN) }).await
+}
+
+async fn a_value_that_cannot_be_read_back_is_not_stored(client: &Client) {
+    let error = client.submit::<mean>(false).await.unwrap().result().await.unwrap_err();
+    assert!(error.to_string().contains("cannot be read back"), "{error}");
+    let task = client.submit::<mean>(true).await.unwrap();
+    let step = until_paused(client, task.id()).await.step;
+    client.resume_task(task.id(), Remedy::Value { step, value: "0.5".into() }).await.unwrap();
+    assert_eq!(task.result().await, Ok(0.5));
+}
+
+/// Returns the last error of a step whose tries fail in three ways.
+#[task]
+async fn flaky(cx: &TaskCx) -> Result<String, TaskError> {
+    let moment = Duration::from_millis(20);
+    let mail = cx.step("mail", |_| async {
+        match note("flaky", "try") {
+            1 => Err(TaskError::retry("no line")),
+            2 => explode().await,
+            _ => std::future::pending().await,
+        }
+    });
+    Ok(mail.retries(2).backoff(moment).timeout(moment).await.expect_err("it fails").message().to_owned())
+}
+
+async fn a_step_has_its_own_retries_and_time_limit(client: &Client) {
+    let task = client.submit::<flaky>(()).retries(0).await.unwrap();
+    assert_eq!(task.result().await.unwrap(), "timed out after 20ms");
+    assert_eq!(notes("flaky").len(), 3);
 }
 
 /// Has other code as soon as its case has a note.
@@ -178,11 +253,10 @@ async fn pause_after_deployment(client: &Client, task: TaskId, case: &str) -> (S
     until_asleep(client, task).await;
     note(case, "deployed");
     client.skip_wait(task, "rest").await.unwrap();
-    until(async || details(client, task).await.pause.is_some()).await;
+    let pause = until_paused(client, task).await;
     let paused = details(client, task).await;
     assert_eq!((paused.stage, paused.failures), (TaskStage::Pending, 0));
-    let pause = paused.pause.expect("it pauses for a minute");
-    (pause.step.clone(), pause.why.clone())
+    (pause.step, pause.why)
 }
 
 /// The effect of its step needs more room than a cluster has that is full of keys.

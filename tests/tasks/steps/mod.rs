@@ -2,15 +2,17 @@
 
 mod children;
 mod code;
+mod events;
 mod nodes;
 mod replays;
 mod restarts;
+mod siblings;
 mod waits;
 
 use std::sync::Mutex;
 use std::time::Duration;
 
-use protocol::state::TaskDetails;
+use protocol::state::{StepPause, TaskDetails};
 use sdk::client::ClientInternals as _;
 use tenure::prelude::*;
 use tenure::testing::{Builder, TestCluster};
@@ -52,6 +54,12 @@ async fn until_asleep(client: &Client, task: TaskId) {
     until(async || details(client, task).await.awaited_step.is_some()).await;
 }
 
+async fn until_paused(client: &Client, task: TaskId) -> StepPause {
+    until(async || details(client, task).await.pause.is_some()).await;
+    let pause = details(client, task).await.pause.expect("it pauses for a minute");
+    StepPause::clone(&pause)
+}
+
 async fn details(client: &Client, task: TaskId) -> TaskDetails {
     client.describe(&[task]).await.expect("the cluster answers").remove(0).expect("the task has a record")
 }
@@ -69,6 +77,14 @@ fn note(case: &str, text: impl Into<String>) -> usize {
     let mut notes = NOTES.lock().expect("no thread panics with it");
     notes.push(new.clone());
     notes.iter().filter(|known| **known == new).count()
+}
+
+/// Waits for a note. It can be the code of a step.
+async fn until_noted(case: &str, text: &str) -> Result<(), TaskError> {
+    while !notes(case).iter().any(|noted| noted == text) {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    Ok(())
 }
 
 fn notes(case: &str) -> Vec<String> {

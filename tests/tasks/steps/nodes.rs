@@ -7,7 +7,7 @@ use sdk::tasks::attached;
 use tenure::prelude::*;
 use tenure::testing::TestCluster;
 
-use super::{CALM, DAY, LONG, in_turn, note, notes, ready, until, until_asleep};
+use super::{CALM, DAY, LONG, in_turn, note, notes, ready, until, until_asleep, until_noted};
 
 /// Has each kind of step. Returns the signal, doubled by a child.
 #[task]
@@ -82,10 +82,7 @@ async fn linger(cx: &TaskCx, has_step: bool) -> Result<(), TaskError> {
         cx.step("first", |_| async { Ok(()) }).await?;
     }
     note("linger", "runs");
-    while !notes("linger").iter().any(|text| text == "end") {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    Ok(())
+    until_noted("linger", "end").await
 }
 
 async fn the_first_step_detaches_a_running_task(client: &Client) {
@@ -98,4 +95,39 @@ async fn the_first_step_detaches_a_running_task(client: &Client) {
     assert_eq!(plain.result().await, Err(Error::Task(TaskEnd::Cancelled(attached::REASON.into()))));
     note("linger", "end");
     assert_eq!(detached.result().await, Ok(()));
+}
+
+/// Runs short steps until a later attempt takes over.
+#[task]
+async fn march(cx: &TaskCx) -> Result<bool, TaskError> {
+    if cx.attempt().number > 1 {
+        return Ok(cx.previous().await.is_none());
+    }
+    for number in 0..1_000_u32 {
+        let stride = cx.step(number.to_string(), |_| async {
+            note("march", "stride");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            Ok(())
+        });
+        stride.await?;
+    }
+    Ok(false)
+}
+
+#[test]
+fn a_node_that_shuts_down_hands_a_task_over_between_two_steps() {
+    in_turn(async || {
+        let node = || Node::builder("steps").ephemeral().profile(CALM);
+        let voter = node().start().await.unwrap();
+        voter.ready().await;
+        let client = ready(voter.client()).await;
+        let worker = || node().join([voter.address().to_string()]).never_vote().task::<march>().start();
+        let old = worker().await.unwrap();
+        let task = client.submit::<march>(()).retries(0).await.unwrap();
+        until_noted("march", "stride").await.unwrap();
+        old.shutdown(LONG).await;
+        assert_eq!(client.steps(task.id()).await.unwrap().len(), notes("march").len(), "each run is stored");
+        let _new = worker().await.unwrap();
+        assert_eq!(task.result().await, Ok(true), "no attempt was lost");
+    });
 }

@@ -1,10 +1,11 @@
-//! The details of the errors of steps, which a cluster before version 9 does not store.
+//! The details of the errors of steps, and the suspensions, which a cluster before version 9 does not know.
 
-use protocol::state::StepAction;
+use protocol::state::{StepAction, Suspension};
 use protocol::version::Version;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
+use crate::tasks::submit::PAUSE;
 
 /// Returns an action without the detail of its error, if the cluster is too old for that.
 pub async fn fitting(client: &Client, action: StepAction) -> Result<StepAction, Error> {
@@ -14,4 +15,27 @@ pub async fn fitting(client: &Client, action: StepAction) -> Result<StepAction, 
         }
         action => action,
     })
+}
+
+/// Returns a suspension that the cluster knows. Tries for as long as the attempt runs.
+pub(crate) async fn lowered(client: &Client, suspension: Suspension) -> Suspension {
+    while suspension.since() > Version::V8 {
+        match client.speaks(suspension.since()).await {
+            Ok(true) => break,
+            Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
+            _ => return suspension.lowered(),
+        }
+    }
+    suspension
+}
+
+/// Returns the reason for a pause if the cluster is too old for this action.
+pub(crate) async fn obstacle(client: &Client, action: &StepAction) -> Option<String> {
+    let what = match action {
+        StepAction::First { .. } => "a wait for the first of several events",
+        StepAction::Retry { .. } => "the retry of a step",
+        _ => return None,
+    };
+    let is_old = client.speaks(Version::V9).await == Ok(false);
+    is_old.then(|| format!("{what} needs cluster version 9; upgrade all nodes"))
 }

@@ -1,11 +1,11 @@
 //! Task effects: changes of keys and counters that are written together with the result of an attempt.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use protocol::state::TaskEffect;
 use protocol::state::bounds::{MAX_EFFECTS, MAX_KEY};
+use protocol::state::{TaskEffect, key_hash};
 use protocol::wire::MAX_VALUE;
 
 use crate::handler::slot::Slot;
@@ -29,35 +29,36 @@ use crate::handler::task_error::TaskError;
 ///
 /// Before that, nothing is written. Other attempts, readers and the attempt itself see the old values. An attempt that
 /// fails, is cancelled or was replaced writes nothing. A key that is set has no time to live, even if it had one
-/// before.
+/// before. The last change of a key counts.
 ///
 /// The cluster may refuse an effect when it records the result: the cluster is full, the key belongs to a session, or a
-/// counter would exceed 64 bits. Then the **task** fails without a retry, and none of its effects is written. Errors
-/// that can be detected earlier are returned at once, see [`EffectError`].
+/// counter would exceed 64 bits. Then the **task** fails without a retry, or pauses if it has steps, and none of its
+/// effects is written. Errors that can be detected earlier are returned at once, see [`EffectError`].
 #[derive(Debug)]
 pub struct Effects {
     /// `None` after the attempt has ended.
     gathered: Mutex<Option<Vec<TaskEffect>>>,
-    /// The effects of the step whose code runs.
-    step: Mutex<Weak<Self>>,
+    /// The effects of the steps whose code runs.
+    steps: Mutex<Vec<Arc<Self>>>,
 }
 
 tokio::task_local! {
-    /// Set while the code of a step is polled.
-    static IN_STEP: ();
+    /// The effects of the step whose code is polled.
+    static IN_STEP: Arc<Effects>;
 }
 
 /// The reason why an effect was refused. Earlier effects of the attempt are kept.
 ///
-/// As the error of a handler, it is [permanent](TaskError::fatal), because another attempt would fail, too. Like
-/// [`TaskError`], it does not implement `Error`. Otherwise `?` would turn it into a retryable failure.
+/// As the error of a handler, it is [permanent](TaskError::fatal), because another attempt would fail, too. A task
+/// with steps pauses instead. Like [`TaskError`], it does not implement `Error`. Otherwise `?` would turn it into a
+/// retryable failure.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
 /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
 /// # use tenure::EffectError;
 /// cx.effects().put("a", "1")?;
-/// assert!(cx.effects().put("a", "2").is_err(), "one key once");
+/// assert!(cx.effects().put("", "2").is_err(), "a key has a name");
 /// let _: Result<_, EffectError> = cx.effects().delete("b");
 /// # Ok(()) }
 /// ```
@@ -84,11 +85,12 @@ pub enum EffectError {
         /// The maximum length, in bytes.
         limit: usize,
     },
-    /// Another effect of this attempt writes the same key. All effects happen in one step, so one cannot follow
-    /// another.
+    /// Never returned: a second change of a key replaces the first.
     Twice(String),
     /// The attempt has ended: its result is being recorded, or the attempt was dropped.
     Ended,
+    /// A thread or a spawned task has added the effect while the code of several steps ran.
+    Ambiguous,
 }
 
 impl Effects {
@@ -128,20 +130,37 @@ impl Effects {
     /// Runs the code of a step, and passes the effects that it adds here on to `step`. Later attempts skip that code, so
     /// they would be lost otherwise.
     pub(crate) async fn divert<T>(&self, step: &Arc<Self>, code: impl Future<Output = T>) -> T {
-        *lock(&self.step) = Arc::downgrade(step);
-        let returned = IN_STEP.scope((), code).await;
-        *lock(&self.step) = Weak::new();
+        lock(&self.steps).push(Arc::clone(step));
+        let returned = IN_STEP.scope(Arc::clone(step), code).await;
+        lock(&self.steps).retain(|other| !Arc::ptr_eq(other, step));
         returned
     }
 
-    /// Returns the effects of the step that the caller is part of. Threads and spawned tasks count as part of it. A
-    /// future that the handler polls beside the step does not, because each attempt runs it.
-    fn step_of_caller(&self) -> Option<Arc<Self>> {
-        lock(&self.step).upgrade().filter(|_| IN_STEP.try_with(|()| ()).is_ok() || Slot::current_holder().is_none())
+    /// Drops the changes of the keys with these hashes, which a later step has written.
+    pub(crate) fn supersede(&self, written: &[u64]) {
+        if let Some(gathered) = lock(&self.gathered).as_mut() {
+            gathered.retain(|effect| effect.key().is_none_or(|key| !written.contains(&key_hash(key))));
+        }
+    }
+
+    /// Returns the size of all effects, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        lock(&self.gathered).iter().flatten().map(TaskEffect::size).sum()
+    }
+
+    /// Returns the effects of the step that the caller is part of. Threads and spawned tasks count as part of the only
+    /// one. A future that the handler polls beside the step does not, because each attempt runs it.
+    fn step_of_caller(&self) -> Result<Option<Arc<Self>>, EffectError> {
+        match lock(&self.steps).as_slice() {
+            [] => Ok(None),
+            _ if Slot::current_holder().is_some() => Ok(IN_STEP.try_with(Arc::clone).ok()),
+            [only] => Ok(Some(Arc::clone(only))),
+            _ => Err(EffectError::Ambiguous),
+        }
     }
 
     fn gather(&self, effect: TaskEffect) -> Result<&Self, EffectError> {
-        if let Some(step) = self.step_of_caller() {
+        if let Some(step) = self.step_of_caller()? {
             return step.gather(effect).map(|_| self);
         }
         let mut gathered = lock(&self.gathered);
@@ -150,16 +169,15 @@ impl Effects {
         if name == 0 || name > MAX_KEY {
             return Err(EffectError::Name { len: name, limit: MAX_KEY });
         }
-        if gathered.len() == MAX_EFFECTS {
+        let stays = |other: &TaskEffect| effect.key().is_none() || other.key() != effect.key();
+        if gathered.iter().filter(|other| stays(other)).count() == MAX_EFFECTS {
             return Err(EffectError::TooMany { limit: MAX_EFFECTS });
         }
-        let len = gathered.iter().map(TaskEffect::size).sum::<usize>() + effect.size();
+        let len = gathered.iter().filter(|other| stays(other)).map(TaskEffect::size).sum::<usize>() + effect.size();
         if len > MAX_VALUE {
             return Err(EffectError::TooLarge { len, limit: MAX_VALUE });
         }
-        if let Some(key) = effect.key().filter(|key| gathered.iter().any(|other| other.key() == Some(key))) {
-            return Err(EffectError::Twice(key.to_owned()));
-        }
+        gathered.retain(stays);
         gathered.push(effect);
         Ok(self)
     }
@@ -172,7 +190,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Default for Effects {
     fn default() -> Self {
-        Self { gathered: Mutex::new(Some(Vec::new())), step: Mutex::default() }
+        Self { gathered: Mutex::new(Some(Vec::new())), steps: Mutex::default() }
     }
 }
 
@@ -189,13 +207,14 @@ impl fmt::Display for EffectError {
             }
             Self::Twice(key) => write!(f, "an effect writes the key {key:?} already"),
             Self::Ended => write!(f, "the attempt has ended"),
+            Self::Ambiguous => write!(f, "several steps run, so the effect of a thread needs `step.effects()`"),
         }
     }
 }
 
 impl From<EffectError> for TaskError {
     fn from(error: EffectError) -> Self {
-        Self::fatal(error.to_string())
+        Self::mistake(error.to_string())
     }
 }
 
@@ -215,10 +234,17 @@ mod tests {
     }
 
     #[test]
+    fn the_last_change_of_a_key_counts() {
+        let effects = Effects::default();
+        effects.put("a", "1").unwrap().put("b", "1").unwrap().add("b", 1).unwrap().delete("a").unwrap();
+        effects.supersede(&[key_hash("b")]);
+        assert_eq!(effects.take(), [TaskEffect::Add { counter: "b".into(), by: 1 }, TaskEffect::Delete("a".into())]);
+    }
+
+    #[test]
     fn what_can_be_known_before_is_refused_at_once_and_for_good() {
         let effects = Effects::default();
         effects.put("a", "1").unwrap();
-        assert_eq!(effects.delete("a").unwrap_err(), EffectError::Twice("a".into()));
         assert_eq!(effects.add("", 1).unwrap_err(), EffectError::Name { len: 0, limit: 512 });
         assert_eq!(effects.put("k".repeat(513), "1").unwrap_err(), EffectError::Name { len: 513, limit: 512 });
         let refused = effects.put("b", vec![0; MAX_VALUE]).unwrap_err();

@@ -7,26 +7,29 @@
 //!
 //! * The first halt is the end of the attempt, whatever the handler returns. No step begins after it.
 //! * The future of the handler is dropped before the halt is reported (W4).
-//! * Only the handler's own future runs steps, one at a time. So each halt is seen at the end of the same poll.
+//! * Only the handler's own future runs steps. So each halt is seen at the end of the same poll.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::task::Poll;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use protocol::state::{StepKind, StepOutcome, StepRecord};
+use tokio::sync::OnceCell;
 
 use crate::handler::effects::Effects;
-use crate::handler::task_cx::TaskCx;
+use crate::handler::open_steps::{OpenSteps, Ticket};
 use crate::handler::task_error::TaskError;
 
 /// The steps of one attempt. It is created at the first one.
 #[derive(Default)]
 pub(crate) struct Journal {
     halt: OnceLock<TaskError>,
-    names: Mutex<Names>,
+    /// The mistake of a handler that has dropped a step in favour of another. It does not count if the handler fails.
+    pub(crate) lost_race: OnceLock<TaskError>,
+    /// Set when the stored steps have been read.
+    pub(crate) loaded: OnceCell<()>,
+    open: Mutex<OpenSteps>,
+    facts: Mutex<Facts>,
     /// Set when the attempt has warned of a value that is read in another order.
     pub(crate) order_warning: OnceLock<()>,
     /// The first of a list that only grows, so the code of a step can borrow its context for as long as the attempt's.
@@ -34,23 +37,32 @@ pub(crate) struct Journal {
 }
 
 #[derive(Default)]
-struct Names {
+struct Facts {
     /// The stored steps to which the attempt has not come.
     stored: BTreeMap<String, StepRecord>,
     /// The steps to which it has come.
     used: BTreeSet<String>,
-    /// The step that is in progress.
-    open: Option<String>,
-    /// True if the last step has ended with an error, a timeout or a failed child.
-    has_setback: bool,
+    /// The number of all these steps.
+    count: usize,
+    /// True if the attempt has stored a step.
+    has_stored: bool,
+    /// The last step whose outcome it has stored.
+    last_ended: Option<String>,
+    /// True if an operator has drained the worker, according to the last answer.
+    is_draining: bool,
+    /// The number of steps that have returned an error, a timeout or a failed child.
+    setbacks: usize,
+    /// The number of setbacks after which the cluster has learned of a further step.
+    announced: usize,
+    failures: Vec<Failure>,
 }
 
-/// The reason why a step cannot begin.
-pub(crate) enum Misuse {
-    /// The attempt has had a step with this name.
-    Twice,
-    /// The step with this name is in progress.
-    During(String),
+/// A step that has returned an error or a failed child.
+struct Failure {
+    name: String,
+    began: Ticket,
+    /// The newest ticket at its end.
+    ended: Ticket,
 }
 
 /// The context of the code of a [step](TaskCx::step): its key and its effects.
@@ -105,51 +117,87 @@ impl Journal {
         self.halt.get()
     }
 
-    /// Notes the beginning of a step. Returns true if it is the first one of the attempt.
-    pub(crate) fn enter(&self, name: &str) -> Result<bool, Misuse> {
-        let mut names = self.names();
-        if let Some(open) = &names.open {
-            return Err(Misuse::During(open.clone()));
-        }
-        if !names.used.insert(name.to_owned()) {
-            return Err(Misuse::Twice);
-        }
-        names.open = Some(name.to_owned());
-        Ok(names.used.len() == 1)
+    pub(crate) fn open(&self) -> MutexGuard<'_, OpenSteps> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the end of the step that is in progress.
-    pub(crate) fn leave(&self) {
-        self.names().open = None;
-    }
-
-    pub(crate) fn note_outcome(&self, kind: StepKind, outcome: &StepOutcome) {
-        let is_good = matches!(outcome, StepOutcome::Value(_) | StepOutcome::Joined { failed: 0 });
-        self.names().has_setback = !is_good && kind != StepKind::Sleep;
-    }
-
-    pub(crate) fn has_setback(&self) -> bool {
-        self.names().has_setback
-    }
-
-    pub(crate) fn has_open_step(&self) -> bool {
-        self.names().open.is_some()
+    /// Returns false if the attempt has had a step with this name.
+    pub(crate) fn claim(&self, name: &str) -> bool {
+        self.facts().used.insert(name.to_owned())
     }
 
     /// Sets the steps that were stored before this attempt.
     pub(crate) fn set_stored(&self, steps: Vec<StepRecord>) {
-        self.names().stored = steps.into_iter().map(|step| (step.name.clone(), step)).collect();
+        let mut facts = self.facts();
+        facts.count = steps.len();
+        facts.stored = steps.into_iter().map(|step| (step.name.clone(), step)).collect();
     }
 
-    /// Returns the stored step with this name. Each is returned once.
+    /// Returns the stored step with this name, or counts a new one. Call this once for each name.
     pub(crate) fn take_stored(&self, name: &str) -> Option<StepRecord> {
-        self.names().stored.remove(name)
+        let mut facts = self.facts();
+        let stored = facts.stored.remove(name);
+        facts.count += usize::from(stored.is_none());
+        stored
     }
 
     /// Returns the number of the task's steps, as far as this attempt knows them.
     pub(crate) fn count(&self) -> usize {
-        let names = self.names();
-        names.stored.len() + names.used.len()
+        self.facts().count
+    }
+
+    /// Notes the answer to a change of a step.
+    pub(crate) fn note_answer(&self, record: &StepRecord) {
+        let mut facts = self.facts();
+        facts.has_stored = true;
+        facts.is_draining = record.is_draining;
+        if record.outcome.is_some() {
+            facts.last_ended = Some(record.name.clone());
+        }
+    }
+
+    pub(crate) fn has_stored(&self) -> bool {
+        self.facts().has_stored
+    }
+
+    pub(crate) fn last_ended(&self) -> Option<String> {
+        self.facts().last_ended.clone()
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.facts().is_draining
+    }
+
+    /// Notes the outcome that a step returns to the handler.
+    pub(crate) fn note_outcome(&self, began: Ticket, record: &StepRecord) {
+        let ended = self.open().newest();
+        let mut facts = self.facts();
+        match record.outcome {
+            Some(StepOutcome::Error(_) | StepOutcome::Joined { failed: 1.. }) => {
+                facts.setbacks += 1;
+                facts.failures.push(Failure { name: record.name.clone(), began, ended });
+            }
+            Some(StepOutcome::Elapsed) if record.kind != StepKind::Sleep => facts.setbacks += 1,
+            _ => {}
+        }
+    }
+
+    /// Returns the number of setbacks, unless the cluster knows that the handler has gone on after all of them.
+    pub(crate) fn unannounced(&self) -> Option<usize> {
+        let facts = self.facts();
+        (facts.announced < facts.setbacks).then_some(facts.setbacks)
+    }
+
+    pub(crate) fn note_announced(&self, setbacks: usize) {
+        self.facts().announced = setbacks;
+    }
+
+    /// Returns a step that has failed, and the failed steps that were open beside it.
+    pub(crate) fn failed_with(&self, name: &str) -> BTreeSet<String> {
+        let facts = self.facts();
+        let Some(own) = facts.failures.iter().rfind(|failure| failure.name == name) else { return BTreeSet::new() };
+        let beside = facts.failures.iter().filter(|other| other.began <= own.ended && own.began <= other.ended);
+        beside.map(|failure| failure.name.clone()).collect()
     }
 
     /// Returns a new context for the code of a step.
@@ -161,9 +209,9 @@ impl Journal {
         place.get_or_init(|| Box::new(StepCx { once_key, effects: Arc::default(), next: OnceLock::new() }))
     }
 
-    fn names(&self) -> MutexGuard<'_, Names> {
+    fn facts(&self) -> MutexGuard<'_, Facts> {
         // No code can panic while it holds this lock.
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -181,18 +229,4 @@ impl fmt::Debug for Journal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Journal").field("halt", &self.halt.get()).finish_non_exhaustive()
     }
-}
-
-/// Runs a handler until it returns or a step halts it. The handler is dropped together with this future.
-pub fn until_halted<'a>(
-    cx: &'a TaskCx,
-    mut handler: BoxFuture<'a, Result<Bytes, TaskError>>,
-) -> impl Future<Output = Result<Bytes, TaskError>> + Send + 'a {
-    std::future::poll_fn(move |context| {
-        let returned = handler.as_mut().poll(context);
-        match cx.halted_by() {
-            Some(error) => Poll::Ready(Err(error.clone())),
-            None => returned,
-        }
-    })
 }

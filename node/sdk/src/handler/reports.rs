@@ -3,13 +3,13 @@
 //! | report | place | lifetime |
 //! |---|---|---|
 //! | log | the node that runs the attempt (`task_logs`) | as long as the history, unless newer output needs the room |
-//! | progress | the replicated state | until the attempt ends |
+//! | progress | the replicated state | until an attempt ends without a suspension |
 //! | checkpoint | the replicated state | until the task is done, or its record is removed |
 //!
 //! # Invariants
 //!
 //! * The progress of a task is written at most once per `PROGRESS_EVERY`, however often it changes. If a write fails, the
-//!   next change repeats it, and the attempt continues.
+//!   next change repeats it, and the attempt continues. A suspension writes it once more.
 //! * The log refuses the reports of an attempt that was replaced, by their fence.
 //! * The checkpoint is removed together with the result of the task.
 
@@ -93,6 +93,16 @@ impl Reports {
             }
             Progress::Ended => {}
         }
+    }
+
+    /// Tries to store the last progress at once, because it stays visible while the task waits.
+    pub(crate) async fn flush_progress(&self, cx: &TaskCx) {
+        let last = match &*self.progress.lock().unwrap_or_else(PoisonError::into_inner) {
+            Progress::Reported(sender) => TaskProgress::clone(&sender.borrow()),
+            Progress::None | Progress::Ended => return,
+        };
+        let report = AttemptReport::Progress(state::Progress::new(last.fraction, &last.text));
+        let _ = store_detail(cx.client(), cx, report).await;
     }
 
     pub(crate) async fn store_checkpoint(&self, cx: &TaskCx, state: Bytes) -> Result<(), Error> {

@@ -32,7 +32,7 @@ use serde::de::DeserializeOwned;
 
 use crate::handler::lost_attempt::LostAttempt;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
-use crate::handler::task_error::TaskError;
+use crate::handler::task_error::{Fault, TaskError};
 
 /// A handler for one kind of task.
 ///
@@ -182,10 +182,14 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
                 self.0.recover(cx, &previous).await?;
             }
             // A bad deployment must neither undo the steps of the task or its parent, nor skip the undo of a step.
-            let input = input.map_err(|error| unreadable("", "the input", &error))?;
+            let input = input.map_err(|error| {
+                let remedy = format!("`tenure task resume {} --input VALUE`", cx.task());
+                unreadable("", "the input", &error, &remedy)
+            })?;
             let output = self.0.run(cx, input).await?;
-            let output = serde_json::to_vec(&output)
-                .map_err(|error| TaskError::fatal(format!("cannot convert the output to JSON: {error}")))?;
+            let output = serde_json::to_vec(&output).map_err(|error| {
+                TaskError::fatal(format!("cannot convert the output to JSON: {error}")).caused_by(Fault::Bug)
+            })?;
             // An empty output is sent as no bytes, so readers need not know the JSON word `null`.
             Ok(if output == b"null" { Bytes::new() } else { output.into() })
         }
@@ -194,10 +198,10 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
 }
 
 /// Returns the pause of a task whose code cannot read a stored value. The step is empty for the input of the task.
-pub(crate) fn unreadable(step: &str, what: &str, error: &impl Display) -> TaskError {
+pub(crate) fn unreadable(step: &str, what: &str, error: &impl Display, remedy: &str) -> TaskError {
     let error = error.to_string();
     let error = abridged(&error, DECODE_ERROR_MAX);
-    let why = format!("this code cannot read {what}: {error}; deploy code that can, or cancel the task");
+    let why = format!("this code cannot read {what}: {error}; deploy code that can, or use {remedy}");
     TaskError::suspended(Suspension::pause(step, &why))
 }
 

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use actors::WorkerLease;
 use api::trace_context::Span;
 use api::types::TaskProgress;
 use bytes::Bytes;
-use protocol::state::{Resources, TaskEffect};
+use protocol::state::{Delivery, Resources, TaskEffect};
 use protocol::worker::{Allocation, GRACE, LAST_WORDS, Run};
 use protocol::{Attempt, Fence, TaskId, UnixTime};
 use serde::Serialize;
@@ -20,6 +21,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::journal::Journal;
+use crate::handler::lease::SharedLease;
 use crate::handler::reports::{CHECKPOINT_MAX, Reports};
 use crate::handler::slot::Slot;
 use crate::handler::task_error::TaskError;
@@ -51,6 +53,10 @@ pub struct TaskCx {
     has_steps: bool,
     is_child: bool,
     undoes_step: bool,
+    /// False if the task runs at most once.
+    pub(crate) may_repeat: bool,
+    restarts: u32,
+    lease: Option<SharedLease>,
     ending: Ending,
     shared: Arc<Shared>,
     client: Client,
@@ -65,9 +71,10 @@ pub struct TaskCx {
 #[derive(Debug, Default)]
 struct Shared {
     effects: Effects,
-    /// The beginning of the keys of the steps, if the task is a replay or has the once key of undone work.
+    /// The beginning of the keys of the steps, if the task is a replay, has restarted, or has the once key of undone work.
     resumed_key: Option<String>,
     journal: OnceLock<Box<Journal>>,
+    pauses_on_errors: AtomicBool,
     /// Cancelled when the processes of the attempt have freed its resources.
     freed: OnceLock<CancellationToken>,
 }
@@ -110,6 +117,10 @@ impl TaskCx {
                 round => format!("{key}/redo-{round}"),
             }
         });
+        let resumed_key = match run.options.restarts {
+            0 => resumed_key,
+            round => Some(format!("{}/round-{round}", resumed_key.as_ref().unwrap_or(&once_key))),
+        };
         let (ending, shared) = (ending.into(), Arc::new(Shared { resumed_key, ..Shared::default() }));
         let (reports, runtime) = (Reports::default(), Handle::try_current().ok());
         Self {
@@ -125,6 +136,9 @@ impl TaskCx {
             has_steps: run.options.has_steps,
             is_child: run.options.is_child,
             undoes_step: run.options.undoes_step,
+            may_repeat: grant.delivery != Delivery::AtMostOnce,
+            restarts: run.options.restarts,
+            lease: None,
             ending,
             shared,
             client,
@@ -142,9 +156,29 @@ impl TaskCx {
         self.shared.journal.get_or_init(Box::default)
     }
 
-    /// Returns the error with which a step has ended the attempt, if one has.
-    pub(crate) fn halted_by(&self) -> Option<&TaskError> {
-        self.shared.journal.get()?.halted_by()
+    /// Returns the journal if the attempt has come to a step.
+    pub(crate) fn begun_journal(&self) -> Option<&Journal> {
+        self.shared.journal.get().map(Box::as_ref)
+    }
+
+    pub(crate) fn lease(&self) -> Option<WorkerLease> {
+        self.lease.as_ref()?.get()
+    }
+
+    pub(crate) fn pauses_on_errors(&self) -> bool {
+        self.shared.pauses_on_errors.load(Ordering::SeqCst)
+    }
+
+    /// Lets a panic or a retryable error of this attempt [pause](TaskError::pause) the task, so that it never runs out
+    /// of retries. [`TaskError::fatal`], [`TaskError::retry_after`] and the retries of a step keep their meaning.
+    pub fn pause_on_errors(&self) {
+        self.shared.pauses_on_errors.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the number of times that the task has [begun anew](Self::restart).
+    #[must_use]
+    pub fn restarts(&self) -> u32 {
+        self.restarts
     }
 
     /// Returns true if the caller is the future of this attempt's handler, and not a task that it has spawned.
@@ -220,7 +254,7 @@ impl TaskCx {
     ///
     /// An attempt that ends at a wait, such as a [sleep](Self::sleep), has no result, and so its effects are dropped.
     /// Those that the code of a [step](Self::step) adds belong to that step, and are written with its value. So do those
-    /// that a thread or a spawned task adds meanwhile.
+    /// that a thread or a spawned task adds meanwhile, unless the code of several steps runs.
     #[must_use]
     pub fn effects(&self) -> &Effects {
         &self.shared.effects
@@ -304,7 +338,7 @@ impl TaskCx {
             .map_err(|error| TaskError::fatal(format!("cannot convert the checkpoint to JSON: {error}")))?;
         if state.len() > CHECKPOINT_MAX {
             let why = format!("the checkpoint has {} bytes, more than the {CHECKPOINT_MAX} allowed", state.len());
-            return Err(TaskError::fatal(why));
+            return Err(TaskError::mistake(why));
         }
         let state = Bytes::from(state);
         let mut stored = self.store_checkpoint(state.clone()).await;
@@ -346,6 +380,9 @@ impl TaskCx {
 pub trait TaskCxInternals {
     /// Sets the place for the reports of the attempt. Without it, its log is dropped.
     fn reporting_to(self, reports: Reports) -> Self;
+
+    /// Sets the lease of the worker.
+    fn under(self, lease: SharedLease) -> Self;
 
     /// Sets the span of the attempt.
     fn in_trace(self, span: Option<Span>) -> Self;
@@ -406,6 +443,10 @@ impl TaskCxInternals for TaskCx {
     fn reporting_to(mut self, reports: Reports) -> Self {
         self.reports = reports;
         self
+    }
+
+    fn under(self, lease: SharedLease) -> Self {
+        Self { lease: Some(lease), ..self }
     }
 
     fn in_trace(self, span: Option<Span>) -> Self {

@@ -1,5 +1,6 @@
 //! The error with which a handler ends an attempt.
 
+use std::any::Any;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,8 +28,21 @@ pub struct TaskError {
     message: String,
     next: Next,
     output: Bytes,
-    /// The step that has stored this error. It makes no difference to a comparison.
+    /// The step that has stored or caused this error. Like the fault, it makes no difference to a comparison.
     step: Option<Box<str>>,
+    fault: Fault,
+}
+
+/// The cause of an error. Only failed work is a reason to undo steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Work,
+    /// A limit is exceeded, or a rule is broken.
+    Rule,
+    /// The same after the code of a step has run. Each further attempt would run it again.
+    Outcome,
+    /// The handler has panicked outside of steps, or its result cannot be sent.
+    Bug,
 }
 
 /// The next attempt that an error asks for.
@@ -45,7 +59,7 @@ impl TaskError {
     /// Creates a retryable failure: another attempt may succeed.
     #[must_use]
     pub fn retry(message: impl Into<String>) -> Self {
-        Self { message: message.into(), next: Next::AfterBackoff, output: Bytes::new(), step: None }
+        Self { message: message.into(), next: Next::AfterBackoff, output: Bytes::new(), step: None, fault: Fault::Work }
     }
 
     /// Creates a retryable failure whose next attempt waits for `delay`, at most 30 days, instead of the backoff. It
@@ -59,6 +73,21 @@ impl TaskError {
     #[must_use]
     pub fn fatal(message: impl Into<String>) -> Self {
         Self { next: Next::None, ..Self::retry(message) }
+    }
+
+    /// Creates an error that pauses the task instead of failing it. The task uses no retry, undoes no step, and is shown
+    /// as a problem. It runs again after a minute, or at [`Client::resume_task`](crate::client::Client::resume_task).
+    #[must_use]
+    pub fn pause(why: impl Into<String>) -> Self {
+        let why: String = why.into();
+        Self { next: Next::Resume(Box::new(Suspension::pause("", &why))), ..Self::retry(why) }
+    }
+
+    /// Creates the error for an exceeded limit or a broken rule. It pauses a task with steps, and fails others for good.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mistake(why: impl Into<String>) -> Self {
+        Self::fatal(why).caused_by(Fault::Rule)
     }
 
     /// Creates the end of an attempt that has stopped at a step. It is no failure.
@@ -113,7 +142,23 @@ impl TaskError {
 
     /// Returns the stored error of a step.
     pub(crate) fn stored(step: &str, message: String) -> Self {
-        Self { step: Some(step.into()), ..Self::fatal(message) }
+        Self::fatal(message).at(step)
+    }
+
+    pub(crate) fn panicked(panic: Box<dyn Any + Send>) -> Self {
+        Self::retry(format!("the handler panicked: {}", actors::panic_message(&*panic)))
+    }
+
+    pub(crate) fn at(self, step: &str) -> Self {
+        Self { step: Some(step.into()), ..self }
+    }
+
+    pub(crate) fn caused_by(self, fault: Fault) -> Self {
+        Self { fault, ..self }
+    }
+
+    pub(crate) fn fault(&self) -> Fault {
+        self.fault
     }
 
     pub(crate) fn step(&self) -> Option<&str> {

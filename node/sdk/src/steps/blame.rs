@@ -9,16 +9,24 @@ use crate::client::{ClientInternals as _, until_answered};
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
-/// Blames the step whose stored error a handler has returned, if it is one.
-pub async fn blame_for(cx: &TaskCx, error: &TaskError) {
-    if let Some(step) = error.step() {
-        // All attempts have this future, and few come here.
-        Box::pin(blame(cx, step)).await;
+/// Blames the step whose stored error a handler has returned, if it is one, and those that have failed beside it.
+pub(super) async fn blame_for(cx: &TaskCx, error: &TaskError) {
+    let Some(step) = error.step() else { return };
+    for failed in cx.journal().failed_with(step) {
+        blame(cx, &failed).await;
+    }
+}
+
+/// Tells the cluster of a new step before its code runs, if the handler has gone on after a setback.
+pub(super) async fn announce(cx: &TaskCx, step: &str) {
+    if let Some(setbacks) = cx.journal().unannounced() {
+        blame(cx, step).await;
+        cx.journal().note_announced(setbacks);
     }
 }
 
 /// Names the step that is to blame if the attempt fails now. A refusal changes nothing for this attempt.
-pub(super) async fn blame(cx: &TaskCx, step: &str) {
+async fn blame(cx: &TaskCx, step: &str) {
     let operation =
         Operation::Step { task: cx.task(), name: step.into(), action: StepAction::Blame { fence: cx.fence() } };
     if cx.client().speaks(operation.since()).await.unwrap_or(true) {

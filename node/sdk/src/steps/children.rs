@@ -10,17 +10,20 @@ mod upload;
 use std::future::{IntoFuture, Pending};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{StepKind, Suspension};
+use protocol::state::{StepKind, StepRecord};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::inputs::Inputs;
 pub use self::outcomes::ChildError;
+pub(super) use self::outcomes::Reader;
 use self::stored::Stored;
 use self::upload::Upload;
 use super::hashed;
-use super::turn::{Turn, quoted, undo_task};
+use super::started::Started;
+use super::turn::{Turn, undo_task};
 use crate::canonical::{Sorted, has_hash_order};
 use crate::handler::task::TaskHandler;
 use crate::handler::task_cx::TaskCx;
@@ -176,22 +179,17 @@ impl<'a, T: Send + 'a> Children<'a, T> {
         self
     }
 
-    /// Submits the children that are missing, and returns the outcomes of all.
-    async fn run(self, is_single: bool) -> Result<Vec<Result<T, ChildError>>, TaskError> {
-        let Self { cx, name, mut upload, decode, is_reordered } = self;
-        let (turn, known) = Turn::begin(cx, name, StepKind::Children).await?;
-        let record = upload.complete(&turn, known).await;
-        turn.outcome(record.outcome).await;
-        let Some(job) = record.children else { return turn.pause_at("the stored step", &"it has no children").await };
-        let stored = turn.accept(Stored::read(cx.client(), &job, job.total).await).await;
+    fn open(&self) -> Result<Turn<'a>, TaskError> {
+        Turn::open(self.cx, self.name.clone(), StepKind::Children)
+    }
+
+    /// Submits the children that are missing. Returns the step, and the reader of their outcomes.
+    async fn submit(self, turn: &Turn<'_>) -> (StepRecord, Reader<T>) {
+        let Self { mut upload, decode, is_reordered, .. } = self;
+        let known = turn.reach().await;
+        let record = upload.complete(turn, known).await;
         let inputs = turn.accept(upload.into_inputs()).await;
-        let places =
-            if is_single { only_place(&turn, &inputs, &stored) } else { places(&turn, &inputs, &stored).await };
-        let outcomes = outcomes::read(&turn, stored.tasks, decode, is_reordered).await;
-        turn.end();
-        let mut placed: Vec<_> = places.into_iter().zip(outcomes).collect();
-        placed.sort_unstable_by_key(|(place, _)| *place);
-        Ok(placed.into_iter().map(|(_, outcome)| outcome).collect())
+        (record, Reader { inputs, decode, is_reordered })
     }
 }
 
@@ -200,7 +198,14 @@ impl<'a, T: Send + 'a> IntoFuture for Children<'a, T> {
     type IntoFuture = BoxFuture<'a, Result<Vec<Result<T, ChildError>>, TaskError>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run(false))
+        Box::pin(async move {
+            let turn = self.open()?;
+            let outcomes = async {
+                let (record, reader) = self.submit(&turn).await;
+                reader.all(&turn, record).await
+            };
+            Ok(turn.run(outcomes.boxed()).await)
+        })
     }
 }
 
@@ -219,6 +224,19 @@ impl<'a, T: Send + 'a> Child<'a, T> {
     pub fn undo_with<U>(self, task: Submit<U>) -> Self {
         Self(self.0.undo_with(task))
     }
+
+    /// Submits the child without waiting for it. It is cancelled if this task ends or restarts before it.
+    ///
+    /// # Errors
+    ///
+    /// Only in a spawned task.
+    pub fn start(self) -> BoxFuture<'a, Result<Started<'a, T>, TaskError>> {
+        Box::pin(async move {
+            let turn = self.0.open()?;
+            let (record, reader) = turn.run(self.0.submit(&turn).boxed()).await;
+            Ok(Started::child(turn.cx, record, reader))
+        })
+    }
 }
 
 impl<'a, T: Send + 'a> IntoFuture for Child<'a, T> {
@@ -227,8 +245,12 @@ impl<'a, T: Send + 'a> IntoFuture for Child<'a, T> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let mut outcomes = self.0.run(true).await?;
-            outcomes.pop().expect("the step has one child").map_err(TaskError::from)
+            let turn = self.0.open()?;
+            let outcome = async {
+                let (record, reader) = self.0.submit(&turn).await;
+                reader.only(&turn, record).await
+            };
+            turn.run(outcome.boxed()).await
         })
     }
 }
@@ -256,21 +278,7 @@ async fn places(turn: &Turn<'_>, inputs: &Inputs, stored: &Stored) -> Vec<usize>
     }
 }
 
-/// Does the same for a `call`. Its name identifies its child, whose input may have the current time, for example.
-fn only_place(turn: &Turn<'_>, inputs: &Inputs, stored: &Stored) -> Vec<usize> {
-    if let Err(child) = inputs.places_of(&stored.inputs) {
-        let name = quoted(&turn.name);
-        turn.cx
-            .log(format!("the step {name} returns the outcome of {child}, although the code now gives another child"));
-    }
-    vec![0]
-}
-
 fn other_children<T>(turn: &Turn<'_>, difference: &str) -> Pending<T> {
-    let remedy = "give it the same inputs in each attempt, or cancel the task";
-    pause(turn, &format!("the step has begun with {difference}; {remedy}"))
-}
-
-fn pause<T>(turn: &Turn<'_>, why: &str) -> Pending<T> {
-    turn.halt(TaskError::suspended(Suspension::pause(&turn.name, why)))
+    let remedy = format!("give it the same inputs in each attempt, or use {}", turn.rerun());
+    turn.pause(&format!("the step has begun with {difference}; {remedy}"))
 }

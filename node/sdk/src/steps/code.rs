@@ -1,23 +1,29 @@
 //! The steps whose code a handler runs.
 
 use std::future::IntoFuture;
-use std::time::Instant;
+use std::panic::AssertUnwindSafe;
+use std::time::{Duration, Instant};
 
 use api::text::key_of_step;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, TaskDefinition};
+use protocol::state::{
+    StepAction, StepKind, StepOutcome, StepRecord, Suspension, TaskDefinition, TaskEffect, key_hash,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::blame::blame;
+use super::blame::announce;
+use super::endings::is_in_workflow;
 use super::order;
+use super::tries::Tries;
 use super::turn::{Turn, is_finished, lost_right, undo_task};
 use crate::error::Error;
 use crate::handler::journal::StepCx;
-use crate::handler::task::TaskHandler;
+use crate::handler::open_steps::Phase;
+use crate::handler::task::{TaskHandler, decode};
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
-use crate::handler::task_error::TaskError;
+use crate::handler::task_error::{Fault, TaskError};
 use crate::step_refusal::StepRefusal;
 use crate::tasks::submit::Submit;
 
@@ -43,6 +49,7 @@ pub struct Step<'a, T> {
     name: String,
     code: Code<'a, T>,
     undo: Option<Result<TaskDefinition, Error>>,
+    tries: Option<Tries>,
 }
 
 type Code<'a, T> = Box<dyn FnOnce(&'a StepCx) -> BoxFuture<'a, Result<T, TaskError>> + Send + 'a>;
@@ -70,21 +77,19 @@ impl TaskCx {
     ///
     /// * Steps are found by their names, so the code may change while a task waits. A name has 1 to 128 bytes, and
     ///   occurs once in a task. A task has at most 1,000 steps.
-    /// * Await one step at a time, in the handler itself: none inside another step, and none in a spawned task.
+    /// * Await steps in the handler itself: none inside another step, and none in a spawned task.
+    /// * Steps run side by side in `join!`, `try_join!` and `join_all`. The order in which they end is not stored, so a
+    ///   race needs [`Self::first`], and not `select!`.
     /// * Code outside of steps runs again in each attempt. So clocks and random numbers belong inside steps.
     ///   Its [effects](TaskCx::effects) count only in the attempt that returns the result.
     /// * A `HashSet` or a `HashMap` has another order in each attempt, also as a stored value. The log of the task warns
     ///   of that. If the order matters, use a `BTreeSet`, a `BTreeMap` or a `Vec`.
     /// * In a full cluster, the attempt holds the value of a step until there is room, and says so in its output.
     /// * A step that ends the attempt does not return. The future of the handler is dropped there, which the handler
-    ///   cannot catch. A wait does this, and so does each case in the table.
-    ///
-    /// | case | consequence |
-    /// |---|---|
-    /// | the code returns a retryable error, or panics | the attempt fails, and the next one runs this step again |
-    /// | a `select!` or a timeout drops the step | the same; put timeouts inside the code |
-    /// | a stored value cannot be decoded, or the cluster is too full to begin a step | the task pauses for a minute, uses no retry, and is shown as a problem |
-    /// | a limit is exceeded, a name is repeated, or two steps overlap | the task fails for good |
+    ///   cannot catch. A wait does this, and so does a retryable error of code without [retries](Step::retries).
+    ///   Steps that run beside it finish first.
+    /// * An exceeded limit, a broken rule, a panic outside of steps, or a stored value that cannot be decoded
+    ///   [pauses](TaskError::pause) a task that has stored a step. Nothing is undone.
     ///
     /// # Errors
     ///
@@ -99,7 +104,7 @@ impl TaskCx {
         T: Serialize + DeserializeOwned + Send + 'a,
         F: Future<Output = Result<T, TaskError>> + Send + 'a,
     {
-        Step { cx: self, name: name.into(), code: boxed(code), undo: None }
+        Step { cx: self, name: name.into(), code: boxed(code), undo: None, tries: None }
     }
 
     /// Returns the [once key](StepCx::once_key) of the step with this name, for example for the input of its undo task.
@@ -132,6 +137,99 @@ impl<T> Step<'_, T> {
     pub fn undo_with<U>(self, task: Submit<U>) -> Self {
         Self { undo: Some(task.into_definition()), ..self }
     }
+
+    /// Sets the number of further tries after a retryable error, a panic or a timeout of the code. They use no retries of
+    /// the task, which sleeps between them. The last error is stored, and the handler may catch it.
+    ///
+    /// A step with only a backoff or a timeout has 3 retries. The next try waits for the steps that run beside this one.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use tenure::prelude::*;
+    /// # async fn send() -> Result<(), TaskError> { Ok(()) }
+    /// # async fn example(cx: &TaskCx) {
+    /// if let Err(error) = cx.step("mail", |_| send()).retries(2).timeout(Duration::from_secs(10)).await {
+    ///     cx.log(error.message());
+    /// }
+    /// # }
+    /// ```
+    pub fn retries(mut self, retries: u32) -> Self {
+        self.tries.get_or_insert_default().retries = Some(retries);
+        self
+    }
+
+    /// Sets the pause before the first [retry](Self::retries), by default one second. It doubles with each further one.
+    pub fn backoff(mut self, first: Duration) -> Self {
+        self.tries.get_or_insert_default().backoff = Some(first);
+        self
+    }
+
+    /// Sets the longest pause before a [retry](Self::retries), by default one hour.
+    pub fn backoff_max(mut self, longest: Duration) -> Self {
+        self.tries.get_or_insert_default().backoff_max = Some(longest);
+        self
+    }
+
+    /// Sets the time after which the code is dropped, and its [try](Self::retries) has failed.
+    pub fn timeout(mut self, limit: Duration) -> Self {
+        self.tries.get_or_insert_default().timeout = Some(limit);
+        self
+    }
+}
+
+impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
+    /// Returns the stored outcome. Runs the code if there is none.
+    async fn outcome(self, turn: &Turn<'_>) -> Result<T, TaskError> {
+        let known = match turn.reach().await {
+            Some(record) if record.is_resting => Some(turn.park(Phase::Parked).await),
+            known => known,
+        };
+        let record = match known {
+            Some(record) if is_finished(&record) => record,
+            open => self.try_once(turn, open.map(|record| record.tries)).await,
+        };
+        turn.cx.effects().supersede(&record.written);
+        match turn.ended(record).await.outcome {
+            Some(StepOutcome::Value(value)) => match decode::<T>(&value) {
+                Ok(decoded) => {
+                    order::check(turn, || order::is_reordered(&decoded, &value));
+                    Ok(decoded)
+                }
+                Err(error) => turn.pause_at("the stored value", &error).await,
+            },
+            Some(StepOutcome::Error(message)) => Err(TaskError::stored(&turn.name, message)),
+            _ => turn.pause_at("the stored step", &"it has neither a value nor an error").await,
+        }
+    }
+
+    /// Runs the code, and stores its outcome. `failed` is the number of earlier tries, if the step has a record.
+    async fn try_once(self, turn: &Turn<'_>, failed: Option<u32>) -> StepRecord {
+        let Self { cx, code, undo, tries, .. } = self;
+        let fence = cx.fence();
+        hand_over_if_draining(turn).await;
+        if let Some(undo) = undo {
+            let by = Box::new(turn.accept(undo).await);
+            turn.send(StepAction::Undo { fence, by }).await;
+        } else if failed.is_none() {
+            announce(cx, &turn.name).await;
+        }
+        await_lease(turn).await;
+        let (step, began) = (cx.journal().add_context(cx.once_key_of(&turn.name)), Instant::now());
+        let running = guarded(async move { code(step).await }.boxed(), tries.and_then(|tries| tries.timeout));
+        let returned = cx.effects().divert(&step.effects, running).await.map(encode);
+        let (took, effects) = (began.elapsed(), step.effects().take());
+        match returned {
+            Ok(Ok(value)) => {
+                let written: Vec<u64> = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
+                let mut record = turn.send(StepAction::Store { fence, value: value.into(), effects, took }).await;
+                // A cluster before version 9 does not store them.
+                record.written = written;
+                record
+            }
+            Ok(Err(error)) => turn.refuse_outcome(error).await,
+            Err(error) => fail(turn, error, tries, failed.unwrap_or(0).saturating_add(1), took).await,
+        }
+    }
 }
 
 impl<'a, T: Serialize + DeserializeOwned + Send + 'a> IntoFuture for Step<'a, T> {
@@ -140,26 +238,8 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> IntoFuture for Step<'a, T>
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Self { cx, name, code, undo } = self;
-            let (turn, known) = Turn::begin(cx, name, StepKind::Run).await?;
-            if known.is_none() && undo.is_none() && cx.journal().has_setback() {
-                blame(cx, &turn.name).await;
-            }
-            let record = match known.filter(is_finished) {
-                Some(record) => record,
-                None => run(&turn, code, undo).await,
-            };
-            let result = match turn.outcome(record.outcome).await {
-                StepOutcome::Value(value) => {
-                    let decoded = turn.decode::<T>("the stored value", &value).await;
-                    order::check(&turn, || order::is_reordered(&decoded, &value));
-                    Ok(decoded)
-                }
-                StepOutcome::Error(message) => Err(TaskError::stored(&turn.name, message)),
-                _ => turn.pause_at("the stored step", &"it has neither a value nor an error").await,
-            };
-            turn.end();
-            result
+            let turn = Turn::open(self.cx, self.name.clone(), StepKind::Run)?;
+            turn.run(self.outcome(&turn).boxed()).await
         })
     }
 }
@@ -173,40 +253,71 @@ where
     Box::new(move |step: &'a StepCx| -> BoxFuture<'a, Result<T, TaskError>> { code(step).boxed() })
 }
 
-/// Runs the code of a step, and stores its outcome.
-async fn run<'a, T: Serialize + Send>(
-    turn: &Turn<'a>,
-    code: Code<'a, T>,
-    undo: Option<Result<TaskDefinition, Error>>,
-) -> StepRecord {
-    let cx: &'a TaskCx = turn.cx;
-    let fence = cx.fence();
-    if let Some(undo) = undo {
-        let by = Box::new(turn.accept(undo).await);
-        turn.send(StepAction::Undo { fence, by }).await;
+/// Lets another worker go on with the task. Each attempt stores an outcome first, so the task always makes progress.
+async fn hand_over_if_draining(turn: &Turn<'_>) {
+    let (cx, journal) = (turn.cx, turn.cx.journal());
+    let is_draining = journal.is_draining() || cx.lease().is_some_and(|lease| lease.is_leaving);
+    if is_draining
+        && cx.may_repeat
+        && let Some(ended) = journal.last_ended()
+    {
+        turn.halt::<()>(TaskError::suspended(Suspension::Wait(ended))).await;
     }
-    if cx.is_cancelled() {
-        return turn.halt(lost_right()).await;
-    }
-    let (step, began) = (cx.journal().add_context(cx.once_key_of(&turn.name)), Instant::now());
-    let returned = cx.effects().divert(&step.effects, async { code(step).await }).await.map(encode);
-    let (took, effects) = (began.elapsed(), step.effects().take());
-    let action = match returned {
-        Ok(encoded) => StepAction::Store { fence, value: turn.accept(encoded).await.into(), effects, took },
-        Err(error) if error.is_retryable() => turn.halt(error).await,
-        // The cancellation may be the cause, and the next attempt must not take that for the outcome.
-        Err(_) if cx.is_cancelled() => turn.halt(lost_right()).await,
-        Err(error) => StepAction::Fail { fence, message: error.message().chars().take(MESSAGE_MAX).collect(), took },
-    };
-    turn.send(action).await
 }
 
-fn encode<T: Serialize>(value: T) -> Result<Vec<u8>, Error> {
+/// Returns when the worker has its lease, by the clock. During a freeze, another attempt may have stored the step.
+async fn await_lease(turn: &Turn<'_>) {
+    let cx = turn.cx;
+    while !cx.is_cancelled() && cx.lease().is_some_and(|lease| lease.is_expired_for(cx.survive_outage())) {
+        tokio::time::sleep(LEASE_PAUSE).await;
+    }
+    if cx.is_cancelled() {
+        turn.halt::<()>(lost_right()).await;
+    }
+}
+
+/// Turns a panic or the timeout of code into a retryable error.
+async fn guarded<T>(code: BoxFuture<'_, Result<T, TaskError>>, limit: Option<Duration>) -> Result<T, TaskError> {
+    let limit = limit.unwrap_or(Duration::MAX);
+    match tokio::time::timeout(limit, AssertUnwindSafe(code).catch_unwind()).await {
+        Ok(Ok(returned)) => returned,
+        Ok(Err(panic)) => Err(TaskError::panicked(panic)),
+        Err(_) => Err(TaskError::retry(format!("timed out after {limit:?}"))),
+    }
+}
+
+/// Handles the error of the try with this number. Returns only if it is the outcome of the step.
+async fn fail(turn: &Turn<'_>, error: TaskError, tries: Option<Tries>, number: u32, took: Duration) -> StepRecord {
+    if error.suspension().is_some() || (error.is_retryable() && tries.is_none()) {
+        return turn.halt(error).await;
+    }
+    // The cancellation may be the cause, and the next attempt must not take that for the outcome.
+    if turn.cx.is_cancelled() {
+        return turn.halt(lost_right()).await;
+    }
+    if error.fault() == Fault::Rule && is_in_workflow(turn.cx) {
+        return turn.halt(error.caused_by(Fault::Outcome).at(&turn.name)).await;
+    }
+    let (fence, message) = (turn.cx.fence(), error.message().chars().take(MESSAGE_MAX).collect::<String>());
+    let Some(pause) = tries.and_then(|tries| tries.pause_after(number, &error)) else {
+        return turn.send(StepAction::Fail { fence, message, took }).await;
+    };
+    turn.send(StepAction::Retry { fence, tries: number, message, pause }).await;
+    // The code can be called only once.
+    turn.park(Phase::Deferred).await
+}
+
+/// Returns the JSON of a value, if later attempts can read it.
+fn encode<T: Serialize + DeserializeOwned>(value: T) -> Result<Vec<u8>, Error> {
     let value = serde_json::to_vec(&value)
         .map_err(|error| Error::Codec(format!("cannot convert its value to JSON: {error}")))?;
     StepRefusal::check_value(&value).map_err(Error::Step)?;
+    decode::<T>(&value).map_err(|error| Error::Codec(format!("its value cannot be read back from JSON: {error}")))?;
     Ok(value)
 }
 
 /// The length of an error that is sent, in characters. The cluster stores as many bytes.
 const MESSAGE_MAX: usize = 4 * 1024;
+
+/// The time between two looks at a lease that has expired.
+const LEASE_PAUSE: Duration = Duration::from_millis(20);

@@ -1,8 +1,8 @@
 //! Steps: the parts of a task that are stored once, so that a later attempt goes on where the last one has stopped.
 //!
-//! `code` has the steps that run code, `waits` has sleeps and signals, and `children` the steps that submit tasks.
-//! `turn` has the rules that they share, and `requests` the calls of clients. `handler::journal` keeps the state of an
-//! attempt.
+//! `code` has the steps that run code, `waits` and `first` have sleeps and signals, and `children` the steps that submit
+//! tasks. `turn` has the rules that they share, and `requests` the calls of clients. `driver` polls a handler, and
+//! `endings` decides what its error means. `handler::journal` keeps the state of an attempt.
 //!
 //! # Invariants
 //!
@@ -12,14 +12,22 @@
 mod blame;
 mod children;
 mod code;
+mod driver;
+mod endings;
+mod first;
 mod hashed;
 mod order;
 mod requests;
+mod restarts;
+mod started;
+mod tries;
 mod turn;
 mod waits;
 
-#[doc(hidden)]
-pub use self::blame::blame_for;
 pub use self::children::{Child, ChildError, Children};
 pub use self::code::Step;
+#[doc(hidden)]
+pub use self::endings::run_handler;
+pub use self::first::First;
+pub use self::started::Started;
 pub use self::waits::Signal;

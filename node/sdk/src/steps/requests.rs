@@ -1,9 +1,9 @@
-//! The requests of clients about the steps of a task: their list, signals and skips.
+//! The requests of clients about the steps of a task: their list, signals, skips and remedies.
 
 use bytes::Bytes;
 use protocol::TaskId;
 use protocol::sorting::OrderBy as _;
-use protocol::state::{Operation, Query, StepAction, StepPage, StepQuery, StepRecord};
+use protocol::state::{Operation, Query, Remedy, StepAction, StepPage, StepQuery, StepRecord};
 use serde::Serialize;
 
 use crate::client::{Client, ClientInternals as _};
@@ -54,8 +54,7 @@ impl Client {
     /// [`Error::Step`] if the signal has another value already, or if its wait has timed out. [`Error::Ended`] if the
     /// task has ended without it; see [`Error`].
     pub async fn signal(&self, task: TaskId, name: &str, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        let value = serde_json::to_vec(value)
-            .map_err(|error| Error::Codec(format!("cannot convert the signal to JSON: {error}")))?;
+        let value = encode(value)?;
         self.signal_raw(task, name, value).await
     }
 
@@ -68,6 +67,60 @@ impl Client {
         let value: Bytes = value.into();
         StepRefusal::check_value(&value).map_err(Error::Step)?;
         self.write(Operation::Step { task, name: name.into(), action: StepAction::Signal(value) }).await.map(drop)
+    }
+
+    /// Adds a signal to the queue of a task, as JSON of at most 256 KiB. Its waits take the signals of one name in order,
+    /// each once, also after a restart.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let cart = client.submit_raw("cart", "[]").key("cart-7").await?;
+    /// client.send_signal(cart.id(), "item", "tea").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Step`] if the queue is full, and [`Error::Ended`] if the task has ended; see [`Error`].
+    pub async fn send_signal(&self, task: TaskId, name: &str, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
+        let (id, value) = (format!("{:032x}", rand::random::<u128>()), encode(value)?);
+        self.send_signal_raw(task, name, &id, value).await
+    }
+
+    /// Does the same as [`Self::send_signal`] with a value in bytes, and an id of 1 to 128 bytes. Sending the same name
+    /// and id again has no effect while the signal is queued, or among the last 1,000 that the task has taken.
+    ///
+    /// # Errors
+    ///
+    /// See [`Self::send_signal`].
+    pub async fn send_signal_raw(
+        &self,
+        task: TaskId,
+        name: &str,
+        id: &str,
+        value: impl Into<Bytes>,
+    ) -> Result<(), Error> {
+        let value: Bytes = value.into();
+        StepRefusal::check_value(&value).map_err(Error::Step)?;
+        let action = StepAction::Send { id: id.into(), value };
+        self.write(Operation::Step { task, name: name.into(), action }).await.map(drop)
+    }
+
+    /// Ends the pause of a task at once, with a remedy for its cause.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.resume_task(TaskId(42), tenure::Remedy::Rerun { step: "quote".into() }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Step`] if the task is not paused, or if the remedy does not fit it; see [`Error`].
+    pub async fn resume_task(&self, task: TaskId, remedy: Remedy) -> Result<(), Error> {
+        self.write(Operation::Remedy { task, remedy }).await.map(drop)
     }
 
     /// Ends a sleep of a task at once, or lets its wait for a signal time out. This also works before the task has come
@@ -89,4 +142,8 @@ impl Client {
     pub async fn skip_wait(&self, task: TaskId, name: &str) -> Result<(), Error> {
         self.write(Operation::Step { task, name: name.into(), action: StepAction::Skip }).await.map(drop)
     }
+}
+
+fn encode(signal: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, Error> {
+    serde_json::to_vec(signal).map_err(|error| Error::Codec(format!("cannot convert the signal to JSON: {error}")))
 }

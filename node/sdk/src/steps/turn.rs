@@ -1,81 +1,137 @@
 //! The rules that all kinds of step share: their beginning, their requests, and the ways in which they end an attempt.
 
 use std::fmt::Display;
-use std::future::{Pending, pending};
+use std::future::{Pending, pending, poll_fn};
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use protocol::client::Work;
 use protocol::state::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
 use protocol::state::{
-    Answer, Operation, Query, Refusal, RefusalCode, Refused, StepAction, StepKind, StepOutcome, StepQuery, StepRecord,
-    Suspension, TaskDefinition, TaskSpec,
+    Answer, Operation, Query, Refusal, RefusalCode, Refused, StepAction, StepKind, StepQuery, StepRecord, Suspension,
+    TaskDefinition, TaskSpec,
 };
 use protocol::text::abridged;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::client::until_answered;
+use crate::compat;
 use crate::error::Error;
-use crate::handler::journal::Misuse;
-use crate::handler::task::{self, TaskHandler, unreadable};
+use crate::handler::open_steps::{Phase, Ticket};
+use crate::handler::task::{TaskHandler, unreadable};
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
-use crate::handler::task_error::TaskError;
+use crate::handler::task_error::{Fault, TaskError};
 use crate::job_refusal::JobRefusal;
 use crate::step_refusal::StepRefusal;
 use crate::tasks::submit::PAUSE;
 
-/// The step that is in progress. Its methods return only if the attempt may go on, and otherwise halt the handler.
+/// A step that is in progress. Its methods return only if the attempt may go on, and otherwise halt the handler.
 pub(super) struct Turn<'a> {
     pub(super) cx: &'a TaskCx,
     pub(super) name: String,
     kind: StepKind,
+    ticket: Ticket,
+}
+
+tokio::task_local! {
+    /// The step that is polled.
+    static POLLED: Ticket;
 }
 
 impl<'a> Turn<'a> {
-    /// Begins a step, and returns its stored record if an earlier attempt has come to it.
+    /// Opens a step, whose work belongs into [`Self::run`].
     ///
     /// A spawned task gets an error and no halt, because the executor cannot drop it. It would wait for ever.
-    pub(super) async fn begin(
-        cx: &'a TaskCx,
-        name: String,
-        kind: StepKind,
-    ) -> Result<(Self, Option<StepRecord>), TaskError> {
+    pub(super) fn open(cx: &'a TaskCx, name: String, kind: StepKind) -> Result<Self, TaskError> {
         if !cx.is_in_handler() {
             let why = format!("the handler itself must await the step {}, and not a spawned task", quoted(&name));
-            return Err(TaskError::fatal(why));
+            return Err(TaskError::mistake(why));
         }
-        let turn = Self { cx, name, kind };
-        let is_first = match turn.enter() {
-            Ok(is_first) => is_first,
-            Err(error) => turn.halt(error).await,
-        };
-        if is_first {
-            let stored = read_steps(cx).await;
-            cx.journal().set_stored(turn.accept(stored).await);
+        let journal = cx.journal();
+        let mut open = journal.open();
+        if let Ok(outer) = POLLED.try_with(|outer| *outer) {
+            open.set_phase(outer, Phase::Halted);
+            let (inner, outer) = (quoted(&name), quoted(&open.name(outer)));
+            let why = format!("the step {inner} began inside the step {outer}; await it before or after that one");
+            journal.halt(TaskError::mistake(why));
         }
-        // Only the cluster can tell what becomes of an early signal or skip.
-        let known = cx.journal().take_stored(&turn.name).filter(|record| record.began.is_some());
-        let checked = turn.check(known.as_ref(), kind);
-        turn.accept(checked).await;
-        Ok((turn, known))
+        if let Some(mistake) = journal.lost_race.get() {
+            journal.halt(mistake.clone());
+        }
+        let ticket = open.enter(&name);
+        Ok(Self { cx, name, kind, ticket })
     }
 
-    /// Ends the step, so that the next one can begin.
-    pub(super) fn end(self) {
-        self.cx.journal().leave();
+    /// Does the work of the step, and closes it. After a halt, work that has begun is finished, but does not return.
+    pub(super) async fn run<T>(&self, work: BoxFuture<'_, T>) -> T {
+        let journal = self.cx.journal();
+        self.obey_halt().await;
+        let (mut work, mut is_first) = (pin!(POLLED.scope(self.ticket, work)), true);
+        let returned = poll_fn(|context| {
+            journal.open().note_poll(self.ticket, context.waker());
+            // Even a stored step lets its siblings begin, so each attempt notices a race between them.
+            if std::mem::take(&mut is_first) {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            work.as_mut().poll(context)
+        })
+        .await;
+        self.obey_halt().await;
+        journal.open().leave(self.ticket);
+        returned
+    }
+
+    /// Takes the name of the step, and returns its stored record if an earlier attempt has come to it.
+    pub(super) async fn reach(&self) -> Option<StepRecord> {
+        let journal = self.cx.journal();
+        if !journal.claim(&self.name) {
+            let why = format!("two steps have the name {}; in a loop, add a number to the name", quoted(&self.name));
+            return self.halt(TaskError::mistake(why)).await;
+        }
+        let loaded = journal.loaded.get_or_try_init(|| load_steps(self.cx)).await.copied();
+        self.accept(loaded).await;
+        // Only the cluster can tell what becomes of an early signal or skip.
+        match journal.take_stored(&self.name).filter(|record| record.began.is_some()) {
+            Some(known) if known.kind == self.kind => Some(known),
+            Some(known) => {
+                let (name, other, rerun) = (quoted(&self.name), StepRefusal::OtherKind, self.rerun());
+                let why = format!("{name}: {other}; deploy code that gives this step another name, or use {rerun}");
+                self.halt(self.pause_as(known.kind, &why)).await
+            }
+            None => self.accept(self.check_new().map(|()| None)).await,
+        }
+    }
+
+    /// Returns the stored record of a wait, or begins the wait with this action.
+    pub(super) async fn begin_wait(&self, action: StepAction) -> StepRecord {
+        match self.reach().await {
+            Some(record) => record,
+            None => self.send(action).await,
+        }
     }
 
     /// Changes the step, and returns its record. Repeats the request for as long as the attempt runs.
     ///
     /// The outcome of a step's code also waits for room in a full cluster. After a pause, the code would run again.
     pub(super) async fn send(&self, action: StepAction) -> StepRecord {
-        let has_run = matches!(action, StepAction::Store { .. } | StepAction::Fail { .. });
+        // Code that has begun a step inside this one stores nothing.
+        if self.phase() == Some(Phase::Halted) {
+            return pending().await;
+        }
+        if let Some(why) = compat::steps::obstacle(self.cx.client(), &action).await {
+            return self.pause(&why).await;
+        }
+        let has_run = matches!(action, StepAction::Store { .. } | StepAction::Fail { .. } | StepAction::Retry { .. });
         let operation = Operation::Step { task: self.cx.task(), name: self.name.clone(), action };
         let mut pause = ROOM_PAUSE_MIN;
         loop {
             let answer = until_answered(self.cx.client(), Work::Write(operation.clone())).await;
-            let cause = match answer.and_then(record_in) {
+            let cause = match answer.and_then(record_in).inspect(|record| self.cx.journal().note_answer(record)) {
                 Err(Error::Quota(cause)) if has_run => cause,
+                Err(error) if has_run => return self.refuse_outcome(error).await,
                 result => return self.accept(result).await,
             };
             if pause == ROOM_PAUSE_MIN {
@@ -86,104 +142,153 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Returns the outcome of the step. If it has none yet, the task sleeps until it has one.
-    pub(super) async fn outcome(&self, outcome: Option<StepOutcome>) -> StepOutcome {
-        match outcome {
-            Some(outcome) => {
-                self.cx.journal().note_outcome(self.kind, &outcome);
-                outcome
-            }
-            None => self.halt(TaskError::suspended(Suspension::Wait(self.name.clone()))).await,
-        }
+    /// Returns the record of the step when it has an outcome.
+    pub(super) async fn ended(&self, record: StepRecord) -> StepRecord {
+        let record = if is_finished(&record) { record } else { self.park(Phase::Parked).await };
+        self.cx.journal().note_outcome(self.ticket, &record);
+        record
     }
 
-    /// Decodes a stored value. The task pauses if that fails.
-    pub(super) async fn decode<T: DeserializeOwned + Send>(&self, what: &str, value: &[u8]) -> T {
-        match task::decode(value) {
-            Ok(value) => value,
-            Err(error) => self.pause_at(what, &error).await,
-        }
+    /// Waits until the record of the step is ready. Unless other steps are active, the driver suspends the attempt.
+    pub(super) async fn park(&self, phase: Phase) -> StepRecord {
+        let journal = self.cx.journal();
+        journal.open().set_phase(self.ticket, phase);
+        // `run` has stored the waker.
+        poll_fn(|_| journal.open().take_ready(self.ticket).map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    /// Returns the name of another open step.
+    pub(super) fn sibling(&self) -> Option<String> {
+        self.cx.journal().open().sibling_of(self.ticket)
     }
 
     /// Returns the value of a request that has succeeded.
     pub(super) async fn accept<T: Send>(&self, result: Result<T, Error>) -> T {
         match result {
             Ok(value) => value,
-            Err(error) => self.halt(self.ending_for(error)).await,
+            Err(error) => self.halt(self.ending_for(error, Fault::Rule)).await,
         }
+    }
+
+    /// Ends the attempt, because the outcome of the step's code cannot be stored.
+    pub(super) fn refuse_outcome<T>(&self, error: Error) -> Pending<T> {
+        self.halt(self.ending_for(error, Fault::Outcome))
     }
 
     /// Pauses the task at a value that this code cannot read.
     pub(super) fn pause_at<T>(&self, what: &str, error: &impl Display) -> Pending<T> {
-        self.halt(unreadable(&self.name, what, error))
+        let task = self.cx.task();
+        let replace = format!("`tenure task resume {task} --step NAME --value VALUE`");
+        let remedy = match self.kind {
+            StepKind::Run => replace,
+            StepKind::Signal => format!("`tenure task signal {task} NAME VALUE` or {replace}"),
+            _ => self.rerun(),
+        };
+        self.halt(unreadable(&self.name, what, error, &remedy))
     }
 
-    /// Ends the attempt with this error. The executor drops the handler, and with it the returned future.
+    /// Pauses the task for another reason.
+    pub(super) fn pause<T>(&self, why: &str) -> Pending<T> {
+        self.halt(self.pause_as(self.kind, why))
+    }
+
+    /// Returns the command that discards the stored step.
+    pub(super) fn rerun(&self) -> String {
+        format!("`tenure task resume {} --step NAME --rerun`", self.cx.task())
+    }
+
+    /// Ends the attempt with this error. The driver drops the handler, and with it the returned future.
     pub(super) fn halt<T>(&self, error: TaskError) -> Pending<T> {
         self.cx.journal().halt(error);
+        self.cx.journal().open().set_phase(self.ticket, Phase::Halted);
         pending()
     }
 
-    /// Notes the beginning of the step. Returns true if it is the first one of the attempt.
-    fn enter(&self) -> Result<bool, TaskError> {
-        if let Some(error) = self.cx.halted_by() {
-            return Err(error.clone());
+    /// Returns only if the attempt has no halt.
+    async fn obey_halt(&self) {
+        if let Some(error) = self.cx.journal().halted_by() {
+            self.halt::<()>(error.clone()).await;
         }
-        self.cx.journal().enter(&self.name).map_err(|misuse| {
-            let name = quoted(&self.name);
-            TaskError::fatal(match misuse {
-                Misuse::Twice => format!("two steps have the name {name}; in a loop, add a number to the name"),
-                Misuse::During(open) => format!(
-                    "the step {name} began during the step {}; await one step at a time, and none inside another",
-                    quoted(&open)
-                ),
-            })
-        })
+    }
+
+    fn phase(&self) -> Option<Phase> {
+        self.cx.journal().open().phase(self.ticket)
     }
 
     /// Refuses a step that the cluster would refuse only after its code has run.
-    fn check(&self, known: Option<&StepRecord>, kind: StepKind) -> Result<(), Error> {
+    fn check_new(&self) -> Result<(), Error> {
         if !(1..=MAX_STEP_NAME).contains(&self.name.len()) || self.name.contains(char::is_control) {
             return Err(Refused::from(Refusal::new(RefusalCode::STEP_NAME)).into());
         }
-        let Some(known) = known else {
-            let has_room = self.cx.journal().count() <= MAX_TASK_STEPS as usize;
-            return if has_room { Ok(()) } else { Err(Error::Step(StepRefusal::ManySteps)) };
-        };
-        if known.kind == kind { Ok(()) } else { Err(Error::Step(StepRefusal::OtherKind)) }
+        let has_room = self.cx.journal().count() <= MAX_TASK_STEPS as usize;
+        if has_room { Ok(()) } else { Err(Error::Step(StepRefusal::ManySteps)) }
     }
 
     /// Returns the end of an attempt whose step was refused.
-    fn ending_for(&self, error: Error) -> TaskError {
-        let pause = |why: String| TaskError::suspended(Suspension::pause(&self.name, &why));
+    fn ending_for(&self, error: Error, fault: Fault) -> TaskError {
+        let pause = |why: String| self.pause_as(self.kind, &why);
         match error {
             Error::NotHeld { .. } | Error::NotFound => lost_right(),
-            Error::Step(StepRefusal::OtherKind) => {
-                pause(format!("{error}; deploy code that gives this step another name, or cancel the task"))
-            }
-            Error::Job(JobRefusal::OtherTotal(_) | JobRefusal::OtherTask(_)) => pause(
-                "an earlier attempt has submitted other children; deploy its code again, or cancel the task".into(),
-            ),
+            Error::Job(JobRefusal::OtherTotal(_) | JobRefusal::OtherTask(_)) => pause(format!(
+                "an earlier attempt has submitted other children; deploy its code again, or use {}",
+                self.rerun()
+            )),
             Error::Quota(_) => pause(format!("{error}; free some room, or raise the limit with `tenure quota SIZE`")),
             Error::Step(_) | Error::Job(_) | Error::Invalid(_) | Error::TooLarge { .. } | Error::Codec(_) => {
-                TaskError::fatal(format!("the step {} cannot be stored: {error}", quoted(&self.name)))
+                let why = format!("the step {} cannot be stored: {error}", quoted(&self.name));
+                TaskError::fatal(why).caused_by(fault).at(self.name_in_pause(self.kind))
             }
             // A failure would undo all steps, although the cause is not in the task.
             _ => pause(error.to_string()),
         }
     }
+
+    fn pause_as(&self, kind: StepKind, why: &str) -> TaskError {
+        TaskError::suspended(Suspension::pause(self.name_in_pause(kind), why))
+    }
+
+    /// Returns no name for a signal, because the cluster would take its value for unreadable (W21).
+    fn name_in_pause(&self, kind: StepKind) -> &str {
+        if kind == StepKind::Signal { "" } else { &self.name }
+    }
+
+    /// Halts a handler that has given up this step. It would go on without the outcome, unlike a later attempt.
+    fn abandon(&self, phase: Phase) {
+        let (journal, name) = (self.cx.journal(), quoted(&self.name));
+        if journal.open().is_overtaken(self.ticket) {
+            let why = format!(
+                "the step {name} was dropped when another one had ended, and the next attempt may see another order; \
+                 use `first` for a race, and `join!` to go on after an error"
+            );
+            journal.lost_race.get_or_init(|| TaskError::mistake(why));
+        } else if phase == Phase::Active {
+            let why = format!("the step {name} was dropped before its end; use its own `timeout`, not one around it");
+            journal.halt(TaskError::retry(why));
+        } else {
+            warn_of_other_work(self.cx, &self.name);
+            journal.halt(TaskError::suspended(Suspension::any(journal.open().awaited())));
+        }
+    }
 }
 
 impl Drop for Turn<'_> {
-    /// Halts a handler that has given up a step. It would go on without the outcome, unlike a later attempt.
     fn drop(&mut self) {
-        let journal = self.cx.journal();
-        if journal.has_open_step() && journal.halted_by().is_none() {
-            let name = quoted(&self.name);
-            let why =
-                format!("the step {name} was dropped before its end; put a timeout inside its code, not around it");
-            journal.halt(TaskError::retry(why));
+        let Some(phase) = self.phase() else { return };
+        if self.cx.journal().halted_by().is_none() && !std::thread::panicking() {
+            self.abandon(phase);
         }
+        self.cx.journal().open().remove(self.ticket);
+    }
+}
+
+/// Warns that a suspension drops what the handler awaits beside its steps.
+pub(super) fn warn_of_other_work(cx: &TaskCx, wait: &str) {
+    if !cx.is_cancelled() {
+        cx.log(format!(
+            "warning: the wait {} ends this attempt, and with it any timeout or other work around it; give the wait \
+             its own `timeout`, use `first`, or put the work into a step",
+            quoted(wait)
+        ));
     }
 }
 
@@ -208,17 +313,17 @@ pub(super) fn quoted(name: &str) -> String {
 }
 
 /// Reads the stored steps, unless there certainly are none. Tries for as long as the attempt runs.
-async fn read_steps(cx: &TaskCx) -> Result<Vec<StepRecord>, Error> {
+async fn load_steps(cx: &TaskCx) -> Result<(), Error> {
     // A cluster that is too old for steps cannot pause a task either, and the retries would not outlast its upgrade.
     let needed = Query::Steps(StepQuery::new(cx.task())).since();
     cx.client().await_upgrade(needed, |cause| cx.log(format!("the step waits for an upgrade: {cause}"))).await?;
     if !cx.has_steps() {
-        return Ok(Vec::new());
+        return Ok(());
     }
     loop {
         match cx.client().steps(cx.task()).await {
             Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
-            answered => return answered,
+            answered => return answered.map(|steps| cx.journal().set_stored(steps)),
         }
     }
 }

@@ -4,13 +4,14 @@ use std::future::IntoFuture;
 use std::marker::PhantomData;
 use std::time::{Duration, SystemTime};
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::bounds::SIGNAL_TIMEOUT;
-use protocol::state::{StepAction, StepKind, StepOutcome, When};
+use protocol::state::{StepAction, StepKind, When};
 use serde::de::DeserializeOwned;
 
-use super::turn::{Turn, is_finished, quoted};
-use super::{hashed, order};
+use super::first::First;
+use super::started::Started;
+use super::turn::Turn;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 use crate::tasks::schedules::unix_time;
@@ -32,6 +33,8 @@ use crate::tasks::schedules::unix_time;
 pub struct Signal<'a, T> {
     cx: &'a TaskCx,
     name: String,
+    /// The name of the signal.
+    source: String,
     value: PhantomData<fn() -> T>,
 }
 
@@ -76,6 +79,32 @@ impl TaskCx {
         Box::pin(sleep(self, name.into(), When::At(unix_time(date))))
     }
 
+    /// Begins a [sleep](Self::sleep) without waiting for it, for example as the deadline of several [races](Self::first).
+    ///
+    /// # Errors
+    ///
+    /// Only in a spawned task.
+    pub fn timer(
+        &self,
+        name: impl Into<String>,
+        duration: Duration,
+    ) -> BoxFuture<'_, Result<Started<'_, ()>, TaskError>> {
+        Box::pin(timer(self, name.into(), When::In(duration)))
+    }
+
+    /// Does the same as [`Self::timer`] until a date, by the wall clock of the master.
+    ///
+    /// # Errors
+    ///
+    /// Only in a spawned task.
+    pub fn timer_until(
+        &self,
+        name: impl Into<String>,
+        date: SystemTime,
+    ) -> BoxFuture<'_, Result<Started<'_, ()>, TaskError>> {
+        Box::pin(timer(self, name.into(), When::At(unix_time(date))))
+    }
+
     /// Prepares the wait for a value that a client sends with [`Client::signal`](crate::client::Client::signal). The
     /// wait is a [step](Self::step), and holds nothing, like a [sleep](Self::sleep). A signal that has come before is
     /// returned at once.
@@ -91,20 +120,31 @@ impl TaskCx {
     ///
     /// Without a [timeout](Signal::timeout), a fatal error if no signal comes for 365 days, or if the wait is skipped.
     pub fn signal<T: DeserializeOwned + Send>(&self, name: impl Into<String>) -> Signal<'_, T> {
-        Signal { cx: self, name: name.into(), value: PhantomData }
+        let name: String = name.into();
+        Signal { cx: self, source: name.clone(), name, value: PhantomData }
     }
 }
 
 impl<'a, T: DeserializeOwned + Send + 'a> Signal<'a, T> {
+    /// Names the signal apart from the wait. So each round of a loop can take the next one that
+    /// [`Client::send_signal`](crate::client::Client::send_signal) has queued.
+    pub fn of(self, signal: impl Into<String>) -> Self {
+        Self { source: signal.into(), ..self }
+    }
+
     /// Waits for at most this time, up to a year. Returns `None` if no signal has come by then. The cluster refuses a
-    /// later one.
+    /// later one with the name of the wait, unless it is queued.
     pub fn timeout(self, timeout: Duration) -> BoxFuture<'a, Result<Option<T>, TaskError>> {
-        Box::pin(receive::<T>(self.cx, self.name, When::In(timeout)))
+        self.into_first().timeout(timeout)
     }
 
     /// Does the same as [`Self::timeout`] until a date, by the wall clock of the master.
     pub fn until(self, date: SystemTime) -> BoxFuture<'a, Result<Option<T>, TaskError>> {
-        Box::pin(receive::<T>(self.cx, self.name, When::At(unix_time(date))))
+        self.into_first().until(date)
+    }
+
+    fn into_first(self) -> First<'a, T> {
+        self.cx.first(self.name).signal(self.source, std::convert::identity::<T>)
     }
 }
 
@@ -113,44 +153,19 @@ impl<'a, T: DeserializeOwned + Send + 'a> IntoFuture for Signal<'a, T> {
     type IntoFuture = BoxFuture<'a, Result<T, TaskError>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let missing = TaskError::fatal(format!("the signal {} has not come", quoted(&self.name)));
-        let received = self.timeout(SIGNAL_TIMEOUT);
-        Box::pin(async move { received.await.and_then(|value| value.ok_or(missing)) })
+        self.into_first().into_future()
     }
 }
 
 async fn sleep(cx: &TaskCx, name: String, until: When) -> Result<(), TaskError> {
-    let (turn, _) = wait(cx, name, StepKind::Sleep, StepAction::Sleep { fence: cx.fence(), until }).await?;
-    turn.end();
+    let turn = Turn::open(cx, name, StepKind::Sleep)?;
+    let action = StepAction::Sleep { fence: cx.fence(), until };
+    turn.run(async { turn.ended(turn.begin_wait(action).await).await }.boxed()).await;
     Ok(())
 }
 
-async fn receive<T: DeserializeOwned + Send>(cx: &TaskCx, name: String, until: When) -> Result<Option<T>, TaskError> {
-    let action = StepAction::AwaitSignal { fence: cx.fence(), until };
-    let (turn, outcome) = wait(cx, name, StepKind::Signal, action).await?;
-    let value = match outcome {
-        StepOutcome::Value(value) => {
-            order::check(&turn, || hashed::is_in::<T>(&value));
-            Some(turn.decode::<T>("the signal", &value).await)
-        }
-        _ => None,
-    };
-    turn.end();
-    Ok(value)
-}
-
-/// Begins a wait with this action unless it has ended, and returns its outcome.
-async fn wait(
-    cx: &TaskCx,
-    name: String,
-    kind: StepKind,
-    action: StepAction,
-) -> Result<(Turn<'_>, StepOutcome), TaskError> {
-    let (turn, known) = Turn::begin(cx, name, kind).await?;
-    let record = match known.filter(is_finished) {
-        Some(record) => record,
-        None => turn.send(action).await,
-    };
-    let outcome = turn.outcome(record.outcome).await;
-    Ok((turn, outcome))
+async fn timer(cx: &TaskCx, name: String, until: When) -> Result<Started<'_, ()>, TaskError> {
+    let turn = Turn::open(cx, name, StepKind::Sleep)?;
+    let record = turn.run(turn.begin_wait(StepAction::Sleep { fence: cx.fence(), until }).boxed()).await;
+    Ok(Started::timer(cx, record))
 }

@@ -3,14 +3,16 @@
 use std::fmt;
 
 use protocol::TaskId;
-use protocol::state::TaskView;
+use protocol::state::{StepChildren, StepRecord, TaskView};
 
 use super::commands::Commands;
-use super::pause;
+use super::inputs::Inputs;
+use super::places;
+use super::stored::Stored;
 use crate::error::{Error, TaskEnd};
 use crate::handler::task_error::TaskError;
 use crate::steps::order;
-use crate::steps::turn::Turn;
+use crate::steps::turn::{Turn, quoted};
 use crate::tasks::submit::{Decode, outcome};
 
 /// A child that has ended without a result.
@@ -51,27 +53,64 @@ impl From<ChildError> for TaskError {
     }
 }
 
-/// Returns the outcomes of these children, in their order.
-pub(super) async fn read<T: Send>(
-    turn: &Turn<'_>,
-    children: Vec<TaskView>,
-    decode: Decode<T>,
-    is_reordered: fn(&[u8]) -> bool,
-) -> Vec<Result<T, ChildError>> {
-    let (mut outcomes, mut commands) = (Vec::new(), Commands::new(turn.cx.client()));
-    for mut child in children {
-        let task = child.id;
-        if let Err(error) = commands.complete(&mut child).await {
-            return pause(turn, &format!("the output of the child {task} cannot be read: {error}")).await;
-        }
-        let decoded =
-            outcome(child.state).inspect(|output| order::check(turn, || is_reordered(output))).and_then(decode);
-        let ended = match decoded {
-            Ok(output) => Ok(output),
-            Err(Error::Task(end)) => Err(ChildError { task, end, step: turn.name.clone() }),
-            Err(error) => turn.pause_at(&format!("the result of the child {task}"), &error).await,
-        };
-        outcomes.push(ended);
+/// The reader of the outcomes of one step's children.
+pub(in crate::steps) struct Reader<T> {
+    pub(super) inputs: Inputs,
+    pub(super) decode: Decode<T>,
+    pub(super) is_reordered: fn(&[u8]) -> bool,
+}
+
+impl<T: Send> Reader<T> {
+    /// Waits for all children, and returns their outcomes in the order of the inputs.
+    pub(super) async fn all(&self, turn: &Turn<'_>, record: StepRecord) -> Vec<Result<T, ChildError>> {
+        let stored = members(turn, turn.ended(record).await.children).await;
+        let places = places(turn, &self.inputs, &stored).await;
+        let outcomes = self.read(turn, stored.tasks).await;
+        let mut placed: Vec<_> = places.into_iter().zip(outcomes).collect();
+        placed.sort_unstable_by_key(|(place, _)| *place);
+        placed.into_iter().map(|(_, outcome)| outcome).collect()
     }
-    outcomes
+
+    /// Does the same for a `call`. Its name identifies its child, whose input may have the current time, for example.
+    pub(in crate::steps) async fn only(&self, turn: &Turn<'_>, record: StepRecord) -> Result<T, TaskError> {
+        let record = turn.ended(record).await;
+        let stored = match record.only_child {
+            Some(member) => Stored::only(*member),
+            None => members(turn, record.children).await,
+        };
+        if let Err(child) = self.inputs.places_of(&stored.inputs) {
+            let name = quoted(&turn.name);
+            turn.cx.log(format!(
+                "the step {name} returns the outcome of {child}, although the code now gives another child"
+            ));
+        }
+        self.read(turn, stored.tasks).await.pop().expect("the step has one child").map_err(TaskError::from)
+    }
+
+    /// Returns the outcomes of these children, in their order.
+    async fn read(&self, turn: &Turn<'_>, children: Vec<TaskView>) -> Vec<Result<T, ChildError>> {
+        let Self { decode, is_reordered, .. } = *self;
+        let (mut outcomes, mut commands) = (Vec::new(), Commands::new(turn.cx.client()));
+        for mut child in children {
+            let task = child.id;
+            if let Err(error) = commands.complete(&mut child).await {
+                let remedy = format!("start the node that has it, or use {}", turn.rerun());
+                return turn.pause(&format!("the output of the child {task} cannot be read: {error}; {remedy}")).await;
+            }
+            let decoded =
+                outcome(child.state).inspect(|output| order::check(turn, || is_reordered(output))).and_then(decode);
+            let ended = match decoded {
+                Ok(output) => Ok(output),
+                Err(Error::Task(end)) => Err(ChildError { task, end, step: turn.name.clone() }),
+                Err(error) => turn.pause_at(&format!("the result of the child {task}"), &error).await,
+            };
+            outcomes.push(ended);
+        }
+        outcomes
+    }
+}
+
+async fn members(turn: &Turn<'_>, job: Option<StepChildren>) -> Stored {
+    let Some(job) = job else { return turn.pause_at("the stored step", &"it has no children").await };
+    turn.accept(Stored::read(turn.cx.client(), &job, job.total).await).await
 }

@@ -20,6 +20,11 @@ pub(super) struct Stored {
 }
 
 impl Stored {
+    /// Returns the child that the record of a step has brought. A long input is left out.
+    pub(super) fn only(member: MemberView) -> Self {
+        Self { inputs: Vec::from_iter(short_input(&member)), tasks: vec![member.task] }
+    }
+
     /// Reads a job that has so many children. Tries for as long as the attempt runs.
     pub(super) async fn read(client: &Client, job: &StepChildren, count: u64) -> Result<Self, Error> {
         let mut stored = Self::default();

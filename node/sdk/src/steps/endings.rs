@@ -1,0 +1,109 @@
+//! The end of an attempt without a result, for all kinds of worker.
+//!
+//! A failure undoes the steps of the task, and maybe those of its parent. So a mistake in the code pauses such a task.
+
+use std::panic::AssertUnwindSafe;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use protocol::client::{Consistency, Work};
+use protocol::state::{Query, StepPage, StepQuery, Suspension};
+use protocol::text::abridged;
+use protocol::wire::MAX_VALUE;
+
+use super::blame::blame_for;
+use super::driver::drive;
+use crate::client::until_answered;
+use crate::compat;
+use crate::handler::journal::Journal;
+use crate::handler::task::RawHandler;
+use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
+use crate::handler::task_error::{Fault, TaskError};
+
+/// Runs a handler, and returns what the worker shall report. `is_relayed` is true if another program does the work.
+pub async fn run_handler(
+    handler: &dyn RawHandler,
+    cx: &TaskCx,
+    payload: Bytes,
+    is_relayed: bool,
+) -> Result<Bytes, TaskError> {
+    let error = match AssertUnwindSafe(drive(handler, cx, payload)).catch_unwind().await {
+        Ok(Ok(output)) => match excess(output.len(), cx.effects().size()) {
+            Some(why) => TaskError::fatal(why).caused_by(Fault::Bug),
+            None => return Ok(output),
+        },
+        Ok(Err(error)) => error,
+        Err(panic) => TaskError::panicked(panic).caused_by(Fault::Bug),
+    };
+    // All attempts have this future, and few come here.
+    Err(if cx.is_cancelled() { error } else { Box::pin(settle(cx, error, is_relayed)).await })
+}
+
+/// Returns true if a broken rule pauses the task, as far as the attempt knows its steps.
+pub(super) fn is_in_workflow(cx: &TaskCx) -> bool {
+    has_known_steps(cx) || cx.is_child() || cx.undoes_step()
+}
+
+/// Tells the cluster what it must know before the report, and returns the error to report.
+async fn settle(cx: &TaskCx, error: TaskError, is_relayed: bool) -> TaskError {
+    let mut suspension = if let Some(suspension) = error.suspension() {
+        suspension.clone()
+    } else if pauses(cx, &error, is_relayed).await {
+        cx.log(error.message());
+        pause_for(cx, &error)
+    } else {
+        blame_for(cx, &error).await;
+        return error;
+    };
+    if let Suspension::Restart(restart) = &mut suspension {
+        restart.effects = cx.effects().take();
+    }
+    cx.reports().flush_progress(cx).await;
+    TaskError::suspended(compat::steps::lowered(cx.client(), suspension).await)
+}
+
+/// Returns true if an error pauses the task instead of failing the attempt.
+async fn pauses(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool {
+    match error.fault() {
+        _ if !cx.may_repeat => false,
+        _ if cx.pauses_on_errors() && error.is_retryable() && error.delay().is_none() => true,
+        Fault::Work => false,
+        Fault::Rule | Fault::Outcome if is_in_workflow(cx) => true,
+        _ => has_known_steps(cx) || (is_relayed && finds_steps(cx).await),
+    }
+}
+
+fn pause_for(cx: &TaskCx, error: &TaskError) -> Suspension {
+    let (task, step, why) = (cx.task(), error.step().unwrap_or_default(), abridged(error.message(), CAUSE_MAX));
+    let resume = format!("{why}; correct that and use `tenure task resume {task}`");
+    if error.fault() == Fault::Outcome {
+        Suspension::hold(step, &format!("{resume}, or `tenure task resume {task} --step NAME --value VALUE`"))
+    } else {
+        Suspension::pause(step, &format!("{resume}, or end the task with `tenure task resume {task} --result VALUE`"))
+    }
+}
+
+fn has_known_steps(cx: &TaskCx) -> bool {
+    cx.has_steps() || cx.begun_journal().is_some_and(Journal::has_stored)
+}
+
+/// Returns true if the cluster has a step of the task. A program may have stored it through any node.
+async fn finds_steps(cx: &TaskCx) -> bool {
+    let mut query = StepQuery::new(cx.task());
+    query.with_values = false;
+    let answer = until_answered(cx.client(), Work::Read(Query::Steps(query), Consistency::Linearizable)).await;
+    let page = answer.ok().and_then(|answer| StepPage::try_from(answer).ok());
+    page.is_some_and(|page| page.steps.iter().any(|step| step.began.is_some()))
+}
+
+/// Returns the reason why an output and effects of these sizes cannot be sent.
+fn excess(output: usize, effects: usize) -> Option<String> {
+    let (what, bytes) =
+        (if effects == 0 { "the output has" } else { "the result and its effects have" }, output + effects);
+    (bytes > MAX_VALUE).then(|| {
+        format!("{what} {bytes} bytes, more than the {MAX_VALUE} allowed; store it elsewhere and return a reference")
+    })
+}
+
+/// The length of an error in a pause, in bytes. It leaves room for the remedy.
+const CAUSE_MAX: usize = 2_048;

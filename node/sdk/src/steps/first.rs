@@ -1,0 +1,138 @@
+//! The wait for the first of several signals, children and timers. The log decides (W17 in `docs/internals/rules.md`).
+
+use std::future::{IntoFuture, ready};
+use std::time::{Duration, SystemTime};
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::state::bounds::SIGNAL_TIMEOUT;
+use protocol::state::{StepAction, StepKind, StepOutcome, When};
+use serde::de::DeserializeOwned;
+
+use super::started::Started;
+use super::turn::{Turn, quoted};
+use super::{hashed, order};
+use crate::handler::task::decode;
+use crate::handler::task_cx::TaskCx;
+use crate::handler::task_error::TaskError;
+use crate::tasks::schedules::unix_time;
+
+/// The wait for the first of up to 64 events. Await it, or give it a [timeout](Self::timeout). Created by
+/// [`TaskCx::first`].
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use tenure::prelude::*;
+/// enum Event {
+///     Approved(String),
+///     Late,
+/// }
+///
+/// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+/// let end = cx.timer("end", Duration::from_secs(3600)).await?;
+/// match cx.first("answer").signal("approve", Event::Approved).ended(&end, |()| Event::Late).await? {
+///     Event::Approved(name) => cx.log(format!("approved by {name}")),
+///     Event::Late => return Err(TaskError::fatal("not approved")),
+/// }
+/// # Ok(()) }
+/// ```
+#[must_use = "the wait begins when this is awaited"]
+pub struct First<'a, E> {
+    cx: &'a TaskCx,
+    name: String,
+    sources: Vec<String>,
+    /// One for each source.
+    arms: Vec<Arm<'a, E>>,
+}
+
+/// Makes the event of a winner from the value of the wait.
+type Arm<'a, E> = Box<dyn FnOnce(&Turn<'_>, &[u8]) -> serde_json::Result<Event<'a, E>> + Send + 'a>;
+
+/// An event whose value may have to be read from another step.
+type Event<'a, E> = BoxFuture<'a, Result<E, TaskError>>;
+
+impl TaskCx {
+    /// Prepares the wait for the first of several events. It is a [step](Self::step), so each attempt sees the same
+    /// winner. The other signals stay for later waits, and the other children run on.
+    ///
+    /// # Errors
+    ///
+    /// A fatal error if the winner is a child without a result, and otherwise as for a [signal](Self::signal).
+    pub fn first<E>(&self, name: impl Into<String>) -> First<'_, E> {
+        First { cx: self, name: name.into(), sources: Vec::new(), arms: Vec::new() }
+    }
+}
+
+impl<'a, E: Send + 'a> First<'a, E> {
+    /// Adds a signal. If it wins, the wait takes it, and returns the event for its value.
+    pub fn signal<T: DeserializeOwned + 'a>(
+        mut self,
+        name: impl Into<String>,
+        event: impl FnOnce(T) -> E + Send + 'a,
+    ) -> Self {
+        self.sources.push(name.into());
+        self.arms.push(Box::new(move |turn: &Turn<'_>, value: &[u8]| {
+            order::check(turn, || hashed::is_in::<T>(value));
+            decode::<T>(value).map(|value| ready(Ok::<E, TaskError>(event(value))).boxed())
+        }));
+        self
+    }
+
+    /// Adds the end of a child or a timer. If it wins, the wait returns the event for its [result](Started::result).
+    pub fn ended<T: Send + 'a>(mut self, started: &'a Started<'_, T>, event: impl FnOnce(T) -> E + Send + 'a) -> Self {
+        let event: Event<'a, E> = started.result().map(move |result| result.map(event)).boxed();
+        self.sources.push(started.name().to_owned());
+        self.arms.push(Box::new(move |_: &Turn<'_>, _: &[u8]| Ok(event)));
+        self
+    }
+
+    /// Waits for at most this time, up to a year. Returns `None` if no event has come by then.
+    pub fn timeout(self, timeout: Duration) -> BoxFuture<'a, Result<Option<E>, TaskError>> {
+        Box::pin(self.wait(When::In(timeout)))
+    }
+
+    /// Does the same as [`Self::timeout`] until a date, by the wall clock of the master.
+    pub fn until(self, date: SystemTime) -> BoxFuture<'a, Result<Option<E>, TaskError>> {
+        Box::pin(self.wait(When::At(unix_time(date))))
+    }
+
+    async fn wait(self, until: When) -> Result<Option<E>, TaskError> {
+        let turn = Turn::open(self.cx, self.name.clone(), StepKind::Signal)?;
+        let Some(event) = turn.run(self.winner(&turn, until).boxed()).await else { return Ok(None) };
+        event.await.map(Some)
+    }
+
+    async fn winner(self, turn: &Turn<'_>, until: When) -> Option<Event<'a, E>> {
+        let Self { cx, name, sources, mut arms } = self;
+        let action = if sources == [name.as_str()] {
+            StepAction::AwaitSignal { fence: cx.fence(), until }
+        } else {
+            StepAction::First { fence: cx.fence(), of: sources.clone(), until }
+        };
+        let record = turn.ended(turn.begin_wait(action).await).await;
+        let Some(StepOutcome::Value(value)) = record.outcome else { return None };
+        let winner = record.winner.unwrap_or(name);
+        let Some(place) = sources.iter().position(|source| *source == winner) else {
+            let (wait, winner, rerun) = (quoted(&turn.name), quoted(&winner), turn.rerun());
+            let why = format!("the wait {wait} has ended with {winner}; deploy code that names it, or use {rerun}");
+            return turn.pause(&why).await;
+        };
+        let error = match arms.swap_remove(place)(turn, &value) {
+            Ok(event) => return Some(event),
+            Err(error) => error,
+        };
+        turn.pause_at("the signal", &error).await
+    }
+}
+
+impl<'a, E: Send + 'a> IntoFuture for First<'a, E> {
+    type Output = Result<E, TaskError>;
+    type IntoFuture = BoxFuture<'a, Result<E, TaskError>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let names: Vec<String> = self.sources.iter().map(|source| quoted(source)).collect();
+        let missing = TaskError::fatal(format!("the signal {} has not come", names.join(" or ")));
+        let received = self.timeout(SIGNAL_TIMEOUT);
+        Box::pin(async move { received.await.and_then(|event| event.ok_or(missing)) })
+    }
+}

@@ -1,0 +1,88 @@
+//! Children and timers that run while their handler goes on.
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::client::{Consistency, Work};
+use protocol::state::{Query, StepPage, StepQuery, StepRecord};
+
+use super::children::Reader;
+use super::turn::{Turn, is_finished};
+use crate::client::until_answered;
+use crate::error::Error;
+use crate::handler::task_cx::TaskCx;
+use crate::handler::task_error::TaskError;
+
+/// A child or a timer that has begun. Await its [result](Self::result), or give it to [`TaskCx::first`]. Created by
+/// [`Child::start`](super::Child::start) and [`TaskCx::timer`].
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+/// let preview = cx.call_raw("preview", "render", "7").start().await?;
+/// let title: String = cx.signal("title").await?;
+/// cx.effects().put(title, preview.result().await?)?;
+/// # Ok(()) }
+/// ```
+pub struct Started<'a, T> {
+    cx: &'a TaskCx,
+    /// The step at the time when this attempt came to it.
+    record: StepRecord,
+    source: Source<T>,
+}
+
+enum Source<T> {
+    Timer(fn() -> T),
+    Child(Reader<T>),
+}
+
+impl<'a> Started<'a, ()> {
+    pub(super) fn timer(cx: &'a TaskCx, record: StepRecord) -> Self {
+        Self { cx, record, source: Source::Timer(|| ()) }
+    }
+}
+
+impl<'a, T: Send> Started<'a, T> {
+    pub(super) fn child(cx: &'a TaskCx, record: StepRecord, reader: Reader<T>) -> Self {
+        Self { cx, record, source: Source::Child(reader) }
+    }
+
+    /// Returns the name of its step.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.record.name
+    }
+
+    /// Waits for its end, like a [sleep](TaskCx::sleep), and returns the output of a child. This can be repeated.
+    ///
+    /// # Errors
+    ///
+    /// A fatal error if the child ends without a result. The handler may catch it.
+    pub fn result(&self) -> BoxFuture<'_, Result<T, TaskError>> {
+        Box::pin(async move {
+            let turn = Turn::open(self.cx, self.record.name.clone(), self.record.kind)?;
+            turn.run(self.outcome(&turn).boxed()).await
+        })
+    }
+
+    async fn outcome(&self, turn: &Turn<'_>) -> Result<T, TaskError> {
+        let record = turn.accept(self.newest_record().await).await;
+        match &self.source {
+            Source::Child(reader) => reader.only(turn, record).await,
+            Source::Timer(value) => {
+                turn.ended(record).await;
+                Ok(value())
+            }
+        }
+    }
+
+    async fn newest_record(&self) -> Result<StepRecord, Error> {
+        if is_finished(&self.record) {
+            return Ok(self.record.clone());
+        }
+        let mut query = StepQuery::new(self.cx.task());
+        query.only = Some(self.record.name.clone());
+        let read = Work::Read(Query::Steps(query), Consistency::Linearizable);
+        let mut page: StepPage = until_answered(self.cx.client(), read).await?.try_into()?;
+        page.steps.pop().ok_or(Error::NotFound)
+    }
+}
