@@ -1,7 +1,7 @@
 //! Races: a wait ends with the first of its **sources**, which are signals, sleeps and steps with children (W17).
 //!
-//! The log decides when the wait begins, and in the entry that gives a source a **candidate**. A plain wait for a signal
-//! has one source: the queue with its own name.
+//! The log decides when the wait begins, and in the entry that gives a source a **candidate**. A plain wait for a
+//! signal has one source: the queue with its own name.
 //!
 //! # Invariants
 //!

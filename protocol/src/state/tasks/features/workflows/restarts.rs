@@ -82,8 +82,8 @@ impl Tasks {
 }
 
 impl Record {
-    /// Refuses another input for a member, which its job recognises by its input. Also refuses one for a command, because
-    /// only an operator may choose a command, and any submitter may send a remedy.
+    /// Refuses another input for a member, which its job recognises by its input. Also refuses one for a command,
+    /// because only an operator may choose a command, and any submitter may send a remedy.
     pub(super) fn check_new_input(&self, input: &Bytes) -> Result<(), Refused> {
         let is_same = self.spec().payload == *input;
         require(is_same || self.options.job().is_none(), RefusalCode::MEMBER_INPUT, 0)?;

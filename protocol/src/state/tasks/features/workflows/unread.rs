@@ -12,9 +12,8 @@ use bytes::Bytes;
 use super::records::StoredStep;
 use super::steps::Target;
 use super::{StepOutcome, StepRecord, Workflows};
-use crate::state::answer::require;
 use crate::state::tasks::Tasks;
-use crate::state::{RefusalCode, Refused, Step};
+use crate::state::{Refused, Step};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 
@@ -46,8 +45,6 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         if wait.record.outcome != Some(StepOutcome::Value(value.clone())) {
-            let end = wait.until.and_then(|until| self.plans.cluster_time(until));
-            require(end.is_none_or(|end| step.time < end), RefusalCode::SIGNAL_LATE, 0)?;
             self.workflows.overwrite(target, wait, value, step.time)?;
             self.end_pause(target.task, step);
         }
